@@ -216,6 +216,34 @@ async fn unauthorised_user_cannot_use_up_sequence_numbers_of_a_session() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn proxied_call_keeps_the_permissions_and_address_of_its_client() -> Result<()> {
+    let mut cluster = start_with_auth(3, no_extra_arguments).await?;
+    cluster.create_clerk(&[(&["configure"], "orders")]).await?;
+    let arguments = cluster.nodes[0].arguments.clone();
+    let proxy = cluster.add_node()?;
+    proxy.arguments.extend(arguments);
+    proxy.start()?;
+    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", proxy.address()))?;
+    cluster.wait_ready().await?;
+
+    let client = AdminClient::new(endpoint.local_address(Some([127, 0, 0, 2].into())).connect().await?);
+    let create = async |topic: &str| {
+        let request = v1::CreateTopicRequest { topic: topic.to_owned(), ..Default::default() };
+        client
+            .clone()
+            .create_topic(request_as("Basic Y2xlcms6YS1wYXNzd29yZC1vZi10aGUtY2xlcms=", request))
+            .await
+    };
+    wait_until("the permitted topic to be created", async || Ok(create("orders").await?)).await?;
+    let refused = create("bills").await;
+    ensure!(matches!(&refused, Err(status) if status.code() == tonic::Code::PermissionDenied), "{refused:?}");
+    let logs: String = cluster.nodes[..3].iter().map(|node| node.log()).collect();
+    ensure!(logs.lines().any(|line| line.contains("create_topic") && line.contains("127.0.0.2")), "{logs}");
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn user_can_do_only_what_its_role_permits() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     for topic in ["orders.eu", "bills"] {

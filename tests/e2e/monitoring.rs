@@ -2,9 +2,13 @@
 
 use crate::harness::{Cluster, TestLock, consume, get, numbered_payloads, publish, run, wait_until};
 use anyhow::{Context, Result, ensure};
+use quorate_client::v1::{
+    self, access_client::AccessClient, cluster_client::ClusterClient, requests_client::RequestsClient,
+};
 use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use tonic::transport::Endpoint;
 
 /// Runs a `quorate` command that must succeed, and parses its output as JSON.
 async fn run_json(arguments: &[&str]) -> Result<Value> {
@@ -59,6 +63,24 @@ async fn top_and_metrics_show_cluster_traffic() -> Result<()> {
         })
         .await?;
     }
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn refusals_of_access_cluster_and_requests_are_counted() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let node = &cluster.nodes[0];
+    let channel = Endpoint::from_shared(format!("http://{}", node.address()))?.connect().await?;
+    let (no_user, no_token) = (v1::DeleteUserRequest::default(), v1::OpenInboxRequest::default());
+    let unknown_group = v1::TransferLeaderRequest { group: 99, node: 0 };
+    ensure!(AccessClient::new(channel.clone()).delete_user(no_user).await.is_err());
+    ensure!(ClusterClient::new(channel.clone()).transfer_leader(unknown_group).await.is_err());
+    ensure!(RequestsClient::new(channel).open_inbox(no_token).await.is_err());
+
+    let (_, page) = get(node.ports.http, "/metrics").await?;
+    let expected = r#"quorate_requests_refused_total{reason="INVALID_ARGUMENT"} 3"#;
+    ensure!(page.lines().any(|line| line == expected), "{page}");
     cluster.finish().await
 }
 

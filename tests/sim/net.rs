@@ -3,9 +3,8 @@
 use crate::trace;
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use hyper_util::rt::TokioIo;
 use quorate_wire::{
-    AddressError, ChannelOptions, Connect, Connection, KnownAddresses, Listen, Listener, endpoint,
+    AddressError, ChannelOptions, Connect, Connection, KnownAddresses, Listen, Listener, channel,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -25,8 +24,7 @@ pub(crate) struct SimNet(KnownAddresses);
 impl Connect for SimNet {
     fn channel(&self, address: &str, options: &ChannelOptions) -> Result<Channel, AddressError> {
         let known = self.0.clone();
-        let dial = move |uri| dial(known.clone(), uri);
-        Ok(endpoint(address, options)?.connect_with_connector_lazy(tower::service_fn(dial)))
+        channel(address, options, move |uri| dial(known.clone(), uri))
     }
 
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {
@@ -81,10 +79,10 @@ pub(crate) fn set_exited(host: &str, exited: bool) {
         .with_borrow_mut(|hosts| if exited { hosts.insert(host.to_owned()) } else { hosts.remove(host) });
 }
 
-async fn dial(known: KnownAddresses, uri: http::Uri) -> io::Result<TokioIo<TracedStream>> {
+async fn dial(known: KnownAddresses, uri: http::Uri) -> io::Result<TracedStream> {
     let no_address = || io::Error::new(io::ErrorKind::InvalidInput, format!("{uri} has no host and port"));
     let authority = uri.authority().ok_or_else(no_address)?;
-    Ok(TokioIo::new(TracedStream(connect(&known, authority.as_str()).await?)))
+    Ok(TracedStream(connect(&known, authority.as_str()).await?))
 }
 
 impl Listen for SimNet {

@@ -119,7 +119,7 @@ impl Cluster {
         let exit = node.wait(EXIT_TIMEOUT).await;
         let exit =
             exit.with_context(|| format!("node {} has not exited after {EXIT_TIMEOUT:?}", index + 1))?;
-        ensure!(exit.is_clean(), "node {} did not exit cleanly on SIGTERM: {exit}", index + 1);
+        ensure!(exit.success(), "node {} did not exit cleanly on SIGTERM: {exit}", index + 1);
         Ok(())
     }
 
@@ -127,7 +127,7 @@ impl Cluster {
     pub(crate) async fn stop(&mut self) -> Result<()> {
         for report in self.processes.stop_all(EXIT_TIMEOUT).await? {
             let exit = report.exit.with_context(|| format!("node {} did not exit", report.node))?;
-            ensure!(exit.is_clean(), "node {} did not exit cleanly on SIGTERM: {exit}", report.node);
+            ensure!(exit.success(), "node {} did not exit cleanly on SIGTERM: {exit}", report.node);
         }
         Ok(())
     }

@@ -2,22 +2,19 @@
 
 use crate::error::BenchError;
 use crate::latency::LatencyHistogram;
-use crate::load::Counters;
+use crate::load::Shared;
 use crate::payload;
-use crate::target::{Consumer, Target};
+use crate::target::Consumer;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::sync::watch;
-use tokio::time::Instant;
 
-/// Consumes until `done` is set, and returns the end-to-end latencies. Producers timestamp each payload with the time
-/// since `started`, so both ends use the same clock.
-pub(crate) async fn consume<T: Target>(
-    mut consumer: T::Consumer,
-    started: Instant,
-    counters: Arc<Counters>,
-    mut done: watch::Receiver<bool>,
-) -> Result<LatencyHistogram, BenchError<T::Error>> {
+/// Consumes until the load is done, and returns the end-to-end latencies. Producers timestamp each payload with the time
+/// since the start of the load, so both ends use the same clock.
+pub(crate) async fn consume<C: Consumer>(
+    mut consumer: C,
+    shared: Arc<Shared>,
+) -> Result<LatencyHistogram, BenchError<C::Error>> {
+    let mut done = shared.done.subscribe();
     let mut latency = LatencyHistogram::new();
     loop {
         let delivery = tokio::select! {
@@ -29,9 +26,9 @@ pub(crate) async fn consume<T: Target>(
         let delivery = delivery.map_err(BenchError::Consume)?;
         let sent_at = payload::send_time(&delivery.payload)
             .ok_or(BenchError::ForeignMessage { bytes: delivery.payload.len() })?;
-        latency.record(started.elapsed().saturating_sub(sent_at));
+        latency.record(shared.started.elapsed().saturating_sub(sent_at));
         if !delivery.redelivered {
-            counters.delivered.fetch_add(1, Ordering::Relaxed);
+            shared.delivered.fetch_add(1, Ordering::Relaxed);
         }
     }
     consumer.close().await;

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use thiserror::Error;
+use tokio::task::JoinError;
 
 /// The reason why a measurement failed. `E` is the error type of the target's client. The first error ends the
 /// measurement, because its results would be meaningless.
@@ -45,4 +46,10 @@ pub enum BenchError<E: Error + 'static> {
     /// A task of the load was cancelled.
     #[error("the load was cancelled before it finished")]
     Cancelled,
+}
+
+impl<E: Error + 'static> From<JoinError> for BenchError<E> {
+    fn from(_: JoinError) -> Self {
+        Self::Cancelled
+    }
 }

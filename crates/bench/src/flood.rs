@@ -4,11 +4,11 @@
 
 use crate::error::BenchError;
 use crate::latency::LatencyHistogram;
-use crate::load::{Counters, StopCondition};
+use crate::load::{Shared, StopCondition};
 use crate::payload::PayloadBuilder;
 use crate::producers::{ProducerResult, ProducerTask};
 use crate::report::FloodStats;
-use crate::target::{Producer, Target};
+use crate::target::Producer;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -31,28 +31,22 @@ impl FloodStats {
 }
 
 /// Returns the number of messages that are scheduled within `elapsed`.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between 0 and 2^52")]
 fn scheduled_count(per_second: f64, elapsed: Duration) -> u64 {
-    let due = (per_second * elapsed.as_secs_f64()).floor();
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between 0 and 2^52")]
-    let count = due as u64;
-    count
+    (per_second * elapsed.as_secs_f64()).floor() as u64
 }
 
-impl<T: Target + 'static> ProducerTask<T> {
+impl<P: Producer> ProducerTask<P> {
     /// Offers this producer's share of `per_second` until the load ends, then waits for the outstanding confirms.
-    pub(crate) async fn flood(
-        mut self,
-        per_second: u64,
-        counters: Arc<Counters>,
-    ) -> Result<ProducerResult, BenchError<T::Error>> {
+    pub(crate) async fn flood(mut self, per_second: u64) -> Result<ProducerResult, BenchError<P::Error>> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let started_at = Instant::now();
-        let confirms = tokio::spawn(await_confirms::<T>(receiver, counters));
+        let confirms = tokio::spawn(await_confirms::<P>(receiver, Arc::clone(&self.shared)));
         // One producer's share of the rate can be fractional.
-        let rate = per_second as f64 / f64::from(self.load.producers.max(1));
-        let payloads = PayloadBuilder::new(self.load.message_bytes);
-        let subject = format!("{}.{}", self.load.subject, self.index);
-        let topics = Arc::clone(&self.topics);
+        let rate = per_second as f64 / f64::from(self.shared.load.producers);
+        let payloads = PayloadBuilder::new(self.shared.load.message_bytes);
+        let subject = format!("{}.{}", self.shared.load.subject, self.index);
+        let topics = &self.shared.layout.topics;
         // `next_index` counts the messages that were sent or skipped.
         let (mut next_index, mut sent) = (0, 0);
         while self.should_send(next_index, started_at, Instant::now()) {
@@ -65,11 +59,8 @@ impl<T: Target + 'static> ProducerTask<T> {
                 sleep_until(next.max(Instant::now() + SLEEP_MIN)).await;
                 continue;
             }
-            let topic = topics
-                .iter()
-                .cycle()
-                .nth(usize::try_from(next_index).unwrap_or_default() % topics.len().max(1));
-            let payload = payloads.build(self.started.elapsed());
+            let topic = topics.get(usize::try_from(next_index).unwrap_or_default() % topics.len().max(1));
+            let payload = payloads.build(self.shared.started.elapsed());
             let sent_at = Instant::now();
             let send_result = self.producer.send(topic.map_or("", String::as_str), &subject, payload).await;
             next_index += 1;
@@ -81,35 +72,28 @@ impl<T: Target + 'static> ProducerTask<T> {
             }
         }
         drop(sender);
-        let (failed, latency) = confirms.await.map_err(|_| BenchError::Cancelled)?;
-        let offered = match self.load.until {
+        let (failed, latency) = confirms.await?;
+        let offered = match self.shared.load.until {
             StopCondition::Elapsed(duration) => scheduled_count(rate, duration),
             StopCondition::Messages(_) => next_index,
         };
-        let flood = FloodStats { offered, sent, failed };
-        Ok(ProducerResult {
-            confirmed: latency.count(),
-            latency,
-            elapsed: started_at.elapsed(),
-            flood: Some(flood),
-        })
+        let flood = Some(FloodStats { offered, sent, failed });
+        Ok(ProducerResult { latency, elapsed: started_at.elapsed(), flood })
     }
 }
 
 /// Awaits each confirm. Returns the number of failed messages and the latencies of the confirmed ones.
-async fn await_confirms<T: Target>(
-    mut sent: mpsc::UnboundedReceiver<(Instant, Option<<T::Producer as Producer>::Confirm>)>,
-    counters: Arc<Counters>,
+async fn await_confirms<P: Producer>(
+    mut sent: mpsc::UnboundedReceiver<(Instant, Option<P::Confirm>)>,
+    shared: Arc<Shared>,
 ) -> (u64, LatencyHistogram) {
     let (mut latency, mut failed) = (LatencyHistogram::new(), 0);
     while let Some((sent_at, confirm)) = sent.recv().await {
-        let is_confirmed = match confirm {
-            Some(confirm) => confirm.await.is_ok(),
-            None => false,
-        };
-        if is_confirmed {
+        if let Some(confirm) = confirm
+            && confirm.await.is_ok()
+        {
             latency.record(sent_at.elapsed());
-            counters.confirmed.fetch_add(1, Ordering::Relaxed);
+            shared.confirmed.fetch_add(1, Ordering::Relaxed);
         } else {
             failed += 1;
         }

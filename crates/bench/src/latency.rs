@@ -8,24 +8,17 @@ const MICROS_MAX: u64 = 600_000_000;
 
 /// A distribution of durations from 1 µs to 10 minutes.
 #[derive(Clone, Debug)]
-pub struct LatencyHistogram(Option<Histogram<u64>>);
-
-impl Default for LatencyHistogram {
-    fn default() -> Self {
-        Self::new()
-    }
-}
+pub(crate) struct LatencyHistogram(Option<Histogram<u64>>);
 
 impl LatencyHistogram {
     /// Creates an empty histogram.
-    #[must_use]
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         // The bounds are valid, so this is always `Some`.
         Self(Histogram::new_with_bounds(1, MICROS_MAX, 3).ok())
     }
 
     /// Records one sample.
-    pub fn record(&mut self, latency: Duration) {
+    pub(crate) fn record(&mut self, latency: Duration) {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(MICROS_MAX);
         if let Some(histogram) = &mut self.0 {
             histogram.saturating_record(micros.max(1));
@@ -33,7 +26,7 @@ impl LatencyHistogram {
     }
 
     /// Adds all samples of `other`.
-    pub fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         if let (Some(histogram), Some(other)) = (&mut self.0, &other.0) {
             // Adding cannot fail, because both histograms have the same bounds.
             let _ = histogram.add(other);
@@ -41,20 +34,17 @@ impl LatencyHistogram {
     }
 
     /// Returns the number of samples.
-    #[must_use]
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.0.as_ref().map_or(0, Histogram::len)
     }
 
     /// Returns the latency at a quantile between 0 and 1, or zero if there are no samples.
-    #[must_use]
-    pub fn quantile(&self, quantile: f64) -> Duration {
+    pub(crate) fn quantile(&self, quantile: f64) -> Duration {
         Duration::from_micros(self.0.as_ref().map_or(0, |h| h.value_at_quantile(quantile)))
     }
 
     /// Returns the largest sample.
-    #[must_use]
-    pub fn max(&self) -> Duration {
+    pub(crate) fn max(&self) -> Duration {
         Duration::from_micros(self.0.as_ref().map_or(0, Histogram::max))
     }
 }

@@ -17,13 +17,8 @@ mod target;
 mod targets;
 
 pub use error::BenchError;
-pub use latency::LatencyHistogram;
 pub use load::{Load, Progress, StopCondition, run};
 pub use pace::{Pace, ticks};
 pub use report::{FloodStats, Quantiles, Report, StageStats};
 pub use target::{Consumer, DeliveredMessage, Layout, Producer, Target};
-#[cfg(feature = "compare")]
-pub use targets::{FLOOR_FILE_BYTES, Floor, FloorConfig, FloorError, serve};
-#[cfg(feature = "compare")]
-pub use targets::{JetStream, JetStreamError, RabbitMq, RabbitMqError, RabbitMqKind};
-pub use targets::{Quorate, QuorateError};
+pub use targets::*;

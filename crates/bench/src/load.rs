@@ -89,7 +89,6 @@ impl Default for Load {
 
 impl Load {
     /// Returns the topics and subscriptions that the load needs.
-    #[must_use]
     pub fn layout(&self) -> Layout {
         let numbered = |number| format!("{}-{number}", self.topic);
         let topics = match self.topics {
@@ -111,14 +110,19 @@ pub struct Progress {
     pub delivered: u64,
 }
 
-/// The consumer tasks.
-type ConsumerTasks<E> = JoinSet<Result<LatencyHistogram, BenchError<E>>>;
+/// Producer or consumer tasks that each return an `R`.
+type Tasks<R, E> = JoinSet<Result<R, BenchError<E>>>;
 
-/// Counters shared by all producer and consumer tasks.
-#[derive(Debug, Default)]
-pub(crate) struct Counters {
+/// The state that all producer and consumer tasks share.
+pub(crate) struct Shared {
+    pub(crate) load: Load,
+    pub(crate) layout: Layout,
+    /// The start of the load. Send times in payloads are relative to it.
+    pub(crate) started: Instant,
     pub(crate) confirmed: AtomicU64,
     pub(crate) delivered: AtomicU64,
+    /// Set when the consumers should stop.
+    pub(crate) done: watch::Sender<bool>,
 }
 
 /// Runs a load against a target. Call [`Target::prepare`] with the load's layout first.
@@ -136,142 +140,131 @@ pub async fn run<T: Target + 'static>(
     let mut load = load.clone();
     load.message_bytes = load.message_bytes.max(BYTES_MIN);
     load.producers = load.producers.max(1);
-    let (layout, load) = (load.layout(), Arc::new(load));
-    let counters = Arc::new(Counters::default());
-    let started = Instant::now();
-    let (stop_sender, stop_receiver) = watch::channel(false);
+    let shared = Arc::new(Shared {
+        layout: load.layout(),
+        load,
+        started: Instant::now(),
+        confirmed: AtomicU64::new(0),
+        delivered: AtomicU64::new(0),
+        done: watch::Sender::new(false),
+    });
+    let load = &shared.load;
     let mut consumers = JoinSet::new();
-    let shared = (started, Arc::clone(&counters), stop_receiver);
     if !load.consume_after_publishing {
-        spawn_consumers(target, &load, &shared, &mut consumers).await?;
+        consumers = spawn_consumers(target, &shared).await?;
     }
-    let topics: Arc<[String]> = layout.topics.into();
     let mut warm_ups = JoinSet::new();
     for index in 0..load.producers {
         let producer = target.producer(index, load.window).await.map_err(BenchError::Publish)?;
-        let (load, topics) = (Arc::clone(&load), Arc::clone(&topics));
-        warm_ups.spawn(
-            ProducerTask::<T> { producer, load, topics, index, started }.warm_up(Arc::clone(&counters)),
-        );
+        warm_ups.spawn(ProducerTask { producer, shared: Arc::clone(&shared), index }.warm_up());
     }
-    let mut producer_tasks = Vec::new();
-    while let Some(joined) = warm_ups.join_next().await {
-        producer_tasks.push(joined.map_err(|_| BenchError::Cancelled)??);
-    }
+    let producer_tasks = join_all(warm_ups).await?;
     progress(Progress::default());
-    let mut monitor = Monitor::new(&counters, &mut progress);
-    let mut producers = JoinSet::new();
-    for task in producer_tasks {
-        producers.spawn(task.run(Arc::clone(&counters)));
-    }
-    let producer_results = monitor.wait_for_producers(&mut producers, &mut consumers).await?;
+    let mut ticks = interval(PROGRESS_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut monitor = Monitor { started_at: Instant::now(), shared: &shared, progress, ticks, consumers };
+    let producers = producer_tasks.into_iter().map(ProducerTask::run).collect();
+    let producer_results = monitor.wait_for_producers(producers).await?;
     if load.consume_after_publishing {
         monitor.started_at = Instant::now();
-        spawn_consumers(target, &load, &shared, &mut consumers).await?;
+        monitor.consumers = spawn_consumers(target, &shared).await?;
     }
     if load.consumers > 0 {
-        monitor.wait_for_deliveries(&mut consumers, load.subscriptions).await?;
+        monitor.wait_for_deliveries().await?;
     }
     let elapsed = monitor.started_at.elapsed();
-    // Without consumers, the channel may have no receiver.
-    let _ = stop_sender.send(true);
-    let delivery_latency = merge_latencies(consumers).await?;
-    Ok(build_report(&load, &producer_results, delivery_latency, elapsed))
+    shared.done.send_replace(true);
+    let delivery_latencies = join_all(monitor.consumers).await?;
+    Ok(build_report(load, &producer_results, &delivery_latencies, elapsed))
 }
 
 /// Connects all consumers and spawns a task for each.
-async fn spawn_consumers<T: Target + 'static>(
+async fn spawn_consumers<T: Target>(
     target: &T,
-    load: &Load,
-    (started, counters, stop_receiver): &(Instant, Arc<Counters>, watch::Receiver<bool>),
-    tasks: &mut ConsumerTasks<T::Error>,
-) -> Result<(), BenchError<T::Error>> {
-    let layout = load.layout();
+    shared: &Arc<Shared>,
+) -> Result<Tasks<LatencyHistogram, T::Error>, BenchError<T::Error>> {
+    let Shared { load, layout, .. } = &**shared;
+    let mut tasks = JoinSet::new();
     let consumers = layout.all_subscriptions().flat_map(|s| repeat_n(s, load.consumers as usize));
     for (index, subscription) in (0..).zip(consumers) {
-        let consumer =
-            target.consumer(&subscription, index, load.credit).await.map_err(BenchError::Consume)?;
-        tasks.spawn(consume::<T>(consumer, *started, Arc::clone(counters), stop_receiver.clone()));
+        let consumer = target.consumer(&subscription, index, load.credit).await;
+        tasks.spawn(consume(consumer.map_err(BenchError::Consume)?, Arc::clone(shared)));
     }
-    Ok(())
+    Ok(tasks)
+}
+
+/// Returns the results of all tasks, or the first error.
+async fn join_all<R: 'static, E: Error + 'static>(mut tasks: Tasks<R, E>) -> Result<Vec<R>, BenchError<E>> {
+    let mut results = Vec::new();
+    while let Some(joined) = tasks.join_next().await {
+        results.push(joined??);
+    }
+    Ok(results)
 }
 
 /// Polls the counters until publishing or delivery is complete, reports progress, and checks the tasks for errors.
-struct Monitor<'a, P> {
+struct Monitor<'a, P, E: Error + 'static> {
     started_at: Instant,
-    counters: &'a Counters,
-    progress: &'a mut P,
+    shared: &'a Shared,
+    progress: P,
     ticks: tokio::time::Interval,
+    consumers: Tasks<LatencyHistogram, E>,
 }
 
-impl<'a, P: FnMut(Progress)> Monitor<'a, P> {
-    fn new(counters: &'a Counters, progress: &'a mut P) -> Self {
-        let mut ticks = interval(PROGRESS_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { started_at: Instant::now(), counters, progress, ticks }
-    }
-
+impl<P: FnMut(Progress), E: Error + 'static> Monitor<'_, P, E> {
     async fn tick(&mut self) -> Progress {
         self.ticks.tick().await;
         let progress = Progress {
             elapsed: self.started_at.elapsed(),
-            confirmed: self.counters.confirmed.load(Ordering::Relaxed),
-            delivered: self.counters.delivered.load(Ordering::Relaxed),
+            confirmed: self.shared.confirmed.load(Ordering::Relaxed),
+            delivered: self.shared.delivered.load(Ordering::Relaxed),
         };
         (self.progress)(progress);
         progress
     }
 
-    async fn wait_for_producers<E: Error + 'static>(
+    async fn wait_for_producers(
         &mut self,
-        producers: &mut JoinSet<Result<ProducerResult, BenchError<E>>>,
-        consumers: &mut ConsumerTasks<E>,
+        mut producers: Tasks<ProducerResult, E>,
     ) -> Result<Vec<ProducerResult>, BenchError<E>> {
         let mut producer_results = Vec::new();
         let mut stall_detector = StallDetector::new();
         while !producers.is_empty() {
-            check_consumers(consumers)?;
-            let confirmed = self.counters.confirmed.load(Ordering::Relaxed);
+            self.check_consumers()?;
+            let confirmed = self.shared.confirmed.load(Ordering::Relaxed);
             if stall_detector.unchanged_for(confirmed) > CONFIRM_STALL_TIMEOUT {
-                return Err(BenchError::ConfirmsStalled {
-                    confirmed,
-                    waited_s: CONFIRM_STALL_TIMEOUT.as_secs(),
-                });
+                let waited_s = CONFIRM_STALL_TIMEOUT.as_secs();
+                return Err(BenchError::ConfirmsStalled { confirmed, waited_s });
             }
             tokio::select! {
                 biased;
-                ended = producers.join_next() => match ended {
-                    Some(joined) => producer_results.push(joined.map_err(|_| BenchError::Cancelled)??),
-                    None => break,
-                },
+                Some(joined) = producers.join_next() => producer_results.push(joined??),
                 _ = self.tick() => {}
             }
         }
         Ok(producer_results)
     }
 
-    async fn wait_for_deliveries<E: Error + 'static>(
-        &mut self,
-        consumers: &mut ConsumerTasks<E>,
-        subscriptions: u32,
-    ) -> Result<(), BenchError<E>> {
+    async fn wait_for_deliveries(&mut self) -> Result<(), BenchError<E>> {
         let mut stall_detector = StallDetector::new();
         loop {
-            check_consumers(consumers)?;
-            let progress = self.tick().await;
-            let expected = progress.confirmed * u64::from(subscriptions);
-            if progress.delivered >= expected {
+            self.check_consumers()?;
+            let Progress { confirmed, delivered, .. } = self.tick().await;
+            let expected = confirmed * u64::from(self.shared.load.subscriptions);
+            if delivered >= expected {
                 return Ok(());
             }
-            if stall_detector.unchanged_for(progress.delivered) > DELIVERY_STALL_TIMEOUT {
-                let delivered = progress.delivered;
-                return Err(BenchError::DeliveriesStalled {
-                    delivered,
-                    expected,
-                    waited_s: DELIVERY_STALL_TIMEOUT.as_secs(),
-                });
+            if stall_detector.unchanged_for(delivered) > DELIVERY_STALL_TIMEOUT {
+                let waited_s = DELIVERY_STALL_TIMEOUT.as_secs();
+                return Err(BenchError::DeliveriesStalled { delivered, expected, waited_s });
             }
         }
+    }
+
+    /// Returns an error if a consumer task has exited. Consumers must run until the load stops them.
+    fn check_consumers(&mut self) -> Result<(), BenchError<E>> {
+        let Some(joined) = self.consumers.try_join_next() else { return Ok(()) };
+        joined?.and(Err(BenchError::Cancelled))
     }
 }
 
@@ -295,43 +288,25 @@ impl StallDetector {
     }
 }
 
-/// Returns an error if a consumer task has exited. Consumers must run until the load stops them.
-fn check_consumers<E: Error + 'static>(consumers: &mut ConsumerTasks<E>) -> Result<(), BenchError<E>> {
-    match consumers.try_join_next() {
-        None => Ok(()),
-        Some(joined) => joined.map_err(|_| BenchError::Cancelled)?.and(Err(BenchError::Cancelled)),
-    }
-}
-
-async fn merge_latencies<E: Error + 'static>(
-    mut consumers: ConsumerTasks<E>,
-) -> Result<LatencyHistogram, BenchError<E>> {
-    let mut merged = LatencyHistogram::new();
-    while let Some(joined) = consumers.join_next().await {
-        merged.merge(&joined.map_err(|_| BenchError::Cancelled)??);
-    }
-    Ok(merged)
-}
-
 fn build_report(
     load: &Load,
     producer_results: &[ProducerResult],
-    delivery_latency: LatencyHistogram,
+    delivery_latencies: &[LatencyHistogram],
     elapsed: Duration,
 ) -> Report {
-    let mut latency = LatencyHistogram::new();
-    producer_results.iter().for_each(|p| latency.merge(&p.latency));
-    let confirmed = producer_results.iter().map(|p| p.confirmed).sum();
+    let stats = |latency: LatencyHistogram, elapsed| {
+        StageStats::new(latency.count(), load.message_bytes, elapsed, &latency)
+    };
+    let (mut publish_latency, mut delivery_latency) = (LatencyHistogram::new(), LatencyHistogram::new());
+    producer_results.iter().for_each(|p| publish_latency.merge(&p.latency));
+    delivery_latencies.iter().for_each(|latency| delivery_latency.merge(latency));
     let publish_time = producer_results.iter().map(|p| p.elapsed).max().unwrap_or_default();
-    let flood = producer_results.iter().filter_map(|p| p.flood).reduce(FloodStats::merge);
     Report {
-        flood,
+        flood: producer_results.iter().filter_map(|p| p.flood).reduce(FloodStats::merge),
         producers: load.producers,
         window: load.window,
         message_bytes: load.message_bytes,
-        publish: StageStats::new(confirmed, load.message_bytes, publish_time, &latency),
-        deliver: (load.consumers > 0).then(|| {
-            StageStats::new(delivery_latency.count(), load.message_bytes, elapsed, &delivery_latency)
-        }),
+        publish: stats(publish_latency, publish_time),
+        deliver: (load.consumers > 0).then(|| stats(delivery_latency, elapsed)),
     }
 }

@@ -3,11 +3,11 @@
 
 use crate::error::BenchError;
 use crate::latency::LatencyHistogram;
-use crate::load::{Counters, Load, StopCondition};
+use crate::load::{Shared, StopCondition};
 use crate::pace::{Pace, ticks};
 use crate::payload::PayloadBuilder;
 use crate::report::FloodStats;
-use crate::target::{Producer, Target};
+use crate::target::Producer;
 use futures::stream::{StreamExt as _, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
@@ -20,7 +20,6 @@ use tokio::time::Instant;
 /// The measurements of one producer.
 #[derive(Debug)]
 pub(crate) struct ProducerResult {
-    pub(crate) confirmed: u64,
     pub(crate) latency: LatencyHistogram,
     /// The time from the first send to the last confirm.
     pub(crate) elapsed: Duration,
@@ -29,42 +28,36 @@ pub(crate) struct ProducerResult {
 }
 
 /// One producer and its share of the load.
-pub(crate) struct ProducerTask<T: Target> {
-    pub(crate) producer: T::Producer,
-    pub(crate) load: Arc<Load>,
-    pub(crate) topics: Arc<[String]>,
+pub(crate) struct ProducerTask<P> {
+    pub(crate) producer: P,
+    pub(crate) shared: Arc<Shared>,
     pub(crate) index: u32,
-    /// The start of the load. Send times in payloads are relative to it.
-    pub(crate) started: Instant,
 }
 
-type ConfirmOf<T> = <<T as Target>::Producer as Producer>::Confirm;
-type ConfirmSender<T> = mpsc::UnboundedSender<(Instant, ConfirmOf<T>)>;
-
-impl<T: Target + 'static> ProducerTask<T> {
+impl<P: Producer> ProducerTask<P> {
     /// Publishes until the load ends, then waits for the outstanding confirms.
-    pub(crate) async fn run(self, counters: Arc<Counters>) -> Result<ProducerResult, BenchError<T::Error>> {
-        if let Pace::Flood { per_second } = self.load.pace {
-            return self.flood(per_second, counters).await;
+    pub(crate) async fn run(self) -> Result<ProducerResult, BenchError<P::Error>> {
+        if let Pace::Flood { per_second } = self.shared.load.pace {
+            return self.flood(per_second).await;
         }
         let (sender, receiver) = mpsc::unbounded_channel();
         let started_at = Instant::now();
-        let confirms = tokio::spawn(await_confirms::<T>(receiver, counters, self.topics.len() > 1));
+        let confirms = tokio::spawn(await_confirms::<P>(receiver, Arc::clone(&self.shared)));
         let send_result = self.send_all(started_at, sender).await;
-        let (confirmed, latency) = confirms.await.map_err(|_| BenchError::Cancelled)??;
+        let latency = confirms.await??;
         send_result?;
-        Ok(ProducerResult { confirmed, latency, elapsed: started_at.elapsed(), flood: None })
+        Ok(ProducerResult { latency, elapsed: started_at.elapsed(), flood: None })
     }
 
     /// Publishes one message to each topic, so that opening sessions and finding leaders is not part of the
     /// measurement.
-    pub(crate) async fn warm_up(mut self, counters: Arc<Counters>) -> Result<Self, BenchError<T::Error>> {
-        let payloads = PayloadBuilder::new(self.load.message_bytes);
-        for topic in self.topics.iter() {
-            let payload = payloads.build(self.started.elapsed());
-            let send_result = self.producer.send(topic, &self.load.subject, payload).await;
+    pub(crate) async fn warm_up(mut self) -> Result<Self, BenchError<P::Error>> {
+        let payloads = PayloadBuilder::new(self.shared.load.message_bytes);
+        for topic in &self.shared.layout.topics {
+            let payload = payloads.build(self.shared.started.elapsed());
+            let send_result = self.producer.send(topic, &self.shared.load.subject, payload).await;
             send_result.map_err(BenchError::Publish)?.await.map_err(BenchError::Publish)?;
-            counters.confirmed.fetch_add(1, Ordering::Relaxed);
+            self.shared.confirmed.fetch_add(1, Ordering::Relaxed);
         }
         Ok(self)
     }
@@ -72,19 +65,18 @@ impl<T: Target + 'static> ProducerTask<T> {
     async fn send_all(
         mut self,
         started_at: Instant,
-        confirm_sender: ConfirmSender<T>,
-    ) -> Result<(), BenchError<T::Error>> {
-        let payloads = PayloadBuilder::new(self.load.message_bytes);
-        let subject = format!("{}.{}", self.load.subject, self.index);
+        confirm_sender: mpsc::UnboundedSender<(Instant, P::Confirm)>,
+    ) -> Result<(), BenchError<P::Error>> {
+        let payloads = PayloadBuilder::new(self.shared.load.message_bytes);
+        let subject = format!("{}.{}", self.shared.load.subject, self.index);
         let mut schedule = self.start_schedule(started_at);
-        let topics = Arc::clone(&self.topics);
-        for (count, topic) in (0..).zip(topics.iter().cycle()) {
+        for (count, topic) in (0..).zip(self.shared.layout.topics.iter().cycle()) {
             let send_time = match &mut schedule {
                 Some(due) => due.recv().await,
                 None => Some(Instant::now()).filter(|now| self.should_send(count, started_at, *now)),
             };
             let Some(send_time) = send_time else { return Ok(()) };
-            let payload = payloads.build(send_time.saturating_duration_since(self.started));
+            let payload = payloads.build(send_time.saturating_duration_since(self.shared.started));
             let confirm = self.producer.send(topic, &subject, payload).await.map_err(BenchError::Publish)?;
             // The window limits the length of this channel. If the channel is closed, a confirm has failed and the
             // confirm task returns that error.
@@ -97,18 +89,14 @@ impl<T: Target + 'static> ProducerTask<T> {
 
     /// Whether the producer should send another message after `count` messages.
     pub(crate) fn should_send(&self, count: u64, started_at: Instant, now: Instant) -> bool {
-        self.load.until.should_send(
-            self.load.producers,
-            self.index,
-            count,
-            now.saturating_duration_since(started_at),
-        )
+        let load = &self.shared.load;
+        load.until.should_send(load.producers, self.index, count, now.saturating_duration_since(started_at))
     }
 
     /// Starts the timer for [`Pace::OpenLoop`]. Returns `None` for other paces.
     fn start_schedule(&self, started_at: Instant) -> Option<mpsc::UnboundedReceiver<Instant>> {
-        let Pace::OpenLoop { per_second } = self.load.pace else { return None };
-        let (producers, index, until) = (self.load.producers.max(1), self.index, self.load.until);
+        let Pace::OpenLoop { per_second } = self.shared.load.pace else { return None };
+        let (producers, index, until) = (self.shared.load.producers, self.index, self.shared.load.until);
         let period = Duration::from_secs(1) * producers / per_second.max(1);
         // Stagger the producers evenly over one period.
         let offset = period * index / producers;
@@ -127,20 +115,19 @@ impl StopCondition {
     }
 }
 
-/// Awaits the confirms and returns their number and latencies.
+/// Awaits the confirms and returns their latencies.
 ///
-/// Set `any_order` if the messages go to several topics. Other brokers' clients free a slot in the window only when its
-/// confirm is polled, so awaiting confirms in order would let one slow topic block the others.
-async fn await_confirms<T: Target>(
-    mut sent: mpsc::UnboundedReceiver<(Instant, ConfirmOf<T>)>,
-    counters: Arc<Counters>,
-    any_order: bool,
-) -> Result<(u64, LatencyHistogram), BenchError<T::Error>> {
+/// They are awaited in any order if the messages go to several topics. Other brokers' clients free a slot in the window
+/// only when its confirm is polled, so awaiting confirms in order would let one slow topic block the others.
+async fn await_confirms<P: Producer>(
+    mut sent: mpsc::UnboundedReceiver<(Instant, P::Confirm)>,
+    shared: Arc<Shared>,
+) -> Result<LatencyHistogram, BenchError<P::Error>> {
     let mut latency = LatencyHistogram::new();
     let sent = poll_fn(|context| sent.poll_recv(context));
     let await_confirm =
-        |(send_time, confirm): (Instant, ConfirmOf<T>)| async move { confirm.await.map(|()| send_time) };
-    let confirmed = match any_order {
+        |(send_time, confirm): (Instant, P::Confirm)| async move { confirm.await.map(|()| send_time) };
+    let confirmed = match shared.layout.topics.len() > 1 {
         true => sent.map(await_confirm).buffer_unordered(usize::MAX).left_stream(),
         false => sent.then(await_confirm).right_stream(),
     };
@@ -149,9 +136,9 @@ async fn await_confirms<T: Target>(
     // and no confirm would be polled.
     while let Some(confirmed) = unconstrained(confirmed.next()).await {
         latency.record(confirmed.map_err(BenchError::Publish)?.elapsed());
-        counters.confirmed.fetch_add(1, Ordering::Relaxed);
+        shared.confirmed.fetch_add(1, Ordering::Relaxed);
     }
-    Ok((latency.count(), latency))
+    Ok(latency)
 }
 
 /// Returns one producer's share of `total`. The shares of all producers add up to `total`.

@@ -65,9 +65,13 @@ pub struct Quantiles {
 
 impl StageStats {
     /// Computes throughput and latency quantiles from a message count, the payload size and the elapsed time.
-    #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "rates are shown with three digits")]
-    pub fn new(messages: u64, message_bytes: usize, elapsed: Duration, latency: &LatencyHistogram) -> Self {
+    pub(crate) fn new(
+        messages: u64,
+        message_bytes: usize,
+        elapsed: Duration,
+        latency: &LatencyHistogram,
+    ) -> Self {
         // Report a rate of zero, not infinity, if no time has elapsed.
         let seconds = elapsed.as_secs_f64();
         let rate = if seconds > 0.0 { messages as f64 / seconds } else { 0.0 };

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use std::error::Error;
-use std::future::Future;
 
 /// A broker under test: it confirms the messages that it has stored and delivers them to consumers.
 pub trait Target: Send + Sync {
@@ -50,7 +49,7 @@ pub trait Target: Send + Sync {
 /// One connection that publishes.
 pub trait Producer: Send + 'static {
     /// The error type of the broker's client.
-    type Error;
+    type Error: Error + Send + 'static;
     /// Resolves once the message is confirmed.
     type Confirm: Future<Output = Result<(), Self::Error>> + Send + 'static;
 
@@ -69,7 +68,7 @@ pub trait Producer: Send + 'static {
 /// One connection that consumes.
 pub trait Consumer: Send + 'static {
     /// The error type of the broker's client.
-    type Error;
+    type Error: Error + Send + 'static;
 
     /// Receives the next delivery and acks it without waiting for the result. Returns `None` when the stream has ended.
     ///

@@ -24,44 +24,20 @@ pub(crate) struct AccessArgs {
     #[arg(help_heading = COMMON_OPTIONS, requires_all = ["access.ca", "access.cert_key"])]
     pub(crate) cert: Option<PathBuf>,
     /// Private key of the client certificate (PEM).
-    #[arg(
-        id = "access.cert_key",
-        long = "cert-key",
-        value_name = "PATH",
-        env = "QUORATE_CERT_KEY",
-        help_heading = COMMON_OPTIONS,
-        requires = "access.cert"
-    )]
+    #[arg(id = "access.cert_key", long = "cert-key", value_name = "PATH")]
+    #[arg(env = "QUORATE_CERT_KEY", help_heading = COMMON_OPTIONS, requires = "access.cert")]
     pub(crate) cert_key: Option<PathBuf>,
     /// Log in as this user, with the password from --password-file.
-    #[arg(
-        id = "access.user",
-        long = "user",
-        value_name = "NAME",
-        env = "QUORATE_USER",
-        help_heading = COMMON_OPTIONS,
-        requires = "access.password_file"
-    )]
+    #[arg(id = "access.user", long = "user", value_name = "NAME")]
+    #[arg(env = "QUORATE_USER", help_heading = COMMON_OPTIONS, requires = "access.password_file")]
     pub(crate) user: Option<String>,
     /// File that contains the password of --user.
-    #[arg(
-        id = "access.password_file",
-        long = "password-file",
-        value_name = "PATH",
-        env = "QUORATE_PASSWORD_FILE",
-        help_heading = COMMON_OPTIONS,
-        requires = "access.user"
-    )]
+    #[arg(id = "access.password_file", long = "password-file", value_name = "PATH")]
+    #[arg(env = "QUORATE_PASSWORD_FILE", help_heading = COMMON_OPTIONS, requires = "access.user")]
     pub(crate) password_file: Option<PathBuf>,
     /// Log in with the token in this file.
-    #[arg(
-        id = "access.token_file",
-        long = "token-file",
-        value_name = "PATH",
-        env = "QUORATE_TOKEN_FILE",
-        help_heading = COMMON_OPTIONS,
-        conflicts_with = "access.user"
-    )]
+    #[arg(id = "access.token_file", long = "token-file", value_name = "PATH")]
+    #[arg(env = "QUORATE_TOKEN_FILE", help_heading = COMMON_OPTIONS, conflicts_with = "access.user")]
     pub(crate) token_file: Option<PathBuf>,
     /// Allow sending passwords and tokens to other machines without TLS.
     #[arg(id = "access.insecure", long = "insecure", env = "QUORATE_INSECURE")]
@@ -125,10 +101,5 @@ impl ClusterTarget {
     /// Creates a target for a local cluster without TLS or authentication.
     pub(crate) fn without_auth(nodes: Vec<String>) -> Self {
         Self { nodes, options: ClientOptions::default(), arguments: Vec::new() }
-    }
-
-    /// Returns a copy of this target that connects only to `node`.
-    pub(crate) fn for_node(&self, node: &str) -> Self {
-        Self { nodes: vec![node.to_owned()], ..self.clone() }
     }
 }

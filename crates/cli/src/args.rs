@@ -35,27 +35,36 @@ pub(crate) enum Command {
     /// Run a three-node cluster on this machine, for development.
     Dev(dev::DevArgs),
     /// List the saved connection settings that --profile selects.
-    Profile(profile::ProfileArgs),
+    #[command(subcommand)]
+    Profile(profile::ProfileCommand),
     /// Print a tab completion script for a shell.
     Completion(completion::CompletionArgs),
     /// Describe the common options and the exit statuses.
     Options,
     /// Create, list, describe, configure and delete topics.
-    Topic(topic::TopicArgs),
+    #[command(subcommand)]
+    Topic(topic::TopicCommand),
     /// Create, list, describe, bind, unbind, purge and delete subscriptions.
-    Subscription(subscription::SubscriptionArgs),
+    #[command(subcommand)]
+    Subscription(subscription::SubscriptionCommand),
     /// Create, list and delete namespaces.
-    Namespace(namespace::NamespaceArgs),
+    #[command(subcommand)]
+    Namespace(namespace::NamespaceCommand),
     /// Limit the publish rate and streams of namespaces and users.
-    Quota(quota::QuotaArgs),
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
     /// List, show and delete producers.
-    Producer(producer::ProducerArgs),
+    #[command(subcommand)]
+    Producer(producer::ProducerCommand),
     /// Create, change, list and delete users.
-    User(user::UserArgs),
+    #[command(subcommand)]
+    User(user::UserCommand),
     /// Create, list, show and delete roles, which grant permissions to users.
-    Role(role::RoleArgs),
+    #[command(subcommand)]
+    Role(role::RoleCommand),
     /// Create signing keys and tokens.
-    Token(token::TokenArgs),
+    #[command(subcommand)]
+    Token(token::TokenCommand),
     /// Publish a message, the lines of standard input, or a file.
     Publish(publish::PublishArgs),
     /// Publish a message and print the consumer's reply.
@@ -71,7 +80,8 @@ pub(crate) enum Command {
     /// Print the retained messages of a topic without consuming them.
     Read(read::ReadArgs),
     /// Show the cluster's status, and add, drain or remove nodes.
-    Cluster(cluster::ClusterArgs),
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
     /// Save namespaces to a file while they are in use.
     Backup(backup::BackupArgs),
     /// Restore namespaces from a backup.
@@ -92,14 +102,8 @@ pub(crate) enum Command {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ClientArgs {
     /// Addresses of nodes; one reachable node is enough.
-    #[arg(
-        long,
-        value_name = "HOST:PORT,…",
-        env = "QUORATE_NODES",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:7411,127.0.0.1:7412,127.0.0.1:7413",
-        help_heading = COMMON_OPTIONS
-    )]
+    #[arg(long, value_name = "HOST:PORT,…", env = "QUORATE_NODES", value_delimiter = ',')]
+    #[arg(default_value = "127.0.0.1:7411,127.0.0.1:7412,127.0.0.1:7413", help_heading = COMMON_OPTIONS)]
     pub(crate) nodes: Vec<String>,
     /// Namespace of the topics and subscriptions.
     #[arg(long, value_name = "NAME", env = "QUORATE_NAMESPACE", default_value = "default")]

@@ -4,9 +4,10 @@ use crate::access::ClusterTarget;
 use crate::args::ClientArgs;
 use crate::failure::Failure;
 use crate::prove::SplitMix64;
+use parking_lot::Mutex;
 use quorate_client::{Client, ClientOptions};
-use quorate_types::{Entropy, NamespaceName};
-use std::sync::{Arc, Mutex, PoisonError};
+use quorate_types::Entropy;
+use std::sync::Arc;
 
 /// Returns a client for one command, after a node has answered.
 pub(crate) async fn connect(args: &ClientArgs) -> Result<Client, Failure> {
@@ -42,32 +43,23 @@ pub(crate) async fn clients_by_shard(client: &Client) -> Result<Vec<(Option<u32>
 }
 
 /// Returns a client that connects first to the node at `index`, and fails over to the other nodes.
-pub(crate) fn client_starting_at(cluster: &ClusterTarget, index: usize) -> Result<Client, Failure> {
-    client_in_namespace(cluster, index, NamespaceName::DEFAULT)
-}
-
-/// Like [`client_starting_at`], for a namespace other than `default`.
-pub(crate) fn client_in_namespace(
+pub(crate) fn client_starting_at(
     cluster: &ClusterTarget,
     index: usize,
     namespace: &str,
 ) -> Result<Client, Failure> {
-    let (entropy, namespace) = (Arc::new(FixedFirstEntropy::new(index as u64)), namespace.to_owned());
+    let first = index as u64;
+    let entropy = Arc::new(FixedFirstEntropy(Mutex::new((Some(first), SplitMix64::new(first)))));
+    let namespace = namespace.to_owned();
     Ok(Client::new(&cluster.nodes, ClientOptions { entropy, namespace, ..cluster.options.clone() })?)
 }
 
 /// A source of randomness whose first value is fixed. A client uses the first value to choose its first node.
 struct FixedFirstEntropy(Mutex<(Option<u64>, SplitMix64)>);
 
-impl FixedFirstEntropy {
-    fn new(index: u64) -> Self {
-        Self(Mutex::new((Some(index), SplitMix64::new(index))))
-    }
-}
-
 impl Entropy for FixedFirstEntropy {
     fn next_u64(&self) -> u64 {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.0.take().unwrap_or_else(|| state.1.next_u64())
     }
 }

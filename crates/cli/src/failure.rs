@@ -112,66 +112,50 @@ pub(crate) enum Failure {
 impl Failure {
     /// Returns the error code. Codes are stable, so that scripts can match them.
     pub(crate) fn code(&self) -> &'static str {
-        match self {
-            Self::Refused(refusal) => refusal.reason.code(),
-            Self::TimedOut { last, .. } => last.reason.code(),
-            Self::Nodes(_) | Self::Usage(_) => Reason::InvalidArgument.code(),
-            Self::NotConfirmed(_) => "NOT_CONFIRMED",
-            Self::NoReply(_) => "NO_REPLY",
-            Self::NotSettled { .. } => "NOT_SETTLED",
-            Self::Malformed { .. } => "MALFORMED_MESSAGE",
-            Self::Config(failure) => failure.code(),
-            Self::Exposed(error) => error.code(),
-            Self::Insecure { .. } => "INSECURE",
-            Self::Tls(_) | Self::Certificate(_) => "TLS_UNUSABLE",
-            Self::CannotStart { code, .. } => code,
-            Self::StorageFailed { .. } => Reason::StorageFailed.code(),
-            Self::Process(ProcessError::Exited { .. }) => "NODE_ENDED",
-            Self::Process(ProcessError::NotReady { .. }) => Reason::NotReady.code(),
-            Self::Process(_) | Self::Runtime { .. } => "PROCESS_FAILED",
-            Self::Ports(_) => "NO_PORTS",
-            Self::Input { .. } => "CANNOT_READ",
-            Self::Directory { .. } => "CANNOT_USE_DIRECTORY",
-            Self::Output(_) | Self::OutputClosed => "CANNOT_WRITE",
-            Self::Unhealthy { .. } => Reason::NotReady.code(),
-            Self::Bench(_) => "MEASUREMENT_FAILED",
-            Self::GuaranteeViolated(_) => "CHECK_FAILED",
-            Self::ClusterBroken(_) => "CLUSTER_BROKEN",
-            Self::ClusterDegraded(_) => "CLUSTER_DEGRADED",
-            Self::WaitTimedOut { .. } => "STILL_IN_PROGRESS",
-            Self::Inconclusive(_) => "INCONCLUSIVE",
-            Self::Interrupted => "INTERRUPTED",
-            Self::Backup(_) => "BACKUP_UNREADABLE",
-            Self::BackupInterrupted(_) => "BACKUP_INTERRUPTED",
-            Self::RestoreMismatch(_) => "RESTORE_DIFFERS",
-        }
+        self.code_and_exit().0
     }
 
     pub(crate) fn exit(&self) -> Exit {
+        self.code_and_exit().1
+    }
+
+    fn code_and_exit(&self) -> (&'static str, Exit) {
         match self {
-            Self::Refused(_) | Self::GuaranteeViolated(_) | Self::ClusterBroken(_) => Exit::Refused,
-            Self::Malformed { .. } | Self::RestoreMismatch(_) => Exit::Refused,
-            Self::Config(_) | Self::Exposed(_) | Self::Usage(_) | Self::Nodes(_) => Exit::Usage,
-            Self::Insecure { .. } => Exit::Usage,
-            Self::TimedOut { .. } | Self::NotConfirmed(_) | Self::NoReply(_) => Exit::Retryable,
-            Self::ClusterDegraded(_) | Self::WaitTimedOut { .. } => Exit::Retryable,
-            Self::Bench(_) | Self::Inconclusive(_) | Self::Interrupted | Self::BackupInterrupted(_) => {
-                Exit::Retryable
-            }
-            Self::NotSettled { .. } | Self::Unhealthy { .. } => Exit::Retryable,
-            Self::Process(ProcessError::NotReady { .. }) => Exit::Retryable,
-            Self::CannotStart { .. } | Self::Ports(_) => Exit::CannotStart,
+            Self::OutputClosed => ("CANNOT_WRITE", Exit::Success),
+            Self::Refused(refusal) => (refusal.reason.code(), Exit::Refused),
+            Self::Malformed { .. } => ("MALFORMED_MESSAGE", Exit::Refused),
+            Self::GuaranteeViolated(_) => ("CHECK_FAILED", Exit::Refused),
+            Self::ClusterBroken(_) => ("CLUSTER_BROKEN", Exit::Refused),
+            Self::RestoreMismatch(_) => ("RESTORE_DIFFERS", Exit::Refused),
+            Self::Nodes(_) | Self::Usage(_) => (Reason::InvalidArgument.code(), Exit::Usage),
+            Self::Config(failure) => (failure.code(), Exit::Usage),
+            Self::Exposed(error) => (error.code(), Exit::Usage),
+            Self::Insecure { .. } => ("INSECURE", Exit::Usage),
+            Self::TimedOut { last, .. } => (last.reason.code(), Exit::Retryable),
+            Self::NotConfirmed(_) => ("NOT_CONFIRMED", Exit::Retryable),
+            Self::NoReply(_) => ("NO_REPLY", Exit::Retryable),
+            Self::NotSettled { .. } => ("NOT_SETTLED", Exit::Retryable),
+            Self::Unhealthy { .. } => (Reason::NotReady.code(), Exit::Retryable),
+            Self::Process(ProcessError::NotReady { .. }) => (Reason::NotReady.code(), Exit::Retryable),
+            Self::Bench(_) => ("MEASUREMENT_FAILED", Exit::Retryable),
+            Self::ClusterDegraded(_) => ("CLUSTER_DEGRADED", Exit::Retryable),
+            Self::WaitTimedOut { .. } => ("STILL_IN_PROGRESS", Exit::Retryable),
+            Self::Inconclusive(_) => ("INCONCLUSIVE", Exit::Retryable),
+            Self::Interrupted => ("INTERRUPTED", Exit::Retryable),
+            Self::BackupInterrupted(_) => ("BACKUP_INTERRUPTED", Exit::Retryable),
+            Self::CannotStart { code, .. } => (code, Exit::CannotStart),
+            Self::Ports(_) => ("NO_PORTS", Exit::CannotStart),
             Self::Process(ProcessError::Exited { exit, .. }) => match exit.code() {
-                Some(code) if code == Exit::StorageFailed as i32 => Exit::StorageFailed,
-                _ => Exit::CannotStart,
+                Some(code) if code == Exit::StorageFailed as i32 => ("NODE_ENDED", Exit::StorageFailed),
+                _ => ("NODE_ENDED", Exit::CannotStart),
             },
-            Self::StorageFailed { .. } => Exit::StorageFailed,
-            Self::Process(_) | Self::Input { .. } | Self::Directory { .. } | Self::Backup(_) => {
-                Exit::LocalFailure
-            }
-            Self::Tls(_) | Self::Certificate(_) => Exit::LocalFailure,
-            Self::Output(_) | Self::Runtime { .. } => Exit::LocalFailure,
-            Self::OutputClosed => Exit::Success,
+            Self::StorageFailed { .. } => (Reason::StorageFailed.code(), Exit::StorageFailed),
+            Self::Process(_) | Self::Runtime { .. } => ("PROCESS_FAILED", Exit::LocalFailure),
+            Self::Tls(_) | Self::Certificate(_) => ("TLS_UNUSABLE", Exit::LocalFailure),
+            Self::Input { .. } => ("CANNOT_READ", Exit::LocalFailure),
+            Self::Directory { .. } => ("CANNOT_USE_DIRECTORY", Exit::LocalFailure),
+            Self::Output(_) => ("CANNOT_WRITE", Exit::LocalFailure),
+            Self::Backup(_) => ("BACKUP_UNREADABLE", Exit::LocalFailure),
         }
     }
 }
@@ -192,25 +176,15 @@ pub(crate) fn describe_process_error(error: &ProcessError) -> String {
 
 impl From<EnvironmentError> for Failure {
     fn from(error: EnvironmentError) -> Self {
-        match error {
-            EnvironmentError::Disk(error) => error.into(),
-            EnvironmentError::TokenKeys(error) => {
-                Self::CannotStart { code: "TOKEN_KEYS_UNUSABLE", message: error.to_string() }
+        let (code, message) = match error {
+            EnvironmentError::Disk(error @ DiskOpenError::Locked { .. }) => {
+                ("DATA_DIR_IN_USE", error.to_string())
             }
-            EnvironmentError::Tls(error) => {
-                Self::CannotStart { code: "TLS_UNUSABLE", message: error.to_string() }
-            }
-        }
-    }
-}
-
-impl From<DiskOpenError> for Failure {
-    fn from(error: DiskOpenError) -> Self {
-        let code = match &error {
-            DiskOpenError::Locked { .. } => "DATA_DIR_IN_USE",
-            DiskOpenError::Io { .. } => "DATA_DIR_UNUSABLE",
+            EnvironmentError::Disk(error) => ("DATA_DIR_UNUSABLE", error.to_string()),
+            EnvironmentError::TokenKeys(error) => ("TOKEN_KEYS_UNUSABLE", error.to_string()),
+            EnvironmentError::Tls(error) => ("TLS_UNUSABLE", error.to_string()),
         };
-        Self::CannotStart { code, message: error.to_string() }
+        Self::CannotStart { code, message }
     }
 }
 
@@ -244,19 +218,16 @@ impl From<RecoveryError> for Failure {
 impl From<quorate_node::Failure> for Failure {
     fn from(failure: quorate_node::Failure) -> Self {
         let message = failure.to_string();
-        match failure {
-            quorate_node::Failure::Consensus(cause) if cause.is_damage() => {
-                Self::CannotStart { code: "DATA_DAMAGED", message }
-            }
-            quorate_node::Failure::Consensus(_) => Self::StorageFailed { message },
+        let code = match failure {
+            quorate_node::Failure::Consensus(cause) if cause.is_damage() => "DATA_DAMAGED",
+            quorate_node::Failure::Consensus(_) => return Self::StorageFailed { message },
             quorate_node::Failure::WrongCluster { .. }
             | quorate_node::Failure::Recovered { .. }
-            | quorate_node::Failure::LeftBehind { .. } => {
-                Self::CannotStart { code: Reason::WrongCluster.code(), message }
-            }
-            quorate_node::Failure::Removed => Self::CannotStart { code: Reason::NodeRemoved.code(), message },
-            quorate_node::Failure::Start(_) => Self::CannotStart { code: "CANNOT_START", message },
-        }
+            | quorate_node::Failure::LeftBehind { .. } => Reason::WrongCluster.code(),
+            quorate_node::Failure::Removed => Reason::NodeRemoved.code(),
+            quorate_node::Failure::Start(_) => "CANNOT_START",
+        };
+        Self::CannotStart { code, message }
     }
 }
 

@@ -3,76 +3,28 @@
 use crate::args::{COMMON_OPTIONS, Cli, ClientArgs};
 use clap::{Arg, Args, Command, CommandFactory};
 
-/// A heading of the overview, and the name and summary of each command under it.
-type CommandGroup = (&'static str, &'static [(&'static str, &'static str)]);
+/// The commands in the overview, in 80 columns. The left half has the commands that a beginner needs first.
+const COMMANDS: &str = "\
+Start                                     Cluster
+  dev           Run a local cluster         serve    Run one node
+  profile       List saved clusters         cluster  Show status, manage nodes
+  completion    Set up tab completion       top      Watch live rates
+Messages                                    health   Check one node
+  publish       Publish messages            bench    Measure performance
+  consume       Print and ack messages      prove    Test for message loss
+  read          Print without consuming   Access
+  request       Publish, await a reply      user     Manage users
+  move          Move messages to a topic    role     Manage permissions
+  redrive       Redeliver dead letters      token    Create keys and tokens
+  discard       Delete dead letters         quota    Limit rates and streams
+Topics and subscriptions                  Backup
+  topic         Manage topics               backup   Save namespaces to a file
+  subscription  Manage subscriptions        restore  Restore a backup
+  namespace     Manage namespaces           export   Write messages as JSON
+  producer      Manage named publishers     import   Publish messages from JSON";
 
-/// The left column of the overview, with the commands that a beginner needs first.
-const LEFT_COLUMN: &[CommandGroup] = &[
-    (
-        "Start",
-        &[
-            ("dev", "Run a local cluster"),
-            ("profile", "List saved clusters"),
-            ("completion", "Set up tab completion"),
-        ],
-    ),
-    (
-        "Messages",
-        &[
-            ("publish", "Publish messages"),
-            ("consume", "Print and ack messages"),
-            ("read", "Print without consuming"),
-            ("request", "Publish, await a reply"),
-            ("move", "Move messages to a topic"),
-            ("redrive", "Redeliver dead letters"),
-            ("discard", "Delete dead letters"),
-        ],
-    ),
-    (
-        "Topics and subscriptions",
-        &[
-            ("topic", "Manage topics"),
-            ("subscription", "Manage subscriptions"),
-            ("namespace", "Manage namespaces"),
-            ("producer", "Manage named publishers"),
-        ],
-    ),
-];
-
-const RIGHT_COLUMN: &[CommandGroup] = &[
-    (
-        "Cluster",
-        &[
-            ("serve", "Run one node"),
-            ("cluster", "Show status, manage nodes"),
-            ("top", "Watch live rates"),
-            ("health", "Check one node"),
-            ("bench", "Measure performance"),
-            ("prove", "Test for message loss"),
-        ],
-    ),
-    (
-        "Access",
-        &[
-            ("user", "Manage users"),
-            ("role", "Manage permissions"),
-            ("token", "Create keys and tokens"),
-            ("quota", "Limit rates and streams"),
-        ],
-    ),
-    (
-        "Backup",
-        &[
-            ("backup", "Save namespaces to a file"),
-            ("restore", "Restore a backup"),
-            ("export", "Write messages as JSON"),
-            ("import", "Publish messages from JSON"),
-        ],
-    ),
-];
-
-/// Width of the left column in characters: half of a terminal with 80 columns, and a gap.
-const LEFT_WIDTH: usize = 42;
+/// The headings in [`COMMANDS`], which are printed in bold.
+const HEADINGS: [&str; 6] = ["Start", "Messages", "Topics and subscriptions", "Cluster", "Access", "Backup"];
 
 /// clap removes these styles when the output is not a terminal.
 const BOLD: &str = "\x1b[1m";
@@ -113,31 +65,17 @@ pub(crate) fn render_common_options(page: Command) -> String {
 }
 
 fn overview() -> String {
-    let (left, right) = (column(LEFT_COLUMN), column(RIGHT_COLUMN));
-    let mut text = format!(
-        "Quorate is a clustered, durable publish/subscribe broker.\n\
-         {BOLD}Usage:{RESET} quorate <COMMAND> [OPTIONS]     New here? Start with `quorate dev`.\n\n"
-    );
-    for row in 0..left.len().max(right.len()) {
-        let [left, right] = [&left, &right].map(|column| column.get(row).map_or("", String::as_str));
-        let padding = LEFT_WIDTH.saturating_sub(left.replace(BOLD, "").replace(RESET, "").len());
-        text += &format!("{left}{:padding$}{right}\n", "");
+    let mut commands = COMMANDS.to_owned();
+    for heading in HEADINGS {
+        commands = commands.replace(heading, &format!("{BOLD}{heading}{RESET}"));
     }
-    text + &format!(
-        "\n{BOLD}Common options:{RESET} --nodes, --profile, --namespace, --output, --help, --version\n\
+    format!(
+        "Quorate is a clustered, durable publish/subscribe broker.\n\
+         {BOLD}Usage:{RESET} quorate <COMMAND> [OPTIONS]     New here? Start with `quorate dev`.\n\n\
+         {commands}\n\n\
+         {BOLD}Common options:{RESET} --nodes, --profile, --namespace, --output, --help, --version\n\
          See `quorate options` for all of them, and for the exit statuses.\n"
     )
-}
-
-fn column(groups: &[CommandGroup]) -> Vec<String> {
-    let names = groups.iter().flat_map(|(_, commands)| commands.iter().map(|(name, _)| name.len()));
-    let width = names.max().unwrap_or_default();
-    let mut lines = Vec::new();
-    for (heading, commands) in groups {
-        lines.push(format!("{BOLD}{heading}{RESET}"));
-        lines.extend(commands.iter().map(|(name, summary)| format!("  {name:width$}  {summary}")));
-    }
-    lines
 }
 
 /// Replaces the descriptions of the common options by a list of their names at the end of the help.
@@ -171,8 +109,10 @@ mod tests {
     fn overview_lists_every_command_once() {
         let cli = Cli::command();
         let mut commands: Vec<&str> = cli.get_subcommands().map(Command::get_name).collect();
-        let groups = LEFT_COLUMN.iter().chain(RIGHT_COLUMN);
-        let mut listed: Vec<&str> = groups.flat_map(|(_, commands)| commands.iter().map(|c| c.0)).collect();
+        // The right half starts in column 42. Commands are indented, and headings are not.
+        let halves = COMMANDS.lines().flat_map(|line| <[&str; 2]>::from(line.split_at(42)));
+        let mut listed: Vec<&str> =
+            halves.filter_map(|half| half.strip_prefix("  ")?.split(' ').next()).collect();
         // The last line of the overview names this command.
         listed.push("options");
         commands.sort_unstable();

@@ -61,13 +61,13 @@ struct Line {
     payload_base64: Option<String>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     message_id: String,
-    #[serde(default, skip_serializing_if = "is_none")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     ttl_ms: u64,
-    #[serde(default, skip_serializing_if = "is_none")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     deliver_at_ms: u64,
-    #[serde(default, skip_serializing_if = "is_none")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     delay_ms: u64,
-    #[serde(default, skip_serializing_if = "is_lowest")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     priority: u8,
 }
 
@@ -81,14 +81,8 @@ struct Header {
     value_base64: Option<String>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
-fn is_none(ms: &u64) -> bool {
-    *ms == 0
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
-fn is_lowest(priority: &u8) -> bool {
-    *priority == 0
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 /// Encodes a message as a line, without a line feed.
@@ -125,11 +119,8 @@ pub(crate) fn encode(location: Location, message: Message) -> Result<Vec<u8>, Li
 /// [`LineError`] if the line is not a valid message.
 pub(crate) fn decode(line: &[u8]) -> Result<Message, LineError> {
     let line: Line = serde_json::from_slice(line)?;
-    let header = |header: Header| {
-        Ok::<_, LineError>((
-            header.name,
-            decode_bytes("a header's value", header.value, header.value_base64)?,
-        ))
+    let header = |Header { name, value, value_base64 }| {
+        decode_bytes("a header's value", value, value_base64).map(|value| (name, value))
     };
     Ok(Message {
         subject: line.subject,

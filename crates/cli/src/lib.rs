@@ -8,6 +8,7 @@ mod args;
 mod clients;
 mod commands;
 mod config;
+mod counters;
 mod environment;
 mod failure;
 #[cfg(test)]

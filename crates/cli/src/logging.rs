@@ -45,11 +45,8 @@ struct JsonWithNodeId {
 
 impl JsonWithNodeId {
     fn new(node: u64) -> Self {
-        Self {
-            node,
-            line: format::format().json().flatten_event(true),
-            is_terminal: std::io::stderr().is_terminal(),
-        }
+        let line = format::format().json().flatten_event(true);
+        Self { node, line, is_terminal: std::io::stderr().is_terminal() }
     }
 }
 
@@ -79,15 +76,16 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use parking_lot::Mutex;
     use std::io::{self, Write};
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     #[derive(Clone, Default)]
     struct Lines(Arc<Mutex<Vec<u8>>>);
 
     impl Write for Lines {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -104,7 +102,7 @@ mod tests {
             .json()
             .event_format(JsonWithNodeId::new(7));
         tracing::subscriber::with_default(logs.finish(), || tracing::warn!(group = 3, "no leader"));
-        let line: serde_json::Value = serde_json::from_slice(&lines.0.lock().unwrap()).unwrap();
+        let line: serde_json::Value = serde_json::from_slice(&lines.0.lock()).unwrap();
         assert_eq!(
             (&line["node_id"], &line["group"], &line["level"]),
             (&7.into(), &3.into(), &"WARN".into())

@@ -1,14 +1,12 @@
 //! Formats messages as text and as JSON, and parses headers from the command line.
 
 use crate::output::insert_bytes_field;
-use quorate_client::Message;
-use serde_json::{Map, Value, json};
+use quorate_client::{Message, StoredMessage};
+use serde_json::{Value, json};
 
 /// Returns the payload followed by a line feed.
 pub(crate) fn raw_line(message: &Message) -> Vec<u8> {
-    let mut line = message.payload.to_vec();
-    line.push(b'\n');
-    line
+    [&message.payload[..], b"\n"].concat()
 }
 
 /// Formats a message as text: topic and offset, subject, key and dead-letter reason if it has them, and payload.
@@ -27,37 +25,31 @@ pub(crate) fn message_line(topic: &str, offset: u64, message: &Message) -> Strin
 }
 
 /// Returns the JSON output for a stored message.
-pub(crate) fn message_document(
-    topic: &str,
-    offset: u64,
-    timestamp_ms: u64,
-    message: &Message,
-) -> Map<String, Value> {
-    let mut document = Map::new();
-    document.insert("topic".to_owned(), topic.into());
-    document.insert("offset".to_owned(), offset.into());
-    document.insert("timestamp_ms".to_owned(), timestamp_ms.into());
-    insert_content(&mut document, message);
+pub(crate) fn message_document(topic: &str, stored: &StoredMessage) -> Value {
+    let mut document = content_document(&stored.message);
+    document["topic"] = topic.into();
+    document["offset"] = stored.offset.into();
+    document["timestamp_ms"] = stored.timestamp.get().into();
     document
 }
 
-/// Adds the subject, key, id, headers and payload of a message to a JSON object.
-pub(crate) fn insert_content(document: &mut Map<String, Value>, message: &Message) {
-    document.insert("subject".to_owned(), message.subject.clone().into());
-    insert_bytes_field(document, "key", &message.key);
+/// Returns the subject, key, id, headers and payload of a message as a JSON object.
+pub(crate) fn content_document(message: &Message) -> Value {
+    let mut document = json!({ "subject": message.subject });
+    insert_bytes_field(&mut document, "key", &message.key);
     if !message.message_id.is_empty() {
-        document.insert("message_id".to_owned(), message.message_id.clone().into());
+        document["message_id"] = message.message_id.as_str().into();
     }
     if !message.headers.is_empty() {
         let headers = message.headers.iter().map(|(name, value)| {
-            let mut header = Map::new();
-            header.insert("name".to_owned(), json!(name));
+            let mut header = json!({ "name": name });
             insert_bytes_field(&mut header, "value", value);
-            Value::Object(header)
+            header
         });
-        document.insert("headers".to_owned(), headers.collect());
+        document["headers"] = headers.collect();
     }
-    insert_bytes_field(document, "payload", &message.payload);
+    insert_bytes_field(&mut document, "payload", &message.payload);
+    document
 }
 
 /// Parses the value of `--header`.
@@ -74,7 +66,8 @@ mod tests {
     fn message_is_formatted_as_text_and_json() {
         let message = Message::new("a book").subject("7.paid").header("h", "v");
         assert_eq!(message_line("orders", 3, &message), "orders@3  7.paid  a book");
-        let document = Value::Object(message_document("orders", 3, 5, &message));
+        let stored = StoredMessage { offset: 3, shard: 0, timestamp: quorate_types::Millis::new(5), message };
+        let document = message_document("orders", &stored);
         assert_eq!(document["payload"], "a book");
         assert_eq!(document["headers"], json!([{ "name": "h", "value": "v" }]));
     }

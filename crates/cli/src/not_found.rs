@@ -8,7 +8,7 @@ use crate::clients::lazy_client;
 use crate::failure::Failure;
 use crate::parse::Invocation;
 use crate::suggest;
-use quorate_client::{CallError, Client, Reason, Refusal};
+use quorate_client::{Reason, Refusal};
 use quorate_types::NamespaceName;
 use std::time::Duration;
 
@@ -64,10 +64,8 @@ const KINDS: &[Kind] = &[
 pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failure {
     let (Failure::Refused(refusal), Some(client)) = (&failure, &invocation.client) else { return failure };
     let Some(kind) = KINDS.iter().find(|kind| kind.reason == refusal.reason) else { return failure };
-    let existing = tokio::time::timeout(LIST_TIMEOUT, list_existing_names(kind, client, invocation))
-        .await
-        .ok()
-        .flatten();
+    let listing = list_existing_names(kind.reason, client, invocation);
+    let existing = tokio::time::timeout(LIST_TIMEOUT, listing).await.ok().and_then(Result::ok);
     let typed = kind.arguments.iter().flat_map(|id| invocation.values(id));
     let Some(name) = missing_name(typed, &refusal.message, existing.as_deref()) else {
         // The object was just created, exists on other shards only, or was not named on the command line.
@@ -131,12 +129,12 @@ impl Kind {
     }
 }
 
-async fn list_existing_names(kind: &Kind, args: &ClientArgs, invocation: &Invocation) -> Option<Vec<String>> {
-    let client = lazy_client(args).ok()?;
-    fetch_names(&client, kind.reason, invocation.values("subscription").next().unwrap_or_default()).await.ok()
-}
-
-async fn fetch_names(client: &Client, reason: Reason, subscription: &str) -> Result<Vec<String>, CallError> {
+async fn list_existing_names(
+    reason: Reason,
+    args: &ClientArgs,
+    invocation: &Invocation,
+) -> Result<Vec<String>, Failure> {
+    let client = lazy_client(args)?;
     Ok(match reason {
         Reason::TopicNotFound => client.topics().await?.into_iter().map(|topic| topic.name).collect(),
         Reason::SubscriptionNotFound => client.subscriptions().await?.into_iter().map(|s| s.name).collect(),
@@ -149,6 +147,7 @@ async fn fetch_names(client: &Client, reason: Reason, subscription: &str) -> Res
             std::iter::once("admin".to_owned()).chain(created).collect()
         }
         Reason::MarkNotFound => {
+            let subscription = invocation.values("subscription").next().unwrap_or_default();
             client.describe_subscription(subscription).await?.marks.into_iter().map(|m| m.name).collect()
         }
         _ => Vec::new(),

@@ -44,14 +44,14 @@ impl Output {
         if self.is_json() { self.document(document) } else { self.text(text) }
     }
 
-    /// Writes a list: a table in the text format, or an array of `documents` in the JSON format.
-    pub(crate) fn table(
+    /// Writes a list: a table in the text format, or an array of documents in the JSON format.
+    pub(crate) fn list<T>(
         self,
-        header: &[&str],
-        rows: Vec<Vec<String>>,
-        documents: &[Value],
+        items: &[T],
+        columns: &[Column<T>],
+        document: fn(&T) -> Value,
     ) -> Result<(), Failure> {
-        if self.is_json() { self.document(&documents) } else { self.text(table(header, rows)) }
+        self.result(table_of(columns, items), &items.iter().map(document).collect::<Value>())
     }
 
     /// Writes one line that contains text from other users. On a terminal, that text cannot start a new line.
@@ -99,18 +99,18 @@ impl Output {
         }
     }
 
-    /// Writes the error of a failed command to standard error.
-    pub(crate) fn failure(self, failure: &Failure) {
-        if failure.exit() == Exit::Success {
-            return;
-        }
-        let (code, message, exit) = (failure.code(), failure.to_string(), failure.exit() as u8);
+    /// Writes the error of a failed command to standard error, and returns the command's exit status.
+    pub(crate) fn failure(self, failure: &Failure) -> Exit {
+        let (code, message, exit) = (failure.code(), failure.to_string(), failure.exit());
         let line = if self.is_json() {
-            json!({ "error": { "code": code, "message": message, "exit": exit } }).to_string()
+            json!({ "error": { "code": code, "message": message, "exit": exit as u8 } }).to_string()
         } else {
             format!("error: {code}: {message}")
         };
-        write_to_stderr(&line);
+        if exit != Exit::Success {
+            write_to_stderr(&line);
+        }
+        exit
     }
 
     /// Returns a spinner for work of unknown length. It is visible only if standard error is a terminal.
@@ -156,30 +156,35 @@ fn write_to_stderr(text: &str) {
     let _ = writeln!(stderr, "{text}");
 }
 
+/// A column of a table: its heading, and the function that formats an item's cell.
+pub(crate) type Column<T> = (&'static str, fn(&T) -> String);
+
+/// Formats a [`table`] with one row for each item.
+pub(crate) fn table_of<'a, T: 'a>(columns: &[Column<T>], items: impl IntoIterator<Item = &'a T>) -> String {
+    let header: Vec<&str> = columns.iter().map(|(heading, _)| *heading).collect();
+    let row = |item| columns.iter().map(|(_, cell)| cell(item)).collect();
+    table(&header, items.into_iter().map(row).collect())
+}
+
 /// Formats a table without borders, so that it is easy to read and to process with tools such as `cut`.
 pub(crate) fn table(header: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
-    table
-        .load_style(presets::NOTHING)
-        .set_content_arrangement(ContentArrangement::Disabled)
-        .set_header(header);
-    for row in rows {
-        table.add_row(row);
-    }
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
+    table.set_header(header).add_rows(rows);
     // Remove the padding that would separate the first column from a border.
     let lines = table.lines().map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned());
     lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Inserts `bytes` as the string field `name` if they are UTF-8, and otherwise in hexadecimal as `{name}_hex`.
-pub(crate) fn insert_bytes_field(document: &mut serde_json::Map<String, Value>, name: &str, bytes: &[u8]) {
+pub(crate) fn insert_bytes_field(document: &mut Value, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
-        Ok(text) => document.insert(name.to_owned(), text.into()),
+        Ok(text) => document[name] = text.into(),
         Err(_) => {
             let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
-            document.insert(format!("{name}_hex"), hex.into())
+            document[format!("{name}_hex")] = hex.into();
         }
-    };
+    }
 }
 
 #[cfg(test)]
@@ -198,9 +203,9 @@ mod tests {
 
     #[test]
     fn binary_bytes_are_written_as_hexadecimal() {
-        let mut document = serde_json::Map::new();
+        let mut document = json!({});
         insert_bytes_field(&mut document, "key", b"abc");
         insert_bytes_field(&mut document, "payload", &[0xff, 0x00]);
-        assert_eq!(Value::Object(document), json!({ "key": "abc", "payload_hex": "ff00" }));
+        assert_eq!(document, json!({ "key": "abc", "payload_hex": "ff00" }));
     }
 }

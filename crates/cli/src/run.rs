@@ -1,6 +1,7 @@
 //! The entry point: parses the command line, dispatches to the command and turns its result into an exit status.
 
 use crate::args::{Cli, Command};
+use crate::commands::profile::ProfileCommand;
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
 use crate::parse::{Invocation, ParseError, parse};
@@ -10,7 +11,6 @@ use std::pin::Pin;
 use std::process::ExitCode;
 
 /// Parses the command line, runs the command and returns its exit status.
-#[must_use]
 pub fn main() -> ExitCode {
     let (cli, invocation) = match parse(std::env::args_os().collect()) {
         Ok(parsed) => parsed,
@@ -19,18 +19,12 @@ pub fn main() -> ExitCode {
             let _ = error.print();
             return if error.use_stderr() { Exit::Usage.into() } else { Exit::Success.into() };
         }
-        Err(ParseError::Profile(output, failure)) => {
-            output.failure(&failure);
-            return failure.exit().into();
-        }
+        Err(ParseError::Profile(output, failure)) => return output.failure(&failure).into(),
     };
     let output = Output::new(cli.output);
     match run(cli, &invocation, output) {
         Ok(()) => Exit::Success.into(),
-        Err(failure) => {
-            output.failure(&failure);
-            failure.exit().into()
-        }
+        Err(failure) => output.failure(&failure).into(),
     }
 }
 
@@ -39,7 +33,7 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         // `serve` builds its own runtime, with the configured number of threads.
         Command::Serve(args) => return commands::serve::run(*args, output),
         Command::Token(args) => return commands::token::run(args, output),
-        Command::Profile(args) => return commands::profile::run(&args, output),
+        Command::Profile(ProfileCommand::List) => return commands::profile::list(output),
         Command::Completion(args) => return commands::completion::run(&args, output),
         Command::Options => return output.text(help::common_options()),
         Command::Health(args) => Box::pin(commands::health::run(args, output)),

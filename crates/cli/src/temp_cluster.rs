@@ -7,15 +7,15 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// Time limit for the nodes to become ready. A cluster forms in a second or two, but a busy machine needs longer.
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time after which a stopping node is killed. A node needs up to 10 s for a graceful shutdown.
-const STOP_TIMEOUT: Duration = Duration::from_secs(12);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Node processes and their data directory. Dropping it kills the nodes and deletes the directory.
 pub(crate) struct TempCluster {
     pub(crate) processes: LocalCluster,
-    directory: TempDir,
+    pub(crate) directory: TempDir,
     /// Time from the start of the first process until the last node was ready.
     pub(crate) startup_time: Duration,
 }
@@ -29,12 +29,9 @@ impl TempCluster {
         parent: Option<&Path>,
         arguments: &[&str],
     ) -> Result<Self, Failure> {
-        let mut builder = tempfile::Builder::new();
-        builder.prefix("quorate-throwaway-");
-        let parent_directory = parent.map_or_else(std::env::temp_dir, Path::to_owned);
-        let directory = builder
-            .tempdir_in(&parent_directory)
-            .map_err(|source| Failure::Directory { path: parent_directory, source })?;
+        let parent = parent.map_or_else(std::env::temp_dir, Path::to_owned);
+        let directory = TempDir::with_prefix_in("quorate-throwaway-", &parent);
+        let mut directory = directory.map_err(|source| Failure::Directory { path: parent, source })?;
         let spec = ClusterSpec {
             binary: current_binary()?,
             directory: directory.path().to_owned(),
@@ -46,17 +43,10 @@ impl TempCluster {
         let mut startup_time = Duration::ZERO;
         let ready =
             processes.wait_ready(READY_TIMEOUT, |_, elapsed| startup_time = startup_time.max(elapsed)).await;
-        let mut cluster = Self { processes, directory, startup_time };
-        if let Err(error) = ready {
-            // Keep the directory, because the error refers to a log file in it.
-            cluster.directory.disable_cleanup(true);
-            return Err(error.into());
-        }
-        Ok(cluster)
-    }
-
-    pub(crate) fn directory(&self) -> &Path {
-        self.directory.path()
+        // After a failure, keep the directory, because the error refers to a log file in it.
+        directory.disable_cleanup(ready.is_err());
+        ready?;
+        Ok(Self { processes, directory, startup_time })
     }
 
     /// Stops the nodes and deletes the directory. With `keep`, keeps the directory and returns its path.

@@ -1,31 +1,16 @@
 //! [`Client`] methods that manage namespaces, topics, subscriptions, bindings and producers.
 
 use crate::channel::Channel;
-use crate::client::{CallOutcome, Client};
-use crate::error::CallError;
-use crate::layout::is_wrong_shard;
+use crate::client::Client;
+use crate::error::{CallError, is_refused};
 use crate::options::{SeekTo, Start};
 use quorate_types::Reason;
-use quorate_wire::v1::admin_client::AdminClient;
-use quorate_wire::{CLIENT_BYTES_MAX, v1};
-use std::future::Future;
-use tonic::{Response, Status};
+use quorate_wire::v1;
 
 /// Page size of list calls: the maximum that nodes allow.
 const PAGE_SIZE: u32 = 1_000;
 
 impl Client {
-    /// Calls the admin service with retries. `attempt` sends the request to one node.
-    pub(crate) async fn admin<Q, T, F, A>(&self, request: Q, attempt: F) -> CallOutcome<T>
-    where
-        Q: Clone + prost::Message,
-        F: Fn(AdminClient<Channel>, Q) -> A,
-        A: Future<Output = Result<Response<T>, Status>>,
-    {
-        let client = |channel| AdminClient::new(channel).max_decoding_message_size(CLIENT_BYTES_MAX);
-        self.call(request, |channel, request| attempt(client(channel), request)).await
-    }
-
     /// Creates a namespace. The number of shards cannot be changed later. Succeeds if the namespace already exists with
     /// the same number of shards.
     ///
@@ -33,8 +18,8 @@ impl Client {
     /// [`CallError`]: `NAMESPACE_EXISTS`, `INVALID_ARGUMENT`, or no answer.
     pub async fn create_namespace(&self, namespace: &str, shards: u32) -> Result<v1::Namespace, CallError> {
         let request = v1::CreateNamespaceRequest { namespace: namespace.to_owned(), shards };
-        let call = self.admin(request, async |mut admin, r| admin.create_namespace(r).await);
-        call.await.result.map(|response| response.namespace.unwrap_or_default())
+        let response = self.call(request, async |node, r| node.admin().create_namespace(r).await).await?;
+        Ok(response.namespace.unwrap_or_default())
     }
 
     /// Deletes an empty namespace. After a timeout, the deletion may be incomplete. The namespace then refuses new
@@ -44,8 +29,11 @@ impl Client {
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `NAMESPACE_NOT_EMPTY`, or no answer.
     pub async fn delete_namespace(&self, namespace: &str) -> Result<(), CallError> {
         let request = v1::DeleteNamespaceRequest { namespace: namespace.to_owned() };
-        let response = self.admin(request, async |mut admin, r| admin.delete_namespace(r).await);
-        ignore_not_found_on_retry(response.await, Reason::NamespaceNotFound)
+        let outcome =
+            self.call_with_outcome(request, async |node, r| node.admin().delete_namespace(r).await).await;
+        // If the delete was retried, the earlier attempt may have succeeded.
+        let is_deleted = outcome.retried && is_refused(&outcome.result, Reason::NamespaceNotFound);
+        if is_deleted { Ok(()) } else { outcome.result.map(drop) }
     }
 
     /// Lists all namespaces, sorted by name.
@@ -55,8 +43,8 @@ impl Client {
     pub async fn namespaces(&self) -> Result<Vec<v1::Namespace>, CallError> {
         let page = |after| async move {
             let request = v1::ListNamespacesRequest { after, limit: PAGE_SIZE };
-            let response = self.admin(request, async |mut admin, r| admin.list_namespaces(r).await);
-            response.await.result.map(|page| (page.namespaces, page.has_more))
+            let page = self.call(request, async |node, r| node.admin().list_namespaces(r).await).await?;
+            Ok((page.namespaces, page.has_more))
         };
         all_pages(|item: &v1::Namespace| &item.name, page).await
     }
@@ -66,13 +54,9 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `TOPIC_EXISTS`, `LIMIT_REACHED`, `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
     pub async fn create_topic(&self, topic: &str, config: v1::TopicConfig) -> Result<(), CallError> {
-        let request = v1::CreateTopicRequest {
-            namespace: self.namespace_name(),
-            topic: topic.to_owned(),
-            config: Some(config),
-            ..Default::default()
-        };
-        self.change(request, async |mut admin, r| admin.create_topic(r).await).await.map(drop)
+        let (namespace, topic) = self.full_name(topic);
+        let request = v1::CreateTopicRequest { namespace, topic, config: Some(config), ..Default::default() };
+        self.change(request, async |node, r| node.admin().create_topic(r).await).await.map(drop)
     }
 
     /// Deletes a topic and its bindings. Subscriptions count its unsettled messages as purged.
@@ -80,12 +64,9 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `TOPIC_NOT_FOUND`, `TOPIC_IN_USE`, or no answer.
     pub async fn delete_topic(&self, topic: &str) -> Result<(), CallError> {
-        let request = v1::DeleteTopicRequest {
-            namespace: self.namespace_name(),
-            topic: topic.to_owned(),
-            ..Default::default()
-        };
-        self.change(request, async |mut admin, r| admin.delete_topic(r).await).await.map(drop)
+        let (namespace, topic) = self.full_name(topic);
+        let request = v1::DeleteTopicRequest { namespace, topic, ..Default::default() };
+        self.change(request, async |node, r| node.admin().delete_topic(r).await).await.map(drop)
     }
 
     /// Returns a topic with its bindings.
@@ -93,12 +74,9 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `TOPIC_NOT_FOUND`, or no answer.
     pub async fn describe_topic(&self, topic: &str) -> Result<v1::DescribeTopicResponse, CallError> {
-        let request = v1::DescribeTopicRequest {
-            namespace: self.namespace_name(),
-            topic: topic.to_owned(),
-            shard: self.shard,
-        };
-        self.admin(request, async |mut admin, r| admin.describe_topic(r).await).await.result
+        let (namespace, topic) = self.full_name(topic);
+        let request = v1::DescribeTopicRequest { namespace, topic, shard: self.shard };
+        self.call(request, async |node, r| node.admin().describe_topic(r).await).await
     }
 
     /// Lists all topics, sorted by name.
@@ -107,14 +85,10 @@ impl Client {
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
     pub async fn topics(&self) -> Result<Vec<v1::Topic>, CallError> {
         let page = |after| async move {
-            let request = v1::ListTopicsRequest {
-                namespace: self.namespace_name(),
-                after,
-                limit: PAGE_SIZE,
-                shard: self.shard,
-            };
-            let response = self.admin(request, async |mut admin, r| admin.list_topics(r).await);
-            response.await.result.map(|page| (page.topics, page.has_more))
+            let namespace = self.namespace_name();
+            let request = v1::ListTopicsRequest { namespace, after, limit: PAGE_SIZE, shard: self.shard };
+            let page = self.call(request, async |node, r| node.admin().list_topics(r).await).await?;
+            Ok((page.topics, page.has_more))
         };
         all_pages(|item: &v1::Topic| &item.name, page).await
     }
@@ -152,7 +126,7 @@ impl Client {
             start: start.to_proto(),
             ..Default::default()
         };
-        self.change(request, async |mut admin, r| admin.create_subscription(r).await).await.map(drop)
+        self.change(request, async |node, r| node.admin().create_subscription(r).await).await.map(drop)
     }
 
     /// Deletes a subscription and disconnects its consumers.
@@ -160,12 +134,9 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, or no answer.
     pub async fn delete_subscription(&self, subscription: &str) -> Result<(), CallError> {
-        let request = v1::DeleteSubscriptionRequest {
-            namespace: self.namespace_name(),
-            subscription: subscription.to_owned(),
-            ..Default::default()
-        };
-        self.change(request, async |mut admin, r| admin.delete_subscription(r).await).await.map(drop)
+        let (namespace, subscription) = self.full_name(subscription);
+        let request = v1::DeleteSubscriptionRequest { namespace, subscription, ..Default::default() };
+        self.change(request, async |node, r| node.admin().delete_subscription(r).await).await.map(drop)
     }
 
     /// Returns a subscription with its bindings and counters.
@@ -176,12 +147,9 @@ impl Client {
         &self,
         subscription: &str,
     ) -> Result<v1::DescribeSubscriptionResponse, CallError> {
-        let request = v1::DescribeSubscriptionRequest {
-            namespace: self.namespace_name(),
-            subscription: subscription.to_owned(),
-            shard: self.shard,
-        };
-        self.admin(request, async |mut admin, r| admin.describe_subscription(r).await).await.result
+        let (namespace, subscription) = self.full_name(subscription);
+        let request = v1::DescribeSubscriptionRequest { namespace, subscription, shard: self.shard };
+        self.call(request, async |node, r| node.admin().describe_subscription(r).await).await
     }
 
     /// Lists all subscriptions, sorted by name.
@@ -190,14 +158,11 @@ impl Client {
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
     pub async fn subscriptions(&self) -> Result<Vec<v1::Subscription>, CallError> {
         let page = |after| async move {
-            let request = v1::ListSubscriptionsRequest {
-                namespace: self.namespace_name(),
-                after,
-                limit: PAGE_SIZE,
-                shard: self.shard,
-            };
-            let response = self.admin(request, async |mut admin, r| admin.list_subscriptions(r).await);
-            response.await.result.map(|page| (page.subscriptions, page.has_more))
+            let namespace = self.namespace_name();
+            let request =
+                v1::ListSubscriptionsRequest { namespace, after, limit: PAGE_SIZE, shard: self.shard };
+            let page = self.call(request, async |node, r| node.admin().list_subscriptions(r).await).await?;
+            Ok((page.subscriptions, page.has_more))
         };
         all_pages(|item: &v1::Subscription| &item.name, page).await
     }
@@ -207,13 +172,10 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `PRODUCER_NOT_FOUND`, or no answer.
     pub async fn describe_producer(&self, producer: &str) -> Result<v1::Producer, CallError> {
-        let request = v1::DescribeProducerRequest {
-            namespace: self.namespace_name(),
-            producer: producer.to_owned(),
-            shard: self.shard,
-        };
-        let call = self.admin(request, async |mut admin, r| admin.describe_producer(r).await);
-        call.await.result.map(|response| response.producer.unwrap_or_default())
+        let (namespace, producer) = self.full_name(producer);
+        let request = v1::DescribeProducerRequest { namespace, producer, shard: self.shard };
+        let response = self.call(request, async |node, r| node.admin().describe_producer(r).await).await?;
+        Ok(response.producer.unwrap_or_default())
     }
 
     /// Lists all producers, sorted by name.
@@ -222,14 +184,10 @@ impl Client {
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
     pub async fn producers(&self) -> Result<Vec<v1::Producer>, CallError> {
         let page = |after| async move {
-            let request = v1::ListProducersRequest {
-                namespace: self.namespace_name(),
-                after,
-                limit: PAGE_SIZE,
-                shard: self.shard,
-            };
-            let response = self.admin(request, async |mut admin, r| admin.list_producers(r).await);
-            response.await.result.map(|page| (page.producers, page.has_more))
+            let namespace = self.namespace_name();
+            let request = v1::ListProducersRequest { namespace, after, limit: PAGE_SIZE, shard: self.shard };
+            let page = self.call(request, async |node, r| node.admin().list_producers(r).await).await?;
+            Ok((page.producers, page.has_more))
         };
         all_pages(|item: &v1::Producer| &item.name, page).await
     }
@@ -240,18 +198,14 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `PRODUCER_NOT_FOUND`, or no answer.
     pub async fn delete_producer(&self, producer: &str) -> Result<(), CallError> {
-        let request = v1::DeleteProducerRequest {
-            namespace: self.namespace_name(),
-            producer: producer.to_owned(),
-            ..Default::default()
-        };
-        let delete =
-            |mut admin: AdminClient<Channel>, request| async move { admin.delete_producer(request).await };
+        let (namespace, producer) = self.full_name(producer);
+        let request = v1::DeleteProducerRequest { namespace, producer, ..Default::default() };
+        let delete = |node: Channel, r| async move { node.admin().delete_producer(r).await };
         let deleted = self.change(request.clone(), delete).await;
-        if self.shard.is_some() || !is_wrong_shard(&deleted) {
+        if self.shard.is_some() || !is_refused(&deleted, Reason::WrongShard) {
             return deleted.map(drop);
         }
-        let shard = self.describe_producer(producer).await?.shard;
+        let shard = self.describe_producer(&request.producer).await?.shard;
         self.shard_client(shard).change(request, delete).await.map(drop)
     }
 
@@ -261,13 +215,9 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, or no answer.
     pub async fn purge_subscription(&self, subscription: &str) -> Result<u64, CallError> {
-        let request = v1::PurgeSubscriptionRequest {
-            namespace: self.namespace_name(),
-            subscription: subscription.to_owned(),
-            ..Default::default()
-        };
-        let change = self.change(request, async |mut admin, r| admin.purge_subscription(r).await);
-        change.await.map(|response| response.messages)
+        let (namespace, subscription) = self.full_name(subscription);
+        let request = v1::PurgeSubscriptionRequest { namespace, subscription, ..Default::default() };
+        Ok(self.change(request, async |node, r| node.admin().purge_subscription(r).await).await?.messages)
     }
 
     /// Cancels the scheduled message at `offset` of a topic. Returns the number of subscriptions in which it was
@@ -277,10 +227,9 @@ impl Client {
     /// [`CallError`]: `NOT_SCHEDULED` if no subscription has the message scheduled, `TOPIC_NOT_FOUND`, or no answer.
     /// The call also times out if a subscription does not reach the message in time.
     pub async fn cancel_scheduled(&self, topic: &str, offset: u64) -> Result<u32, CallError> {
-        let (namespace, topic) = (self.namespace_name(), topic.to_owned());
+        let (namespace, topic) = self.full_name(topic);
         let request = v1::CancelScheduledRequest { namespace, topic, offset, request_id: None, shard: None };
-        let change = self.change(request, async |mut admin, r| admin.cancel_scheduled(r).await);
-        change.await.map(|response| response.subscriptions)
+        Ok(self.change(request, async |node, r| node.admin().cancel_scheduled(r).await).await?.subscriptions)
     }
 
     /// Moves a subscription to an offset, a time or a mark. All unsettled messages are removed, including leased ones.
@@ -290,14 +239,10 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `MARK_NOT_FOUND`, `OFFSET_OUT_OF_RANGE`, `INVALID_ARGUMENT`, or no answer.
     pub async fn seek_subscription(&self, subscription: &str, to: SeekTo) -> Result<u64, CallError> {
-        let request = v1::SeekSubscriptionRequest {
-            namespace: self.namespace_name(),
-            subscription: subscription.to_owned(),
-            to: to.into_proto(),
-            ..Default::default()
-        };
-        let change = self.change(request, async |mut admin, r| admin.seek_subscription(r).await);
-        change.await.map(|response| response.messages)
+        let (namespace, subscription) = self.full_name(subscription);
+        let to = to.into_proto();
+        let request = v1::SeekSubscriptionRequest { namespace, subscription, to, ..Default::default() };
+        Ok(self.change(request, async |node, r| node.admin().seek_subscription(r).await).await?.messages)
     }
 
     /// Saves a subscription's progress for [`SeekTo::Mark`], replacing a mark with the same name. A mark does not
@@ -306,13 +251,10 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
     pub async fn mark_subscription(&self, subscription: &str, mark: &str) -> Result<(), CallError> {
-        let request = v1::MarkSubscriptionRequest {
-            namespace: self.namespace_name(),
-            subscription: subscription.to_owned(),
-            mark: mark.to_owned(),
-            ..Default::default()
-        };
-        self.change(request, async |mut admin, r| admin.mark_subscription(r).await).await.map(drop)
+        let (namespace, subscription) = self.full_name(subscription);
+        let mark = mark.to_owned();
+        let request = v1::MarkSubscriptionRequest { namespace, subscription, mark, ..Default::default() };
+        self.change(request, async |node, r| node.admin().mark_subscription(r).await).await.map(drop)
     }
 
     /// Deletes a mark.
@@ -320,13 +262,10 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `MARK_NOT_FOUND`, or no answer.
     pub async fn delete_mark(&self, subscription: &str, mark: &str) -> Result<(), CallError> {
-        let request = v1::DeleteMarkRequest {
-            namespace: self.namespace_name(),
-            subscription: subscription.to_owned(),
-            mark: mark.to_owned(),
-            ..Default::default()
-        };
-        self.change(request, async |mut admin, r| admin.delete_mark(r).await).await.map(drop)
+        let (namespace, subscription) = self.full_name(subscription);
+        let mark = mark.to_owned();
+        let request = v1::DeleteMarkRequest { namespace, subscription, mark, ..Default::default() };
+        self.change(request, async |node, r| node.admin().delete_mark(r).await).await.map(drop)
     }
 
     /// Binds a subscription to the matching messages that are published from now on. Succeeds if the binding already
@@ -356,7 +295,7 @@ impl Client {
         let (namespace, binding) = (self.namespace_name(), Some(binding));
         let request =
             v1::BindRequest { namespace, binding, start: start.to_proto(), request_id: None, shard: None };
-        self.change(request, async |mut admin, r| admin.bind(r).await).await.map(drop)
+        self.change(request, async |node, r| node.admin().bind(r).await).await.map(drop)
     }
 
     /// Removes a binding. Messages that were already routed stay in the subscription.
@@ -368,28 +307,23 @@ impl Client {
     }
 
     pub(crate) async fn remove_binding(&self, binding: v1::Binding) -> Result<(), CallError> {
-        let request = v1::UnbindRequest {
-            namespace: self.namespace_name(),
-            binding: Some(binding),
-            ..Default::default()
-        };
-        self.change(request, async |mut admin, r| admin.unbind(r).await).await.map(drop)
+        let (namespace, binding) = (self.namespace_name(), Some(binding));
+        let request = v1::UnbindRequest { namespace, binding, ..Default::default() };
+        self.change(request, async |node, r| node.admin().unbind(r).await).await.map(drop)
     }
 }
 
 pub(crate) fn binding(topic: &str, subscription: &str, filter: &str) -> v1::Binding {
-    v1::Binding {
-        topic: topic.to_owned(),
-        subscription: subscription.to_owned(),
-        filter: filter.to_owned(),
-        headers: None,
-    }
+    let (topic, subscription, filter) = (topic.to_owned(), subscription.to_owned(), filter.to_owned());
+    v1::Binding { topic, subscription, filter, headers: None }
 }
 
 /// Fetches all pages of a listing. `fetch_page` returns the items after a name, and whether more follow.
-async fn all_pages<T, F, A>(name_of: impl Fn(&T) -> &str, fetch_page: F) -> Result<Vec<T>, CallError>
+async fn all_pages<T, A>(
+    name_of: impl Fn(&T) -> &str,
+    fetch_page: impl Fn(String) -> A,
+) -> Result<Vec<T>, CallError>
 where
-    F: Fn(String) -> A,
     A: Future<Output = Result<(Vec<T>, bool), CallError>>,
 {
     let mut all: Vec<T> = Vec::new();
@@ -400,13 +334,5 @@ where
         if is_last {
             return Ok(all);
         }
-    }
-}
-
-/// Treats "not found" as success if a delete was retried, because the earlier attempt may have succeeded.
-fn ignore_not_found_on_retry<T>(response: CallOutcome<T>, not_found_reason: Reason) -> Result<(), CallError> {
-    match response.result {
-        Err(CallError::Refused(refusal)) if response.retried && refusal.reason == not_found_reason => Ok(()),
-        result => result.map(|_| ()),
     }
 }

@@ -5,17 +5,12 @@
 //! session, and all attempts of the change use the same number.
 
 use crate::channel::Channel;
-use crate::client::{CallOutcome, Client};
-use crate::error::CallError;
-use crate::layout::is_wrong_shard;
+use crate::client::{Attempt, CallOutcome, Client};
+use crate::error::{CallError, is_refused};
+use crate::options::millis;
 use quorate_types::{Reason, Refusal};
-use quorate_wire::v1::admin_client::AdminClient;
-use quorate_wire::v1::publisher_client::PublisherClient;
 use quorate_wire::{ChangeError, ChangeRequest, change_shards, v1};
-use std::future::Future;
-use tokio::sync::Mutex;
 use tokio::time::{Duration, Instant};
-use tonic::{Response, Status};
 
 /// Session timeout as a multiple of the call timeout. A session must not end between two attempts of one change.
 const SESSION_TIMEOUT_PER_CALL: u32 = 4;
@@ -25,11 +20,6 @@ const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// The session for changes on one shard. All clones of a client share it.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeSession {
-    state: Mutex<State>,
-}
-
-#[derive(Debug, Default)]
-struct State {
     /// The session for the next change.
     open: Option<Session>,
     /// A session in which a delayed change could still be applied. It is closed before the next change.
@@ -62,15 +52,14 @@ impl Client {
     /// Makes a change exactly once on every shard that it concerns. `attempt` sends the request to a node.
     ///
     /// If a shard refuses the change, the shards before it keep it. The caller can repeat the change.
-    pub(crate) async fn change<Q, F, A>(&self, request: Q, attempt: F) -> Result<Q::Response, CallError>
-    where
-        Q: ChangeRequest,
-        F: Fn(AdminClient<Channel>, Q) -> A,
-        A: Future<Output = Result<Response<Q::Response>, Status>>,
-    {
+    pub(crate) async fn change<Q: ChangeRequest, A: Attempt<Q::Response>>(
+        &self,
+        request: Q,
+        attempt: impl Fn(Channel, Q) -> A,
+    ) -> Result<Q::Response, CallError> {
         if self.may_be_single_shard() {
             let result = self.change_shard(request.clone().with_shard(self.shard), &attempt).await;
-            if self.shard.is_some() || !is_wrong_shard(&result) {
+            if self.shard.is_some() || !is_refused(&result, Reason::WrongShard) {
                 return result;
             }
         }
@@ -89,20 +78,19 @@ impl Client {
     /// response, no earlier attempt can take effect.
     ///
     /// Changes of one shard are made one at a time.
-    async fn change_shard<Q, F, A>(&self, request: Q, attempt: &F) -> Result<Q::Response, CallError>
-    where
-        Q: ChangeRequest,
-        F: Fn(AdminClient<Channel>, Q) -> A,
-        A: Future<Output = Result<Response<Q::Response>, Status>>,
-    {
-        let mut state = self.changes.state.lock().await;
+    async fn change_shard<Q: ChangeRequest, A: Attempt<Q::Response>>(
+        &self,
+        request: Q,
+        attempt: &impl Fn(Channel, Q) -> A,
+    ) -> Result<Q::Response, CallError> {
+        let mut state = self.changes.lock().await;
         loop {
             let session = self.take_session(&mut state).await?;
             let request_id = v1::RequestId { session: session.id, sequence: session.next_sequence };
             // Set before the call, because the caller can drop this future while the change is in flight.
             state.abandoned = Some(session.id);
             let CallOutcome { result, retried } =
-                self.admin(request.clone().with_number(request_id), attempt).await;
+                self.call_with_outcome(request.clone().with_number(request_id), attempt).await;
             match &result {
                 Ok(_) => {
                     state.abandoned = None;
@@ -124,7 +112,7 @@ impl Client {
     }
 
     /// Takes the session for the next change out of `state`, or opens a new one.
-    async fn take_session(&self, state: &mut State) -> Result<Session, CallError> {
+    async fn take_session(&self, state: &mut ChangeSession) -> Result<Session, CallError> {
         let timeout = (self.options.call_timeout * SESSION_TIMEOUT_PER_CALL).max(SESSION_TIMEOUT_MIN);
         if let Some(session) = state.abandoned {
             self.close_session(session).await?;
@@ -133,23 +121,16 @@ impl Client {
         if let Some(session) = state.open.take().filter(|open| open.last_used.elapsed() < timeout / 2) {
             return Ok(session);
         }
-        let request = v1::OpenSessionRequest {
-            namespace: self.namespace_name(),
-            topic: String::new(),
-            shard: self.shard,
-            timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
-        };
-        let call = self.call(request, async |channel, r| PublisherClient::new(channel).open_session(r).await);
-        let id = call.await.result?.session;
+        let (namespace, shard, timeout_ms) = (self.namespace_name(), self.shard, millis(timeout));
+        let request = v1::OpenSessionRequest { namespace, topic: String::new(), shard, timeout_ms };
+        let id = self.call(request, async |node, r| node.publisher().open_session(r).await).await?.session;
         Ok(Session { id, next_sequence: 1, last_used: Instant::now() })
     }
 
     async fn close_session(&self, session: u64) -> Result<(), CallError> {
         let request =
             v1::CloseSessionRequest { namespace: self.namespace_name(), topic: String::new(), session };
-        let call =
-            self.call(request, async |channel, r| PublisherClient::new(channel).close_session(r).await);
-        match call.await.result {
+        match self.call(request, async |node, r| node.publisher().close_session(r).await).await {
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::SessionNotFound => Ok(()),
             // The session ended with its namespace.
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::NamespaceNotFound => Ok(()),

@@ -1,26 +1,23 @@
 //! The [`Client`] type, and the retry loop that all of its unary calls use.
 
-use crate::backoff::Backoff;
 use crate::changes::ChangeSession;
 use crate::channel::Channel;
 use crate::consumer::{self, Consumer};
 use crate::error::{CallError, ConnectError, ConsumeError};
 use crate::layout::Layout;
-use crate::liveness::LivenessProbe;
-use crate::nodes::{Nodes, Route};
+use crate::nodes::{Failure, Nodes};
 use crate::options::{ClientOptions, ConsumerOptions, PublisherOptions};
-use crate::publisher::{self, Publisher};
+use crate::publisher::Publisher;
 use crate::requester::Requester;
 use crate::transport::Requests;
 use bytes::Bytes;
-use quorate_types::{Kind, Reason, Refusal};
-use quorate_wire::{leader_of, refusal_of};
+use parking_lot::Mutex;
+use quorate_types::{Reason, Refusal};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::future::Future;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tonic::{Response, Status};
 
 /// The lowest bandwidth that timeouts allow for: half a megabit per second.
@@ -37,7 +34,7 @@ pub struct Client {
     pub(crate) nodes: Arc<Nodes>,
     pub(crate) options: Arc<ClientOptions>,
     /// The session that makes each change to a topic, subscription or binding apply exactly once.
-    pub(crate) changes: Arc<ChangeSession>,
+    pub(crate) changes: Arc<tokio::sync::Mutex<ChangeSession>>,
     /// Started by the first call of [`Client::request`].
     pub(crate) requester: Arc<OnceLock<Requester>>,
     /// The shard selected with [`Client::on_shard`]. `None`: all shards.
@@ -47,6 +44,11 @@ pub struct Client {
     /// Cached clients for single shards. Each has its own session for changes.
     pub(crate) shard_clients: Arc<Mutex<BTreeMap<u32, Client>>>,
 }
+
+/// One attempt of a unary call: the future that a generated gRPC client returns.
+pub(crate) trait Attempt<T>: Future<Output = Result<Response<T>, Status>> {}
+
+impl<T, A: Future<Output = Result<Response<T>, Status>>> Attempt<T> for A {}
 
 /// The result of a call, and whether it was retried. If it was, an earlier attempt may have taken effect.
 pub(crate) struct CallOutcome<T> {
@@ -86,7 +88,7 @@ impl Client {
     /// # Errors
     /// [`ConnectError::Insecure`] if the password would be sent to another machine in plain text.
     pub fn check_can_send_password(&self) -> Result<(), ConnectError> {
-        Nodes::new(self.nodes.addresses(), &self.options, Requests::WithPasswords).map(drop)
+        Nodes::new(&self.nodes.addresses, &self.options, Requests::WithPasswords).map(drop)
     }
 
     /// Returns a client for a request that contains `password`. The restrictions on sending credentials in plain
@@ -95,8 +97,8 @@ impl Client {
         if password.is_none() || self.options.credentials.is_some() {
             return Ok(self.clone());
         }
-        let nodes = Nodes::new(self.nodes.addresses(), &self.options, Requests::WithPasswords)
-            .map_err(|error| CallError::Refused(Refusal::new(Reason::InvalidArgument, error.to_string())))?;
+        let nodes = Nodes::new(&self.nodes.addresses, &self.options, Requests::WithPasswords)
+            .map_err(Refusal::invalid)?;
         Ok(Self::from_nodes(nodes, Arc::clone(&self.options)))
     }
 
@@ -122,7 +124,7 @@ impl Client {
     /// Creates a publisher. It connects when the first message is published.
     #[must_use]
     pub fn publisher(&self, options: PublisherOptions) -> Publisher {
-        publisher::start(self.clone(), options)
+        Publisher::new(self.clone(), options)
     }
 
     /// Attaches a consumer to a subscription.
@@ -145,9 +147,9 @@ impl Client {
         self.options.namespace.clone()
     }
 
-    /// Creates a liveness probe for a stream to the node at `address`.
-    pub(crate) fn liveness_probe(&self, address: &str) -> LivenessProbe {
-        LivenessProbe::new(Arc::clone(&self.nodes), address.to_owned(), self.options.ping_timeout)
+    /// The namespace and the name that identify a topic, subscription or producer in a request.
+    pub(crate) fn full_name(&self, name: &str) -> (String, String) {
+        (self.namespace_name(), name.to_owned())
     }
 
     /// Returns 16 random bytes, for use as a globally unique ID.
@@ -157,76 +159,45 @@ impl Client {
         halves.map(u64::to_le_bytes).concat().into()
     }
 
-    pub(crate) fn backoff(&self) -> Backoff {
-        Backoff::new(Arc::clone(&self.options.entropy))
-    }
-
-    /// Tries one node after another until the call succeeds, is refused, or times out. A large request gets more time.
-    pub(crate) async fn call<Q, T, F, A>(&self, request: Q, attempt: F) -> CallOutcome<T>
-    where
-        Q: Clone + prost::Message,
-        F: Fn(Channel, Q) -> A,
-        A: Future<Output = Result<Response<T>, Status>>,
-    {
-        let started = Instant::now();
-        let mut route = self.nodes.route();
-        let mut backoff = self.backoff();
-        let mut retried = false;
-        let send_time = sending_time(request.encoded_len());
-        let (attempt_timeout, call_timeout) =
-            (self.options.attempt_timeout + send_time, self.options.call_timeout + send_time);
-        loop {
-            let response =
-                self.attempt(&mut route, attempt_timeout, |channel| attempt(channel, request.clone()));
-            let last_error = match response.await {
-                Ok(value) => return CallOutcome { result: Ok(value), retried },
-                Err(refusal) => refusal,
-            };
-            if last_error.reason.kind() == Kind::Refused {
-                if last_error.reason == Reason::WrongShard {
-                    self.layout.clear();
-                }
-                return CallOutcome { result: Err(CallError::Refused(last_error)), retried };
-            }
-            retried = true;
-            let pause = backoff.next_delay();
-            if started.elapsed() + pause >= call_timeout {
-                let error =
-                    CallError::TimedOut { after: call_timeout, nodes: self.nodes.names(), last: last_error };
-                return CallOutcome { result: Err(error), retried };
-            }
-            sleep(pause).await;
-        }
-    }
-
-    /// Calls the route's current node once. After a retryable error, advances the route to another node.
-    async fn attempt<T, A>(
+    /// Tries one node after another until the call succeeds, is refused, or times out. `attempt` sends the request to
+    /// one node. A large request gets more time.
+    pub(crate) async fn call<Q: Clone + prost::Message, T, A: Attempt<T>>(
         &self,
-        route: &mut Route,
-        limit: Duration,
-        attempt: impl FnOnce(Channel) -> A,
-    ) -> Result<T, Refusal>
-    where
-        A: Future<Output = Result<Response<T>, Status>>,
-    {
-        let Some((address, channel)) = route.current() else {
-            route.fail_over(None);
-            return Err(Refusal::new(Reason::Unavailable, "no node is known"));
-        };
-        match timeout(limit, attempt(channel)).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => {
-                let mut refusal = refusal_of(&status);
-                if refusal.reason.kind() != Kind::Refused {
-                    refusal.message = format!("{address}: {}", refusal.message);
-                    route.fail_over(leader_of(&status));
+        request: Q,
+        attempt: impl Fn(Channel, Q) -> A,
+    ) -> Result<T, CallError> {
+        self.call_with_outcome(request, attempt).await.result
+    }
+
+    /// Like [`Self::call`], but also reports whether the call was retried.
+    pub(crate) async fn call_with_outcome<Q: Clone + prost::Message, T, A: Attempt<T>>(
+        &self,
+        request: Q,
+        attempt: impl Fn(Channel, Q) -> A,
+    ) -> CallOutcome<T> {
+        let (started, mut route, mut retried) = (Instant::now(), self.nodes.route(), false);
+        let send_time = sending_time(request.encoded_len());
+        let limit = self.options.attempt_timeout + send_time;
+        loop {
+            let (address, channel) = route.current();
+            let failure = match timeout(limit, attempt(channel, request.clone())).await {
+                Ok(Ok(response)) => return CallOutcome { result: Ok(response.into_inner()), retried },
+                Ok(Err(status)) => {
+                    let mut failure = Failure::from(status);
+                    if failure.is_refused() {
+                        if failure.refusal.reason == Reason::WrongShard {
+                            self.layout.clear();
+                        }
+                        return CallOutcome { result: Err(failure.refusal.into()), retried };
+                    }
+                    failure.refusal.message = format!("{address}: {}", failure.refusal.message);
+                    failure
                 }
-                Err(refusal)
-            }
-            Err(_) => {
-                let message = format!("{address} did not answer within {limit:?}");
-                route.fail_over(None);
-                Err(Refusal::new(Reason::Unavailable, message))
+                Err(_) => Failure::unavailable(format!("{address} did not answer within {limit:?}")),
+            };
+            retried = true;
+            if let Err(error) = route.retry(failure, started, self.options.call_timeout + send_time).await {
+                return CallOutcome { result: Err(error), retried };
             }
         }
     }

@@ -1,18 +1,13 @@
 //! [`Client`] methods that show the state of the cluster and manage its nodes and leaders.
 
-use crate::channel::Channel;
 use crate::client::Client;
 use crate::error::CallError;
-use quorate_wire::v1::cluster_client::ClusterClient;
-use quorate_wire::{CLIENT_BYTES_MAX, v1};
+use crate::options::millis;
+use quorate_wire::v1;
 use std::time::Duration;
 
 /// Added to the timeout of a drain, so that the node's response arrives before the client times out.
 const DRAIN_TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
-
-fn cluster(channel: Channel) -> ClusterClient<Channel> {
-    ClusterClient::new(channel).max_decoding_message_size(CLIENT_BYTES_MAX)
-}
 
 impl Client {
     /// Returns the state and the problems of the cluster, as seen by the responding node.
@@ -20,7 +15,7 @@ impl Client {
     /// # Errors
     /// [`CallError::TimedOut`] when no node answers.
     pub async fn status(&self) -> Result<v1::StatusResponse, CallError> {
-        self.call(v1::StatusRequest {}, async |channel, r| cluster(channel).status(r).await).await.result
+        self.call(v1::StatusRequest {}, async |node, r| node.cluster().status(r).await).await
     }
 
     /// Returns the statistics of every node, each with its `limit` oldest topics and subscriptions. To compute rates,
@@ -29,8 +24,7 @@ impl Client {
     /// # Errors
     /// [`CallError::TimedOut`] when no node answers.
     pub async fn stats(&self, limit: u32) -> Result<Vec<v1::NodeStats>, CallError> {
-        let call = self.call(v1::StatsRequest { limit }, async |channel, r| cluster(channel).stats(r).await);
-        call.await.result.map(|response| response.nodes)
+        Ok(self.call(v1::StatsRequest { limit }, async |node, r| node.cluster().stats(r).await).await?.nodes)
     }
 
     /// Transfers the leadership of a group to `node`, or to the most up-to-date voter. Returns the ID of the new
@@ -40,8 +34,7 @@ impl Client {
     /// `INVALID_ARGUMENT` if the group does not exist or the node is not one of its voters; [`CallError::TimedOut`].
     pub async fn transfer_leader(&self, group: u64, node: Option<u64>) -> Result<u64, CallError> {
         let request = v1::TransferLeaderRequest { group, node: node.unwrap_or_default() };
-        let call = self.call(request, async |channel, r| cluster(channel).transfer_leader(r).await);
-        call.await.result.map(|answer| answer.node)
+        Ok(self.call(request, async |node, r| node.cluster().transfer_leader(r).await).await?.node)
     }
 
     /// Spreads leaders evenly over the nodes, and reports which replicas are moving.
@@ -49,8 +42,7 @@ impl Client {
     /// # Errors
     /// [`CallError::TimedOut`].
     pub async fn rebalance(&self) -> Result<v1::RebalanceResponse, CallError> {
-        let call = self.call(v1::RebalanceRequest {}, async |channel, r| cluster(channel).rebalance(r).await);
-        call.await.result
+        self.call(v1::RebalanceRequest {}, async |node, r| node.cluster().rebalance(r).await).await
     }
 
     /// Prepares a node for shutdown: moves leadership and clients to other nodes, and checks that each of its groups
@@ -66,10 +58,9 @@ impl Client {
         timeout: Duration,
         duration: Duration,
     ) -> Result<v1::DrainResponse, CallError> {
-        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let request = v1::DrainRequest { node, timeout_ms: ms(timeout), duration_ms: ms(duration) };
+        let request = v1::DrainRequest { node, timeout_ms: millis(timeout), duration_ms: millis(duration) };
         let client = self.with_timeout(timeout + DRAIN_TIMEOUT_MARGIN);
-        client.call(request, async |channel, r| cluster(channel).drain(r).await).await.result
+        client.call(request, async |node, r| node.cluster().drain(r).await).await
     }
 
     /// Makes a drained node serve clients again.
@@ -77,9 +68,8 @@ impl Client {
     /// # Errors
     /// [`CallError::TimedOut`].
     pub async fn undrain(&self, node: u64) -> Result<(), CallError> {
-        let call =
-            self.call(v1::UndrainRequest { node }, async |channel, r| cluster(channel).undrain(r).await);
-        call.await.result.map(drop)
+        let request = v1::UndrainRequest { node };
+        self.call(request, async |node, r| node.cluster().undrain(r).await).await.map(drop)
     }
 
     /// Starts moving all replicas off a node. [`Self::status`] lists the node until it has none left.
@@ -88,8 +78,7 @@ impl Client {
     /// `QUORUM_AT_RISK` if too few nodes would remain or another node is down; `NODE_NOT_FOUND`;
     /// [`CallError::TimedOut`].
     pub async fn remove_node(&self, node: u64) -> Result<(), CallError> {
-        let call = self
-            .call(v1::RemoveNodeRequest { node }, async |channel, r| cluster(channel).remove_node(r).await);
-        call.await.result.map(drop)
+        let request = v1::RemoveNodeRequest { node };
+        self.call(request, async |node, r| node.cluster().remove_node(r).await).await.map(drop)
     }
 }

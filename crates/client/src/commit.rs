@@ -37,7 +37,7 @@ pub struct Commit {
     settles: BTreeMap<(String, Bytes, u64), Vec<Settle>>,
     publishes: Vec<(String, Message)>,
     /// The shards of the deliveries.
-    shards: BTreeSet<u32>,
+    pub(crate) shards: BTreeSet<u32>,
     must_store: bool,
 }
 
@@ -95,11 +95,6 @@ impl Commit {
         self
     }
 
-    /// The shards of the deliveries that the commit settles.
-    pub(crate) fn shards(&self) -> BTreeSet<u32> {
-        self.shards.clone()
-    }
-
     /// Splits the commit into its settlements, merged into as few ranges as possible, and its messages.
     pub(crate) fn into_parts(self) -> (v1::Commit, Vec<(String, Message)>) {
         let settle = |((subscription, identity, epoch), settles)| v1::CommitSettle {
@@ -119,20 +114,14 @@ fn ranges(mut settles: Vec<Settle>) -> Vec<v1::Settlement> {
     let mut ranges: Vec<v1::Settlement> = Vec::new();
     for Settle { position, attempt, verdict } in settles {
         let verdict = verdict.into();
+        let next = v1::Settlement { first: position, last: position, attempt, verdict, delay_ms: None };
+        let follows = |range: &v1::Settlement| {
+            range.last.checked_add(1) == Some(position)
+                && (range.attempt, range.verdict) == (attempt, verdict)
+        };
         match ranges.last_mut() {
-            Some(last)
-                if last.last.checked_add(1) == Some(position)
-                    && (last.attempt, last.verdict) == (attempt, verdict) =>
-            {
-                last.last = position;
-            }
-            _ => ranges.push(v1::Settlement {
-                first: position,
-                last: position,
-                attempt,
-                verdict,
-                delay_ms: None,
-            }),
+            Some(range) if follows(range) => range.last = position,
+            _ => ranges.push(next),
         }
     }
     ranges

@@ -2,8 +2,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::RwLock;
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use thiserror::Error;
 use tonic::codegen::http::HeaderValue;
 
@@ -55,11 +56,11 @@ impl Credentials {
     /// Replaces these credentials and all of their clones. Clients send the new value from their next call on.
     pub fn replace(&self, with: &Self) {
         let header = with.header();
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = header;
+        *self.0.write() = header;
     }
 
     pub(crate) fn header(&self) -> HeaderValue {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().clone()
     }
 }
 

@@ -58,7 +58,7 @@ impl Client {
         to_origin: bool,
     ) -> Result<RedriveResult, CallError> {
         let step = |client: Self, ranges| async move {
-            let (namespace, subscription) = (self.namespace_name(), subscription.to_owned());
+            let (namespace, subscription) = self.full_name(subscription);
             let request = v1::RedriveDeadLettersRequest {
                 namespace,
                 subscription,
@@ -67,7 +67,7 @@ impl Client {
                 ..Default::default()
             };
             let response =
-                client.change(request, async |mut admin, r| admin.redrive_dead_letters(r).await).await?;
+                client.change(request, async |node, r| node.admin().redrive_dead_letters(r).await).await?;
             Ok((response.messages, response.remaining))
         };
         self.run_in_steps(ranges, step).await
@@ -83,11 +83,11 @@ impl Client {
         ranges: &[v1::DeadLetterRange],
     ) -> Result<u64, CallError> {
         let step = |client: Self, ranges| async move {
-            let (namespace, subscription) = (self.namespace_name(), subscription.to_owned());
+            let (namespace, subscription) = self.full_name(subscription);
             let request =
                 v1::DiscardDeadLettersRequest { namespace, subscription, ranges, ..Default::default() };
             let response =
-                client.change(request, async |mut admin, r| admin.discard_dead_letters(r).await).await?;
+                client.change(request, async |node, r| node.admin().discard_dead_letters(r).await).await?;
             Ok((response.messages, response.remaining))
         };
         Ok(self.run_in_steps(ranges, step).await?.messages)
@@ -104,7 +104,8 @@ impl Client {
         F: Future<Output = Result<(u64, Option<v1::DeadLetterRange>), CallError>>,
     {
         let mut result = RedriveResult::default();
-        for client in self.clients_for(ranges).await? {
+        let clients = if ranges.is_empty() { self.shard_clients().await? } else { vec![self.clone()] };
+        for client in clients {
             let mut next = Some(ranges.to_vec());
             while let Some(ranges) = next.take() {
                 match step(client.clone(), ranges.clone()).await {
@@ -120,19 +121,6 @@ impl Client {
             }
         }
         Ok(result)
-    }
-
-    /// Returns one client per shard if `ranges` is empty and no shard is selected. Otherwise returns this client.
-    async fn clients_for(&self, ranges: &[v1::DeadLetterRange]) -> Result<Vec<Self>, CallError> {
-        if self.shard().is_some() || !ranges.is_empty() {
-            return Ok(vec![self.clone()]);
-        }
-        let shards = self.shards().await?;
-        Ok(if shards.is_sharded() {
-            shards.numbers().map(|s| self.on_shard(s)).collect()
-        } else {
-            vec![self.clone()]
-        })
     }
 }
 

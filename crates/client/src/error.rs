@@ -1,6 +1,6 @@
 //! The client's error types, one per operation.
 
-use quorate_types::Refusal;
+use quorate_types::{Reason, Refusal};
 use quorate_wire::AddressError;
 use std::time::Duration;
 use thiserror::Error;
@@ -53,6 +53,11 @@ impl CallError {
             Self::Refused(refusal) | Self::TimedOut { last: refusal, .. } => refusal,
         }
     }
+}
+
+/// Whether a call was refused for `reason`.
+pub(crate) fn is_refused<T>(result: &Result<T, CallError>, reason: Reason) -> bool {
+    matches!(result, Err(CallError::Refused(refusal)) if refusal.reason == reason)
 }
 
 /// Why a message was not confirmed.

@@ -3,7 +3,7 @@
 
 use crate::client::Client;
 use crate::error::CallError;
-use crate::reader::{StoredMessage, decode_run, reader_client};
+use crate::reader::{StoredMessage, decode_run};
 use quorate_types::{Millis, NodeId};
 use quorate_wire::v1;
 
@@ -124,15 +124,13 @@ impl Client {
             linearizable: options.linearizable,
             shard: self.shard,
         };
-        let response =
-            self.call(request, async |channel, r| reader_client(channel).peek(r).await).await.result?;
+        let response = self.call(request, async |node, r| node.reader().peek(r).await).await?;
         let mut messages = Vec::new();
         for peeked in response.runs {
             let (status, run) = (peeked.status.unwrap_or_default(), peeked.run.unwrap_or_default());
             let (topic, state) = (run.topic.clone(), state_of(&status));
             for (position, stored) in (status.position..).zip(decode_run(self.shard, run)) {
-                let stored = stored.map_err(CallError::Refused)?;
-                let (topic, state) = (topic.clone(), state.clone());
+                let (topic, state, stored) = (topic.clone(), state.clone(), stored?);
                 messages.push(PeekedMessage { position, topic, attempts: status.attempts, state, stored });
             }
         }
@@ -151,15 +149,9 @@ impl Client {
         offset: u64,
         linearizable: bool,
     ) -> Result<MessageTrace, CallError> {
-        let request = v1::TraceRequest {
-            namespace: self.namespace_name(),
-            topic: topic.to_owned(),
-            offset,
-            linearizable,
-            shard: self.shard,
-        };
-        let response =
-            self.call(request, async |channel, r| reader_client(channel).trace(r).await).await.result?;
+        let (namespace, topic) = self.full_name(topic);
+        let request = v1::TraceRequest { namespace, topic, offset, linearizable, shard: self.shard };
+        let response = self.call(request, async |node, r| node.reader().trace(r).await).await?;
         let message = response.run.and_then(|run| decode_run(self.shard, run).next()).transpose();
         let route = |route: v1::TraceRoute| TraceRoute {
             outcome: route.outcome(),
@@ -170,7 +162,7 @@ impl Client {
             history: route.history,
         };
         Ok(MessageTrace {
-            message: message.map_err(CallError::Refused)?,
+            message: message?,
             group: response.group,
             index: response.index,
             history_since: Millis::new(response.history_since_ms),

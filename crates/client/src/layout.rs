@@ -8,11 +8,11 @@
 
 use crate::client::Client;
 use crate::error::CallError;
+use parking_lot::Mutex;
 use quorate_types::{NamespaceName, Reason, Refusal, Shards};
 use quorate_wire::v1;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Maximum number of cached topics. The topic cache is cleared when it is full.
 const TOPICS_MAX: usize = 10_000;
@@ -45,19 +45,15 @@ impl Layout {
     /// Clears the cache, after a node has reported that it is wrong.
     pub(crate) fn clear(&self) {
         self.shards.store(0, Ordering::Relaxed);
-        self.spread().clear();
-    }
-
-    fn spread(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
-        self.spread.lock().unwrap_or_else(PoisonError::into_inner)
+        self.spread.lock().clear();
     }
 
     fn is_spread(&self, topic: &str) -> Option<bool> {
-        self.spread().get(topic).copied()
+        self.spread.lock().get(topic).copied()
     }
 
     fn set_spread(&self, topic: &str, is_spread: bool) {
-        let mut spread = self.spread();
+        let mut spread = self.spread.lock();
         if spread.len() >= TOPICS_MAX {
             spread.clear();
         }
@@ -85,13 +81,10 @@ impl Client {
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
     pub async fn shards(&self) -> Result<Shards, CallError> {
         let request = v1::DescribeNamespaceRequest { namespace: self.namespace_name() };
-        let call = self.admin(request, async |mut admin, r| admin.describe_namespace(r).await);
-        let groups = call.await.result?.namespace.unwrap_or_default().groups.len();
+        let response = self.call(request, async |node, r| node.admin().describe_namespace(r).await).await?;
+        let groups = response.namespace.unwrap_or_default().groups.len();
         let shards = Shards::new(u32::try_from(groups).unwrap_or(u32::MAX)).map_err(|error| {
-            CallError::Refused(Refusal::new(
-                Reason::NotReady,
-                format!("the cluster is newer than this client: {error}"),
-            ))
+            Refusal::new(Reason::NotReady, format!("the cluster is newer than this client: {error}"))
         })?;
         self.layout.set_shards(shards);
         Ok(shards)
@@ -104,22 +97,18 @@ impl Client {
 
     /// Returns the cached client for one shard.
     pub(crate) fn shard_client(&self, shard: u32) -> Self {
-        let mut clients = self.shard_clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.shard_clients.lock();
         clients.entry(shard).or_insert_with(|| self.on_shard(shard)).clone()
     }
 
-    /// Returns one client per shard, in order. Returns only this client if a shard is selected or the namespace has
-    /// one.
+    /// Returns a new client for each shard, in order. Returns only this client if a shard is selected or the
+    /// namespace has one.
     pub(crate) async fn shard_clients(&self) -> Result<Vec<Self>, CallError> {
-        if self.shard.is_some() {
+        let shards = if self.shard.is_some() { Shards::ONE } else { self.shards().await? };
+        if !shards.is_sharded() {
             return Ok(vec![self.clone()]);
         }
-        let shards = self.shards().await?;
-        Ok(if shards.is_sharded() {
-            shards.numbers().map(|n| self.shard_client(n)).collect()
-        } else {
-            vec![self.clone()]
-        })
+        Ok(shards.numbers().map(|shard| self.on_shard(shard)).collect())
     }
 
     /// Computes the shard of a message from the cached layout. Returns `None` if any shard will do.
@@ -130,27 +119,17 @@ impl Client {
         id: &str,
     ) -> Result<Option<u32>, CallError> {
         let shards = self.get_or_fetch_shards().await?;
-        let is_spread = match self.layout.is_spread(topic) {
-            Some(is_spread) => is_spread,
-            None => {
-                let fetched_spread = self.fetch_is_spread(shards, topic).await?;
-                if let Some(is_spread) = fetched_spread {
-                    self.layout.set_spread(topic, is_spread);
-                }
-                // A topic that does not exist yet would be created automatically on its home shard.
-                fetched_spread.unwrap_or(false)
-            }
-        };
-        if !is_spread {
+        let mut is_spread = self.layout.is_spread(topic);
+        if is_spread.is_none() {
+            let fetched = self.fetch_is_spread(shards, topic).await?;
+            is_spread = fetched.inspect(|&is_spread| self.layout.set_spread(topic, is_spread));
+        }
+        // A topic that does not exist yet would be created automatically on its home shard.
+        if is_spread != Some(true) {
             return Ok(Some(shards.home_shard(topic)));
         }
         // Without a key, use the message ID, so that a retry reaches the shard that can detect the duplicate.
         Ok(shards.shard_for_key(key).or_else(|| shards.shard_for_key(id.as_bytes())))
-    }
-
-    /// The cached number of shards.
-    pub(crate) fn cached_shards(&self) -> Option<Shards> {
-        self.layout.shards()
     }
 
     /// Returns the number of shards, and fetches it if it is not cached.
@@ -169,19 +148,11 @@ impl Client {
         topic: &str,
     ) -> Result<Option<bool>, CallError> {
         match self.shard_client(shards.home_shard(topic)).describe_topic(topic).await {
-            Ok(response) => {
-                let config = response.topic.unwrap_or_default().config.unwrap_or_default();
-                Ok(Some(config.spread_by_key))
-            }
+            Ok(response) => Ok(Some(response.topic.and_then(|t| t.config).is_some_and(|c| c.spread_by_key))),
             Err(CallError::Refused(refusal)) if refusal.reason == Reason::TopicNotFound => Ok(None),
             Err(error) => Err(error),
         }
     }
-}
-
-/// Whether a call failed with `WRONG_SHARD`, which means that the client's idea of the layout was wrong.
-pub(crate) fn is_wrong_shard<T>(result: &Result<T, CallError>) -> bool {
-    matches!(result, Err(CallError::Refused(refusal)) if refusal.reason == Reason::WrongShard)
 }
 
 #[cfg(test)]
@@ -205,6 +176,6 @@ mod tests {
     fn topic_cache_is_bounded() {
         let layout = Layout::new("shop");
         (0..=TOPICS_MAX).for_each(|n| layout.set_spread(&n.to_string(), false));
-        assert_eq!(layout.spread().len(), 1);
+        assert_eq!(layout.spread.lock().len(), 1);
     }
 }

@@ -4,9 +4,9 @@
 //! response is overdue, the client sends a health check. It uses a separate connection, so that it does not queue
 //! behind other data. A node that is merely slow, has no leader, or is at its connection limit passes the check.
 
-use crate::nodes::{HealthCheck, Nodes};
+use crate::client::Client;
+use crate::nodes::HealthCheck;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
@@ -15,10 +15,8 @@ const SILENCE_MAX: Duration = Duration::from_millis(300);
 
 /// Monitors the node of one stream.
 pub(crate) struct LivenessProbe {
-    nodes: Arc<Nodes>,
+    client: Client,
     address: String,
-    /// Timeout of a health check, and the interval between checks.
-    check_timeout: Duration,
     /// When the next health check is due.
     next_check: Instant,
     /// Can be set earlier than `next_check`: it is moved only when polled, which keeps `reset` cheap.
@@ -27,16 +25,10 @@ pub(crate) struct LivenessProbe {
 }
 
 impl LivenessProbe {
-    pub(crate) fn new(nodes: Arc<Nodes>, address: String, check_timeout: Duration) -> Self {
+    pub(crate) fn new(client: &Client, address: &str) -> Self {
         let next_check = Instant::now() + SILENCE_MAX;
-        Self {
-            nodes,
-            address,
-            check_timeout,
-            next_check,
-            timer: Box::pin(sleep_until(next_check)),
-            check: None,
-        }
+        let timer = Box::pin(sleep_until(next_check));
+        Self { client: client.clone(), address: address.to_owned(), next_check, timer, check: None }
     }
 
     /// Restarts the timer. Called when the node has responded, or when no response is outstanding.
@@ -47,20 +39,22 @@ impl LivenessProbe {
 
     /// Resolves when the node has been silent and fails a health check. Cancel safe.
     pub(crate) async fn wait_for_hang(&mut self) {
+        // This is also the interval between checks.
+        let check_timeout = self.client.options.ping_timeout;
         loop {
             if let Some(check) = &mut self.check {
                 if !check.await {
                     return;
                 }
                 self.check = None;
-                self.next_check = Instant::now() + self.check_timeout;
+                self.next_check = Instant::now() + check_timeout;
             }
             if self.timer.deadline() < self.next_check {
                 self.timer.as_mut().reset(self.next_check);
             }
             self.timer.as_mut().await;
             if self.timer.deadline() >= self.next_check {
-                self.check = Some(self.nodes.check_health(&self.address, self.check_timeout));
+                self.check = Some(self.client.nodes.check_health(&self.address, check_timeout));
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The public [`Message`] and [`Receipt`] types, and their conversion to and from protobuf.
 
+use crate::options::millis;
 use bytes::Bytes;
 use quorate_types::{GroupId, LogId, Millis, TraceParent};
 use quorate_wire::v1;
@@ -36,16 +37,14 @@ impl Message {
 
     /// Sets the routing key.
     #[must_use]
-    pub fn subject(mut self, subject: impl Into<String>) -> Self {
-        self.subject = subject.into();
-        self
+    pub fn subject(self, subject: impl Into<String>) -> Self {
+        Self { subject: subject.into(), ..self }
     }
 
     /// Sets the key for per-key ordering and compaction.
     #[must_use]
-    pub fn key(mut self, key: impl Into<Bytes>) -> Self {
-        self.key = key.into();
-        self
+    pub fn key(self, key: impl Into<Bytes>) -> Self {
+        Self { key: key.into(), ..self }
     }
 
     /// Appends a header.
@@ -72,37 +71,32 @@ impl Message {
 
     /// Sets the ID for duplicate detection. A message with an ID is stored and confirmed individually.
     #[must_use]
-    pub fn message_id(mut self, id: impl Into<String>) -> Self {
-        self.message_id = id.into();
-        self
+    pub fn message_id(self, id: impl Into<String>) -> Self {
+        Self { message_id: id.into(), ..self }
     }
 
     /// Sets the time to live: the message expires if it waits this long in a subscription.
     #[must_use]
-    pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.ttl = ttl;
-        self
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Self { ttl, ..self }
     }
 
     /// Schedules the message for delivery at `time`.
     #[must_use]
-    pub fn deliver_at(mut self, time: Millis) -> Self {
-        self.deliver_at = time;
-        self
+    pub fn deliver_at(self, time: Millis) -> Self {
+        Self { deliver_at: time, ..self }
     }
 
     /// Schedules the message for delivery `delay` after it is stored.
     #[must_use]
-    pub fn delay(mut self, delay: Duration) -> Self {
-        self.delay = delay;
-        self
+    pub fn delay(self, delay: Duration) -> Self {
+        Self { delay, ..self }
     }
 
     /// Sets the priority, from 0 to 9.
     #[must_use]
-    pub fn priority(mut self, priority: u8) -> Self {
-        self.priority = priority;
-        self
+    pub fn priority(self, priority: u8) -> Self {
+        Self { priority, ..self }
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, MessageDecodeError> {
@@ -126,9 +120,8 @@ impl From<Message> for v1::Message {
         let Message { subject, key, headers, payload, message_id, ttl, deliver_at, delay, priority } =
             message;
         let headers = headers.into_iter().map(|(name, value)| v1::Header { name, value }).collect();
-        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (ttl_ms, deliver_at_ms, delay_ms, priority) =
-            (ms(ttl), deliver_at.get(), ms(delay), priority.into());
+            (millis(ttl), deliver_at.get(), millis(delay), priority.into());
         Self { subject, key, headers, payload, message_id, ttl_ms, deliver_at_ms, delay_ms, priority }
     }
 }
@@ -165,17 +158,29 @@ pub struct Receipt {
     pub discarded: u32,
 }
 
-impl From<v1::Receipt> for Receipt {
-    fn from(receipt: v1::Receipt) -> Self {
+impl Receipt {
+    /// Extracts the receipt of `count` messages from the receipt of their run, starting at index `start` of the run.
+    pub(crate) fn part(receipt: &v1::Receipt, start: u64, count: u32) -> Self {
+        let end = start.saturating_add(u64::from(count));
+        let overlap = |range: &v1::MessageRange| {
+            let (first, last) = (u64::from(range.first), u64::from(range.first) + u64::from(range.count));
+            u32::try_from(end.min(last).saturating_sub(start.max(first))).unwrap_or(u32::MAX)
+        };
         Self {
-            discarded: receipt.discarded.iter().map(|range| range.count).sum(),
-            offset: receipt.first_offset,
-            count: receipt.count,
+            discarded: receipt.discarded.iter().map(overlap).sum(),
+            offset: receipt.first_offset.saturating_add(start),
+            count,
             routed: receipt.routed,
             group: GroupId::new(receipt.group),
             log_id: LogId { term: receipt.term, index: receipt.index },
             duplicate: receipt.duplicate,
         }
+    }
+}
+
+impl From<v1::Receipt> for Receipt {
+    fn from(receipt: v1::Receipt) -> Self {
+        Self::part(&receipt, 0, receipt.count)
     }
 }
 

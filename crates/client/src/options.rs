@@ -192,8 +192,7 @@ pub struct ConsumerOptions {
     /// Limit on the total size of messages that have arrived and that the application has not taken yet. Default 32 MiB.
     ///
     /// Above the limit, deliveries pause until the prefetched size has fallen to half of the limit. Messages that are
-    /// already in
-    /// flight still arrive, which adds up to about 12 MiB for each shard. A message that is larger than the limit is
+    /// already in flight still arrive, which adds up to about 12 MiB for each shard. A message that is larger than the limit is
     /// delivered like any other. Network buffers and the allocator add overhead: with the default and messages of 1 MB,
     /// a process uses about 150 MB.
     pub prefetch_bytes: usize,
@@ -209,4 +208,9 @@ impl Default for ConsumerOptions {
     fn default() -> Self {
         Self { credit: 1_000, prefetch_bytes: 32 << 20, priority: 0, messages_max: 0 }
     }
+}
+
+/// Converts a duration to the whole milliseconds of the protocol. Saturates.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,14 +1,8 @@
 //! [`Client`] methods that manage the rate and stream limits of namespaces and users.
 
-use crate::channel::Channel;
 use crate::client::Client;
 use crate::error::CallError;
 use quorate_wire::v1;
-use quorate_wire::v1::quotas_client::QuotasClient;
-
-fn quotas_client(channel: Channel) -> QuotasClient<Channel> {
-    QuotasClient::new(channel)
-}
 
 impl Client {
     /// Creates or replaces the quota of a namespace or a user.
@@ -17,7 +11,7 @@ impl Client {
     /// [`CallError`]: `INVALID_ARGUMENT`, `LIMIT_REACHED`, or no answer.
     pub async fn put_quota(&self, quota: v1::Quota) -> Result<(), CallError> {
         let request = v1::PutQuotaRequest { quota: Some(quota) };
-        self.call(request, async |channel, r| quotas_client(channel).put(r).await).await.result.map(drop)
+        self.call(request, async |node, r| node.quotas().put(r).await).await.map(drop)
     }
 
     /// Deletes a quota. Does nothing if it does not exist.
@@ -27,7 +21,7 @@ impl Client {
     pub async fn delete_quota(&self, scope: v1::quota::Scope) -> Result<(), CallError> {
         let quota = v1::Quota { scope: Some(scope), ..Default::default() };
         let request = v1::DeleteQuotaRequest { quota: Some(quota) };
-        self.call(request, async |channel, r| quotas_client(channel).delete(r).await).await.result.map(drop)
+        self.call(request, async |node, r| node.quotas().delete(r).await).await.map(drop)
     }
 
     /// Lists namespace quotas and then user quotas, each sorted by name.
@@ -36,7 +30,6 @@ impl Client {
     /// [`CallError`] when there is no answer.
     pub async fn quotas(&self) -> Result<Vec<v1::Quota>, CallError> {
         let request = v1::ListQuotasRequest {};
-        let call = self.call(request, async |channel, r| quotas_client(channel).list(r).await);
-        call.await.result.map(|response| response.quotas)
+        Ok(self.call(request, async |node, r| node.quotas().list(r).await).await?.quotas)
     }
 }

@@ -5,14 +5,15 @@ use crate::channel::Channel;
 use crate::client::Client;
 use crate::error::{CallError, PublishError, RequestError};
 use crate::message::Message;
+use crate::nodes::Failure;
 use crate::options::PublisherOptions;
 use crate::publisher::Publisher;
-use quorate_types::{Kind, Reason, Refusal, simulation};
+use parking_lot::Mutex;
+use quorate_types::{Reason, Refusal, simulation};
 use quorate_wire::v1::open_inbox_response::Response as InboxEvent;
-use quorate_wire::v1::requests_client::RequestsClient;
-use quorate_wire::{CLIENT_BYTES_MAX, leader_of, refusal_of, v1};
+use quorate_wire::{CLIENT_BYTES_MAX, v1};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::task::AbortHandle;
@@ -41,13 +42,9 @@ struct Shared {
 }
 
 impl Shared {
-    fn waiting(&self) -> MutexGuard<'_, BTreeMap<String, oneshot::Sender<Message>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Removes and returns the reply channel of a request.
     fn take_reply_sender(&self, id: &str) -> Option<oneshot::Sender<Message>> {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         if simulation::bug_enabled("a reply is matched to the wrong request") {
             return waiting.pop_first().map(|(_, sender)| sender);
         }
@@ -63,7 +60,7 @@ struct PendingRequest<'a> {
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        self.shared.waiting().remove(&self.id);
+        self.shared.waiting.lock().remove(&self.id);
     }
 }
 
@@ -103,8 +100,8 @@ impl Requester {
         // The ID is random because one request reveals the inbox address. Its consumer must not be able to forge other
         // replies.
         let id = format!("{:016x}", self.client.options.entropy.next_u64());
-        let (sender, reply) = oneshot::channel();
-        self.shared.waiting().insert(id.clone(), sender);
+        let (sender, mut reply) = oneshot::channel();
+        self.shared.waiting.lock().insert(id.clone(), sender);
         let pending_request = PendingRequest { shared: &self.shared, id };
         // A request that is forwarded still has the headers of its first requester.
         message.headers.retain(|(name, _)| name != REPLY_TO && name != CORRELATION_ID);
@@ -113,14 +110,11 @@ impl Requester {
             .header(CORRELATION_ID, pending_request.id.clone().into_bytes());
         // The reply can arrive before the confirm.
         let exchange = async {
-            let confirmed = self.publisher.publish(topic, message);
-            tokio::pin!(confirmed, reply);
-            let published = tokio::select! {
+            tokio::select! {
                 biased;
                 Ok(reply) = &mut reply => return Ok(reply),
-                published = &mut confirmed => published,
+                published = self.publisher.publish(topic, message) => published?,
             };
-            published?;
             reply.await.map_err(|_| RequestError::Publish(PublishError::Closed))
         };
         timeout_at(deadline, exchange).await.unwrap_or_else(|_| Err(timed_out(true)))
@@ -164,11 +158,12 @@ impl Client {
             (header_text(request, REPLY_TO), header_text(request, CORRELATION_ID))
         else {
             let text = format!("cannot reply: the message needs the headers {REPLY_TO} and {CORRELATION_ID}");
-            return Err(CallError::Refused(Refusal::new(Reason::InvalidArgument, text)));
+            return Err(Refusal::invalid(text).into());
         };
         let request = v1::ReplyRequest { address, correlation_id, message: Some(reply.into()) };
+        let client = |node: Channel| node.requests().max_encoding_message_size(CLIENT_BYTES_MAX);
         // Retries are harmless: the requester drops a duplicate reply.
-        self.call(request, async |channel, r| requests_client(channel).reply(r).await).await.result.map(drop)
+        self.call(request, |node, r| async move { client(node).reply(r).await }).await.map(drop)
     }
 }
 
@@ -177,42 +172,29 @@ fn header_text(message: &Message, name: &str) -> Option<String> {
     String::from_utf8(value.to_vec()).ok()
 }
 
-fn requests_client(channel: Channel) -> RequestsClient<Channel> {
-    RequestsClient::new(channel)
-        .max_decoding_message_size(CLIENT_BYTES_MAX)
-        .max_encoding_message_size(CLIENT_BYTES_MAX)
-}
-
 /// Keeps an inbox open, failing over between nodes, until the task is aborted. It also retries after a
 /// refusal, because the credentials or the user may be valid by the time of a later request.
 async fn run_inbox(client: Client, shared: Arc<Shared>) {
     let token = client.random_identity();
-    let (mut route, mut backoff) = (client.nodes.route(), client.backoff());
+    let mut route = client.nodes.route();
     loop {
-        let (mut leader_hint, mut refused) = (None, None);
-        if let Some((address, channel)) = route.current() {
-            tracing::debug!(node = address, "opening the inbox");
-            let mut requests = requests_client(channel);
-            let open = requests.open_inbox(v1::OpenInboxRequest { token: token.clone() });
-            match timeout(client.options.attempt_timeout, open).await {
-                Ok(Ok(events)) => {
-                    let mut events = events.into_inner();
-                    while let Ok(Some(event)) = events.message().await {
-                        backoff.reset();
-                        handle_inbox_event(&shared, event);
-                    }
+        let (address, channel) = route.current();
+        tracing::debug!(node = address, "opening the inbox");
+        let mut requests = channel.requests();
+        let open = requests.open_inbox(v1::OpenInboxRequest { token: token.clone() });
+        let failure = match timeout(client.options.attempt_timeout, open).await {
+            Ok(Ok(mut events)) => {
+                while let Ok(Some(event)) = events.get_mut().message().await {
+                    route.backoff.reset();
+                    handle_inbox_event(&shared, event);
                 }
-                Ok(Err(status)) => {
-                    leader_hint = leader_of(&status).map(str::to_owned);
-                    refused =
-                        Some(refusal_of(&status)).filter(|refusal| refusal.reason.kind() == Kind::Refused);
-                }
-                Err(_) => {}
+                Failure::unavailable("the inbox was closed")
             }
-        }
-        shared.address.send_replace(refused.map(Err));
-        route.fail_over(leader_hint.as_deref());
-        sleep(backoff.next_delay()).await;
+            Ok(Err(status)) => status.into(),
+            Err(_) => Failure::unavailable("the node did not open the inbox in time"),
+        };
+        shared.address.send_replace(failure.is_refused().then_some(Err(failure.refusal)));
+        sleep(route.back_off()).await;
     }
 }
 

@@ -74,7 +74,7 @@ impl Client {
         let binding = Some(topic_binding(from, to, filter));
         let request =
             v1::BindTopicRequest { namespace: self.namespace_name(), binding, request_id: None, shard: None };
-        self.change(request, async |mut admin, r| admin.bind_topic(r).await).await.map(drop)
+        self.change(request, async |node, r| node.admin().bind_topic(r).await).await.map(drop)
     }
 
     /// Removes a binding between topics. Messages that were already forwarded stay in the target topic.
@@ -85,7 +85,7 @@ impl Client {
         let binding = Some(topic_binding(from, to, filter));
         let request =
             v1::UnbindTopicRequest { namespace: self.namespace_name(), binding, ..Default::default() };
-        self.change(request, async |mut admin, r| admin.unbind_topic(r).await).await.map(drop)
+        self.change(request, async |node, r| node.admin().unbind_topic(r).await).await.map(drop)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::client::Client;
 use crate::error::CallError;
+use crate::options::millis;
 use quorate_types::{Reason, Refusal};
 use quorate_wire::v1;
 use std::time::Duration;
@@ -39,7 +40,7 @@ impl Client {
                 dry_run,
                 ..Default::default()
             };
-            let changed = self.change(request, async |mut admin, r| admin.configure_topic(r).await);
+            let changed = self.change(request, async |node, r| node.admin().configure_topic(r).await);
             Ok(changed.await?.deleted.unwrap_or_default())
         };
         check_then_change(&format!("topic {topic}"), mode, change).await
@@ -67,7 +68,7 @@ impl Client {
                 dry_run,
                 ..Default::default()
             };
-            let changed = self.change(request, async |mut admin, r| admin.configure_subscription(r).await);
+            let changed = self.change(request, async |node, r| node.admin().configure_subscription(r).await);
             Ok(changed.await?.deleted.unwrap_or_default())
         };
         check_then_change(&format!("subscription {subscription}"), mode, change).await
@@ -240,8 +241,4 @@ impl From<SubscriptionSettings> for v1::SubscriptionConfig {
     fn from(settings: SubscriptionSettings) -> Self {
         settings.config
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

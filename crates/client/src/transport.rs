@@ -8,8 +8,7 @@ use quorate_wire::{Connect, TlsNet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-/// The only place where a channel is given credentials. Configured addresses and addresses from leader hints both pass
-/// through it.
+/// The only place where a channel is given credentials.
 pub(crate) struct Transport {
     pub(crate) connect: Arc<dyn Connect>,
     pub(crate) options: quorate_wire::ChannelOptions,
@@ -49,7 +48,7 @@ impl Transport {
             let local = loopback_address(address).ok_or_else(insecure)?;
             channel = self.connect.channel(&local.to_string(), &self.options)?;
         }
-        Ok(Channel::new(channel, self.credentials.clone()))
+        Ok(Channel { inner: channel, credentials: self.credentials.clone() })
     }
 }
 

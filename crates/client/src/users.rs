@@ -1,14 +1,8 @@
 //! [`Client`] methods that manage users and roles.
 
-use crate::channel::Channel;
 use crate::client::Client;
 use crate::error::CallError;
-use quorate_wire::v1::access_client::AccessClient;
-use quorate_wire::{CLIENT_BYTES_MAX, v1};
-
-fn access_client(channel: Channel) -> AccessClient<Channel> {
-    AccessClient::new(channel).max_decoding_message_size(CLIENT_BYTES_MAX)
-}
+use quorate_wire::v1;
 
 impl Client {
     /// Returns the user and the roles that this client is authenticated as.
@@ -17,7 +11,7 @@ impl Client {
     /// [`CallError`]: `UNAUTHENTICATED`, or no answer.
     pub async fn who_am_i(&self) -> Result<v1::WhoAmIResponse, CallError> {
         let request = v1::WhoAmIRequest {};
-        self.call(request, async |channel, r| access_client(channel).who_am_i(r).await).await.result
+        self.call(request, async |node, r| node.access().who_am_i(r).await).await
     }
 
     /// Creates a user. A user without a password logs in with a token or a certificate. After a timeout the user may exist, and a
@@ -34,8 +28,7 @@ impl Client {
         let client = self.for_password(password)?;
         let (user, password) = (user.to_owned(), password.map(str::to_owned));
         let request = v1::CreateUserRequest { user, roles: roles.to_vec(), password };
-        let call = client.call(request, async |channel, r| access_client(channel).create_user(r).await);
-        call.await.result.map(drop)
+        client.call(request, async |node, r| node.access().create_user(r).await).await.map(drop)
     }
 
     /// Changes or removes a user's password.
@@ -45,14 +38,8 @@ impl Client {
     pub async fn change_password(&self, user: &str, password: Option<&str>) -> Result<(), CallError> {
         let client = self.for_password(password)?;
         let (remove_password, password) = (password.is_none(), password.map(str::to_owned));
-        client
-            .update_user(v1::UpdateUserRequest {
-                user: user.to_owned(),
-                password,
-                remove_password,
-                roles: None,
-            })
-            .await
+        let request = v1::UpdateUserRequest { user: user.to_owned(), password, remove_password, roles: None };
+        client.update_user(request).await
     }
 
     /// Replaces all roles of a user.
@@ -66,10 +53,7 @@ impl Client {
     }
 
     async fn update_user(&self, request: v1::UpdateUserRequest) -> Result<(), CallError> {
-        self.call(request, async |channel, r| access_client(channel).update_user(r).await)
-            .await
-            .result
-            .map(drop)
+        self.call(request, async |node, r| node.access().update_user(r).await).await.map(drop)
     }
 
     /// Deletes a user.
@@ -78,10 +62,7 @@ impl Client {
     /// [`CallError`]: `USER_NOT_FOUND`, `PERMISSION_DENIED`, or no answer.
     pub async fn delete_user(&self, user: &str) -> Result<(), CallError> {
         let request = v1::DeleteUserRequest { user: user.to_owned() };
-        self.call(request, async |channel, r| access_client(channel).delete_user(r).await)
-            .await
-            .result
-            .map(drop)
+        self.call(request, async |node, r| node.access().delete_user(r).await).await.map(drop)
     }
 
     /// Lists all users, sorted by name.
@@ -90,8 +71,7 @@ impl Client {
     /// [`CallError`]: `PERMISSION_DENIED`, or no answer.
     pub async fn users(&self) -> Result<Vec<v1::User>, CallError> {
         let request = v1::ListUsersRequest {};
-        let call = self.call(request, async |channel, r| access_client(channel).list_users(r).await);
-        call.await.result.map(|response| response.users)
+        Ok(self.call(request, async |node, r| node.access().list_users(r).await).await?.users)
     }
 
     /// Creates a role, or replaces its grants.
@@ -100,7 +80,7 @@ impl Client {
     /// [`CallError`]: `INVALID_ARGUMENT`, `LIMIT_REACHED`, `PERMISSION_DENIED`, or no answer.
     pub async fn put_role(&self, name: &str, grants: Vec<v1::Grant>) -> Result<(), CallError> {
         let request = v1::PutRoleRequest { role: Some(v1::UserRole { name: name.to_owned(), grants }) };
-        self.call(request, async |channel, r| access_client(channel).put_role(r).await).await.result.map(drop)
+        self.call(request, async |node, r| node.access().put_role(r).await).await.map(drop)
     }
 
     /// Deletes a role that no user has.
@@ -109,10 +89,7 @@ impl Client {
     /// [`CallError`]: `ROLE_NOT_FOUND`, `ROLE_IN_USE`, `PERMISSION_DENIED`, or no answer.
     pub async fn delete_role(&self, name: &str) -> Result<(), CallError> {
         let request = v1::DeleteRoleRequest { role: name.to_owned() };
-        self.call(request, async |channel, r| access_client(channel).delete_role(r).await)
-            .await
-            .result
-            .map(drop)
+        self.call(request, async |node, r| node.access().delete_role(r).await).await.map(drop)
     }
 
     /// Lists all roles except the built-in role `admin`, sorted by name.
@@ -121,7 +98,6 @@ impl Client {
     /// [`CallError`]: `PERMISSION_DENIED`, or no answer.
     pub async fn roles(&self) -> Result<Vec<v1::UserRole>, CallError> {
         let request = v1::ListRolesRequest {};
-        let call = self.call(request, async |channel, r| access_client(channel).list_roles(r).await);
-        call.await.result.map(|response| response.roles)
+        Ok(self.call(request, async |node, r| node.access().list_roles(r).await).await?.roles)
     }
 }

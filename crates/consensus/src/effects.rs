@@ -41,18 +41,9 @@ pub enum GroupEvent {
 
 impl GroupEvent {
     /// Returns the group of the event.
-    #[must_use]
     pub fn group(&self) -> GroupId {
         match self {
             Self::Effects { group, .. } | Self::CaughtUp { group } | Self::Installed { group, .. } => *group,
         }
     }
-}
-
-/// A sink that discards all events.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct NoEffects;
-
-impl EffectSink for NoEffects {
-    fn emit(&self, _event: GroupEvent) {}
 }

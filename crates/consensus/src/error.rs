@@ -2,9 +2,7 @@
 
 use crate::codec::DecodeError;
 use crate::type_config::{TypeConfig, log_id};
-use openraft::error::{
-    ChangeMembershipError, ClientWriteError, Fatal, ForwardToLeader, LinearizableReadError, RaftError,
-};
+use openraft::error::{ChangeMembershipError, ClientWriteError, Fatal, LinearizableReadError, RaftError};
 use quorate_storage::StorageError;
 use quorate_types::{GroupId, LogId, Voter};
 use std::sync::Arc;
@@ -24,12 +22,9 @@ pub enum StartError {
         "the log of group {0} is damaged on this node; the replica will start once it is repaired from other nodes"
     )]
     Damaged(GroupId),
-    /// The settings contradict each other.
-    #[error("invalid consensus settings: {reason}")]
-    Options {
-        /// openraft's description of the conflict.
-        reason: String,
-    },
+    /// The settings contradict each other. Contains openraft's description of the conflict.
+    #[error("invalid consensus settings: {0}")]
+    Options(String),
     /// The group's state on disk cannot be read.
     #[error("the state of group {group} cannot be read: {source}")]
     Storage {
@@ -75,45 +70,28 @@ pub enum ProposeError {
         group: GroupId,
         /// The current leader, if known.
         leader: Option<Voter>,
-        /// The leader's peer address.
-        address: Option<String>,
     },
     /// Leadership was lost after the entry was proposed. It may or may not be committed.
-    #[error("group {group} changed its leader; the outcome of the proposal is unknown")]
-    Unknown {
-        /// The group.
-        group: GroupId,
-    },
+    #[error("group {0} changed its leader; the outcome of the proposal is unknown")]
+    Unknown(GroupId),
     /// The leader cannot reach a majority.
-    #[error("cannot reach a majority of group {group}")]
-    NoQuorum {
-        /// The group.
-        group: GroupId,
-    },
+    #[error("cannot reach a majority of group {0}")]
+    NoQuorum(GroupId),
     /// The replica is stopping. The entry may or may not have been proposed.
-    #[error("the replica of group {group} on this node is stopping")]
-    Stopped {
-        /// The group.
-        group: GroupId,
-    },
+    #[error("the replica of group {0} on this node is stopping")]
+    Stopped(GroupId),
 }
 
 impl ProposeError {
-    pub(crate) fn not_leader(group: GroupId, redirect: ForwardToLeader<TypeConfig>) -> Self {
-        Self::NotLeader {
-            group,
-            leader: redirect.leader_id,
-            address: redirect.leader_node.map(|peer| peer.address),
-        }
-    }
-
     pub(crate) fn from_write_error(group: GroupId, error: ClientWriteError<TypeConfig>) -> Self {
         match error {
-            ClientWriteError::ForwardToLeader(redirect) => Self::not_leader(group, redirect),
+            ClientWriteError::ForwardToLeader(redirect) => {
+                Self::NotLeader { group, leader: redirect.leader_id }
+            }
             // The last two errors cannot occur for a normal write.
             ClientWriteError::LogEntryDiscarded(_)
             | ClientWriteError::ChangeMembershipError(_)
-            | ClientWriteError::PreconditionFailed(_) => Self::Unknown { group },
+            | ClientWriteError::PreconditionFailed(_) => Self::Unknown(group),
         }
     }
 
@@ -123,10 +101,10 @@ impl ProposeError {
     ) -> Self {
         match error {
             RaftError::APIError(LinearizableReadError::ForwardToLeader(redirect)) => {
-                Self::not_leader(group, redirect)
+                Self::NotLeader { group, leader: redirect.leader_id }
             }
-            RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => Self::NoQuorum { group },
-            RaftError::Fatal(_) => Self::Stopped { group },
+            RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => Self::NoQuorum(group),
+            RaftError::Fatal(_) => Self::Stopped(group),
         }
     }
 }
@@ -143,24 +121,16 @@ pub enum WaitError {
         index: u64,
     },
     /// The replica stopped.
-    #[error("the replica of group {group} on this node is stopping")]
-    Stopped {
-        /// The group.
-        group: GroupId,
-    },
+    #[error("the replica of group {0} on this node is stopping")]
+    Stopped(GroupId),
 }
 
 /// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MembershipError {
     /// This replica is not the leader.
-    #[error("this node does not lead group {group}")]
-    NotLeader {
-        /// The group.
-        group: GroupId,
-        /// The current leader, if known.
-        leader: Option<Voter>,
-    },
+    #[error("this node does not lead group {0}")]
+    NotLeader(GroupId),
     /// An earlier change is not committed yet.
     #[error("another membership change of group {group} is in progress, at entry {at:?}")]
     InProgress {
@@ -170,11 +140,8 @@ pub enum MembershipError {
         at: Option<LogId>,
     },
     /// The change would leave the group without voters.
-    #[error("group {group} needs at least one voter")]
-    NoVoter {
-        /// The group.
-        group: GroupId,
-    },
+    #[error("group {0} needs at least one voter")]
+    NoVoter(GroupId),
     /// A voter must be a learner first.
     #[error("{voter} is not a learner of group {group}: add it as a learner first")]
     NotLearner {
@@ -184,48 +151,34 @@ pub enum MembershipError {
         voter: Voter,
     },
     /// The leader was only just elected, or Raft does not support the change in its current state. Retry later.
-    #[error("group {group} cannot make this change now")]
-    RetryLater {
-        /// The group.
-        group: GroupId,
-    },
+    #[error("group {0} cannot make this change now")]
+    RetryLater(GroupId),
     /// Leadership was lost. The change may or may not have been made.
-    #[error("group {group} changed its leader; the outcome of the change is unknown")]
-    Unknown {
-        /// The group.
-        group: GroupId,
-    },
+    #[error("group {0} changed its leader; the outcome of the change is unknown")]
+    Unknown(GroupId),
     /// The replica stopped.
-    #[error("the replica of group {group} on this node is stopping")]
-    Stopped {
-        /// The group.
-        group: GroupId,
-    },
+    #[error("the replica of group {0} on this node is stopping")]
+    Stopped(GroupId),
 }
 
 impl MembershipError {
     pub(crate) fn new(group: GroupId, error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
-        let error = match error {
-            RaftError::APIError(error) => error,
-            RaftError::Fatal(_) => return Self::Stopped { group },
-        };
+        let RaftError::APIError(error) = error else { return Self::Stopped(group) };
         match error {
-            ClientWriteError::ForwardToLeader(redirect) => {
-                Self::NotLeader { group, leader: redirect.leader_id }
-            }
-            ClientWriteError::LogEntryDiscarded(_) => Self::Unknown { group },
-            ClientWriteError::PreconditionFailed(_) => Self::RetryLater { group },
+            ClientWriteError::ForwardToLeader(_) => Self::NotLeader(group),
+            ClientWriteError::LogEntryDiscarded(_) => Self::Unknown(group),
+            ClientWriteError::PreconditionFailed(_) => Self::RetryLater(group),
             ClientWriteError::ChangeMembershipError(error) => match error {
                 ChangeMembershipError::InProgress(change) => {
                     Self::InProgress { group, at: change.membership_log_id.as_ref().map(log_id) }
                 }
-                ChangeMembershipError::EmptyMembership(_) => Self::NoVoter { group },
+                ChangeMembershipError::EmptyMembership(_) => Self::NoVoter(group),
                 ChangeMembershipError::LearnerNotFound(missing) => {
                     Self::NotLearner { group, voter: missing.node_id }
                 }
                 ChangeMembershipError::UnsupportedMembershipTransition(_)
                 | ChangeMembershipError::UncommittedLeaderLog(_)
-                | ChangeMembershipError::NodeMetadataChanged(_) => Self::RetryLater { group },
+                | ChangeMembershipError::NodeMetadataChanged(_) => Self::RetryLater(group),
             },
         }
     }
@@ -259,7 +212,6 @@ pub enum Failure {
 
 impl Failure {
     /// Returns whether the failure is damaged data that no other node can repair.
-    #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Irreparable { .. })
     }

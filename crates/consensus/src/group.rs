@@ -10,7 +10,7 @@ use crate::replica::{FrozenState, Replica};
 use crate::status::{GroupStatus, Leadership, Members};
 use crate::timers::LeaderLiveness;
 use crate::type_config::{
-    EntryData, LeaderId, Membership, Peer, Raft, TypeConfig, Vote, log_id, raft_log_id,
+    Address, EntryData, LeaderId, Membership, Raft, TypeConfig, Vote, log_id, raft_log_id,
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -24,12 +24,10 @@ use quorate_storage::StorageError;
 use quorate_types::{GroupId, LogId, Voter, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -47,8 +45,6 @@ struct Inner {
     last_sender: watch::Sender<Option<(u64, Voter)>>,
     leader_liveness: LeaderLiveness,
     stop: watch::Sender<bool>,
-    /// How long a leadership transfer may take before this leader steps down.
-    leader_transfer_timeout: Duration,
 }
 
 impl fmt::Debug for Group {
@@ -58,7 +54,6 @@ impl fmt::Debug for Group {
 }
 
 /// An entry that was handed to Raft.
-#[derive(Debug)]
 pub struct Proposal {
     /// Resolves when the leader has synced the entry to its own disk. The batcher then starts the next entry. Fails if
     /// the entry was refused; `outcome` has the reason.
@@ -74,53 +69,39 @@ pub struct ProposalOutcome {
     write_result: OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>>,
 }
 
-impl fmt::Debug for ProposalOutcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Outcome").field("group", &self.group).finish_non_exhaustive()
-    }
-}
-
 impl Future for ProposalOutcome {
     type Output = Result<(LogId, Vec<Reply>), ProposeError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let group = self.group;
         Pin::new(&mut self.write_result).poll(cx).map(|write_result| match write_result {
-            Ok(Ok(response)) => Ok((log_id(&response.log_id), response.data.0)),
+            Ok(Ok(response)) => Ok((log_id(&response.log_id), response.data)),
             Ok(Err(error)) => Err(ProposeError::from_write_error(group, error)),
-            Err(_) => Err(ProposeError::Stopped { group }),
+            Err(_) => Err(ProposeError::Stopped(group)),
         })
     }
 }
 
 impl Group {
+    /// Creates the handle for a started Raft instance. `last_sender` feeds the task that updates `leadership`.
     pub(crate) fn new(
         raft: Raft,
         replica: Arc<Replica>,
         leadership: watch::Receiver<Leadership>,
         last_sender: watch::Sender<Option<(u64, Voter)>>,
         stop: watch::Sender<bool>,
-        leader_transfer_timeout: Duration,
     ) -> Self {
-        Self {
-            inner: Arc::new(Inner {
-                raft,
-                replica,
-                leadership,
-                last_sender,
-                leader_liveness: LeaderLiveness::new(),
-                stop,
-                leader_transfer_timeout,
-            }),
-        }
+        let leader_liveness = LeaderLiveness::new();
+        Self { inner: Arc::new(Inner { raft, replica, leadership, last_sender, leader_liveness, stop }) }
     }
 
     pub(crate) fn raft(&self) -> &Raft {
         &self.inner.raft
     }
 
-    /// Records that `leader` sent an append request in `term`.
-    pub(crate) fn record_leader_contact(&self, term: u64, leader: Voter) {
+    /// Records that a leader sent an append request with `vote`.
+    pub(crate) fn record_leader_contact(&self, vote: Vote) {
+        let LeaderId { term, voted_for: leader } = vote.leader_id;
         self.inner.last_sender.send_if_modified(|last_sender| {
             let is_newer = last_sender.is_none_or(|(last_term, _)| last_term < term);
             if is_newer {
@@ -142,9 +123,8 @@ impl Group {
     }
 
     /// Returns the group's id.
-    #[must_use]
     pub fn id(&self) -> GroupId {
-        self.inner.replica.group()
+        self.inner.replica.group
     }
 
     /// Proposes an entry. Consecutive proposals keep their order in the log. `entry` is a batch encoded by
@@ -157,16 +137,15 @@ impl Group {
     /// [`ProposeError::Stopped`]. If this replica is not the leader, [`Proposal::outcome`] reports that.
     pub async fn propose(&self, entry: Bytes, has_block: bool) -> Result<Proposal, ProposeError> {
         let group = self.id();
-        let (data, flushed) = EntryData::with_flush_signal(entry, has_block);
+        let (signal, flushed) = oneshot::channel();
+        let data = EntryData { bytes: entry, has_block, flushed: Some(signal) };
         let (responder, write_result) = OneshotResponder::new_pair();
-        match self.inner.raft.client_write_ff(data, Some(responder)).await {
-            Ok(()) => Ok(Proposal { flushed, outcome: ProposalOutcome { group, write_result } }),
-            Err(_) => Err(ProposeError::Stopped { group }),
-        }
+        let sent = self.inner.raft.client_write_ff(data, Some(responder)).await;
+        sent.map_err(|_| ProposeError::Stopped(group))?;
+        Ok(Proposal { flushed, outcome: ProposalOutcome { group, write_result } })
     }
 
     /// Returns a receiver that tracks the group's leader.
-    #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
@@ -177,13 +156,8 @@ impl Group {
     /// # Errors
     /// [`ProposeError`] if this replica is not the leader, or cannot confirm that it is.
     pub async fn read_index(&self) -> Result<u64, ProposeError> {
-        let group = self.id();
-        let (read_id, _) = self
-            .inner
-            .raft
-            .get_read_log_id(ReadPolicy::ReadIndex)
-            .await
-            .map_err(|error| ProposeError::from_read_error(group, error))?;
+        let read = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
+        let (read_id, _) = read.map_err(|error| ProposeError::from_read_error(self.id(), error))?;
         Ok(read_id.index())
     }
 
@@ -202,11 +176,9 @@ impl Group {
                 _ = stop.wait_for(|stop| *stop) => false,
             }
         };
-        match timeout_at(deadline, reached).await {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(WaitError::Stopped { group }),
-            Err(_) => Err(WaitError::Deadline { group, index }),
-        }
+        let reached =
+            timeout_at(deadline, reached).await.map_err(|_| WaitError::Deadline { group, index })?;
+        if reached { Ok(()) } else { Err(WaitError::Stopped(group)) }
     }
 
     /// Calls `query` with the state machine. It runs under the lock that applying entries needs, so it must be short
@@ -237,36 +209,36 @@ impl Group {
     /// # Errors
     /// When storage fails: the node must stop.
     pub async fn entry(&self, index: u64) -> Result<Option<Bytes>, StorageError> {
-        let bytes = self.inner.replica.storage().entry(index).await?;
+        let bytes = self.inner.replica.storage.entry(index).await?;
         Ok(bytes.and_then(codec::extract_batch))
     }
 
+    /// Like [`Group::entry`], but returns `None` instead of reading from disk.
+    pub fn cached_entry(&self, index: u64) -> Option<Bytes> {
+        self.inner.replica.storage.cached_entry(index).and_then(codec::extract_batch)
+    }
+
     /// Watches the index of the last applied entry, which is 0 before the first.
-    #[must_use]
     pub fn applied(&self) -> watch::Receiver<u64> {
-        self.inner.replica.applied()
+        self.inner.replica.applied.subscribe()
     }
 
     /// Watches whether the state machine needs the leader to scan blocks ([`quorate_machine::Scan`]).
-    #[must_use]
     pub fn scan_pending(&self) -> watch::Receiver<bool> {
-        self.inner.replica.scan_pending()
+        self.inner.replica.scan_pending.subscribe()
     }
 
     /// Watches the bytes that compaction by key would free ([`quorate_machine::Shard::compactable_bytes`]).
-    #[must_use]
     pub fn compactable_bytes(&self) -> watch::Receiver<u64> {
-        self.inner.replica.compactable_bytes()
+        self.inner.replica.compactable_bytes.subscribe()
     }
 
     /// Watches whether the shard retains enough blocks that the leader should merge the small ones.
-    #[must_use]
     pub fn needs_merge(&self) -> watch::Receiver<bool> {
-        self.inner.replica.needs_merge()
+        self.inner.replica.needs_merge.subscribe()
     }
 
     /// Returns the newest membership in this replica's log, which may not be committed yet.
-    #[must_use]
     pub fn members(&self) -> Members {
         let metrics = self.inner.raft.server_metrics();
         // Release the borrow at once, because it blocks openraft from updating its metrics.
@@ -275,14 +247,12 @@ impl Group {
     }
 
     /// Returns the membership as of the last applied entry. It is committed, so it cannot be rolled back.
-    #[must_use]
     pub fn applied_members(&self) -> Members {
         let (_, membership) = self.inner.replica.applied_state();
         members_of(membership.membership())
     }
 
     /// Returns the current status of this replica.
-    #[must_use]
     pub fn status(&self) -> GroupStatus {
         let metrics_watch = self.inner.raft.metrics();
         let metrics = metrics_watch.borrow_watched().clone();
@@ -314,7 +284,7 @@ impl Group {
     pub async fn transfer_leader(&self, to: Voter) -> Result<(), ProposeError> {
         let group = self.id();
         let term = self.inner.leadership.borrow().term;
-        self.inner.raft.trigger().transfer_leader(to).await.map_err(|_| ProposeError::Stopped { group })?;
+        self.inner.raft.trigger().transfer_leader(to).await.map_err(|_| ProposeError::Stopped(group))?;
         let this = self.clone();
         tokio::spawn(async move { this.step_down_if_transfer_times_out(term).await });
         Ok(())
@@ -326,7 +296,7 @@ impl Group {
     async fn step_down_if_transfer_times_out(&self, term: u64) {
         let mut leadership = self.leadership();
         let transferred = leadership.wait_for(|current| !current.is_leader || current.term != term);
-        if timeout(self.inner.leader_transfer_timeout, transferred).await.is_ok() {
+        if timeout(self.inner.replica.options.election_timeout_max * 2, transferred).await.is_ok() {
             return;
         }
         simulation::reached("leader stepped down without a successor");
@@ -336,7 +306,7 @@ impl Group {
         // candidate as a granted vote, so a real node could win with it despite an outdated log.
         let leader_id = LeaderId { term: term + 1, voted_for: Voter::NOBODY };
         let vote = Vote { leader_id, committed: false };
-        let request = VoteRequest::new(vote, self.inner.replica.storage().last().map(raft_log_id));
+        let request = VoteRequest::new(vote, self.inner.replica.storage.last().map(raft_log_id));
         let request = VoteRequest { leadership_transfer: true, ..request };
         // Fails only if Raft has stopped.
         drop(self.inner.raft.vote(request).await);
@@ -348,13 +318,12 @@ impl Group {
     /// # Errors
     /// [`MembershipError`].
     pub async fn add_learner(&self, voter: Voter, address: String) -> Result<(), MembershipError> {
-        let known_address = self.members().addresses.get(&voter).cloned();
-        let node = BTreeMap::from([(voter, Peer { address: address.clone() })]);
-        let change = match known_address {
-            Some(known_address) if known_address == address => return Ok(()),
-            Some(_) => ChangeMembers::SetNodes(node),
-            None => ChangeMembers::AddNodes(node),
+        let is_member = match self.members().addresses.get(&voter) {
+            Some(known_address) if *known_address == address => return Ok(()),
+            known_address => known_address.is_some(),
         };
+        let node = BTreeMap::from([(voter, address)]);
+        let change = if is_member { ChangeMembers::SetNodes(node) } else { ChangeMembers::AddNodes(node) };
         self.change(change).await
     }
 
@@ -375,7 +344,7 @@ impl Group {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([learner]))).await
     }
 
-    fn change(&self, change: ChangeMembers<Voter, Peer>) -> BoxFuture<'_, Result<(), MembershipError>> {
+    fn change(&self, change: ChangeMembers<Voter, Address>) -> BoxFuture<'_, Result<(), MembershipError>> {
         Box::pin(async move {
             let changed = self.inner.raft.change_membership(change, false).await;
             changed.map(drop).map_err(|error| MembershipError::new(self.id(), error))
@@ -406,6 +375,6 @@ pub(crate) fn members_of(membership: &Membership) -> Members {
         voters: membership.voter_ids().collect(),
         learners: membership.learner_ids().collect(),
         is_changing: membership.get_joint_config().len() > 1,
-        addresses: membership.nodes().map(|(voter, peer)| (*voter, peer.address.clone())).collect(),
+        addresses: membership.nodes().map(|(voter, address)| (*voter, address.clone())).collect(),
     }
 }

@@ -33,13 +33,13 @@ mod timers;
 mod type_config;
 
 pub use codec::DecodeError;
-pub use effects::{EffectSink, GroupEvent, NoEffects};
+pub use effects::{EffectSink, GroupEvent};
 pub use error::{Failure, MembershipError, ProposeError, StartError, WaitError};
 pub use group::{Group, Proposal, ProposalOutcome};
 pub use network::RaftService;
 pub use options::ConsensusOptions;
 pub use registry::Registry;
 pub use replica::FrozenState;
-pub use runtime::{Runtime, seed_thread};
+pub use runtime::seed_thread;
 pub use status::{GroupStatus, Leadership, Members, Role};
 pub use tick_schedule::TickSchedule;

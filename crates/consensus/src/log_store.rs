@@ -1,4 +1,4 @@
-//! Implements openraft's log storage traits on [`GroupStorage`].
+//! Implements openraft's log storage traits on [`quorate_storage::GroupStorage`].
 
 use crate::codec;
 use crate::replica::Replica;
@@ -7,7 +7,7 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
-use quorate_storage::{GroupStorage, Record};
+use quorate_storage::Record;
 use quorate_types::simulation::{self, Fact};
 use std::fmt::Debug;
 use std::io;
@@ -17,29 +17,22 @@ use std::sync::Arc;
 /// The Raft log and vote of one group. Cheap to clone; all clones share the log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
-    storage: GroupStorage,
-    replica: Arc<Replica>,
-    read_bytes_max: usize,
+    pub(crate) replica: Arc<Replica>,
 }
 
 impl LogStore {
-    /// Creates the log store of `replica`. Replication and apply read up to `read_bytes_max` at a time.
-    pub(crate) fn new(replica: Arc<Replica>, read_bytes_max: usize) -> Self {
-        Self { storage: replica.storage().clone(), replica, read_bytes_max }
-    }
-
     async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         if from >= to {
             return Ok(Vec::new());
         }
-        let records = self.storage.read(from, to, bytes_max).await.map_err(io::Error::other)?;
+        let records = self.replica.storage.read(from, to, bytes_max).await.map_err(io::Error::other)?;
         records.into_iter().map(|record| codec::decode_entry(record).map_err(io::Error::other)).collect()
     }
 
     /// Reads one page of entries starting at `from`. Returns the page and the start of the next one, or `None` at the
     /// end.
     async fn read_page(self, from: u64, to: u64) -> io::Result<Option<(Vec<Entry>, (Self, u64))>> {
-        let page = self.read(from, to, self.read_bytes_max).await?;
+        let page = self.read(from, to, self.replica.options.append_bytes).await?;
         Ok(page.last().map(RaftEntry::index).map(|last| (page, (self, last + 1))))
     }
 }
@@ -67,14 +60,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let (from, to) = bounds(&range);
         // openraft's contract allows purged entries to be missing at the start. There is no byte limit, because
         // openraft treats a short result as a hole in the log. It requests only a few entries through this method.
-        self.read(from.max(self.storage.first()), to, usize::MAX).await
+        self.read(from.max(self.replica.storage.first()), to, usize::MAX).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        match self.storage.vote() {
-            Some(vote) => codec::decode_vote(vote.into()).map(Some).map_err(io::Error::other),
-            None => Ok(None),
-        }
+        let vote = self.replica.storage.vote().map(|vote| codec::decode_vote(vote.into()));
+        vote.transpose().map_err(io::Error::other)
     }
 
     async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
@@ -89,14 +80,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn get_key_log_ids(&mut self, range: RangeInclusive<RaftLogId>) -> io::Result<Vec<RaftLogId>> {
         // Use the in-memory index, because reading a damaged entry would wait for its repair.
-        let ids = self.storage.last_of_terms(range.start().index, range.end().index);
+        let ids = self.replica.storage.last_of_terms(range.start().index, range.end().index);
         Ok(ids.into_iter().map(raft_log_id).collect())
     }
 
     async fn limited_get_log_entries(&mut self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
         // Limit the bytes: entry sizes differ by a factor of 10^5, so a limit on the count alone would allow frames of
         // gigabytes.
-        self.read(from, to, self.read_bytes_max).await
+        self.read(from, to, self.replica.options.append_bytes).await
     }
 }
 
@@ -104,8 +95,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let purged = self.storage.purged().map(raft_log_id);
-        let last = self.storage.last().map(raft_log_id).max(purged);
+        let purged = self.replica.storage.purged().map(raft_log_id);
+        let last = self.replica.storage.last().map(raft_log_id).max(purged);
         Ok(LogState { last_purged_log_id: purged, last_log_id: last })
     }
 
@@ -114,12 +105,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.storage.save_vote(codec::encode_vote(vote)).await.map_err(io::Error::other)?;
+        self.replica.storage.save_vote(codec::encode_vote(vote)).await.map_err(io::Error::other)?;
         // openraft also saves a "committed" vote when it follows an elected leader. That is not a cast vote.
         if !vote.committed {
             simulation::record(|| Fact::Voted {
-                voter: self.replica.me(),
-                group: self.storage.id(),
+                voter: self.replica.me,
+                group: self.replica.group,
                 term: vote.leader_id.term,
                 candidate: vote.leader_id.voted_for,
             });
@@ -135,7 +126,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut signals = Vec::new();
         let encode = |mut entry: Entry| {
             if let EntryPayload::Normal(data) = &mut entry.payload {
-                signals.extend(data.take_flush_signal());
+                signals.extend(data.flushed.take());
             }
             let (bytes, has_block) = codec::encode_payload(&entry.payload);
             Record { id: log_id(&entry.log_id), has_block, bytes }
@@ -143,8 +134,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let records: Vec<Record> = entries.into_iter().map(encode).collect();
         for record in &records {
             simulation::record(|| Fact::Appended {
-                voter: self.replica.me(),
-                group: self.storage.id(),
+                voter: self.replica.me,
+                group: self.replica.group,
                 id: record.id,
                 digest: simulation::digest(&record.bytes),
             });
@@ -159,17 +150,19 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(result);
         };
         let last = records.last().map(|record| record.id.index);
-        self.storage.append(records, Box::new(on_flushed)).map_err(io::Error::other)?;
-        last.into_iter().for_each(|last| self.replica.record_appended(last));
+        self.replica.storage.append(records, Box::new(on_flushed)).map_err(io::Error::other)?;
+        if let Some(last) = last {
+            self.replica.appended.send_replace(last);
+        }
         Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
-        let last = last.map(|id| id.index);
+        let (replica, last) = (&self.replica, last.map(|id| id.index));
         simulation::reached("log truncated after a conflict");
-        simulation::record(|| Fact::Truncated { voter: self.replica.me(), group: self.storage.id(), last });
-        self.storage.truncate_after(last).await.map_err(io::Error::other)?;
-        self.replica.record_truncation(last);
+        simulation::record(|| Fact::Truncated { voter: replica.me, group: replica.group, last });
+        replica.storage.truncate_after(last).await.map_err(io::Error::other)?;
+        replica.record_truncation(last);
         Ok(())
     }
 
@@ -178,6 +171,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if simulation::bug_enabled("purge one entry too many") {
             upto.index += 1;
         }
-        self.storage.purge(upto).await.map_err(io::Error::other)
+        self.replica.storage.purge(upto).await.map_err(io::Error::other)
     }
 }

@@ -6,54 +6,44 @@ use crate::replica::Replica;
 use crate::type_config::Raft;
 use std::sync::Arc;
 use tokio::sync::watch;
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep_until};
 
 /// Runs until `stop` changes, Raft stops or the storage fails.
 ///
 /// The task sleeps while no entries are applied, so an idle group causes no wake-ups.
-pub(crate) async fn maintain(
-    replica: Arc<Replica>,
-    raft: Raft,
-    options: Arc<ConsensusOptions>,
-    mut stop: watch::Receiver<bool>,
-) {
+pub(crate) async fn maintain(replica: Arc<Replica>, raft: Raft, mut stop: watch::Receiver<bool>) {
+    let options = &*replica.options;
     let mut snapshots = raft.watch_snapshot_progress();
     // The node may have stopped between its last snapshot and the purge.
-    purge(&replica, &raft, &options).await;
+    purge(&replica, &raft).await;
     loop {
-        let deadline = replica.checkpoint_deadline(&options);
-        let checkpoint_timer = async {
-            match deadline {
-                Some(at) => sleep_until(at).await,
-                None => std::future::pending().await,
-            }
-        };
+        let deadline = replica.checkpoint_deadline(options);
         tokio::select! {
             biased;
             _ = stop.changed() => return,
             written = snapshots.changed() => match written {
-                Ok(()) => purge(&replica, &raft, &options).await,
+                Ok(()) => purge(&replica, &raft).await,
                 Err(_) => return,
             },
-            () = replica.wait_for_log_release() => purge(&replica, &raft, &options).await,
-            () = replica.wait_for_maintenance() => {}
-            () = checkpoint_timer => {}
+            () = replica.log_released.notified() => purge(&replica, &raft).await,
+            () = replica.maintenance_wakeup.notified() => {}
+            () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
         }
-        if replica.is_checkpoint_due(&options) && replica.checkpoint().await.is_err() {
+        if replica.is_checkpoint_due(options) && replica.checkpoint().await.is_err() {
             // The storage has already reported its failure to the registry. After a panic, the replica stops by itself.
             return;
         }
-        if replica.is_snapshot_due(&options) && raft.trigger().snapshot().await.is_err() {
+        if replica.is_snapshot_due(options) && raft.trigger().snapshot().await.is_err() {
             return;
         }
     }
 }
 
 /// Asks openraft to purge the log up to the last snapshot, except for entries that followers may need.
-async fn purge(replica: &Replica, raft: &Raft, options: &ConsensusOptions) {
+async fn purge(replica: &Replica, raft: &Raft) {
     let Some(snapshot) = raft.watch_snapshot_progress().get().map(|id| id.index) else { return };
-    let upto = purge_point(replica, options, snapshot);
-    let purged = replica.storage().purged().map(|id| id.index);
+    let upto = purge_point(replica, &replica.options, snapshot);
+    let purged = replica.storage.purged().map(|id| id.index);
     if purged.is_none_or(|purged| purged < upto) {
         // Fails only if Raft has stopped.
         drop(raft.trigger().purge_log(upto).await);
@@ -66,13 +56,13 @@ async fn purge(replica: &Replica, raft: &Raft, options: &ConsensusOptions) {
 /// sent are retained too. Otherwise its receiver would need another snapshot next, and under steady load it would never
 /// catch up.
 pub(crate) fn purge_point(replica: &Replica, options: &ConsensusOptions, snapshot: u64) -> u64 {
-    let purged = replica.storage().purged().map(|id| id.index);
+    let purged = replica.storage.purged().map(|id| id.index);
     let by_entries = snapshot.saturating_sub(options.tail_entries);
     let by_bytes = first_within(purged.map_or(0, |index| index + 1), snapshot, |index| {
-        replica.storage().log_bytes_since(index) <= options.tail_bytes
+        replica.storage.log_bytes_since(index) <= options.tail_bytes
     });
     let upto = by_entries.max(by_bytes);
-    let is_within_limit = |at: &u64| replica.storage().log_bytes_since(*at) <= options.transfer_log_bytes;
+    let is_within_limit = |at: &u64| replica.storage.log_bytes_since(*at) <= options.transfer_log_bytes;
     replica.log_retention_points().into_iter().filter(is_within_limit).fold(upto, u64::min)
 }
 

@@ -4,7 +4,6 @@
 //! allows the log to be purged. A *block* holds the message payloads of one log entry.
 
 use crate::error::StartError;
-use crate::replica::ReplicaOptions;
 use quorate_wire::ChannelOptions;
 use std::time::Duration;
 
@@ -86,11 +85,6 @@ const APPEND_ENTRIES_MAX: u64 = 4_096;
 const REPLICATION_LAG_MAX: u64 = u64::MAX / 2;
 
 impl ConsensusOptions {
-    /// Returns the settings that a replica needs.
-    pub(crate) fn replica_options(&self) -> ReplicaOptions {
-        ReplicaOptions { transfer_timeout: self.transfer_timeout, merge_entries_min: self.merge_entries_min }
-    }
-
     /// Builds openraft's configuration. [`crate::maintenance`] triggers snapshots and purges, because it can count
     /// bytes.
     pub(crate) fn raft_config(&self, name: String) -> Result<openraft::Config, StartError> {
@@ -116,7 +110,7 @@ impl ConsensusOptions {
             enable_leader_restore: Some(false),
             ..openraft::Config::default()
         };
-        config.validate().map_err(|error| StartError::Options { reason: error.to_string() })
+        config.validate().map_err(|error| StartError::Options(error.to_string()))
     }
 }
 

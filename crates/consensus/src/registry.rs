@@ -8,16 +8,17 @@ use crate::maintenance::maintain;
 use crate::network::{ClientFactory, Peers, RaftService};
 use crate::options::ConsensusOptions;
 use crate::repair;
-use crate::replica::Replica;
+use crate::replica::{Replica, send_if_changed};
 use crate::state_machine::StateMachine;
 use crate::status::Leadership;
 use crate::tick_schedule::TickSchedule;
 use crate::timers;
-use crate::type_config::{Peer, Raft, TypeConfig};
+use crate::type_config::{Raft, TypeConfig};
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::{InitializeError, RaftError};
 use openraft::metrics::RaftServerMetrics;
+use parking_lot::Mutex;
 use quorate_storage::Storage;
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{ClusterId, GroupId, Voter};
@@ -25,7 +26,7 @@ use quorate_wire::Connect;
 use quorate_wire::peer::raft_server::RaftServer;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The groups that run on this node. Cheap to clone.
@@ -36,12 +37,12 @@ pub struct Registry {
 
 /// The state that all groups of a node share.
 pub(crate) struct RegistryState {
-    peers: Arc<Peers>,
-    storage: Storage,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) storage: Storage,
     effects: Arc<dyn EffectSink>,
     running: Mutex<BTreeMap<GroupId, Group>>,
-    /// The initial voters of each group. Repair asks them while the group's log has no readable membership.
-    initial_voters: Mutex<BTreeMap<GroupId, BTreeMap<Voter, String>>>,
+    /// The initial voters of each group, with their addresses. Repair asks them while the group's log has no readable membership.
+    pub(crate) initial_voters: Mutex<BTreeMap<GroupId, BTreeMap<Voter, String>>>,
     /// Locked while a group starts, so that it cannot start twice or after a shutdown. True once shutdown has begun.
     start_lock: tokio::sync::Mutex<bool>,
     failed: watch::Sender<Option<Failure>>,
@@ -49,42 +50,19 @@ pub(crate) struct RegistryState {
 
 impl fmt::Debug for Registry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Registry").field("me", &self.groups.peers.me()).finish_non_exhaustive()
+        f.debug_struct("Registry").field("me", &self.groups.peers.me).finish_non_exhaustive()
     }
 }
 
 impl RegistryState {
-    pub(crate) fn peers(&self) -> &Peers {
-        &self.peers
-    }
-
-    pub(crate) fn storage(&self) -> &Storage {
-        &self.storage
-    }
-
-    /// Returns the initial voters of a group, with their addresses.
-    pub(crate) fn initial_voters(&self, id: GroupId) -> BTreeMap<Voter, String> {
-        let all = self.initial_voters.lock().unwrap_or_else(PoisonError::into_inner);
-        all.get(&id).cloned().unwrap_or_default()
-    }
-
     pub(crate) fn get(&self, id: GroupId) -> Option<Group> {
-        self.running().get(&id).cloned()
+        self.running.lock().get(&id).cloned()
     }
 
     /// Returns a guard that prevents all groups from starting, or `None` if group `id` runs or the node is stopping.
     pub(crate) async fn prevent_start(&self, id: GroupId) -> Option<tokio::sync::MutexGuard<'_, bool>> {
         let start_lock = self.start_lock.lock().await;
         (!*start_lock && self.get(id).is_none()).then_some(start_lock)
-    }
-
-    fn set_initial_voters(&self, id: GroupId, voters: &[(Voter, String)]) {
-        let mut all = self.initial_voters.lock().unwrap_or_else(PoisonError::into_inner);
-        all.insert(id, voters.iter().cloned().collect());
-    }
-
-    fn running(&self) -> MutexGuard<'_, BTreeMap<GroupId, Group>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn fail(&self, failure: Failure) {
@@ -100,7 +78,6 @@ impl RegistryState {
 
 impl Registry {
     /// Creates an empty registry for node `me` of `cluster`. Must be called on a tokio runtime.
-    #[must_use]
     pub fn new(
         me: Voter,
         cluster: ClusterId,
@@ -111,7 +88,7 @@ impl Registry {
     ) -> Self {
         let mut storage_failed = storage.failed();
         let groups = Arc::new(RegistryState {
-            peers: Arc::new(Peers::new(me, cluster, connect, Arc::new(options))),
+            peers: Arc::new(Peers::new(me, cluster, connect, options)),
             storage,
             effects,
             running: Mutex::new(BTreeMap::new()),
@@ -121,10 +98,7 @@ impl Registry {
         });
         let weak = Arc::downgrade(&groups);
         tokio::spawn(async move {
-            let error = match storage_failed.wait_for(Option::is_some).await {
-                Ok(error) => error.clone(),
-                Err(_) => None,
-            };
+            let error = storage_failed.wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
             if let (Some(groups), Some(error)) = (weak.upgrade(), error) {
                 groups.fail(Failure::Storage(error));
             }
@@ -162,73 +136,65 @@ impl Registry {
         if groups.get(id).is_some() {
             return Err(StartError::Running(id));
         }
-        let initial_voters = initial_voters.unwrap_or_default();
-        groups.set_initial_voters(id, &initial_voters);
+        let initial_voters = BTreeMap::from_iter(initial_voters.unwrap_or_default());
+        groups.initial_voters.lock().insert(id, initial_voters.clone());
         if !repair::can_start(groups, id).await.map_err(|source| StartError::Storage { group: id, source })? {
             return Err(StartError::Damaged(id));
         }
-        let options = Arc::clone(groups.peers.options());
+        let (me, options) = (groups.peers.me, Arc::clone(&groups.peers.options));
         let config = Arc::new(options.raft_config(format!("group-{id}"))?);
-        let storage = groups.storage.group(id);
         let effects = Arc::clone(&groups.effects);
-        let replica =
-            Replica::recover(groups.peers.me(), id, storage, effects, options.replica_options()).await?;
-        let log = LogStore::new(Arc::clone(&replica), options.append_bytes);
-        let network = ClientFactory::new(Arc::clone(&groups.peers), Arc::clone(&replica));
-        let machine = StateMachine::new(Arc::clone(&replica));
-        let raft = Raft::new(groups.peers.me(), config, network, log, machine)
+        let replica = Replica::recover(me, id, groups.storage.group(id), effects, options).await?;
+        let log = LogStore { replica: Arc::clone(&replica) };
+        let network = ClientFactory { peers: Arc::clone(&groups.peers), replica: Arc::clone(&replica) };
+        let machine = StateMachine { replica: Arc::clone(&replica) };
+        let raft = Raft::new(me, config, network, log, machine)
             .await
             .map_err(|fatal| StartError::Raft { group: id, reason: fatal.to_string() })?;
         replica.mark_running();
-        initialize(id, groups.peers.me(), &raft, &replica, initial_voters).await?;
+        initialize(&raft, &replica, initial_voters).await?;
 
         let (stop, stopped) = watch::channel(false);
         let (leadership_sender, leadership) = watch::channel(Leadership::default());
         let (last_sender_tx, last_sender) = watch::channel(None);
         tokio::spawn(watch_leader(Arc::clone(groups), id, raft.clone(), last_sender, leadership_sender));
-        let leader_transfer_timeout = options.election_timeout_max * 2;
-        tokio::spawn(maintain(Arc::clone(&replica), raft.clone(), options, stopped.clone()));
-        let group = Group::new(raft, replica, leadership, last_sender_tx, stop, leader_transfer_timeout);
+        tokio::spawn(maintain(Arc::clone(&replica), raft.clone(), stopped.clone()));
+        let group = Group::new(raft, replica, leadership, last_sender_tx, stop);
         tokio::spawn(timers::run(group.clone(), Arc::clone(&groups.peers), stopped));
-        groups.running().insert(id, group.clone());
+        groups.running.lock().insert(id, group.clone());
         drop(start_lock);
         Ok(group)
     }
 
     /// Returns the group if it runs on this node.
-    #[must_use]
     pub fn group(&self, id: GroupId) -> Option<Group> {
         self.groups.get(id)
     }
 
     /// Returns all groups that run on this node, ordered by id.
-    #[must_use]
     pub fn groups(&self) -> Vec<Group> {
-        self.groups.running().values().cloned().collect()
+        self.groups.running.lock().values().cloned().collect()
     }
 
     /// Stops a group's replica and keeps its data on disk. Does nothing if the group is not running.
     pub async fn stop_group(&self, id: GroupId) {
-        let group = self.groups.running().remove(&id);
+        let group = self.groups.running.lock().remove(&id);
         if let Some(group) = group {
             group.shutdown().await;
         }
     }
 
     /// Returns the schedule of this node's Raft heartbeats. Other periodic tasks use it to share their wake-ups.
-    #[must_use]
     pub fn tick_schedule(&self) -> TickSchedule {
-        self.groups.peers.tick_schedule()
+        self.groups.peers.tick_schedule
     }
 
     /// The service for this node's peer port.
-    #[must_use]
     pub fn service(&self) -> RaftServer<RaftService> {
         RaftService::server(Arc::clone(&self.groups))
     }
 
     /// Watches for a fatal error that requires the node to stop. The value is set at most once.
-    #[must_use]
     pub fn failed(&self) -> watch::Receiver<Option<Failure>> {
         self.groups.failed.subscribe()
     }
@@ -236,7 +202,7 @@ impl Registry {
     /// Stops all groups, each with a final checkpoint. Transfer leadership first. The storage stays open.
     pub async fn shutdown(&self) {
         *self.groups.start_lock.lock().await = true;
-        let running = std::mem::take(&mut *self.groups.running());
+        let running = std::mem::take(&mut *self.groups.running.lock());
         for group in running.into_values() {
             group.shutdown().await;
         }
@@ -245,27 +211,22 @@ impl Registry {
 
 /// Initializes a new group if this node is one of its initial voters.
 async fn initialize(
-    id: GroupId,
-    me: Voter,
     raft: &Raft,
     replica: &Replica,
-    initial_voters: Vec<(Voter, String)>,
+    voters: BTreeMap<Voter, String>,
 ) -> Result<(), StartError> {
-    let storage = replica.storage();
+    let storage = &replica.storage;
     let is_empty =
         storage.last().is_none() && storage.purged().is_none() && replica.applied_state().0.is_none();
     // If a replica was removed from this node earlier, the group already exists on other nodes.
     let is_new = is_empty && storage.catch_up_target().is_none();
-    if !is_new || !initial_voters.iter().any(|(voter, _)| *voter == me) {
+    if !is_new || !voters.contains_key(&replica.me) {
         return Ok(());
     }
-    let members: BTreeMap<Voter, Peer> =
-        initial_voters.into_iter().map(|(voter, address)| (voter, Peer { address })).collect();
-    match raft.initialize(members).await {
-        Ok(()) => Ok(()),
-        // Another initial voter started first, and has already requested this replica's vote.
-        Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-        Err(error) => Err(StartError::Raft { group: id, reason: error.to_string() }),
+    match raft.initialize(voters).await {
+        // `NotAllowed`: another initial voter started first, and has already requested this replica's vote.
+        Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+        Err(error) => Err(StartError::Raft { group: replica.group, reason: error.to_string() }),
     }
 }
 
@@ -281,16 +242,10 @@ async fn watch_leader(
     loop {
         let current = leadership(&metrics.borrow_watched(), *last_sender.borrow_and_update());
         if current.is_leader {
-            let (voter, term) = (groups.peers.me(), current.term);
+            let (voter, term) = (groups.peers.me, current.term);
             simulation::record(|| Fact::Leading { voter, group: id, term });
         }
-        leadership_sender.send_if_modified(|published| {
-            let changed = *published != current;
-            if changed {
-                *published = current;
-            }
-            changed
-        });
+        send_if_changed(&leadership_sender, current);
         tokio::select! {
             biased;
             changed = metrics.changed() => if changed.is_err() { break },
@@ -314,6 +269,6 @@ fn leadership(metrics: &RaftServerMetrics<TypeConfig>, last_sender: Option<(u64,
         }
         _ => (own_term, metrics.current_leader, metrics.state.is_leader()),
     };
-    let peer = leader.and_then(|leader| metrics.membership_config.get_node(&leader).cloned());
-    Leadership { term, leader, leader_address: peer.map(|peer| peer.address), is_leader }
+    let leader_address = leader.and_then(|leader| metrics.membership_config.get_node(&leader).cloned());
+    Leadership { term, leader, leader_address, is_leader }
 }

@@ -43,7 +43,7 @@ enum RepairOutcome {
 
 /// Repairs damaged entries until the storage stops or the registry is dropped.
 pub(crate) async fn run(groups: Weak<RegistryState>) {
-    let Some(mut damage) = groups.upgrade().map(|groups| groups.storage().log().watch_damage()) else {
+    let Some(mut damage) = groups.upgrade().map(|groups| groups.storage.log().watch_damage()) else {
         return;
     };
     let mut irreparable_since = BTreeMap::new();
@@ -52,7 +52,7 @@ pub(crate) async fn run(groups: Weak<RegistryState>) {
         let Some(registry) = groups.upgrade() else { return };
         let previous_round = std::mem::take(&mut irreparable_since);
         let mut remaining = 0;
-        for entry in registry.storage().log().damaged() {
+        for entry in registry.storage.log().damaged() {
             let (group, index) = (entry.group, entry.id.index);
             match repair(&registry, &entry).await {
                 Ok(RepairOutcome::Repaired) => continue,
@@ -85,7 +85,7 @@ pub(crate) async fn can_start(groups: &RegistryState, id: GroupId) -> Result<boo
     if is_blocked_by_damage(groups, id).await {
         return Ok(false);
     }
-    let storage = groups.storage().group(id);
+    let storage = groups.storage.group(id);
     let (applied, _) = storage.checkpoint_metadata().await;
     storage.readable_entry(storage.first()).await?;
     storage.verify_after(applied.map(|applied| applied.index)).await?;
@@ -94,11 +94,11 @@ pub(crate) async fn can_start(groups: &RegistryState, id: GroupId) -> Result<boo
 
 /// Returns whether a group is stopped and cannot start until its log is repaired.
 pub(crate) async fn is_blocked_by_damage(groups: &RegistryState, id: GroupId) -> bool {
-    let damaged = groups.storage().log().damaged();
+    let damaged = groups.storage.log().damaged();
     if groups.get(id).is_some() || damaged.iter().all(|entry| entry.group != id) {
         return false;
     }
-    let storage = groups.storage().group(id);
+    let storage = groups.storage.group(id);
     let (applied, _) = storage.checkpoint_metadata().await;
     // At startup openraft reads the first entry of the log, and all entries that may be uncommitted.
     let is_needed = |index| index == storage.first() || is_after(index, applied);
@@ -114,14 +114,14 @@ async fn repair(groups: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<Rep
     let (group, index) = (entry.group, entry.id.index);
     let mut members = members(groups, group).await?;
     let knows_members = !members.addresses.is_empty();
-    members.addresses.remove(&groups.peers().me());
+    members.addresses.remove(&groups.peers.me);
     // `answers` has the answers of the other voters, with `None` for a voter that did not answer. `purged_by` has the
     // members that have purged the entry.
     let (mut answers, mut purged_by) = (Vec::new(), Vec::new());
     for (member, address) in &members.addresses {
-        let answer = request_entry(groups.peers(), *member, address, entry).await;
+        let answer = request_entry(&groups.peers, *member, address, entry).await;
         match &answer {
-            Ok(FoundEntry::Intact(bytes)) if groups.storage().log().repair(entry, bytes.clone()).await? => {
+            Ok(FoundEntry::Intact(bytes)) if groups.storage.log().repair(entry, bytes.clone()).await? => {
                 tracing::info!(%group, index, from = %member, "a damaged entry was repaired");
                 return Ok(RepairOutcome::Repaired);
             }
@@ -136,11 +136,11 @@ async fn repair(groups: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<Rep
     let successor =
         purged_by.iter().map(|(member, _)| **member).find(|member| members.voters.contains(member));
     purge_if_applied(groups, entry, successor).await?;
-    let storage = groups.storage().group(group);
+    let storage = groups.storage.group(group);
     let prevents_start =
         is_blocked_by_damage(groups, group).await && is_after(index, storage.checkpoint_metadata().await.0);
     for (member, address) in purged_by.iter().filter(|_| prevents_start) {
-        match request_snapshot(groups.peers(), **member, address, group).await {
+        match request_snapshot(&groups.peers, **member, address, group).await {
             Ok(()) => return Ok(RepairOutcome::Repaired),
             Err(error) => tracing::debug!(%member, %error, "a member did not send a snapshot"),
         }
@@ -156,11 +156,11 @@ async fn repair(groups: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<Rep
         storage.truncate_after(index.checked_sub(1)).await?;
         return Ok(RepairOutcome::Repaired);
     }
-    let Some(corrected) = groups.storage().log().correct_flipped_bit(entry).await else {
+    let Some(corrected) = groups.storage.log().correct_flipped_bit(entry).await else {
         return Ok(RepairOutcome::Irreparable);
     };
     tracing::warn!(%group, index, "no replica has an intact copy of a damaged entry; correcting a flipped bit");
-    groups.storage().log().repair(entry, corrected).await?;
+    groups.storage.log().repair(entry, corrected).await?;
     Ok(RepairOutcome::Repaired)
 }
 
@@ -171,7 +171,7 @@ async fn purge_if_applied(
     entry: &DamagedEntry,
     successor: Option<Voter>,
 ) -> Result<(), StorageError> {
-    let (storage, index) = (groups.storage().group(entry.group), entry.id.index);
+    let (storage, index) = (groups.storage.group(entry.group), entry.id.index);
     if index < storage.first() || is_after(index, storage.checkpoint_metadata().await.0) {
         return Ok(());
     }
@@ -203,7 +203,7 @@ async fn members(groups: &RegistryState, id: GroupId) -> Result<Members, Storage
     if let Some(group) = groups.get(id) {
         return Ok(group.members());
     }
-    let storage = groups.storage().group(id);
+    let storage = groups.storage.group(id);
     let (applied, meta) = storage.checkpoint_metadata().await;
     let stored = meta.and_then(|meta| codec::decode_snapshot_meta(meta.into()).ok());
     let mut membership: Option<Membership> = stored.map(|meta| meta.last_membership.membership().clone());
@@ -218,6 +218,6 @@ async fn members(groups: &RegistryState, id: GroupId) -> Result<Members, Storage
     if let Some(membership) = membership {
         return Ok(members_of(&membership));
     }
-    let addresses = groups.initial_voters(id);
+    let addresses = groups.initial_voters.lock().get(&id).cloned().unwrap_or_default();
     Ok(Members { voters: addresses.keys().copied().collect(), addresses, ..Members::default() })
 }

@@ -8,32 +8,30 @@ use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime, Tokio
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use std::cell::RefCell;
-use std::future::Future;
 use std::hash::{BuildHasher, RandomState};
+use std::thread;
 use std::time::Duration;
 
 thread_local! {
-    static RNG: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
+    // `RandomState` gets its keys from the operating system, and cannot fail.
+    static RNG: RefCell<SmallRng> =
+        RefCell::new(SmallRng::seed_from_u64(RandomState::new().hash_one(thread::current().id())));
 }
 
 /// Seeds the random numbers that Raft uses on this thread. A simulation calls this first, on its only thread. Other
 /// threads are seeded from the operating system.
 pub fn seed_thread(seed: u64) {
-    RNG.with(|rng| *rng.borrow_mut() = Some(SmallRng::seed_from_u64(seed)));
+    RNG.set(SmallRng::seed_from_u64(seed));
 }
 
 /// Returns the next random number of this thread.
 fn next_u64() -> u64 {
-    RNG.with(|rng| {
-        // `RandomState` gets its keys from the operating system, and cannot fail.
-        let from_os = || SmallRng::seed_from_u64(RandomState::new().hash_one(std::thread::current().id()));
-        rng.borrow_mut().get_or_insert_with(from_os).next_u64()
-    })
+    RNG.with_borrow_mut(SmallRng::next_u64)
 }
 
 /// openraft's tokio runtime with a seedable random number generator.
 #[derive(Debug)]
-pub struct Runtime(TokioRuntime);
+pub(crate) struct Runtime(TokioRuntime);
 
 impl AsyncRuntime for Runtime {
     type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
@@ -90,10 +88,7 @@ impl AsyncRuntime for Runtime {
         Self(TokioRuntime::new(threads))
     }
 
-    fn block_on<F, T>(&mut self, future: F) -> T
-    where
-        F: Future<Output = T>,
-    {
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
         self.0.block_on(future)
     }
 }

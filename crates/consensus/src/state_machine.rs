@@ -14,22 +14,16 @@ use std::sync::Arc;
 /// one thread.
 const YIELD_ENTRIES: usize = 64;
 
-/// Applies committed entries. Owned by openraft's worker task, so its methods never run concurrently.
+/// Applies committed entries. Owned by openraft's worker task, so its methods never run concurrently. A clone builds each
+/// snapshot.
 #[derive(Clone)]
 pub(crate) struct StateMachine {
-    replica: Arc<Replica>,
-}
-
-impl StateMachine {
-    /// Creates the adapter for `replica`.
-    pub(crate) fn new(replica: Arc<Replica>) -> Self {
-        Self { replica }
-    }
+    pub(crate) replica: Arc<Replica>,
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = Arc<Image>;
-    type SnapshotBuilder = SnapshotBuilder;
+    type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, StoredMembership)> {
         let (applied, membership) = self.replica.applied_state();
@@ -56,9 +50,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+    async fn get_snapshot_builder(&mut self) -> Self {
         self.replica.begin_snapshot();
-        SnapshotBuilder { replica: Arc::clone(&self.replica) }
+        self.clone()
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, image: Arc<Image>) -> io::Result<()> {
@@ -72,11 +66,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 /// Reads the state and writes it to a snapshot file, while entries continue to be applied.
-pub(crate) struct SnapshotBuilder {
-    replica: Arc<Replica>,
-}
-
-impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     type SnapshotData = Arc<Image>;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, Arc<Image>>> {
@@ -88,7 +78,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let snapshot = Arc::new(Image::stored(startup_rows));
         if let Some(last) = meta.last_log_id.as_ref().map(log_id) {
             let encoded = codec::encode_snapshot_meta(&meta);
-            self.replica.storage().write_snapshot(encoded, last, rows).await.map_err(io::Error::other)?;
+            self.replica.storage.write_snapshot(encoded, last, rows).await.map_err(io::Error::other)?;
             self.replica.snapshot_written(&meta, &snapshot);
         }
         Ok(openraft::Snapshot { meta, snapshot })

@@ -19,7 +19,6 @@ pub struct Leadership {
 
 impl Leadership {
     /// Returns whether this replica is the leader in `term`.
-    #[must_use]
     pub fn is_leader_in(&self, term: u64) -> bool {
         self.is_leader && self.term == term
     }
@@ -40,7 +39,6 @@ pub struct Members {
 
 impl Members {
     /// Returns the node ids of the voters.
-    #[must_use]
     pub fn voting_nodes(&self) -> Vec<NodeId> {
         self.voters.iter().map(|voter| voter.node).collect()
     }

@@ -1,8 +1,7 @@
 //! Runs openraft's storage test suite against this crate's adapters, on simulated and on real disks.
 
-use crate::effects::NoEffects;
+use crate::effects::{EffectSink, GroupEvent};
 use crate::log_store::LogStore;
-use crate::options::ConsensusOptions;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
 use crate::state_machine::StateMachine;
@@ -15,20 +14,20 @@ use quorate_types::{GroupId, Voter};
 use std::sync::Arc;
 use tempfile::TempDir;
 
+/// A sink that discards all events.
+pub(crate) struct NoEffects;
+
+impl EffectSink for NoEffects {
+    fn emit(&self, _event: GroupEvent) {}
+}
+
 async fn adapters(disk: Arc<dyn Disk>, store: Arc<dyn OpenStore>) -> (Storage, LogStore, StateMachine) {
     let storage = Storage::open(disk, store, StorageOptions::default()).await.unwrap();
     let group = GroupId::new(7);
     let effects = Arc::new(NoEffects);
-    let replica = Replica::recover(
-        Voter::from(1),
-        group,
-        storage.group(group),
-        effects,
-        ConsensusOptions::default().replica_options(),
-    )
-    .await
-    .unwrap();
-    (storage, LogStore::new(Arc::clone(&replica), 1 << 20), StateMachine::new(replica))
+    let replica =
+        Replica::recover(Voter::from(1), group, storage.group(group), effects, Arc::default()).await.unwrap();
+    (storage, LogStore { replica: Arc::clone(&replica) }, StateMachine { replica })
 }
 
 struct Simulated;

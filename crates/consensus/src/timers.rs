@@ -92,18 +92,11 @@ struct Timers {
 }
 
 /// The group's Raft instance has stopped.
-struct RaftStopped;
-
-impl From<Fatal<TypeConfig>> for RaftStopped {
-    fn from(_: Fatal<TypeConfig>) -> Self {
-        Self
-    }
-}
-
-impl From<watch::error::RecvError> for RaftStopped {
-    fn from(_: watch::error::RecvError) -> Self {
-        Self
-    }
+#[derive(Debug, thiserror::Error)]
+#[error("Raft has stopped")]
+enum RaftStopped {
+    Fatal(#[from] Fatal<TypeConfig>),
+    LeadershipClosed(#[from] watch::error::RecvError),
 }
 
 impl Timers {
@@ -124,7 +117,7 @@ impl Timers {
 
     /// Triggers heartbeats until leadership changes. openraft skips followers that have responded recently.
     async fn lead(&mut self) -> Result<(), RaftStopped> {
-        let (period, schedule) = (self.peers.options().heartbeat_interval, self.peers.tick_schedule());
+        let (period, schedule) = (self.peers.options.heartbeat_interval, self.peers.tick_schedule);
         loop {
             tokio::select! {
                 biased;
@@ -150,7 +143,7 @@ impl Timers {
         if self.wait_for_turn(Some(leader)).await? {
             self.campaign_without_lease(leader).await?;
         }
-        self.pause_after_campaign().await
+        self.wait_for_change().await.map(drop)
     }
 
     /// Campaigns to replace a leader whose process has exited, without waiting for its lease to expire.
@@ -158,36 +151,28 @@ impl Timers {
         simulation::reached("election started because the leader exited");
         tracing::info!(group = %self.group.id(), %leader, "the leader's process has exited; starting an election");
         let vote: Vote = self.group.raft().server_metrics().borrow_watched().vote;
-        let last = self.group.replica().storage().last().map(raft_log_id);
+        let last = self.group.replica().storage.last().map(raft_log_id);
         // Simulate a leadership transfer to this replica, because that election ignores the lease.
-        let request = TransferLeaderRequest::new(vote, self.group.replica().me(), last);
+        let request = TransferLeaderRequest::new(vote, self.group.replica().me, last);
         if let Err(error) = self.group.raft().handle_transfer_leader(request).await? {
             tracing::debug!(group = %self.group.id(), %error, "cannot start an election now; will retry");
             return Ok(());
         }
         // A voter with a shorter log may already have campaigned in the same term. It cannot win, but it has voted for
         // itself. So campaign in the next term before that voter tries again, with a pre-vote to avoid another split.
-        let elected =
-            self.leadership.wait_for(|current| current.leader.is_some() && current.leader != Some(leader));
-        match timeout(VOTER_STAGGER / 2, elected).await {
-            Ok(Ok(_)) => return Ok(()),
-            Ok(Err(error)) => return Err(error.into()),
-            Err(_) => {}
+        if !self.is_replaced_within(VOTER_STAGGER / 2, Some(leader)).await? {
+            simulation::reached("election retried in the next term");
+            self.group.raft().trigger().elect(true).await?;
         }
-        simulation::reached("election retried in the next term");
-        self.group.raft().trigger().elect(true).await?;
         Ok(())
     }
 
     /// Campaigns after an election timeout. Used while no leader is known, or the leader is no longer a member.
     async fn campaign_after_timeout(&mut self, former_leader: Option<Voter>) -> Result<(), RaftStopped> {
         let voters = self.group.members().voters;
-        let is_only_voter = voters.len() == 1 && voters.contains(&self.group.replica().me());
-        if !is_only_voter {
-            let election_timeout = self.peers.options().election_timeout_min;
-            if let Ok(changed) = timeout(election_timeout, self.leadership.changed()).await {
-                return Ok(changed?);
-            }
+        let is_only_voter = voters.len() == 1 && voters.contains(&self.group.replica().me);
+        if !is_only_voter && self.wait_for_change().await? {
+            return Ok(());
         }
         self.start_pre_vote(former_leader).await
     }
@@ -198,7 +183,7 @@ impl Timers {
             simulation::reached("pre-vote requested");
             self.group.raft().trigger().elect(true).await?;
         }
-        self.pause_after_campaign().await
+        self.wait_for_change().await.map(drop)
     }
 
     /// Waits until the voters with lower ids have had their chance, and returns whether this replica should campaign.
@@ -208,30 +193,33 @@ impl Timers {
     /// A voter whose removal is not committed yet may campaign: it may be the only voter that has the entry with the
     /// removal, and then no other voter can win.
     async fn wait_for_turn(&mut self, former_leader: Option<Voter>) -> Result<bool, RaftStopped> {
-        let me = self.group.replica().me();
+        let me = self.group.replica().me;
         let voters = self.group.members().voters;
         let may_campaign = voters.contains(&me) || self.group.applied_members().voters.contains(&me);
-        if !may_campaign || self.group.replica().storage().catch_up_target().is_some() {
+        if !may_campaign || self.group.replica().storage.catch_up_target().is_some() {
             return Ok(false);
         }
         let voters_ahead = voters.iter().filter(|v| **v < me && Some(**v) != former_leader).count();
         let delay = VOTER_STAGGER * u32::try_from(voters_ahead).unwrap_or(u32::MAX);
-        let elected =
-            self.leadership.wait_for(|current| current.leader.is_some() && current.leader != former_leader);
-        match timeout(delay, elected).await {
-            Ok(Ok(_)) => Ok(false),
-            Ok(Err(error)) => Err(error.into()),
-            Err(_) => Ok(true),
-        }
+        Ok(!self.is_replaced_within(delay, former_leader).await?)
     }
 
-    /// Gives the other voters one election timeout before this replica campaigns again.
-    async fn pause_after_campaign(&mut self) -> Result<(), RaftStopped> {
-        let election_timeout = self.peers.options().election_timeout_min;
-        match timeout(election_timeout, self.leadership.changed()).await {
-            Ok(changed) => Ok(changed?),
-            Err(_) => Ok(()),
-        }
+    /// Waits up to `limit` for a leader other than `former_leader`, and returns whether one was elected.
+    async fn is_replaced_within(
+        &mut self,
+        limit: Duration,
+        former_leader: Option<Voter>,
+    ) -> Result<bool, RaftStopped> {
+        let elected =
+            self.leadership.wait_for(|current| current.leader.is_some() && current.leader != former_leader);
+        Ok(timeout(limit, elected).await.ok().transpose()?.is_some())
+    }
+
+    /// Waits up to one election timeout for a change of leadership, and returns whether there was one. After a campaign,
+    /// this gives the other voters their chance before this replica campaigns again.
+    async fn wait_for_change(&mut self) -> Result<bool, RaftStopped> {
+        let changed = timeout(self.peers.options.election_timeout_min, self.leadership.changed());
+        Ok(changed.await.ok().transpose()?.is_some())
     }
 }
 
@@ -249,13 +237,13 @@ async fn leader_exited(group: &Group, peers: &Peers, address: &str) {
 }
 
 async fn refuses_connections(peers: &Peers, address: &str) -> bool {
-    let answer = timeout(PORT_CHECK_TIMEOUT, peers.probe(address)).await;
+    let answer = timeout(PORT_CHECK_TIMEOUT, peers.connect.probe(address)).await;
     matches!(answer, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// Waits until the leader's lease has expired, counting from its last request or from `since`, whichever is later.
 async fn lease_expired(group: &Group, peers: &Peers, since: Instant) {
-    let lease = peers.options().election_timeout_max + LEASE_MARGIN;
+    let lease = peers.options.election_timeout_max + LEASE_MARGIN;
     loop {
         let end = group.leader_liveness().last_contact().max(since) + lease;
         if end <= Instant::now() {

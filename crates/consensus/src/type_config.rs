@@ -14,6 +14,8 @@ use tokio::sync::oneshot;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TypeConfig;
 
+/// The address of a member's peer port, `host:port`.
+pub(crate) type Address = String;
 /// openraft's leader id for standard Raft: at most one leader per term, so a log id is (term, index).
 pub(crate) type LeaderId = leader_id_std::LeaderId<u64, Voter>;
 /// The id of an elected leader, which is only its term.
@@ -23,23 +25,24 @@ pub(crate) type RaftLogId = openraft::LogId<CommittedLeaderId>;
 /// A term and the candidate that this replica voted for in it.
 pub(crate) type Vote = openraft::Vote<LeaderId>;
 /// The content of an entry: blank, a membership or a batch.
-pub(crate) type Payload = openraft::EntryPayload<EntryData, Voter, Peer>;
+pub(crate) type Payload = openraft::EntryPayload<EntryData, Voter, Address>;
 /// One Raft entry.
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 /// The voters and learners of a group.
-pub(crate) type Membership = openraft::Membership<Voter, Peer>;
+pub(crate) type Membership = openraft::Membership<Voter, Address>;
 /// A membership and the id of its log entry.
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Voter, Peer>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Voter, Address>;
 /// The last log id and the membership of a snapshot.
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Voter, Peer>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Voter, Address>;
 /// One group's openraft instance.
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 impl openraft::RaftTypeConfig for TypeConfig {
     type D = EntryData;
-    type R = Replies;
+    /// One reply per operation, none for a blank or membership entry.
+    type R = Vec<Reply>;
     type NodeId = Voter;
-    type Node = Peer;
+    type Node = Address;
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
@@ -65,7 +68,7 @@ pub(crate) struct EntryData {
     pub(crate) has_block: bool,
     /// Notifies the batcher when the leader has synced this entry. `None` for an entry read from disk or received from
     /// a peer.
-    flushed: Option<oneshot::Sender<()>>,
+    pub(crate) flushed: Option<oneshot::Sender<()>>,
 }
 
 impl EntryData {
@@ -73,24 +76,12 @@ impl EntryData {
     pub(crate) fn new(bytes: Bytes, has_block: bool) -> Self {
         Self { bytes, has_block, flushed: None }
     }
-
-    /// Creates an entry and a receiver that resolves when the leader has synced it. The receiver fails if the entry is
-    /// refused or the node stops.
-    pub(crate) fn with_flush_signal(bytes: Bytes, has_block: bool) -> (Self, oneshot::Receiver<()>) {
-        let (flushed, signal) = oneshot::channel();
-        (Self { bytes, has_block, flushed: Some(flushed) }, signal)
-    }
-
-    /// Takes the flush signal, which the caller fires after the sync.
-    pub(crate) fn take_flush_signal(&mut self) -> Option<oneshot::Sender<()>> {
-        self.flushed.take()
-    }
 }
 
 impl Clone for EntryData {
     /// A copy shares the bytes; the signal stays with the original.
     fn clone(&self) -> Self {
-        Self { bytes: self.bytes.clone(), has_block: self.has_block, flushed: None }
+        Self::new(self.bytes.clone(), self.has_block)
     }
 }
 
@@ -109,23 +100,6 @@ impl fmt::Debug for EntryData {
 impl fmt::Display for EntryData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
-    }
-}
-
-/// The replies to one entry: one per operation, none for a blank or membership entry.
-#[derive(Debug, Default)]
-pub(crate) struct Replies(pub(crate) Vec<Reply>);
-
-/// The address of a member's peer port.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Peer {
-    /// `host:port`.
-    pub(crate) address: String,
-}
-
-impl fmt::Display for Peer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.address.fmt(f)
     }
 }
 

@@ -7,13 +7,11 @@
 const FULL_RUN: &str = "FULL_TESTS";
 
 /// Returns whether this is a full run instead of the default sample.
-#[must_use]
 pub fn is_full_run() -> bool {
     std::env::var_os(FULL_RUN).is_some()
 }
 
 /// Returns the number of cases for a property test: `full` cases in a full run, a tenth of them otherwise.
-#[must_use]
 pub fn cases(full: u32) -> u32 {
     if is_full_run() { full } else { full / 10 }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 /// How long one target draws inputs: 100 ms in `cargo test`, a second in `cargo full`. `BOLERO_RANDOM_TEST_TIME_MS` overrides
 /// both.
-#[must_use]
 pub fn target_time() -> Duration {
     Duration::from_millis(if is_full_run() { 1_000 } else { 100 })
 }

@@ -42,7 +42,6 @@ const SPECIAL_STRINGS: [&str; 10] = [
 
 impl<'a> Source<'a> {
     /// Creates a source that reads from `bytes`.
-    #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }

@@ -27,7 +27,6 @@ pub struct Target<'c, T, E> {
 impl<'c, T: PartialEq + Debug, E: Debug> Target<'c, T, E> {
     /// Creates a target with a memory limit that suits most decoders. Decoded values are several times larger than
     /// their encoding, and `serde` preallocates up to 1 MiB for the declared length of a list.
-    #[must_use]
     pub fn new(codec: &'c Codec<T, E>) -> Self {
         Self { codec, fix_checksum: None, base_bytes: 4 << 20, bytes_per_input_byte: 256 }
     }

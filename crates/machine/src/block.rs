@@ -35,13 +35,11 @@ pub enum BlockError {
 }
 
 /// Whether the messages of this block were declared lost during a cluster recovery. The state still refers to them.
-#[must_use]
 pub fn is_lost(block: &[u8]) -> bool {
     block.starts_with(LOST_PREFIX)
 }
 
 /// Encodes the messages of one publish as a fragment.
-#[must_use]
 pub fn fragment(bodies: &[impl AsRef<[u8]>]) -> Bytes {
     let mut fragment = BytesMut::new();
     append_fragment(&mut fragment, bodies);
@@ -78,7 +76,6 @@ fn append_header(block: &mut BytesMut, bodies: &[impl AsRef<[u8]>], body_bytes: 
 }
 
 /// The length of a fragment with `count` bodies whose total size is `bytes`.
-#[must_use]
 pub fn fragment_bytes(count: usize, bytes: usize) -> usize {
     HEADER_BYTES + END_BYTES * count + bytes
 }
@@ -93,24 +90,18 @@ pub fn bodies(block: &Bytes, fragment: u32, slot: u32, count: u32) -> Result<Vec
     let mut bodies = Vec::new();
     while remaining > 0 && position < block.len() {
         let view = FragmentView::at(block, position)?;
-        if skip >= view.count {
-            skip -= view.count;
-        } else {
-            let take = remaining.min(view.count - skip);
-            for i in skip..skip + take {
-                let (from, to) = view.body(i).ok_or(BlockError::Malformed { at: position })?;
-                bodies.push(block.slice(from..to));
-            }
-            remaining -= take;
-            skip = 0;
+        let first = skip.min(view.count);
+        let take = remaining.min(view.count - first);
+        for i in first..first + take {
+            let (from, to) = view.body(i).ok_or(BlockError::Malformed { at: position })?;
+            bodies.push(block.slice(from..to));
         }
+        skip -= first;
+        remaining -= take;
         position = view.end;
     }
-    match u32::try_from(remaining) {
-        Ok(0) => Ok(bodies),
-        Ok(missing) => Err(BlockError::Missing { missing }),
-        Err(_) => Err(BlockError::Missing { missing: u32::MAX }),
-    }
+    check_none_missing(remaining)?;
+    Ok(bodies)
 }
 
 /// The byte range of the complete fragments that hold the first `slot + count` bodies, starting with the fragment at
@@ -126,10 +117,13 @@ pub fn span(block: &Bytes, fragment: u32, slot: u32, count: u32) -> Result<Range
         remaining = remaining.saturating_sub(view.count);
         position = view.end;
     }
-    match u32::try_from(remaining) {
-        Ok(0) => Ok(begin..position),
-        missing => Err(BlockError::Missing { missing: missing.unwrap_or(u32::MAX) }),
-    }
+    check_none_missing(remaining)?;
+    Ok(begin..position)
+}
+
+fn check_none_missing(missing: usize) -> Result<(), BlockError> {
+    let missing = u32::try_from(missing).unwrap_or(u32::MAX);
+    if missing == 0 { Ok(()) } else { Err(BlockError::Missing { missing }) }
 }
 
 /// A fragment within a block. All positions are relative to the start of the block.
@@ -167,9 +161,7 @@ impl<'a> FragmentView<'a> {
 }
 
 fn read_u32(bytes: &[u8], at: usize) -> Option<usize> {
-    let four = bytes.get(at..at.checked_add(END_BYTES)?)?;
-    let four: [u8; END_BYTES] = four.try_into().ok()?;
-    usize::try_from(u32::from_le_bytes(four)).ok()
+    usize::try_from(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?)).ok()
 }
 
 #[cfg(test)]

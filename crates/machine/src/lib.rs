@@ -39,7 +39,7 @@ pub use config::backlog::{BacklogLimit, WhenFull};
 pub use config::backoff::Backoff;
 pub use config::settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
 pub use config::{DeadLetterLimits, SubscriptionConfig, SubscriptionKind, TopicConfig};
-pub use machine::{Machine, NodeSession};
+pub use machine::Machine;
 pub use message::counters::MessageCounters;
 pub use message::finished::{FinishedRun, Outcome};
 pub use message::history::History;
@@ -60,6 +60,7 @@ pub use op_error::{
     Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, WrongShard,
 };
 pub use rows::{LoadError, entry_of_block};
+pub use sessions::NodeSession;
 pub use sessions::producers::ProducerView;
 pub use shard::{
     BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, MarkView,

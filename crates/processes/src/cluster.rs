@@ -2,10 +2,11 @@
 
 use crate::node::{NodeProcess, NodeSpec};
 use crate::ports::Ports;
-use crate::process::{Exit, ProcessError};
+use crate::process::{Command, ProcessError};
 use crate::readiness::{Readiness, check_readiness};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::process::ExitStatus;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -31,7 +32,7 @@ pub struct StopReport {
     /// The node's id.
     pub node: u64,
     /// The exit status; `None` if the node did not exit in time and was killed.
-    pub exit: Option<Exit>,
+    pub exit: Option<ExitStatus>,
 }
 
 /// The node processes of a local cluster. Dropping it kills all that are still running.
@@ -43,12 +44,12 @@ pub struct LocalCluster {
 impl LocalCluster {
     /// Creates a cluster without starting it. The nodes divide the host's cores among them, because more threads than
     /// cores would waste time on context switches.
-    #[must_use]
     pub fn new(spec: &ClusterSpec) -> Self {
         let ids = 1_u64..;
         let peers: Vec<String> =
             ids.clone().zip(&spec.ports).map(|(id, p)| format!("{id}=127.0.0.1:{}", p.peer)).collect();
-        let worker_threads = cores_per_node(cores(), spec.ports.len());
+        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        let worker_threads = cores_per_node(cores, spec.ports.len());
         let nodes = ids.zip(&spec.ports).map(|(id, &ports)| {
             let data_dir = spec.directory.join(format!("node-{id}"));
             let log = spec.directory.join(format!("node-{id}.log"));
@@ -68,13 +69,11 @@ impl LocalCluster {
     }
 
     /// The nodes, in the order of their ids.
-    #[must_use]
     pub fn nodes(&self) -> &[NodeProcess] {
         &self.nodes
     }
 
     /// Returns the client addresses of the nodes.
-    #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         self.nodes.iter().map(|n| format!("127.0.0.1:{}", n.spec().ports.client)).collect()
     }
@@ -102,12 +101,9 @@ impl LocalCluster {
 
     /// Returns whether the node is running and reports that it is ready.
     pub async fn is_ready(&self, index: usize) -> bool {
-        match self.nodes.get(index) {
-            Some(node) if node.pid().is_some() && !node.is_paused() => {
-                check_readiness(node.spec().ports.http).await == Readiness::Ready
-            }
-            _ => false,
-        }
+        let Some(node) = self.nodes.get(index) else { return false };
+        let is_running = node.pid().is_some() && !node.is_paused();
+        is_running && check_readiness(node.spec().ports.http).await == Readiness::Ready
     }
 
     /// Waits until every node is ready. Calls `on_ready` for each node with the time that it took.
@@ -120,26 +116,26 @@ impl LocalCluster {
         mut on_ready: impl FnMut(&NodeSpec, Duration),
     ) -> Result<(), ProcessError> {
         let start = Instant::now();
-        let mut waiting: Vec<usize> = (0..self.nodes.len()).collect();
+        let mut waiting: Vec<&mut NodeProcess> = self.nodes.iter_mut().collect();
         loop {
-            let mut not_ready_yet = Vec::new();
-            let mut first_unready = None;
-            for index in waiting {
-                let Some(node) = self.nodes.get_mut(index) else { continue };
+            let mut first_state = None;
+            for node in std::mem::take(&mut waiting) {
                 node.check()?;
-                let spec = node.spec();
-                match check_readiness(spec.ports.http).await {
-                    Readiness::Ready => on_ready(spec, start.elapsed()),
-                    other => {
-                        first_unready.get_or_insert((index, other));
-                        not_ready_yet.push(index);
+                let state = match check_readiness(node.spec().ports.http).await {
+                    Readiness::Ready => {
+                        on_ready(node.spec(), start.elapsed());
+                        continue;
                     }
-                }
+                    Readiness::NotReady(reason) => format!("it reports {reason:?}"),
+                    Readiness::NoResponse => "its HTTP port does not respond".to_owned(),
+                };
+                first_state.get_or_insert(state);
+                waiting.push(node);
             }
-            waiting = not_ready_yet;
-            let Some((index, state)) = first_unready else { return Ok(()) };
+            let Some(state) = first_state else { return Ok(()) };
             if start.elapsed() >= timeout {
-                return Err(self.not_ready(index, timeout, &state));
+                let Command { name, log, .. } = waiting[0].command().clone();
+                return Err(ProcessError::NotReady { name, waited: timeout, state, log });
             }
             tokio::time::sleep(READINESS_INTERVAL).await;
         }
@@ -172,24 +168,6 @@ impl LocalCluster {
         }
         Ok(reports)
     }
-
-    fn not_ready(&self, index: usize, waited: Duration, state: &Readiness) -> ProcessError {
-        let spec = self.nodes.get(index).map(NodeProcess::spec);
-        let state = match state {
-            Readiness::NotReady(reason) => format!("it reports {reason:?}"),
-            Readiness::Ready | Readiness::NoResponse => "its HTTP port does not respond".to_owned(),
-        };
-        ProcessError::NotReady {
-            name: spec.map_or_else(String::new, |s| format!("node {}", s.id)),
-            waited,
-            state,
-            log: spec.map(|s| s.log.clone()).unwrap_or_default(),
-        }
-    }
-}
-
-fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, NonZeroUsize::get)
 }
 
 /// Returns each node's share of the cores, at least 1.

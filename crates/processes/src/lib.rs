@@ -14,5 +14,5 @@ mod usage;
 pub use cluster::{ClusterSpec, LocalCluster, StopReport};
 pub use node::{NodeProcess, NodeSpec};
 pub use ports::{Ports, PortsError};
-pub use process::{Command, Exit, Process, ProcessError};
+pub use process::{Command, Process, ProcessError};
 pub use usage::{Usage, usage};

@@ -31,7 +31,6 @@ pub struct NodeProcess {
 
 impl NodeProcess {
     /// Creates a node without starting it. `binary` is the `quorate` executable.
-    #[must_use]
     pub fn new(binary: &Path, spec: NodeSpec) -> Self {
         let process = Process::new(command(binary, &spec, &[]));
         Self { spec, process }
@@ -43,7 +42,6 @@ impl NodeProcess {
     }
 
     /// Returns the node's configuration.
-    #[must_use]
     pub fn spec(&self) -> &NodeSpec {
         &self.spec
     }

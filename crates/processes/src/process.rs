@@ -2,8 +2,6 @@
 
 use crate::usage::{Usage, usage};
 use rustix::process::{Pid, Signal, kill_process_group};
-use std::ffi::OsString;
-use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -29,30 +27,6 @@ pub struct Command {
     pub environment: Vec<(String, String)>,
     /// The file to which stdout and stderr are appended.
     pub log: PathBuf,
-}
-
-/// How a process ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Exit(ExitStatus);
-
-impl Exit {
-    /// Returns the exit code, or `None` if a signal ended the process.
-    #[must_use]
-    pub fn code(self) -> Option<i32> {
-        self.0.code()
-    }
-
-    /// Returns whether the process exited with code 0.
-    #[must_use]
-    pub fn is_clean(self) -> bool {
-        self.0.success()
-    }
-}
-
-impl fmt::Display for Exit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
 }
 
 /// Why an operation on a process failed.
@@ -98,7 +72,7 @@ pub enum ProcessError {
         /// Name of the process.
         name: String,
         /// The exit status.
-        exit: Exit,
+        exit: ExitStatus,
         /// Path of the log file.
         log: PathBuf,
         /// The last lines of the log.
@@ -131,13 +105,11 @@ pub struct Process {
 
 impl Process {
     /// Creates a handle without starting the process.
-    #[must_use]
     pub fn new(command: Command) -> Self {
         Self { command, child: None, stdin: None, is_paused: false }
     }
 
     /// Returns the command that starts the process.
-    #[must_use]
     pub fn command(&self) -> &Command {
         &self.command
     }
@@ -148,13 +120,11 @@ impl Process {
     }
 
     /// Returns the process id, which is also the id of its process group, or `None` if it is not running.
-    #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().and_then(Child::id)
     }
 
     /// Returns whether the process is stopped by [`Process::pause`].
-    #[must_use]
     pub fn is_paused(&self) -> bool {
         self.is_paused
     }
@@ -171,10 +141,12 @@ impl Process {
         let log_error = |source| ProcessError::Directory { path: log.clone(), source };
         let output = OpenOptions::new().create(true).append(true).open(log).map_err(log_error)?;
         let errors = output.try_clone().map_err(log_error)?;
+        let inherited =
+            std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("QUORATE_"));
         let mut child = tokio::process::Command::new(program)
             .args(arguments)
             .env_clear()
-            .envs(inherited_environment())
+            .envs(inherited)
             .envs(environment.iter().cloned())
             .stdin(Stdio::piped())
             .stdout(output)
@@ -235,11 +207,11 @@ impl Process {
     }
 
     /// Waits up to `timeout` for the process to exit. Returns `None` if it was not running or has not exited by then.
-    pub async fn wait(&mut self, timeout: Duration) -> Option<Exit> {
+    pub async fn wait(&mut self, timeout: Duration) -> Option<ExitStatus> {
         let child = self.child.as_mut()?;
         let status = tokio::time::timeout(timeout, child.wait()).await.ok()?.ok()?;
         self.child = None;
-        Some(Exit(status))
+        Some(status)
     }
 
     /// Checks that the process has not exited unexpectedly.
@@ -247,15 +219,10 @@ impl Process {
     /// # Errors
     /// [`ProcessError::Exited`] with the end of its log.
     pub fn check(&mut self) -> Result<(), ProcessError> {
-        let exit_status = self.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
-        let Some(status) = exit_status else { return Ok(()) };
+        let Some(exit) = self.child.as_mut().and_then(|child| child.try_wait().ok()?) else { return Ok(()) };
         self.child = None;
-        Err(ProcessError::Exited {
-            name: self.command.name.clone(),
-            exit: Exit(status),
-            log: self.command.log.clone(),
-            tail: tail(&self.command.log),
-        })
+        let Command { name, log, .. } = self.command.clone();
+        Err(ProcessError::Exited { name, exit, tail: tail(&log), log })
     }
 
     /// Returns the resource usage of the process and its descendants, or zeros if it is not running.
@@ -281,10 +248,6 @@ impl Drop for Process {
         // Tokio kills the child itself; this signal is for its descendants. A failure cannot be reported from `drop`.
         let _ = self.signal(Signal::KILL);
     }
-}
-
-fn inherited_environment() -> impl Iterator<Item = (OsString, OsString)> {
-    std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("QUORATE_"))
 }
 
 /// Returns the last complete lines of a log, or an empty string if the log cannot be read.

@@ -1,9 +1,8 @@
 //! Resource usage of a process tree, read from Linux's `/proc`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::{Add, Sub};
-use std::path::Path;
 
 /// The unit of CPU time in `/proc/PID/stat`, on every Linux since 2.6 (`USER_HZ`, proc(5)).
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -54,16 +53,14 @@ impl Sub for Usage {
 /// If the process does not exist, or `/proc` does not have the Linux format.
 pub fn usage(pid: u32) -> io::Result<Usage> {
     let parents = parents()?;
-    let mut pids = vec![pid];
-    let mut next = 0;
-    while let Some(&parent) = pids.get(next) {
-        pids.extend(parents.iter().filter(|(_, ppid)| **ppid == parent).map(|(child, _)| *child));
-        next += 1;
-    }
     let mut sum = process_usage(pid)?;
-    for child in pids.into_iter().skip(1) {
-        // A child that has just exited counts as zero.
-        sum = sum + process_usage(child).unwrap_or_default();
+    let mut unvisited = VecDeque::from([pid]);
+    while let Some(parent) = unvisited.pop_front() {
+        for (&child, _) in parents.iter().filter(|(_, ppid)| **ppid == parent) {
+            // A child that has just exited counts as zero.
+            sum = sum + process_usage(child).unwrap_or_default();
+            unvisited.push_back(child);
+        }
     }
     Ok(sum)
 }
@@ -90,7 +87,7 @@ fn process_usage(pid: u32) -> io::Result<Usage> {
 }
 
 fn read(pid: u32, name: &str) -> io::Result<String> {
-    std::fs::read_to_string(Path::new("/proc").join(pid.to_string()).join(name))
+    std::fs::read_to_string(format!("/proc/{pid}/{name}"))
 }
 
 /// Returns the fields of `stat` after the program name (state, parent, …). The name may contain spaces and brackets.

@@ -2,7 +2,7 @@
 
 use crate::departed_groups::DEPARTED_GROUPS_FILE;
 use crate::disk::Disk;
-use crate::error::{StorageError, io};
+use crate::error::{Result, io};
 use crate::log::{self, DAMAGED_MARKER, UNSYNCED_MARKER};
 use crate::shared::STORE_BROKEN_MARKER;
 use crate::snapshot;
@@ -36,7 +36,7 @@ fn is_data(name: &str) -> bool {
 ///
 /// # Errors
 /// Fails if the directory cannot be listed.
-pub async fn has_data(disk: &dyn Disk) -> Result<bool, StorageError> {
+pub async fn has_data(disk: &dyn Disk) -> Result<bool> {
     let names = disk.list("").await.map_err(io("listing", "the data directory"))?;
     Ok(names.iter().any(|name| is_data(name) || name.starts_with(ASIDE_PREFIX)))
 }
@@ -45,7 +45,7 @@ pub async fn has_data(disk: &dyn Disk) -> Result<bool, StorageError> {
 ///
 /// # Errors
 /// Fails if the directory cannot be listed.
-pub async fn unused_aside_name(disk: &dyn Disk) -> Result<String, StorageError> {
+pub async fn unused_aside_name(disk: &dyn Disk) -> Result<String> {
     let names = disk.list("").await.map_err(io("listing", "the data directory"))?;
     let mut number = 1_u64;
     while names.contains(&format!("{ASIDE_PREFIX}{number}")) {
@@ -62,7 +62,7 @@ pub async fn unused_aside_name(disk: &dyn Disk) -> Result<String, StorageError> 
 ///
 /// # Errors
 /// Fails if a disk operation fails.
-pub async fn set_aside(disk: &dyn Disk, aside_dir: &str) -> Result<(), StorageError> {
+pub async fn set_aside(disk: &dyn Disk, aside_dir: &str) -> Result<()> {
     simulation::reached("quarantine");
     disk.create_dir(aside_dir).await.map_err(io("creating", aside_dir))?;
     let names = disk.list("").await.map_err(io("listing", "the data directory"))?;

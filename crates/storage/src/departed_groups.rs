@@ -7,13 +7,13 @@
 
 use crate::disk::Disk;
 use crate::envelope::{Encoder, Malformed, unseal};
-use crate::error::StorageError;
+use crate::error::{Result, corrupt};
 use crate::file;
 use quorate_types::{GroupId, LogId};
 use std::collections::BTreeMap;
 
 /// The name of the file. Every change rewrites the whole file, which is cheap because a node has few departed groups.
-pub(crate) const DEPARTED_GROUPS_FILE: &str = "left";
+pub(crate) const DEPARTED_GROUPS_FILE: &str = "departed-groups";
 const VERSION: u8 = 1;
 
 /// The Raft state that is retained after a group's replica was removed.
@@ -30,20 +30,16 @@ pub(crate) type DepartedGroups = BTreeMap<GroupId, DepartedGroup>;
 /// Reads the file. Returns an empty map if the file does not exist.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`] if the file is damaged.
-pub(crate) async fn read(disk: &dyn Disk) -> Result<DepartedGroups, StorageError> {
+/// [`StorageError::Corrupt`](crate::StorageError::Corrupt) if the file is damaged.
+pub(crate) async fn read(disk: &dyn Disk) -> Result<DepartedGroups> {
     let Some(bytes) = file::read_checked(disk, DEPARTED_GROUPS_FILE).await? else {
         return Ok(DepartedGroups::new());
     };
-    decode(&bytes).map_err(|reason| StorageError::Corrupt {
-        path: DEPARTED_GROUPS_FILE.to_owned(),
-        offset: 0,
-        reason,
-    })
+    decode(&bytes).map_err(|reason| corrupt(DEPARTED_GROUPS_FILE, 0, reason))
 }
 
 /// Replaces the file. Durable on return.
-pub(crate) async fn write(disk: &dyn Disk, groups: &DepartedGroups) -> Result<(), StorageError> {
+pub(crate) async fn write(disk: &dyn Disk, groups: &DepartedGroups) -> Result<()> {
     file::replace_checked(disk, DEPARTED_GROUPS_FILE, &encode(groups)).await
 }
 

@@ -38,19 +38,21 @@ impl Encoder {
         Self(vec![version])
     }
 
-    pub(crate) fn u8(mut self, value: u8) -> Self {
-        self.0.push(value);
+    fn put(mut self, bytes: &[u8]) -> Self {
+        self.0.extend_from_slice(bytes);
         self
     }
 
-    pub(crate) fn u32(mut self, value: u32) -> Self {
-        self.0.extend_from_slice(&value.to_le_bytes());
-        self
+    pub(crate) fn u8(self, value: u8) -> Self {
+        self.put(&[value])
     }
 
-    pub(crate) fn u64(mut self, value: u64) -> Self {
-        self.0.extend_from_slice(&value.to_le_bytes());
-        self
+    pub(crate) fn u32(self, value: u32) -> Self {
+        self.put(&value.to_le_bytes())
+    }
+
+    pub(crate) fn u64(self, value: u64) -> Self {
+        self.put(&value.to_le_bytes())
     }
 
     pub(crate) fn log_id(self, id: Option<LogId>) -> Self {
@@ -61,11 +63,9 @@ impl Encoder {
     }
 
     /// Appends length-prefixed bytes. Input beyond 4 GiB is truncated; no caller comes near that size.
-    pub(crate) fn bytes(mut self, bytes: &[u8]) -> Self {
+    pub(crate) fn bytes(self, bytes: &[u8]) -> Self {
         let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        self.0.extend_from_slice(&len.to_le_bytes());
-        self.0.extend(bytes.iter().take(len as usize));
-        self
+        self.u32(len).put(&bytes[..len as usize])
     }
 
     pub(crate) fn optional(self, bytes: Option<&[u8]>) -> Self {
@@ -75,10 +75,9 @@ impl Encoder {
         }
     }
 
-    pub(crate) fn seal(mut self) -> Vec<u8> {
+    pub(crate) fn seal(self) -> Vec<u8> {
         let crc = crc32c::crc32c(&self.0);
-        self.0.extend_from_slice(&crc.to_le_bytes());
-        self.0
+        self.u32(crc).0
     }
 }
 
@@ -137,9 +136,7 @@ impl<'a> Decoder<'a> {
 
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let len = self.u32()? as usize;
-        let (head, rest) = self.0.split_at_checked(len).ok_or(Malformed::Length)?;
-        self.0 = rest;
-        Ok(head)
+        self.0.split_off(..len).ok_or(Malformed::Length)
     }
 
     pub(crate) fn optional(&mut self) -> Result<Option<&'a [u8]>, Malformed> {

@@ -7,6 +7,9 @@ use std::io;
 use std::sync::Arc;
 use thiserror::Error;
 
+/// The result of a storage operation.
+pub(crate) type Result<T, E = StorageError> = std::result::Result<T, E>;
+
 /// The failure of a storage operation. [`StorageError::NotNext`], [`StorageError::TooLarge`] and
 /// [`StorageError::MissingBlock`] are *refusals*: only that call fails. All other errors are *fatal*: the storage stops
 /// permanently and the node must exit.
@@ -90,7 +93,6 @@ pub enum StorageError {
 
 impl StorageError {
     /// Returns true if only this call failed and the node can continue.
-    #[must_use]
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::NotNext { .. } | Self::TooLarge { .. } | Self::MissingBlock { .. })
     }
@@ -100,6 +102,16 @@ impl StorageError {
 pub(crate) fn io(operation: &'static str, path: &str) -> impl FnOnce(io::Error) -> StorageError {
     let path = path.to_owned();
     move |source| StorageError::Io { operation, path, source }
+}
+
+/// Refuses an item of `group` that is longer than `max` bytes.
+pub(crate) fn check_len(group: GroupId, what: &'static str, len: usize, max: usize) -> Result<()> {
+    if len > max { Err(StorageError::TooLarge { group, what, len, max }) } else { Ok(()) }
+}
+
+/// Returns the error for damage at `offset` of a file.
+pub(crate) fn corrupt(path: &str, offset: u64, reason: Malformed) -> StorageError {
+    StorageError::Corrupt { path: path.to_owned(), offset, reason }
 }
 
 /// The failure to open a data directory.
@@ -129,9 +141,14 @@ pub enum OpenError {
     },
 }
 
+impl From<StoreError> for OpenError {
+    fn from(error: StoreError) -> Self {
+        Self::Storage(error.into())
+    }
+}
+
 impl OpenError {
     /// Returns true if confirmed data is damaged or missing, so that this node must be rebuilt from the other nodes.
-    #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Incomplete { .. } | Self::Storage(StorageError::Corrupt { .. }))
     }

@@ -2,7 +2,7 @@
 
 use crate::disk::{Disk, unreadable};
 use crate::envelope::{Encoder, Malformed, unseal};
-use crate::error::{StorageError, io};
+use crate::error::{Result, corrupt, io};
 use bytes::Bytes;
 use std::io::ErrorKind;
 
@@ -13,16 +13,15 @@ const BYTES_MAX: u64 = 256 << 20;
 /// Reads a file that [`replace_checked`] wrote. Returns `None` if the file does not exist.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`] if the file is damaged.
-pub async fn read_checked(disk: &dyn Disk, path: &str) -> Result<Option<Vec<u8>>, StorageError> {
+/// [`StorageError::Corrupt`](crate::StorageError::Corrupt) if the file is damaged.
+pub async fn read_checked(disk: &dyn Disk, path: &str) -> Result<Option<Vec<u8>>> {
     let file = match disk.open(path, false).await {
         Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io("opening", path)(error)),
     };
-    let corrupt = |reason| StorageError::Corrupt { path: path.to_owned(), offset: 0, reason };
     let len = file.size().await.map_err(io("measuring", path))?;
-    let len = usize::try_from(len.min(BYTES_MAX)).map_err(|_| corrupt(Malformed::Length))?;
+    let len = usize::try_from(len.min(BYTES_MAX)).map_err(|_| corrupt(path, 0, Malformed::Length))?;
     let bytes = unreadable::read(&*file, 0, len).await.map_err(io("reading", path))?;
     let parse_content = |bytes: &[u8]| {
         let mut fields = unseal(bytes, VERSION)?;
@@ -30,15 +29,15 @@ pub async fn read_checked(disk: &dyn Disk, path: &str) -> Result<Option<Vec<u8>>
         fields.end()?;
         Ok(content)
     };
-    parse_content(&bytes).map(Some).map_err(corrupt)
+    parse_content(&bytes).map(Some).map_err(|reason| corrupt(path, 0, reason))
 }
 
 /// Atomically replaces the content of `path`. After a power cut the file holds either the old or the new content. The
 /// new content is durable on return.
 ///
 /// # Errors
-/// [`StorageError::Io`] if a disk operation fails. The file then still holds the old or the new content in full.
-pub async fn replace_checked(disk: &dyn Disk, path: &str, content: &[u8]) -> Result<(), StorageError> {
+/// `StorageError::Io` if a disk operation fails. The file then still holds the old or the new content in full.
+pub async fn replace_checked(disk: &dyn Disk, path: &str, content: &[u8]) -> Result<()> {
     let sealed = Bytes::from(Encoder::new(VERSION).bytes(content).seal());
     let temp_path = format!("{path}.tmp");
     let file = disk.open(&temp_path, true).await.map_err(io("creating", &temp_path))?;
@@ -51,7 +50,7 @@ pub async fn replace_checked(disk: &dyn Disk, path: &str, content: &[u8]) -> Res
 }
 
 /// Deletes a file if it exists. The deletion is durable after the next sync of the directory.
-pub(crate) async fn remove_if_exists(disk: &dyn Disk, path: &str) -> Result<(), StorageError> {
+pub(crate) async fn remove_if_exists(disk: &dyn Disk, path: &str) -> Result<()> {
     match disk.remove(path).await {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(io("removing", path)(error)),
         _ => Ok(()),
@@ -61,6 +60,7 @@ pub(crate) async fn remove_if_exists(disk: &dyn Disk, path: &str) -> Result<(), 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::StorageError;
     use crate::disk::SimDisk;
 
     #[tokio::test]

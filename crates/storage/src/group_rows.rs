@@ -8,7 +8,7 @@
 use crate::envelope::{Encoder, Malformed, unseal};
 use crate::error::StorageError;
 use crate::log::Slot;
-use crate::snapshot::Row;
+use crate::snapshot::{Row, StoredSnapshot};
 use crate::store::{Change, Key, Pair, Store, StoreError, VALUE_BYTES_MAX, parse_row_key, parts_of, row_key};
 use quorate_types::{GroupId, LogId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,8 +55,9 @@ pub(crate) struct GroupRows {
     pub(crate) is_removed: bool,
     /// The number of parts of each row that has more than one, by row key.
     part_counts: BTreeMap<Vec<u8>, u16>,
-    /// The rows that were read at startup, held until the replica takes them.
-    preloaded_rows: Option<Vec<Row>>,
+    /// The rows that were read at startup, held until the replica takes them. They do not reflect later changes, so a
+    /// checkpoint discards them.
+    pub(crate) preloaded_rows: Option<Vec<Row>>,
 }
 
 impl GroupRows {
@@ -81,9 +82,7 @@ impl GroupRows {
             installed: fields.log_id()?,
             generation: fields.u64()?,
             meta: fields.optional()?.map(<[u8]>::to_vec),
-            is_removed: false,
-            part_counts: BTreeMap::new(),
-            preloaded_rows: None,
+            ..Self::default()
         };
         fields.end()?;
         Ok(group_rows)
@@ -114,23 +113,40 @@ impl GroupRows {
             (row_key(group, self.generation, key, u16::try_from(number).unwrap_or(u16::MAX)), Some(sealed))
         };
         let mut changes: Vec<Change> = parts.iter().enumerate().map(part).collect();
-        changes.extend(
-            (count..previous_count.unwrap_or(1))
-                .map(|part| (row_key(group, self.generation, key, part), None)),
-        );
+        let surplus_parts = count..previous_count.unwrap_or(1);
+        changes.extend(surplus_parts.map(|part| (row_key(group, self.generation, key, part), None)));
         changes
     }
 
-    /// Reads every row when the storage is opened, so that a damaged row store is found and rebuilt in the same start.
-    pub(crate) async fn preload(&mut self, store: &dyn Store, group: GroupId) -> Result<(), GroupRowsError> {
-        self.preloaded_rows = Some(self.read_rows(store, group).await?);
-        Ok(())
+    /// Writes the rows of a snapshot in batches under `generation`, which must not be in use yet. They take effect when
+    /// the caller applies the [`GroupRows::commit_changes`] of the result.
+    pub(crate) async fn write_generation(
+        store: &dyn Store,
+        group: GroupId,
+        generation: u64,
+        snapshot: &StoredSnapshot,
+    ) -> Result<Self, StoreError> {
+        let mut group_rows = Self::with_generation(generation);
+        (group_rows.applied, group_rows.meta) = (Some(snapshot.last), Some(snapshot.meta.clone()));
+        let (mut changes, mut bytes) = (Vec::new(), 0);
+        for row in &snapshot.rows {
+            changes.extend(group_rows.row_changes(group, &row.key, Some(&row.value)));
+            bytes += row.key.len() + row.value.len();
+            if bytes >= BATCH_BYTES {
+                store.apply(std::mem::take(&mut changes)).await?;
+                bytes = 0;
+            }
+        }
+        if !changes.is_empty() {
+            store.apply(changes).await?;
+        }
+        Ok(group_rows)
     }
 
-    /// Takes the rows that [`GroupRows::preload`] read. Returns them only once, because they do not reflect later
-    /// changes.
-    pub(crate) fn take_preloaded(&mut self) -> Option<Vec<Row>> {
-        self.preloaded_rows.take()
+    /// Returns the changes that make this generation the current one and record the blocks in `live` as live.
+    pub(crate) fn commit_changes(&self, group: GroupId, live: &[u64]) -> Vec<Change> {
+        let live_blocks = live.iter().map(|index| put_live_block(group, *index, &Slot::unknown()));
+        live_blocks.chain([self.metadata_change(group)]).collect()
     }
 
     /// Reads all rows, and deletes parts that no longer belong to a row.
@@ -246,31 +262,12 @@ pub(crate) async fn clear(store: &dyn Store, from: Vec<u8>, to: Vec<u8>) -> Resu
     }
 }
 
-/// Removes the rows of every generation but the current one.
-pub(crate) async fn clear_other_generations(
+/// Removes the rows of every generation but `current`.
+pub(crate) async fn keep_generation(
     store: &dyn Store,
     group: GroupId,
-    group_rows: &GroupRows,
+    current: u64,
 ) -> Result<(), StoreError> {
-    clear(store, Key::Rows(group, 0).encode(), Key::Rows(group, group_rows.generation).encode()).await?;
-    clear(store, Key::Rows(group, group_rows.generation + 1).encode(), Key::Removed(group).encode()).await
-}
-
-/// Writes `rows` in batches under the generation of `group_rows`, which must not be in use yet.
-pub(crate) async fn write_rows(
-    store: &dyn Store,
-    group: GroupId,
-    group_rows: &mut GroupRows,
-    rows: &[Row],
-) -> Result<(), StoreError> {
-    let (mut changes, mut bytes) = (Vec::new(), 0);
-    for row in rows {
-        changes.extend(group_rows.row_changes(group, &row.key, Some(&row.value)));
-        bytes += row.key.len() + row.value.len();
-        if bytes >= BATCH_BYTES {
-            store.apply(std::mem::take(&mut changes)).await?;
-            bytes = 0;
-        }
-    }
-    if changes.is_empty() { Ok(()) } else { store.apply(changes).await }
+    clear(store, Key::Rows(group, 0).encode(), Key::Rows(group, current).encode()).await?;
+    clear(store, Key::Rows(group, current + 1).encode(), Key::Removed(group).encode()).await
 }

@@ -6,198 +6,169 @@
 use crate::departed_groups::{self, DepartedGroups};
 use crate::disk::Disk;
 use crate::envelope::Malformed;
-use crate::error::{OpenError, StorageError, io};
+use crate::error::{OpenError, Result, StorageError, corrupt, io};
 use crate::file::{self, remove_if_exists};
 use crate::group_rows::{self, GroupRows, GroupRowsError};
-use crate::log::{DAMAGED_MARKER, Log, QueuedRecord, Replay, record::Kind, replay, salvage};
+use crate::log::{DAMAGED_MARKER, Log, Replay, record::Kind, replay, salvage};
 use crate::options::StorageOptions;
-use crate::shared::STORE_BROKEN_MARKER;
-use crate::snapshot::{self, StoredSnapshot};
+use crate::shared::{STORE_BROKEN_MARKER, Shared};
+use crate::snapshot;
 use crate::storage::DiscardedEntries;
-use crate::store::{Change, Key, OpenStore, Store, StoreError};
-use quorate_types::GroupId;
-use quorate_types::simulation;
+use crate::store::{Key, OpenStore, Store, StoreError};
+use parking_lot::Mutex;
+use quorate_types::{GroupId, LogId, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tokio::sync::Mutex as AsyncMutex;
 
 /// Minimum free disk space for rebuilding the row store. An empty store takes one 8 MiB sled segment, and its rows need
 /// more.
 const REBUILD_BYTES_MIN: u64 = 16 << 20;
 
-impl StoreContents {
-    /// Returns true if the rows of every group in `snapshots` reach the log's purge point, before which entries cannot
-    /// be applied again. This check is needed because sled mistakes some damage for the end of its own log, and then
-    /// opens with old rows or none.
-    fn covers_purged_entries(&self, log: &Replay, snapshots: &BTreeSet<GroupId>) -> bool {
-        let has_snapshot =
-            |group: &GroupId| snapshots.contains(group) && !self.removed_groups.contains(group);
-        log.groups().filter(has_snapshot).all(|group| {
-            let applied = self.rows_by_group.get(&group).and_then(|(group_rows, _)| group_rows.applied);
-            log.purged(group)
-                .is_none_or(|purged| applied.is_some_and(|applied| applied.index >= purged.index))
-        })
-    }
-}
+/// The value of [`Key::Complete`] while a rebuild has started but not finished. The store then holds only data from the
+/// log and the snapshots, so it can be cleared.
+const REBUILDING: u8 = 0;
+/// The value of [`Key::Complete`] at all other times.
+const COMPLETE: u8 = 1;
 
-/// The result of opening a data directory.
-pub(crate) struct OpenedStorage {
-    pub(crate) store: Arc<dyn Store>,
-    pub(crate) log: Arc<Log>,
-    pub(crate) rows_by_group: BTreeMap<GroupId, GroupRows>,
-    /// Groups whose removal a power cut interrupted.
-    pub(crate) removed_groups: Vec<GroupId>,
-    /// The retained state of groups that were removed.
-    pub(crate) departed_groups: DepartedGroups,
-}
-
-/// The progress of populating a store. Stored as the value of [`Key::Complete`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RebuildState {
-    /// A rebuild has started but not finished. The store holds only data from the log and the snapshots, so it can be
-    /// cleared.
-    InProgress = 0,
-    Done = 1,
-}
-
-/// The condition of the row store at startup.
-enum StoreCondition {
-    Usable(Arc<dyn Store>, StoreContents),
-    /// An earlier rebuild was interrupted.
-    PartlyRebuilt(Arc<dyn Store>),
-    /// The store cannot be opened or read, or it is incomplete.
-    Unusable,
-}
-
-/// The contents of the row store: for each group, its checkpoint metadata and the indexes of its live blocks.
-#[derive(Default)]
-struct StoreContents {
+/// A usable row store and its contents.
+struct LoadedStore {
+    store: Arc<dyn Store>,
+    /// For each group, its checkpoint metadata and the indexes of its live blocks.
     rows_by_group: BTreeMap<GroupId, (GroupRows, BTreeSet<u64>)>,
-    /// Groups whose removal a power cut interrupted.
+    /// Groups whose removal a power cut interrupted. They are not in `rows_by_group`.
     removed_groups: Vec<GroupId>,
 }
 
+/// Opens a data directory. Also returns the groups whose removal a power cut interrupted.
 pub(crate) async fn open(
-    disk: &Arc<dyn Disk>,
-    opener: &dyn OpenStore,
+    disk: Arc<dyn Disk>,
+    opener: Arc<dyn OpenStore>,
     options: StorageOptions,
-) -> Result<OpenedStorage, OpenError> {
-    snapshot::prepare(&**disk).await?;
-    check_damage_marker(disk).await?;
-    let departed_groups = departed_groups::read(&**disk).await?;
-    let mut log = replay(disk, &options).await?;
-    let (store, contents) = open_rows(disk, opener, &log).await?;
-    remove_orphan_snapshots(&**disk, &log, &contents).await?;
-    for (group, (group_rows, live_blocks)) in &contents.rows_by_group {
-        if contents.removed_groups.contains(group) {
-            continue;
-        }
+) -> Result<(Arc<Shared>, Vec<GroupId>), OpenError> {
+    snapshot::prepare(&*disk).await?;
+    check_damage_marker(&*disk).await?;
+    let departed_groups = departed_groups::read(&*disk).await?;
+    let mut log = replay(&*disk, &options).await?;
+    let loaded = open_rows(&*disk, &*opener, &log).await?;
+    remove_orphan_snapshots(&*disk, &loaded.known_groups(&log)).await?;
+    for (group, (group_rows, live_blocks)) in &loaded.rows_by_group {
         if live_blocks.iter().any(|index| !log.contains(*group, *index)) {
             let reason = "a live block is missing from the log";
             return Err(OpenError::Incomplete { group: *group, reason });
         }
         log.set_live_blocks(*group, group_rows.applied, live_blocks);
     }
-    let unfinished_installs: Vec<GroupId> = contents
-        .rows_by_group
-        .iter()
-        .filter(|(group, (group_rows, _))| {
-            let purged = log.purged(**group).map(|purged| purged.index);
-            group_rows.installed.is_some_and(|installed| purged.is_none_or(|purged| purged < installed.index))
-        })
-        .map(|(group, _)| *group)
-        .collect();
-    log.finish()?;
-    let log = Log::start(Arc::clone(disk), options, log);
-    for group in unfinished_installs {
-        if let Some((group_rows, live_blocks)) = contents.rows_by_group.get(&group) {
-            finish_install(&log, group, group_rows, live_blocks).await?;
-        }
-    }
-    let rows_by_group =
-        contents.rows_by_group.into_iter().map(|(group, (group_rows, _))| (group, group_rows)).collect();
-    Ok(OpenedStorage { store, log, rows_by_group, removed_groups: contents.removed_groups, departed_groups })
+    let log = Log::start(disk, options, log)?;
+    loaded.finish_installs(&log).await?;
+    let removed_groups = loaded.removed_groups.clone();
+    Ok((loaded.into_shared(opener, log, departed_groups), removed_groups))
 }
 
 /// Opens the readable part of a damaged data directory. Also returns the number of discarded log entries of each group.
 pub(crate) async fn open_salvaged(
-    disk: &Arc<dyn Disk>,
-    opener: &dyn OpenStore,
-) -> Result<(OpenedStorage, DiscardedEntries), OpenError> {
-    snapshot::prepare(&**disk).await?;
-    let mut log = salvage(&**disk).await?;
-    let (store, contents) = open_rows(disk, opener, &log).await?;
+    disk: Arc<dyn Disk>,
+    opener: Arc<dyn OpenStore>,
+) -> Result<(Arc<Shared>, DiscardedEntries), OpenError> {
+    snapshot::prepare(&*disk).await?;
+    let mut log = salvage(&*disk).await?;
+    let loaded = open_rows(&*disk, &*opener, &log).await?;
     // The next start of the node finishes the removal of these groups.
-    contents.removed_groups.iter().for_each(|group| log.remove_group(*group));
-    let groups: BTreeSet<GroupId> = log.groups().chain(contents.rows_by_group.keys().copied()).collect();
+    loaded.removed_groups.iter().for_each(|group| log.remove_group(*group));
     let (mut discarded, empty) = (BTreeMap::new(), Default::default());
-    for group in groups {
-        let (group_rows, live_blocks) = contents.rows_by_group.get(&group).unwrap_or(&empty);
+    for group in loaded.known_groups(&log) {
+        let (group_rows, live_blocks) = loaded.rows_by_group.get(&group).unwrap_or(&empty);
         // A store that was rebuilt from a snapshot lists only blocks that exist in the log. The snapshot also lists the
         // missing ones.
-        let base_snapshot = snapshot::newest(&**disk, group)
-            .await?
-            .filter(|snapshot| Some(snapshot.last) == group_rows.applied);
+        let newest_snapshot = snapshot::newest(&*disk, group).await?;
+        let base_snapshot = newest_snapshot.filter(|snapshot| Some(snapshot.last) == group_rows.applied);
         let mut live_blocks = live_blocks.clone();
         live_blocks.extend(base_snapshot.into_iter().flat_map(|snapshot| snapshot.live_blocks));
         discarded.insert(group, log.keep_usable(group, group_rows.applied, &live_blocks));
         log.set_live_blocks(group, group_rows.applied, &live_blocks);
     }
-    log.finish()?;
-    let log = Log::start(Arc::clone(disk), StorageOptions::default(), log);
-    let rows_by_group =
-        contents.rows_by_group.into_iter().map(|(group, (group_rows, _))| (group, group_rows)).collect();
-    Ok((
-        OpenedStorage {
-            store,
-            log,
-            rows_by_group,
-            removed_groups: Vec::new(),
-            departed_groups: DepartedGroups::new(),
-        },
-        discarded,
-    ))
+    let log = Log::start(disk, StorageOptions::default(), log)?;
+    Ok((loaded.into_shared(opener, log, DepartedGroups::new()), discarded))
 }
 
-/// Opens the row store, and rebuilds it if it cannot be used.
-async fn open_rows(
-    disk: &Arc<dyn Disk>,
-    opener: &dyn OpenStore,
-    log: &Replay,
-) -> Result<(Arc<dyn Store>, StoreContents), OpenError> {
-    match open_store(disk, opener, log).await? {
-        StoreCondition::Usable(store, contents) => Ok((store, contents)),
-        StoreCondition::PartlyRebuilt(store) => rebuild(disk, store, log).await,
-        StoreCondition::Unusable => {
-            check_free_space(&**disk).await?;
-            opener.set_aside().await.map_err(StorageError::from)?;
-            let store = opener.open().await.map_err(StorageError::from)?;
-            rebuild(disk, store, log).await
+impl LoadedStore {
+    /// Reads every row, so that a damaged row store is found and rebuilt in the same start.
+    async fn load(store: &Arc<dyn Store>) -> Result<Self, GroupRowsError> {
+        let (mut rows_by_group, mut removed_groups) = (BTreeMap::new(), Vec::new());
+        for group in group_rows::groups(&**store).await? {
+            if store.get(Key::Removed(group).encode()).await?.is_some() {
+                removed_groups.push(group);
+                continue;
+            }
+            let mut group_rows = GroupRows::load(&**store, group).await?.unwrap_or_default();
+            group_rows::keep_generation(&**store, group, group_rows.generation).await?;
+            group_rows.preloaded_rows = Some(group_rows.read_rows(&**store, group).await?);
+            let live_blocks = group_rows::live_blocks(&**store, group).await?;
+            rows_by_group.insert(group, (group_rows, live_blocks));
         }
+        Ok(Self { store: Arc::clone(store), rows_by_group, removed_groups })
     }
+
+    /// Returns the groups that are in the log or in this store.
+    fn known_groups(&self, log: &Replay) -> BTreeSet<GroupId> {
+        log.groups().chain(self.rows_by_group.keys().copied()).collect()
+    }
+
+    /// Returns true if the rows of every group in `snapshots` reach the log's purge point, before which entries cannot
+    /// be applied again. This check is needed because sled mistakes some damage for the end of its own log, and then
+    /// opens with old rows or none.
+    fn covers_purged_entries(&self, log: &Replay, snapshots: &BTreeSet<GroupId>) -> bool {
+        snapshots.iter().filter(|group| !self.removed_groups.contains(group)).all(|group| {
+            let applied = self.rows_by_group.get(group).and_then(|(group_rows, _)| group_rows.applied);
+            reaches(applied, log.purged(*group))
+        })
+    }
+
+    /// Completes the installs that a power cut interrupted after they were committed to the row store but before they
+    /// were recorded in the log.
+    async fn finish_installs(&self, log: &Log) -> Result<()> {
+        for (id, (group_rows, live_blocks)) in &self.rows_by_group {
+            let purged = log.state.lock().groups.get(id).and_then(|group| group.metadata.purged);
+            let Some(last) = group_rows.installed.filter(|last| !reaches(purged, Some(*last))) else {
+                continue;
+            };
+            simulation::reached("snapshot install finished after a restart");
+            let live: Vec<u64> = live_blocks.iter().copied().collect();
+            log.change_group(Kind::Install, *id, |group| Some(group.install(last, &live))).await?;
+        }
+        Ok(())
+    }
+
+    fn into_shared(self, opener: Arc<dyn OpenStore>, log: Arc<Log>, departed: DepartedGroups) -> Arc<Shared> {
+        let share = |(group, (group_rows, _))| (group, Arc::new(AsyncMutex::new(group_rows)));
+        Arc::new(Shared {
+            disk: Arc::clone(&log.disk),
+            store: self.store,
+            opener,
+            log,
+            rows_by_group: Mutex::new(self.rows_by_group.into_iter().map(share).collect()),
+            departed_groups: Mutex::new(departed),
+            departed_groups_update: AsyncMutex::default(),
+        })
+    }
+}
+
+/// Returns true if the index of `id` is at least that of `target`. `None` is before every entry.
+fn reaches(id: Option<LogId>, target: Option<LogId>) -> bool {
+    id.map(|id| id.index) >= target.map(|target| target.index)
 }
 
 /// Fails if an earlier run recorded damage. This is necessary because a replay does not read every byte of the log.
-async fn check_damage_marker(disk: &Arc<dyn Disk>) -> Result<(), OpenError> {
-    let damaged = |reason| StorageError::Corrupt { path: DAMAGED_MARKER.to_owned(), offset: 0, reason };
-    match file::read_checked(&**disk, DAMAGED_MARKER).await? {
-        None => Ok(()),
-        Some(why) => {
-            tracing::warn!(why = %String::from_utf8_lossy(&why), "the previous run found damage in the log");
-            Err(damaged(Malformed::Checksum).into())
-        }
-    }
+async fn check_damage_marker(disk: &dyn Disk) -> Result<()> {
+    let Some(why) = file::read_checked(disk, DAMAGED_MARKER).await? else { return Ok(()) };
+    tracing::warn!(why = %String::from_utf8_lossy(&why), "the previous run found damage in the log");
+    Err(corrupt(DAMAGED_MARKER, 0, Malformed::Checksum))
 }
 
 /// Deletes the snapshots of groups that are in neither the log nor the row store. Such a file remains if the group was
 /// removed while the snapshot was being written, or if a power cut interrupted an install. A replica that started from
 /// it would lack its blocks.
-async fn remove_orphan_snapshots(
-    disk: &dyn Disk,
-    log: &Replay,
-    contents: &StoreContents,
-) -> Result<(), StorageError> {
-    let known_groups: BTreeSet<GroupId> =
-        log.groups().chain(contents.rows_by_group.keys().copied()).collect();
+async fn remove_orphan_snapshots(disk: &dyn Disk, known_groups: &BTreeSet<GroupId>) -> Result<()> {
     for (group, _) in snapshot::list(disk).await? {
         if !known_groups.contains(&group) {
             snapshot::remove(disk, group, None).await?;
@@ -206,33 +177,10 @@ async fn remove_orphan_snapshots(
     Ok(())
 }
 
-/// Completes an install that a power cut interrupted after it was committed to the row store but before it was recorded
-/// in the log.
-async fn finish_install(
-    log: &Log,
-    group: GroupId,
-    group_rows: &GroupRows,
-    live_blocks: &BTreeSet<u64>,
-) -> Result<(), StorageError> {
-    let Some(last) = group_rows.installed else { return Ok(()) };
-    simulation::reached("snapshot install finished after a restart");
-    let live: Vec<u64> = live_blocks.iter().copied().collect();
-    log.change(|state| {
-        let group_log = state.groups.entry(group).or_default();
-        let released = group_log.install(last, &live);
-        Ok(Some(QueuedRecord::with_metadata(Kind::Install, group, &group_log.metadata, released)))
-    })
-    .await
-}
-
-/// Opens the row store and reads the data of every group.
-async fn open_store(
-    disk: &Arc<dyn Disk>,
-    opener: &dyn OpenStore,
-    log: &Replay,
-) -> Result<StoreCondition, OpenError> {
-    let is_marked_broken = match file::read_checked(&**disk, STORE_BROKEN_MARKER).await {
-        Ok(is_marked_broken) => is_marked_broken.is_some(),
+/// Opens the row store and reads the data of every group. Rebuilds the store if it cannot be used.
+async fn open_rows(disk: &dyn Disk, opener: &dyn OpenStore, log: &Replay) -> Result<LoadedStore, OpenError> {
+    let is_marked_broken = match file::read_checked(disk, STORE_BROKEN_MARKER).await {
+        Ok(marker) => marker.is_some(),
         Err(StorageError::Corrupt { .. }) => true,
         Err(error) => return Err(error.into()),
     };
@@ -240,69 +188,50 @@ async fn open_store(
         Ok(store) => store,
         Err(error) => {
             tracing::warn!(%error, "could not open the row store; rebuilding it");
-            return Ok(StoreCondition::Unusable);
+            return replace_store(disk, opener, log).await;
         }
     };
     let snapshots: BTreeSet<GroupId> =
-        snapshot::list(&**disk).await?.into_iter().map(|(group, _)| group).collect();
-    match read_rebuild_state(&*store).await {
-        Ok(Some(RebuildState::InProgress)) => {
+        snapshot::list(disk).await?.into_iter().map(|(group, _)| group).collect();
+    match store.get(Key::Complete.encode()).await {
+        Ok(Some(state)) if state == [REBUILDING] => {
             tracing::warn!("a rebuild of the row store was interrupted; restarting the rebuild");
-            return Ok(StoreCondition::PartlyRebuilt(store));
+            return rebuild(disk, store, log).await;
         }
         Ok(_) if is_marked_broken => {
             tracing::warn!("the row store failed in the previous run; rebuilding it")
         }
-        Ok(rebuild_state) => match load(&*store).await {
-            Ok(contents) if rebuild_state.is_some() && contents.covers_purged_entries(log, &snapshots) => {
-                return Ok(StoreCondition::Usable(store, contents));
+        Ok(state) => match LoadedStore::load(&store).await {
+            Ok(loaded) if state.is_some() && loaded.covers_purged_entries(log, &snapshots) => {
+                return Ok(loaded);
             }
-            Ok(contents) => {
-                let is_new = log.is_empty() && contents.rows_by_group.is_empty() && snapshots.is_empty();
-                if is_new {
-                    write_rebuild_state(&*store, RebuildState::Done).await.map_err(StorageError::from)?;
-                    return Ok(StoreCondition::Usable(store, contents));
-                }
-                tracing::warn!("the row store is incomplete; rebuilding it");
+            // The data directory is new.
+            Ok(loaded) if loaded.known_groups(log).is_empty() && snapshots.is_empty() => {
+                write_rebuild_state(&*store, COMPLETE).await?;
+                return Ok(loaded);
             }
+            Ok(_) => tracing::warn!("the row store is incomplete; rebuilding it"),
             Err(error) => tracing::warn!(%error, "the row store is damaged; rebuilding it"),
         },
         Err(error) => tracing::warn!(%error, "the row store is damaged; rebuilding it"),
     }
     // Close the store so that it can be moved aside.
     drop(store.close().await);
-    Ok(StoreCondition::Unusable)
+    drop(store);
+    replace_store(disk, opener, log).await
 }
 
-async fn read_rebuild_state(store: &dyn Store) -> Result<Option<RebuildState>, StoreError> {
-    let value = store.get(Key::Complete.encode()).await?;
-    let in_progress = |value: Vec<u8>| value == [RebuildState::InProgress as u8];
-    Ok(value.map(|value| if in_progress(value) { RebuildState::InProgress } else { RebuildState::Done }))
+async fn write_rebuild_state(store: &dyn Store, state: u8) -> Result<(), StoreError> {
+    store.apply(vec![(Key::Complete.encode(), Some(vec![state]))]).await
 }
 
-async fn write_rebuild_state(store: &dyn Store, rebuild_state: RebuildState) -> Result<(), StoreError> {
-    store.apply(vec![(Key::Complete.encode(), Some(vec![rebuild_state as u8]))]).await
-}
-
-async fn load(store: &dyn Store) -> Result<StoreContents, GroupRowsError> {
-    let mut contents = StoreContents::default();
-    for group in group_rows::groups(store).await? {
-        if store.get(Key::Removed(group).encode()).await?.is_some() {
-            contents.removed_groups.push(group);
-            continue;
-        }
-        let mut group_rows = GroupRows::load(store, group).await?.unwrap_or_default();
-        group_rows::clear_other_generations(store, group, &group_rows).await?;
-        group_rows.preload(store, group).await?;
-        let live_blocks = group_rows::live_blocks(store, group).await?;
-        contents.rows_by_group.insert(group, (group_rows, live_blocks));
-    }
-    Ok(contents)
-}
-
-/// Fails if the disk has no space for a new row store. A full disk also makes an intact store fail, so the existing
-/// store is left in place until space is available.
-async fn check_free_space(disk: &dyn Disk) -> Result<(), OpenError> {
+/// Moves the row store aside and builds a new one. Fails if the disk has no space for that. A full disk also makes an
+/// intact store fail, so the existing store is left in place until space is available.
+async fn replace_store(
+    disk: &dyn Disk,
+    opener: &dyn OpenStore,
+    log: &Replay,
+) -> Result<LoadedStore, OpenError> {
     let free_bytes = disk.free_bytes().await.map_err(io("measuring", "the free space"))?;
     if free_bytes < REBUILD_BYTES_MIN {
         let text = format!(
@@ -311,66 +240,36 @@ async fn check_free_space(disk: &dyn Disk) -> Result<(), OpenError> {
         let full = std::io::Error::new(std::io::ErrorKind::StorageFull, text);
         return Err(io("rebuilding", "the row store")(full).into());
     }
-    Ok(())
+    opener.set_aside().await?;
+    rebuild(disk, opener.open().await?, log).await
 }
 
 /// Clears the store and fills it from the newest snapshot of each group. The log holds all later entries.
-async fn rebuild(
-    disk: &Arc<dyn Disk>,
-    store: Arc<dyn Store>,
-    log: &Replay,
-) -> Result<(Arc<dyn Store>, StoreContents), OpenError> {
+async fn rebuild(disk: &dyn Disk, store: Arc<dyn Store>, log: &Replay) -> Result<LoadedStore, OpenError> {
     simulation::reached("rows rebuilt");
-    write_rebuild_state(&*store, RebuildState::InProgress).await.map_err(StorageError::from)?;
+    write_rebuild_state(&*store, REBUILDING).await?;
     let (first, end) = Key::all_groups();
-    group_rows::clear(&*store, first, end).await.map_err(StorageError::from)?;
-    let mut contents = StoreContents::default();
+    group_rows::clear(&*store, first, end).await?;
+    let mut rows_by_group = BTreeMap::new();
     // A group that is not in the log was removed, even if its snapshot file still exists.
-    let groups: BTreeSet<GroupId> = log.groups().collect();
-    for group in groups {
-        let stored_snapshot = snapshot::newest(&**disk, group).await?;
-        let snapshot_index = stored_snapshot.as_ref().map(|stored_snapshot| stored_snapshot.last.index);
-        if log
-            .purged(group)
-            .is_some_and(|purged| snapshot_index.is_none_or(|snapshot_index| snapshot_index < purged.index))
-        {
+    for group in log.groups() {
+        let snapshot = snapshot::newest(disk, group).await?;
+        if !reaches(snapshot.as_ref().map(|snapshot| snapshot.last), log.purged(group)) {
             let reason = "the row store is lost, and no snapshot covers the purged part of the log";
             return Err(OpenError::Incomplete { group, reason });
         }
-        if let Some(stored_snapshot) = stored_snapshot {
-            let group_contents =
-                restore_group(&*store, group, stored_snapshot, log).await.map_err(StorageError::from)?;
-            contents.rows_by_group.insert(group, group_contents);
-        }
+        let Some(mut snapshot) = snapshot else { continue };
+        let mut group_rows = GroupRows::write_generation(&*store, group, 1, &snapshot).await?;
+        // If the log ends before the snapshot, the install record was never written. `finish_installs` writes it.
+        group_rows.installed = (log.last(group) < Some(snapshot.last)).then_some(snapshot.last);
+        // A block that is missing from the log was dropped by an entry after the snapshot. That entry will be applied
+        // again.
+        snapshot.live_blocks.retain(|index| log.contains(group, *index));
+        store.apply(group_rows.commit_changes(group, &snapshot.live_blocks)).await?;
+        rows_by_group.insert(group, (group_rows, BTreeSet::from_iter(snapshot.live_blocks)));
     }
-    write_rebuild_state(&*store, RebuildState::Done).await.map_err(StorageError::from)?;
-    remove_if_exists(&**disk, STORE_BROKEN_MARKER).await?;
+    write_rebuild_state(&*store, COMPLETE).await?;
+    remove_if_exists(disk, STORE_BROKEN_MARKER).await?;
     disk.sync_dir("").await.map_err(io("syncing", "the data directory"))?;
-    Ok((store, contents))
-}
-
-/// Writes a group's snapshot to the store. Returns its checkpoint metadata and the indexes of its live blocks.
-async fn restore_group(
-    store: &dyn Store,
-    group: GroupId,
-    snapshot: StoredSnapshot,
-    log: &Replay,
-) -> Result<(GroupRows, BTreeSet<u64>), StoreError> {
-    let mut group_rows = GroupRows::with_generation(1);
-    group_rows.applied = Some(snapshot.last);
-    group_rows.meta = Some(snapshot.meta);
-    // If the log ends before the snapshot, the install record was never written. `finish_install` writes it.
-    group_rows.installed = log.last(group).is_none_or(|last| last < snapshot.last).then_some(snapshot.last);
-    group_rows::write_rows(store, group, &mut group_rows, &snapshot.rows).await?;
-    // A block that is missing from the log was dropped by an entry after the snapshot. That entry will be applied
-    // again.
-    let live: BTreeSet<u64> =
-        snapshot.live_blocks.into_iter().filter(|index| log.contains(group, *index)).collect();
-    let mut changes: Vec<Change> = live
-        .iter()
-        .map(|index| group_rows::put_live_block(group, *index, &crate::log::Slot::unknown()))
-        .collect();
-    changes.push(group_rows.metadata_change(group));
-    store.apply(changes).await?;
-    Ok((group_rows, live))
+    Ok(LoadedStore { store, rows_by_group, removed_groups: Vec::new() })
 }

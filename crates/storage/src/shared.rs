@@ -2,14 +2,15 @@
 
 use crate::departed_groups::{self, DepartedGroups};
 use crate::disk::Disk;
-use crate::error::StorageError;
+use crate::error::{Result, StorageError};
 use crate::file;
 use crate::group_rows::GroupRows;
 use crate::log::Log;
 use crate::store::{OpenStore, Store, StoreError};
+use parking_lot::Mutex;
 use quorate_types::{GroupId, LogId};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Mutex as AsyncMutex;
 
 /// A marker file that is written when the row store fails at run time. It makes the next start rebuild the store.
@@ -30,14 +31,10 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn departed_groups(&self) -> MutexGuard<'_, DepartedGroups> {
-        self.departed_groups.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// See [`crate::GroupStorage::catch_up_target`]. Also works for a group that is not on this disk, and does not create it.
     pub(crate) fn catch_up_target(&self, group: GroupId) -> Option<LogId> {
-        let previous_last = self.departed_groups().get(&group)?.last;
-        let last = self.log.lock().groups.get(&group).and_then(|group| group.metadata.last);
+        let previous_last = self.departed_groups.lock().get(&group)?.last;
+        let last = self.log.state.lock().groups.get(&group).and_then(|group| group.metadata.last);
         previous_last.filter(|_| last < previous_last)
     }
 
@@ -45,40 +42,34 @@ impl Shared {
     pub(crate) async fn update_departed_groups(
         &self,
         change: impl FnOnce(&mut DepartedGroups),
-    ) -> Result<(), StorageError> {
+    ) -> Result<()> {
         let _guard = self.departed_groups_update.lock().await;
-        let old_groups = self.departed_groups().clone();
+        let old_groups = self.departed_groups.lock().clone();
         let mut new_groups = old_groups.clone();
         change(&mut new_groups);
         if new_groups != old_groups {
             departed_groups::write(&*self.disk, &new_groups).await?;
-            *self.departed_groups() = new_groups;
+            *self.departed_groups.lock() = new_groups;
         }
         Ok(())
     }
 
-    pub(crate) fn rows_by_group(&self) -> MutexGuard<'_, BTreeMap<GroupId, SharedGroupRows>> {
-        self.rows_by_group.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn group_rows(&self, group: GroupId) -> SharedGroupRows {
-        Arc::clone(self.rows_by_group().entry(group).or_default())
+        Arc::clone(self.rows_by_group.lock().entry(group).or_default())
     }
 
     /// Stops the storage if `result` is a fatal error. A failure of the row store is first recorded in a marker file,
     /// so that the next start rebuilds the store.
-    pub(crate) async fn stop_if_fatal<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+    pub(crate) async fn stop_if_fatal<T>(&self, result: Result<T>) -> Result<T> {
         let error = match result {
             // A call that arrives after `Storage::close` does not mean that the store is damaged.
-            Err(StorageError::Store(StoreError::Closed)) if self.log.lock().is_closed => {
+            Err(StorageError::Store(StoreError::Closed)) if self.log.state.lock().is_closed => {
                 return Err(StorageError::Closed);
             }
+            Err(StorageError::Stopped(_) | StorageError::Closed) => return result,
             Err(error) if !error.is_refusal() => error,
             result => return result,
         };
-        if matches!(error, StorageError::Stopped(_) | StorageError::Closed) {
-            return Err(error);
-        }
         if matches!(error, StorageError::Store(_) | StorageError::Rows { .. }) {
             let marker =
                 file::replace_checked(&*self.disk, STORE_BROKEN_MARKER, error.to_string().as_bytes()).await;

@@ -6,7 +6,7 @@
 
 use crate::disk::{Disk, DiskFile, unreadable};
 use crate::envelope::{Encoder, Malformed, unseal};
-use crate::error::{StorageError, io};
+use crate::error::{Result, StorageError, corrupt, io};
 use crate::file::remove_if_exists;
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_types::{GroupId, LogId};
@@ -59,7 +59,7 @@ fn parse(name: &str) -> Option<(GroupId, LogId)> {
 }
 
 /// Lists the snapshot files, sorted by group and then from oldest to newest.
-pub(crate) async fn list(disk: &dyn Disk) -> Result<Vec<(GroupId, LogId)>, StorageError> {
+pub(crate) async fn list(disk: &dyn Disk) -> Result<Vec<(GroupId, LogId)>> {
     let names = disk.list(DIR).await.map_err(io("listing", DIR))?;
     let mut snapshots: Vec<_> = names.iter().filter_map(|name| parse(name)).collect();
     snapshots.sort_by_key(|(group, last)| (*group, last.index, last.term));
@@ -75,14 +75,14 @@ struct FrameWriter {
 }
 
 impl FrameWriter {
-    async fn put(&mut self, frame: Encoder) -> Result<(), StorageError> {
+    async fn put(&mut self, frame: Encoder) -> Result<()> {
         let sealed = frame.seal();
         self.buffer.put_u32_le(u32::try_from(sealed.len()).unwrap_or(u32::MAX));
         self.buffer.put_slice(&sealed);
         if self.buffer.len() >= WRITE_BYTES { self.flush().await } else { Ok(()) }
     }
 
-    async fn flush(&mut self) -> Result<(), StorageError> {
+    async fn flush(&mut self) -> Result<()> {
         let bytes = self.buffer.split().freeze();
         let len = bytes.len() as u64;
         self.file.write_at(self.offset, bytes).await.map_err(io("writing", &self.path))?;
@@ -92,11 +92,7 @@ impl FrameWriter {
 }
 
 /// Writes a snapshot file. On return it is durable under its final name.
-pub(crate) async fn write(
-    disk: &dyn Disk,
-    group: GroupId,
-    snapshot: &StoredSnapshot,
-) -> Result<(), StorageError> {
+pub(crate) async fn write(disk: &dyn Disk, group: GroupId, snapshot: &StoredSnapshot) -> Result<()> {
     let path = path(group, snapshot.last);
     let temp_path = format!("{path}.tmp");
     let file = disk.open(&temp_path, true).await.map_err(io("creating", &temp_path))?;
@@ -128,33 +124,28 @@ pub(crate) async fn write(
 }
 
 /// Reads a snapshot file.
-async fn read(disk: &dyn Disk, group: GroupId, last: LogId) -> Result<StoredSnapshot, StorageError> {
+async fn read(disk: &dyn Disk, group: GroupId, last: LogId) -> Result<StoredSnapshot> {
     let path = path(group, last);
     let file = disk.open(&path, false).await.map_err(io("opening", &path))?;
     let len = file.size().await.map_err(io("measuring", &path))?;
     let mut snapshot = StoredSnapshot { last, meta: Vec::new(), rows: Vec::new(), live_blocks: Vec::new() };
     let (mut offset, mut has_end, mut has_head) = (0, false, false);
     while offset < len {
-        let corrupt = |reason| StorageError::Corrupt { path: path.clone(), offset, reason };
+        let corrupt = |reason| corrupt(&path, offset, reason);
         let length_prefix = unreadable::read(&*file, offset, 4).await.map_err(io("reading", &path))?;
-        let frame_len = length_prefix
-            .first_chunk()
-            .map(|bytes| u32::from_le_bytes(*bytes))
-            .ok_or_else(|| corrupt(Malformed::Length))?;
+        let frame_len =
+            u32::from_le_bytes(*length_prefix.first_chunk().ok_or_else(|| corrupt(Malformed::Length))?);
         if has_end || u64::from(frame_len) > len - offset - 4 {
             return Err(corrupt(Malformed::Length));
         }
         let frame = unreadable::read(&*file, offset + 4, frame_len as usize).await;
         let frame = frame.map_err(io("reading", &path))?;
-        match decode_frame(&mut snapshot, group, &frame).map_err(corrupt)? {
-            HEAD => has_head = true,
-            END => has_end = true,
-            _ => {}
-        }
+        let kind = decode_frame(&mut snapshot, group, &frame).map_err(corrupt)?;
+        has_head |= kind == HEAD;
+        has_end |= kind == END;
         offset += 4 + u64::from(frame_len);
     }
-    let reason = Malformed::Length;
-    if has_head && has_end { Ok(snapshot) } else { Err(StorageError::Corrupt { path, offset, reason }) }
+    if has_head && has_end { Ok(snapshot) } else { Err(corrupt(&path, offset, Malformed::Length)) }
 }
 
 /// Adds the content of a frame to the snapshot and returns the kind of the frame.
@@ -179,9 +170,8 @@ fn decode_frame(snapshot: &mut StoredSnapshot, group: GroupId, frame: &Bytes) ->
             }
         }
         END => {
-            if (fields.u64()?, fields.u64()?)
-                != (snapshot.rows.len() as u64, snapshot.live_blocks.len() as u64)
-            {
+            let counts = (snapshot.rows.len() as u64, snapshot.live_blocks.len() as u64);
+            if (fields.u64()?, fields.u64()?) != counts {
                 return Err(Malformed::Length);
             }
         }
@@ -192,7 +182,7 @@ fn decode_frame(snapshot: &mut StoredSnapshot, group: GroupId, frame: &Bytes) ->
 }
 
 /// Returns the newest snapshot of a group whose file is intact.
-pub(crate) async fn newest(disk: &dyn Disk, group: GroupId) -> Result<Option<StoredSnapshot>, StorageError> {
+pub(crate) async fn newest(disk: &dyn Disk, group: GroupId) -> Result<Option<StoredSnapshot>> {
     for (_, last) in list(disk).await?.into_iter().rev().filter(|(owner, _)| *owner == group) {
         match read(disk, group, last).await {
             Ok(snapshot) => return Ok(Some(snapshot)),
@@ -206,7 +196,7 @@ pub(crate) async fn newest(disk: &dyn Disk, group: GroupId) -> Result<Option<Sto
 }
 
 /// Deletes a group's snapshots that are older than `keep`, or all of them if `keep` is `None`.
-pub(crate) async fn remove(disk: &dyn Disk, group: GroupId, keep: Option<LogId>) -> Result<(), StorageError> {
+pub(crate) async fn remove(disk: &dyn Disk, group: GroupId, keep: Option<LogId>) -> Result<()> {
     let mut has_removed = false;
     for (_, last) in list(disk).await?.into_iter().filter(|(owner, _)| *owner == group) {
         let is_older = keep.is_none_or(|keep| (last.index, last.term) < (keep.index, keep.term));
@@ -219,7 +209,7 @@ pub(crate) async fn remove(disk: &dyn Disk, group: GroupId, keep: Option<LogId>)
 }
 
 /// Creates the snapshot directory and deletes the temporary files of interrupted writes.
-pub(crate) async fn prepare(disk: &dyn Disk) -> Result<(), StorageError> {
+pub(crate) async fn prepare(disk: &dyn Disk) -> Result<()> {
     disk.create_dir(DIR).await.map_err(io("creating", DIR))?;
     for name in disk.list(DIR).await.map_err(io("listing", DIR))? {
         if name.ends_with(".tmp") {

@@ -1,9 +1,6 @@
 //! Storage statistics for the metrics page.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Upper bounds of the sync latency histogram, in microseconds. One additional bucket counts slower syncs.
 pub const SYNC_BUCKETS_US: [u64; 12] =
@@ -46,56 +43,17 @@ pub struct StorageStats {
     pub repaired_entries: u64,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct Counters {
-    syncs: AtomicU64,
-    sync_us: AtomicU64,
-    /// The start time of the group commit in progress.
-    sync_start: Mutex<Option<Instant>>,
-    buckets: [AtomicU64; 13],
-    pub(crate) written_bytes: AtomicU64,
-    pub(crate) relocated_bytes: AtomicU64,
-    pub(crate) retired_segments: AtomicU64,
-    pub(crate) verified_bytes: AtomicU64,
-    pub(crate) repaired_entries: AtomicU64,
-}
-
-impl Counters {
-    pub(crate) fn begin_sync(&self, now: Instant) {
-        *self.sync_start.lock().unwrap_or_else(PoisonError::into_inner) = Some(now);
-    }
-
-    pub(crate) fn finish_sync(&self, duration: Duration, bytes: u64) {
-        *self.sync_start.lock().unwrap_or_else(PoisonError::into_inner) = None;
+impl StorageStats {
+    /// Counts a finished group commit.
+    pub(crate) fn count_sync(&mut self, duration: Duration, bytes: u64) {
         let us = micros(duration);
-        let bucket = SYNC_BUCKETS_US.iter().position(|bound| us <= *bound).unwrap_or(SYNC_BUCKETS_US.len());
-        if let Some(bucket) = self.buckets.get(bucket) {
-            bucket.fetch_add(1, Ordering::Relaxed);
-        }
-        self.syncs.fetch_add(1, Ordering::Relaxed);
-        self.sync_us.fetch_add(us, Ordering::Relaxed);
-        self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    /// Returns `stats` with the current values of the counters filled in.
-    pub(crate) fn read(&self, stats: StorageStats) -> StorageStats {
-        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let sync_start = *self.sync_start.lock().unwrap_or_else(PoisonError::into_inner);
-        StorageStats {
-            syncing_us: sync_start.map_or(0, |began| micros(began.elapsed())),
-            syncs: load(&self.syncs),
-            sync_us: load(&self.sync_us),
-            sync_buckets: std::array::from_fn(|at| self.buckets.get(at).map_or(0, load)),
-            written_bytes: load(&self.written_bytes),
-            relocated_bytes: load(&self.relocated_bytes),
-            retired_segments: load(&self.retired_segments),
-            verified_bytes: load(&self.verified_bytes),
-            repaired_entries: load(&self.repaired_entries),
-            ..stats
-        }
+        self.sync_buckets[SYNC_BUCKETS_US.partition_point(|bound| *bound < us)] += 1;
+        self.syncs += 1;
+        self.sync_us += us;
+        self.written_bytes += bytes;
     }
 }
 
-fn micros(duration: Duration) -> u64 {
+pub(crate) fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

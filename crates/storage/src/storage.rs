@@ -2,11 +2,11 @@
 
 use crate::departed_groups::{self, DepartedGroups};
 use crate::disk::Disk;
-use crate::error::{OpenError, StorageError, io};
+use crate::error::{OpenError, Result, StorageError, io};
 use crate::group_rows::{self, GroupRows};
 use crate::group_storage::GroupStorage;
 use crate::log::{DamagedEntry, FoundEntry, Log, QueuedRecord, record::Kind};
-use crate::open::{self, OpenedStorage};
+use crate::open;
 use crate::options::StorageOptions;
 use crate::shared::Shared;
 use crate::snapshot;
@@ -14,9 +14,9 @@ use crate::stats::StorageStats;
 use crate::store::{Key, OpenStore, StoreError};
 use futures::future::BoxFuture;
 use quorate_types::GroupId;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-use tokio::sync::{Mutex as AsyncMutex, watch};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::watch;
 
 /// A handle to all on-disk data of a node. Clones share the same storage.
 ///
@@ -44,8 +44,12 @@ impl Storage {
     ) -> BoxFuture<'static, Result<Self, OpenError>> {
         // Boxed so that this large future is not compiled again for every caller.
         Box::pin(async move {
-            let opened = open::open(&disk, &*store, options).await?;
-            Self::new(disk, store, opened).await
+            let (shared, removed_groups) = open::open(disk, store, options).await?;
+            let storage = Self { shared };
+            for group in removed_groups {
+                storage.remove_group(group).await?;
+            }
+            Ok(storage)
         })
     }
 
@@ -64,8 +68,8 @@ impl Storage {
         store: Arc<dyn OpenStore>,
     ) -> BoxFuture<'static, Result<(Self, DiscardedEntries), OpenError>> {
         Box::pin(async move {
-            let (opened, discarded) = open::open_salvaged(&disk, &*store).await?;
-            Ok((Self::new(disk, store, opened).await?, discarded))
+            let (shared, discarded) = open::open_salvaged(disk, store).await?;
+            Ok((Self { shared }, discarded))
         })
     }
 
@@ -74,56 +78,28 @@ impl Storage {
     ///
     /// # Errors
     /// Fails if a disk operation fails.
-    pub async fn accept_salvage(&self) -> Result<(), StorageError> {
+    pub async fn accept_salvage(&self) -> Result<()> {
         departed_groups::write(&*self.shared.disk, &DepartedGroups::new()).await?;
         self.shared.log.accept_salvage().await?;
         // The row store may not list every block that the salvage retained.
         let mut changes = Vec::new();
-        for (id, group) in &self.shared.log.lock().groups {
-            changes.extend(
-                group.blocks_from(0).map(|(index, slot)| group_rows::put_live_block(*id, index, slot)),
-            );
+        for (id, group) in &self.shared.log.state.lock().groups {
+            let blocks = group.blocks_from(0);
+            changes.extend(blocks.map(|(index, slot)| group_rows::put_live_block(*id, index, slot)));
         }
         Ok(self.shared.store.apply(changes).await?)
     }
 
-    async fn new(
-        disk: Arc<dyn Disk>,
-        store: Arc<dyn OpenStore>,
-        opened: OpenedStorage,
-    ) -> Result<Self, OpenError> {
-        let share = |(group, group_rows)| (group, Arc::new(AsyncMutex::new(group_rows)));
-        let rows_by_group = opened.rows_by_group.into_iter().map(share).collect();
-        let shared = Shared {
-            disk,
-            store: opened.store,
-            opener: store,
-            log: opened.log,
-            rows_by_group: Mutex::new(rows_by_group),
-            departed_groups: Mutex::new(opened.departed_groups),
-            departed_groups_update: AsyncMutex::default(),
-        };
-        let storage = Self { shared: Arc::new(shared) };
-        for group in opened.removed_groups {
-            storage.remove_group(group).await?;
-        }
-        Ok(storage)
-    }
-
     /// Returns the groups that have data on this disk.
-    #[must_use]
     pub fn groups(&self) -> Vec<GroupId> {
-        let mut groups: Vec<GroupId> = self.shared.log.lock().groups.keys().copied().collect();
-        groups.extend(self.shared.rows_by_group().keys());
-        groups.sort_unstable();
-        groups.dedup();
-        groups
+        let mut groups: BTreeSet<GroupId> = self.shared.log.state.lock().groups.keys().copied().collect();
+        groups.extend(self.shared.rows_by_group.lock().keys());
+        groups.into_iter().collect()
     }
 
     /// Returns the storage of one group. A group that is not on disk is empty and is created by its first write.
-    #[must_use]
     pub fn group(&self, id: GroupId) -> GroupStorage {
-        GroupStorage::new(id, Arc::clone(&self.shared), self.shared.group_rows(id))
+        GroupStorage::new(id, Arc::clone(&self.shared))
     }
 
     /// Deletes all data of a group except its vote and its last log ID (see [`GroupStorage::catch_up_target`]). If a
@@ -131,40 +107,36 @@ impl Storage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn remove_group(&self, id: GroupId) -> Result<(), StorageError> {
+    pub async fn remove_group(&self, id: GroupId) -> Result<()> {
         self.shared.stop_if_fatal(self.try_remove(id).await).await
     }
 
-    async fn try_remove(&self, id: GroupId) -> Result<(), StorageError> {
+    async fn try_remove(&self, id: GroupId) -> Result<()> {
         let group_rows = self.shared.group_rows(id);
         let mut group_rows = group_rows.lock().await;
         let store = &*self.shared.store;
         self.record_departure(id).await?;
         // Once this marker is stored, the next start completes an interrupted removal.
-        store
-            .apply(vec![(Key::Removed(id).encode(), Some(vec![1])), (Key::Applied(id).encode(), None)])
-            .await?;
-        self.shared
-            .log
-            .change(|state| {
-                let group = state.groups.remove(&id).unwrap_or_default();
-                let released = group.release_all();
-                Ok(Some(QueuedRecord::with_metadata(Kind::Remove, id, &group.metadata, released)))
-            })
-            .await?;
+        let marker = (Key::Removed(id).encode(), Some(vec![1]));
+        store.apply(vec![marker, (Key::Applied(id).encode(), None)]).await?;
+        let removal = self.shared.log.change(|state| {
+            let group = state.groups.remove(&id).unwrap_or_default();
+            Some(QueuedRecord::with_metadata(Kind::Remove, id, &group.metadata, group.release_all()))
+        });
+        removal.await?;
         snapshot::remove(&*self.shared.disk, id, None).await?;
         group_rows::clear(store, Key::GroupStart(id).encode(), Key::Removed(id).encode()).await?;
         store.apply(vec![(Key::Removed(id).encode(), None)]).await?;
         *group_rows = GroupRows::default();
         group_rows.is_removed = true;
-        self.shared.rows_by_group().remove(&id);
+        self.shared.rows_by_group.lock().remove(&id);
         Ok(())
     }
 
     /// Saves the group's vote and last log ID. A removal that is resumed after a power cut may no longer find them in
     /// the log, so values that were saved earlier are preserved.
-    async fn record_departure(&self, id: GroupId) -> Result<(), StorageError> {
-        let metadata = self.shared.log.lock().groups.get(&id).map(|group| group.metadata.clone());
+    async fn record_departure(&self, id: GroupId) -> Result<()> {
+        let metadata = self.shared.log.state.lock().groups.get(&id).map(|group| group.metadata.clone());
         let Some(metadata) = metadata.filter(|metadata| metadata.vote.is_some() || metadata.last.is_some())
         else {
             return Ok(());
@@ -182,17 +154,13 @@ impl Storage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn forget_departed_groups(
-        &self,
-        is_deleted: impl Fn(GroupId) -> bool,
-    ) -> Result<(), StorageError> {
+    pub async fn forget_departed_groups(&self, is_deleted: impl Fn(GroupId) -> bool) -> Result<()> {
         let result =
             self.shared.update_departed_groups(|groups| groups.retain(|group, _| !is_deleted(*group))).await;
         self.shared.stop_if_fatal(result).await
     }
 
     /// Returns the log of all groups, to list and repair its damaged entries.
-    #[must_use]
     pub fn log(&self) -> &Log {
         &self.shared.log
     }
@@ -202,7 +170,7 @@ impl Storage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn find(&self, entry: &DamagedEntry) -> Result<FoundEntry, StorageError> {
+    pub async fn find(&self, entry: &DamagedEntry) -> Result<FoundEntry> {
         let lookup = self.shared.log.find(entry).await?;
         // A replica that was on this disk before may have had the entry.
         let had_entry = self.shared.catch_up_target(entry.group).is_some_and(|last| last >= entry.id);
@@ -213,7 +181,7 @@ impl Storage {
     ///
     /// # Errors
     /// Fails if the stores cannot be listed. This error is not fatal.
-    pub async fn count_stores_aside(&self) -> Result<usize, StorageError> {
+    pub async fn count_stores_aside(&self) -> Result<usize> {
         Ok(self.shared.opener.count_aside().await?)
     }
 
@@ -222,18 +190,16 @@ impl Storage {
     ///
     /// # Errors
     /// Fails if the stores cannot be deleted. This error is not fatal.
-    pub async fn remove_stores_aside(&self) -> Result<(), StorageError> {
+    pub async fn remove_stores_aside(&self) -> Result<()> {
         Ok(self.shared.opener.remove_aside().await?)
     }
 
     /// Returns a channel that is set to the fatal error when the storage stops.
-    #[must_use]
     pub fn failed(&self) -> watch::Receiver<Option<Arc<StorageError>>> {
-        self.shared.log.failed()
+        self.shared.log.failed.subscribe()
     }
 
     /// Returns the statistics for the metrics page.
-    #[must_use]
     pub fn stats(&self) -> StorageStats {
         self.shared.log.stats()
     }
@@ -242,16 +208,8 @@ impl Storage {
     ///
     /// # Errors
     /// Fails if the free space cannot be determined. This error is not fatal.
-    pub async fn free_bytes(&self) -> Result<u64, StorageError> {
+    pub async fn free_bytes(&self) -> Result<u64> {
         self.shared.disk.free_bytes().await.map_err(io("measuring", "the free space"))
-    }
-
-    /// Returns the size of the row store on disk in bytes.
-    ///
-    /// # Errors
-    /// All errors are fatal.
-    pub async fn store_bytes(&self) -> Result<u64, StorageError> {
-        self.shared.stop_if_fatal(self.shared.store.size_bytes().await.map_err(StorageError::from)).await
     }
 
     /// Writes all queued records and stops the storage. Later calls fail. Durability does not depend on calling this.

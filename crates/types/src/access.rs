@@ -2,7 +2,6 @@
 
 use crate::text;
 use serde::{Deserialize, Serialize};
-use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 use thiserror::Error;
@@ -36,7 +35,6 @@ impl Permission {
     }
 
     /// Parses a name returned by [`Self::as_str`].
-    #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|permission| permission.as_str() == text)
     }
@@ -83,22 +81,9 @@ impl UserName {
         }
         Ok(Self(name.into()))
     }
-
-    /// The name as text.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
 }
 
 text::checked!(UserName, UserNameError);
-
-/// Allows map lookups by `&str`.
-impl Borrow<str> for UserName {
-    fn borrow(&self) -> &str {
-        &self.0
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -74,12 +74,6 @@ impl Subject {
     pub fn check(subject: &str) -> Result<(), FilterError> {
         check("subject", subject)
     }
-
-    /// The subject as text.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
 }
 
 text::checked!(Subject, FilterError);
@@ -99,22 +93,13 @@ impl Filter {
     pub fn parse(filter: &str) -> Result<Self, FilterError> {
         check("filter", filter)?;
         let partial_wildcard = filter.split('.').find(|w| w.len() > 1 && w.contains(['*', '#']));
-        match partial_wildcard {
-            Some(word) => {
-                Err(FilterError::PartialWildcard { filter: filter.to_owned(), word: word.to_owned() })
-            }
-            None => Ok(Self(filter.into())),
+        if let Some(word) = partial_wildcard {
+            return Err(FilterError::PartialWildcard { filter: filter.to_owned(), word: word.to_owned() });
         }
-    }
-
-    /// The filter as text.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
+        Ok(Self(filter.into()))
     }
 
     /// Returns whether the filter is `#`, so that callers can skip matching.
-    #[must_use]
     pub fn matches_all(&self) -> bool {
         &*self.0 == Self::ALL
     }
@@ -123,10 +108,8 @@ impl Filter {
     ///
     /// Takes O(words of filter × words of subject) and does not allocate. On a mismatch the search backtracks to the
     /// most recent `#`, which then consumes one more word.
-    #[must_use]
     pub fn matches(&self, subject: &str) -> bool {
-        let (filter, subject) = (Words::new(&self.0), Words::new(subject));
-        let (mut filter_words, mut subject_words) = (filter, subject);
+        let (mut filter_words, mut subject_words) = (Words::new(&self.0), Words::new(subject));
         let mut backtrack: Option<(Words<'_>, Words<'_>)> = None;
         loop {
             match (filter_words.first(), subject_words.first()) {
@@ -134,10 +117,7 @@ impl Filter {
                     filter_words = filter_words.rest();
                     backtrack = Some((filter_words, subject_words));
                 }
-                (Some("*"), Some(_)) => {
-                    (filter_words, subject_words) = (filter_words.rest(), subject_words.rest())
-                }
-                (Some(a), Some(b)) if a == b => {
+                (Some(pattern), Some(word)) if pattern == "*" || pattern == word => {
                     (filter_words, subject_words) = (filter_words.rest(), subject_words.rest())
                 }
                 (None, None) => return true,

@@ -3,23 +3,22 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-macro_rules! id {
-    ($(#[$meta:meta])* $name:ident($inner:ty)) => {
+macro_rules! ids {
+    ($($(#[$meta:meta])* $name:ident,)*) => {$(
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(transparent)]
-        pub struct $name(pub(crate) $inner);
+        pub struct $name(pub(crate) u64);
 
         impl $name {
             /// Wraps the number.
-            #[must_use]
-            pub const fn new(value: $inner) -> Self {
+            pub const fn new(value: u64) -> Self {
                 Self(value)
             }
 
             /// Returns the number.
             #[must_use]
-            pub const fn get(self) -> $inner {
+            pub const fn get(self) -> u64 {
                 self.0
             }
         }
@@ -29,44 +28,30 @@ macro_rules! id {
                 self.0.fmt(f)
             }
         }
-    };
+    )*};
 }
 
-id!(
+ids! {
     /// Identifies a node. Chosen by the operator, 1 or more. It stays the same when the node loses its disk, unlike the
     /// [`Incarnation`].
-    NodeId(u64)
-);
-id!(
+    NodeId,
     /// A random number drawn when a data directory is created. A node that lost its disk rejoins with a new
     /// incarnation, so Raft never mistakes it for the voter whose log and vote were lost.
-    Incarnation(u64)
-);
-id!(
+    Incarnation,
     /// Identifies one start of a node. Strictly increasing for each node, even after the loss of its disk.
-    BootId(u64)
-);
-id!(
+    BootId,
     /// Identifies a Raft group. Never reused.
-    GroupId(u64)
-);
-id!(
+    GroupId,
     /// Identifies a namespace. Assigned by the system group, never reused.
-    NamespaceId(u64)
-);
-id!(
+    NamespaceId,
     /// Identifies a topic within a shard. Assigned by the state machine, never reused.
-    TopicId(u64)
-);
-id!(
+    TopicId,
     /// Identifies a subscription within a shard. Assigned by the state machine, never reused.
-    SubscriptionId(u64)
-);
-id!(
+    SubscriptionId,
     /// Identifies a session with one Raft group. Operations in a session have sequence numbers, so that a retry is not
     /// applied twice. Assigned by the state machine, never reused.
-    SessionId(u64)
-);
+    SessionId,
+}
 
 impl GroupId {
     /// The system group, which stores nodes, namespaces and the placement of all other groups.
@@ -85,13 +70,11 @@ pub struct ClusterId(u128);
 
 impl ClusterId {
     /// Wraps the number.
-    #[must_use]
     pub const fn new(value: u128) -> Self {
         Self(value)
     }
 
     /// Parses 32 hex digits. Returns `None` for any other text.
-    #[must_use]
     pub fn parse(hex: &str) -> Option<Self> {
         let is_hex = hex.len() == 32 && hex.bytes().all(|b| b.is_ascii_hexdigit());
         is_hex.then(|| u128::from_str_radix(hex, 16).ok().map(Self)).flatten()
@@ -120,7 +103,7 @@ impl From<ClusterId> for String {
 
 /// Identifies an attached consumer by the session of its node and a number that the node assigns. A restarted node
 /// opens a new session, so a consumer id is never reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConsumerId {
     /// The node's session with the shard.
     pub session: SessionId,

@@ -2,7 +2,6 @@
 
 use crate::text;
 use smol_str::SmolStr;
-use std::borrow::Borrow;
 use thiserror::Error;
 
 /// Why a name is invalid.
@@ -56,8 +55,8 @@ fn check(kind: &'static str, name: &str) -> Result<(), NameError> {
     }
 }
 
-macro_rules! name {
-    ($(#[$meta:meta])* $name:ident, $kind:literal) => {
+macro_rules! names {
+    ($($(#[$meta:meta])* $name:ident = $kind:literal,)*) => {$(
         $(#[$meta])*
         ///
         /// 1 to 200 ASCII letters, digits, `.`, `_` and `-`. Must not start with `.` or `-`. Cheap to clone.
@@ -81,57 +80,26 @@ macro_rules! name {
             pub fn check(name: &str) -> Result<(), NameError> {
                 check($kind, name)
             }
-
-            /// The name as text.
-            #[must_use]
-            pub fn as_str(&self) -> &str {
-                &self.0
-            }
         }
 
         text::checked!($name, NameError);
-
-        /// Allows map lookups by `&str`.
-        impl Borrow<str> for $name {
-            fn borrow(&self) -> &str {
-                &self.0
-            }
-        }
-    };
+    )*};
 }
 
-name!(
+names! {
     /// The name of a namespace: a tenant's set of topics and subscriptions (an AMQP virtual host).
-    NamespaceName,
-    "namespace"
-);
-name!(
+    NamespaceName = "namespace",
     /// The name of a topic: a message log in a namespace (an AMQP exchange).
-    TopicName,
-    "topic"
-);
-name!(
+    TopicName = "topic",
     /// The name of a subscription: durable delivery state that consumers share (an AMQP queue).
-    SubscriptionName,
-    "subscription"
-);
-name!(
+    SubscriptionName = "subscription",
     /// The name of a mark: a saved point in a subscription, to which a user can seek later.
-    MarkName,
-    "mark"
-);
-
-name!(
+    MarkName = "mark",
     /// The name of a producer: a publisher whose sequence numbers survive its restarts.
-    ProducerName,
-    "producer"
-);
-
-name!(
+    ProducerName = "producer",
     /// The name of a role: a set of permissions that can be given to users.
-    RoleName,
-    "role"
-);
+    RoleName = "role",
+}
 
 impl RoleName {
     /// The built-in role that has all permissions.

@@ -27,14 +27,12 @@ impl Parts {
     pub const SHARED_BYTES_MIN: usize = 4 << 10;
 
     /// Creates an empty buffer that shares slices of `bytes_min` bytes or more.
-    #[must_use]
     pub fn with_share_threshold(bytes_min: usize) -> Self {
         Self { inline: BytesMut::new(), shared: Vec::new(), shared_bytes: 0, shared_bytes_min: bytes_min }
     }
 
     /// Creates an empty buffer that reuses an inline buffer returned by [`Self::into_parts`]. Starts with a new
     /// allocation if the old one is still referenced or its capacity exceeds `bytes_max`.
-    #[must_use]
     pub fn reuse(inline: Bytes, bytes_max: usize) -> Self {
         let mut inline =
             inline.try_into_mut().ok().filter(|inline| inline.capacity() <= bytes_max).unwrap_or_default();
@@ -43,13 +41,11 @@ impl Parts {
     }
 
     /// Returns the total length in bytes.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.inline.len() + self.shared_bytes
     }
 
     /// Returns whether the buffer is empty.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -52,7 +52,6 @@ macro_rules! reasons {
             }
 
             /// Returns the reason with this code, or `None` if the code is unknown.
-            #[must_use]
             pub fn from_code(code: &str) -> Option<Self> {
                 match code { $($code => Some(Self::$name),)* _ => None }
             }
@@ -218,19 +217,16 @@ pub struct Refusal {
 
 impl Refusal {
     /// Creates a refusal.
-    #[must_use]
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 
     /// Creates a refusal with the reason `INVALID_ARGUMENT`.
-    #[must_use]
     pub fn invalid(message: impl fmt::Display) -> Self {
         Self::new(Reason::InvalidArgument, message.to_string())
     }
 
     /// Returns whether the caller should retry the operation with the same sequence number.
-    #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.reason.kind() == Kind::Retryable
     }

@@ -20,13 +20,11 @@ enum Inner {
 
 impl Rope {
     /// Creates an empty rope.
-    #[must_use]
     pub const fn new() -> Self {
         Self(Inner::One(Bytes::new()))
     }
 
     /// Returns the total length in bytes.
-    #[must_use]
     pub fn len(&self) -> usize {
         match &self.0 {
             Inner::One(bytes) => bytes.len(),
@@ -35,13 +33,11 @@ impl Rope {
     }
 
     /// Returns whether the rope is empty.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Returns the parts in order.
-    #[must_use]
     pub fn parts(&self) -> &[Bytes] {
         match &self.0 {
             Inner::One(bytes) => std::slice::from_ref(bytes),

@@ -19,13 +19,11 @@ pub struct Selector {
 
 impl Selector {
     /// Returns whether the selector matches every message, so that callers can skip matching.
-    #[must_use]
     pub fn matches_all(&self) -> bool {
         self.headers.is_none() && self.filter.matches_all()
     }
 
     /// Returns whether a message with this subject and these headers matches.
-    #[must_use]
     pub fn matches<'a>(&self, subject: &str, headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> bool {
         self.filter.matches(subject)
             && self.headers.as_ref().is_none_or(|condition| condition.matches(headers))
@@ -47,7 +45,7 @@ impl fmt::Display for Selector {
 
 /// A condition on headers: a message must have all, or any, of a set of name-value pairs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "SerializedHeaderMatch", into = "SerializedHeaderMatch")]
+#[serde(try_from = "SerializedHeaderMatch")]
 pub struct HeaderMatch {
     rule: MatchRule,
     pairs: BTreeSet<(String, Bytes)>,
@@ -117,7 +115,6 @@ impl HeaderMatch {
     }
 
     /// Returns whether a message must have all pairs or any of them.
-    #[must_use]
     pub fn rule(&self) -> MatchRule {
         self.rule
     }
@@ -132,11 +129,8 @@ impl HeaderMatch {
         // A bit for each pair that was found.
         let (mut matched_bits, all_bits) = (0u32, (1u32 << self.pairs.len()) - 1);
         for (name, value) in headers {
-            let pairs = (0..).zip(&self.pairs);
-            for (bit, _) in
-                pairs.filter(|(_, (pair_name, pair_value))| pair_name == name && pair_value == value)
-            {
-                matched_bits |= 1 << bit;
+            for (bit, (pair_name, pair_value)) in self.pairs.iter().enumerate() {
+                matched_bits |= u32::from(pair_name == name && pair_value == value) << bit;
             }
         }
         match self.rule {
@@ -157,26 +151,18 @@ impl fmt::Display for HeaderMatch {
     }
 }
 
-/// The serialized form of a [`HeaderMatch`]. Deserialization validates it again.
-#[derive(Serialize, Deserialize)]
+/// A decoded [`HeaderMatch`] that has not been validated yet.
+#[derive(Deserialize)]
 struct SerializedHeaderMatch {
     rule: MatchRule,
     pairs: Vec<(String, Bytes)>,
 }
 
-impl From<HeaderMatch> for SerializedHeaderMatch {
-    fn from(HeaderMatch { rule, pairs }: HeaderMatch) -> Self {
-        Self { rule, pairs: pairs.into_iter().collect() }
-    }
-}
-
 impl TryFrom<SerializedHeaderMatch> for HeaderMatch {
     type Error = HeaderMatchError;
 
-    fn try_from(
-        SerializedHeaderMatch { rule, pairs }: SerializedHeaderMatch,
-    ) -> Result<Self, HeaderMatchError> {
-        Self::new(rule, pairs)
+    fn try_from(decoded: SerializedHeaderMatch) -> Result<Self, HeaderMatchError> {
+        Self::new(decoded.rule, decoded.pairs)
     }
 }
 

@@ -133,7 +133,6 @@ pub enum Fact {
 }
 
 /// A digest of bytes for a [`Fact`]: FNV-1a (Fowler, Noll, Vo).
-#[must_use]
 pub fn digest(bytes: &[u8]) -> u64 {
     bytes
         .iter()
@@ -159,7 +158,6 @@ mod on {
     }
 
     /// Returns whether the named planted bug is enabled, and counts a hit if it is.
-    #[must_use]
     pub fn bug_enabled(bug: &'static str) -> bool {
         let enabled = BUG.get() == Some(bug);
         if enabled {
@@ -186,19 +184,16 @@ mod on {
     }
 
     /// Removes and returns the facts recorded since the last call.
-    #[must_use]
     pub fn take_facts() -> Vec<Fact> {
         FACTS.with_borrow_mut(|facts| facts.as_mut().map(std::mem::take)).unwrap_or_default()
     }
 
     /// Returns how often each probe was reached in this simulation.
-    #[must_use]
     pub fn probe_hits() -> BTreeMap<&'static str, u64> {
         PROBE_HITS.with_borrow(Clone::clone)
     }
 
     /// Returns how often the enabled bug was triggered in this simulation.
-    #[must_use]
     pub fn bug_hits() -> u64 {
         BUG_HITS.get()
     }
@@ -217,7 +212,6 @@ mod off {
 
     /// Guards a planted bug. Always false without the `simulation` feature.
     #[inline(always)]
-    #[must_use]
     pub const fn bug_enabled(_bug: &'static str) -> bool {
         false
     }

@@ -7,10 +7,24 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::str::FromStr;
 
-/// Implements `Display`, `FromStr`, `Serialize` and `Deserialize` for a type with `parse` and `as_str` methods.
-/// `$error` is the error type of `parse`.
+/// Implements `as_str`, `Borrow`, `Display`, `FromStr`, `Serialize` and `Deserialize` for a string newtype with a
+/// `parse` method. `$error` is the error type of `parse`.
 macro_rules! checked {
     ($text:ty, $error:ty) => {
+        impl $text {
+            /// The value as text.
+            pub fn as_str(&self) -> &str {
+                &self.0
+            }
+        }
+
+        /// Allows map lookups by `&str`.
+        impl std::borrow::Borrow<str> for $text {
+            fn borrow(&self) -> &str {
+                &self.0
+            }
+        }
+
         impl std::fmt::Display for $text {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.write_str(self.as_str())

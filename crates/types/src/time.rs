@@ -11,7 +11,6 @@ pub struct Millis(u64);
 
 impl Millis {
     /// Wraps a count of milliseconds.
-    #[must_use]
     pub const fn new(ms: u64) -> Self {
         Self(ms)
     }

@@ -26,28 +26,22 @@ impl TraceParent {
     const BYTES: usize = 55;
 
     /// Starts a new trace with ids made from the given random bits. An id of 0 is invalid, so it is replaced by 1.
-    #[must_use]
     pub fn new_root(trace: [u64; 2], span: u64, sampled: bool) -> Self {
-        let mut ids = [0; 16];
-        ids[..8].copy_from_slice(&trace[0].to_be_bytes());
-        ids[8..].copy_from_slice(&if trace == [0; 2] { 1 } else { trace[1] }.to_be_bytes());
-        Self { trace: ids, span: span.max(1).to_be_bytes(), sampled }
+        let trace = (u128::from(trace[0]) << 64) | u128::from(trace[1]);
+        Self { trace: trace.max(1).to_be_bytes(), span: span.max(1).to_be_bytes(), sampled }
     }
 
     /// Returns the trace id.
-    #[must_use]
     pub fn trace(&self) -> [u8; 16] {
         self.trace
     }
 
     /// Returns the id of the parent span.
-    #[must_use]
     pub fn span(&self) -> [u8; 8] {
         self.span
     }
 
     /// Returns whether the originator of the trace wants it recorded.
-    #[must_use]
     pub fn is_sampled(&self) -> bool {
         self.sampled
     }
@@ -101,13 +95,8 @@ impl FromStr for TraceParent {
 
 impl fmt::Display for TraceParent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hex =
-            |f: &mut fmt::Formatter<'_>, bytes: &[u8]| bytes.iter().try_for_each(|b| write!(f, "{b:02x}"));
-        f.write_str("00-")?;
-        hex(f, &self.trace)?;
-        f.write_str("-")?;
-        hex(f, &self.span)?;
-        write!(f, "-{:02x}", u8::from(self.sampled))
+        let (trace, span) = (u128::from_be_bytes(self.trace), u64::from_be_bytes(self.span));
+        write!(f, "00-{trace:032x}-{span:016x}-{:02x}", u8::from(self.sampled))
     }
 }
 

@@ -9,7 +9,6 @@
 use crate::scope::Scope;
 use crate::v1;
 use quorate_types::{Reason, Refusal, Shards};
-use std::future::Future;
 
 /// A request of `quorate.v1.Admin` that changes topics, subscriptions or bindings.
 pub trait ChangeRequest: prost::Message + Clone {

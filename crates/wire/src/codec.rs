@@ -49,21 +49,18 @@ impl<U: Message + Default + 'static> Decoder for LimitedDecoder<U> {
     type Error = Status;
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        let refuse = |refusal: Refusal| status_of(&refusal);
         // tonic buffers the complete message contiguously, so `chunk` returns all of it.
-        if decode_limits::has_too_many_elements::<U>(message.chunk())
-            .map_err(|refusal| status_of(&refusal))?
-        {
-            if TypeId::of::<U>() != TypeId::of::<PublishRequest>() {
-                let text = "the request has too many list elements: split it into smaller requests";
-                return Err(status_of(&Refusal::new(Reason::LimitReached, text)));
-            }
-            let substitute = PublishRequest::oversized_substitute(message.chunk())
-                .map_err(|refusal| status_of(&refusal))?;
-            message.advance(message.remaining());
-            let decoded = U::decode(&substitute[..]);
-            return decoded.map(Some).map_err(|error| Status::internal(error.to_string()));
+        if !decode_limits::has_too_many_elements::<U>(message.chunk()).map_err(refuse)? {
+            return self.0.decode(message);
         }
-        self.0.decode(message)
+        if TypeId::of::<U>() != TypeId::of::<PublishRequest>() {
+            let text = "the request has too many list elements: split it into smaller requests";
+            return Err(refuse(Refusal::new(Reason::LimitReached, text)));
+        }
+        let substitute = PublishRequest::oversized_substitute(message.chunk()).map_err(refuse)?;
+        message.advance(message.remaining());
+        U::decode(&substitute[..]).map(Some).map_err(|error| Status::internal(error.to_string()))
     }
 }
 

@@ -26,8 +26,7 @@ impl<'a> Fields<'a> {
     fn varint(&mut self) -> Result<u64, Malformed> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
-            let (&byte, rest) = self.0.split_first().ok_or(Malformed)?;
-            self.0 = rest;
+            let byte = *self.0.split_off_first().ok_or(Malformed)?;
             // The tenth byte has room for one bit.
             if shift == 63 && byte > 1 {
                 return Err(Malformed);
@@ -42,9 +41,7 @@ impl<'a> Fields<'a> {
 
     fn take(&mut self, count: u64) -> Result<&'a [u8], Malformed> {
         let count = usize::try_from(count).map_err(|_| Malformed)?;
-        let (taken, rest) = self.0.split_at_checked(count).ok_or(Malformed)?;
-        self.0 = rest;
-        Ok(taken)
+        self.0.split_off(..count).ok_or(Malformed)
     }
 
     fn field(&mut self) -> Result<Field<'a>, Malformed> {

@@ -1,7 +1,7 @@
 //! Fuzz targets for this crate's decoders: see docs/development/fuzzing.md. The targets for certificates are in `tls`.
 
 use crate::decode_limits::RepeatedFields;
-use crate::status::{error_of, leader_of, refusal_of, refusal_of_error, status_with_leader};
+use crate::status::{error_of, refusal_of, refusal_of_error, status_of};
 use crate::vectored_body::Message as _;
 use crate::{MessageView, add_headers, forward_error, headers, parse, raw_messages, refusal_of_forward, v1};
 use bytes::Bytes;
@@ -109,14 +109,11 @@ fn fuzz_refusal() {
     run!(|source, seen| {
         let reason = *source.choose(Reason::ALL).unwrap();
         let refusal = Refusal::new(reason, source.text());
-        let leader = source.text();
-        let status = status_with_leader(&refusal, Some(&leader));
-        assert_eq!(refusal_of(&status), refusal);
-        assert!(leader_of(&status).is_none_or(|named| named == leader));
+        assert_eq!(refusal_of(&status_of(&refusal)), refusal);
         seen.count_valid();
         let mut code = reason.code().as_bytes().to_vec();
         source.damage(&mut code);
-        let mut error = error_of(&refusal, Some(&leader));
+        let mut error = error_of(&refusal);
         error.reason = String::from_utf8_lossy(&code).into_owned();
         let read = refusal_of_error(&error);
         // An unknown reason is classified by the `retryable` flag.

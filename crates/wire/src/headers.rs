@@ -5,17 +5,13 @@
 
 use crate::fields::Fields;
 use crate::v1;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message as _;
 
 /// Returns a copy of the encoded message with `headers` appended to its existing headers.
-#[must_use]
 pub fn add_headers(message: &[u8], headers: Vec<v1::Header>) -> Bytes {
     let added = v1::Message { headers, ..v1::Message::default() }.encode_to_vec();
-    let mut all = BytesMut::with_capacity(message.len() + added.len());
-    all.put_slice(message);
-    all.put_slice(&added);
-    all.freeze()
+    [message, &added].concat().into()
 }
 
 /// Iterates over the names and values of an encoded message's headers, in order. Stops at malformed bytes or at a

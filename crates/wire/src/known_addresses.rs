@@ -6,12 +6,13 @@
 
 use futures::FutureExt;
 use futures::future::Shared;
+use parking_lot::Mutex;
 use quorate_types::simulation;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -55,7 +56,7 @@ pub struct KnownAddresses(Arc<Mutex<BTreeMap<String, Host>>>);
 
 impl fmt::Debug for KnownAddresses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KnownAddresses").field("hosts", &self.lock().len()).finish()
+        f.debug_struct("KnownAddresses").field("hosts", &self.0.lock().len()).finish()
     }
 }
 
@@ -103,7 +104,7 @@ impl KnownAddresses {
     }
 
     fn fallback(&self, address: &str) -> Vec<SocketAddr> {
-        self.lock().get(address).map(Host::fallback).unwrap_or_default()
+        self.0.lock().get(address).map(Host::fallback).unwrap_or_default()
     }
 
     /// Waits for the lookup in progress for this host, or starts one.
@@ -139,13 +140,9 @@ impl KnownAddresses {
 
     /// Changes the record of a host. `None` if the host is new and the limit of hosts is reached.
     fn update<T>(&self, address: &str, change: impl FnOnce(&mut Host) -> T) -> Option<T> {
-        let mut hosts = self.lock();
+        let mut hosts = self.0.lock();
         let has_room = hosts.len() < HOSTS_MAX || hosts.contains_key(address);
         has_room.then(|| change(hosts.entry(address.to_owned()).or_default()))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Host>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

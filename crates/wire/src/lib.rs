@@ -35,7 +35,7 @@ pub use known_addresses::KnownAddresses;
 pub use limits::{CLIENT_BYTES_MAX, CONCURRENT_STREAMS_MAX, PEER_BYTES_MAX};
 pub use net::{
     AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, Listen, Listener, ServerOptions,
-    endpoint, server,
+    channel, server,
 };
 pub use parse::{
     check_subject, filter, mark, message_view, namespace, producer, subject, subscription, topic,
@@ -45,8 +45,7 @@ pub use peer_convert::{forward_error, member, refusal_of_forward, voter};
 pub use ping::ping;
 pub use scope::Scope;
 pub use status::{
-    LEADER_KEY, REASON_KEY, RETRY_AFTER_KEY, code_of, error_of, leader_of, refusal_of, refusal_of_error,
-    status_of, status_with_leader, with_retry_after,
+    REASON_KEY, RETRY_AFTER_KEY, code_of, error_of, refusal_of, refusal_of_error, status_of, with_retry_after,
 };
 pub use tcp::TcpNet;
 pub use tls::{CertifiedNames, ClientFiles, ClientTls, KeyFiles, ServerFiles, ServerTls, TlsError, TlsNet};

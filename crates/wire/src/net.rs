@@ -7,7 +7,8 @@ use crate::limits::{CONCURRENT_STREAMS_MAX, PEER_STREAMS_MAX};
 use crate::tls::CertifiedNames;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use std::fmt;
+use http::Uri;
+use hyper_util::rt::TokioIo;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tonic::transport::server::{Connected, Server};
 use tonic::transport::{Channel, Endpoint};
 
@@ -52,12 +53,6 @@ pub struct Listener {
     pub incoming: BoxStream<'static, io::Result<Connection>>,
 }
 
-impl fmt::Debug for Listener {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Listener").field("address", &self.address).finish_non_exhaustive()
-    }
-}
-
 /// A string is not a valid `host:port` address.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{address:?} is not an address: use host:port, for example 10.0.0.1:7400 or node-1.example:7400")]
@@ -83,17 +78,19 @@ pub struct ChannelOptions {
     pub stream_window_bytes: u32,
     /// HTTP/2 flow control window of the connection.
     pub connection_window_bytes: u32,
+    /// The channel carries client calls that this node passes on to another. See [`Connection::is_from_proxy`].
+    pub is_proxy: bool,
 }
 
 impl ChannelOptions {
     /// Settings for clients. The timeouts are long enough for intercontinental links.
-    #[must_use]
     pub const fn client() -> Self {
         Self {
             connect_timeout: Duration::from_secs(3),
             keep_alive_interval: Duration::from_secs(5),
             keep_alive_timeout: Duration::from_secs(5),
             keep_alive_while_idle: true,
+            is_proxy: false,
             stream_window_bytes: STREAM_WINDOW_BYTES,
             connection_window_bytes: CONNECTION_WINDOW_BYTES,
         }
@@ -104,18 +101,32 @@ impl ChannelOptions {
     /// Any incoming data postpones the next ping, so a connection that carries a heartbeat every second sends no pings.
     /// Idle connections, which a follower keeps in case it has to request votes, rely on the server's pings and on TCP
     /// keepalive, which does not wake the process.
-    #[must_use]
     pub const fn peer() -> Self {
         Self {
             connect_timeout: Duration::from_secs(1),
             keep_alive_interval: Duration::from_millis(1_500),
             keep_alive_timeout: Duration::from_secs(2),
             keep_alive_while_idle: false,
-            stream_window_bytes: STREAM_WINDOW_BYTES,
-            connection_window_bytes: CONNECTION_WINDOW_BYTES,
+            ..Self::client()
+        }
+    }
+
+    /// Settings for client calls that a node passes on to another.
+    ///
+    /// The connection's window is the largest that HTTP/2 allows, so that streams whose clients do not read cannot use it up
+    /// and block the other streams. The stream window is small, because the node buffers that much for each such client.
+    pub const fn proxy() -> Self {
+        Self {
+            stream_window_bytes: 256 << 10,
+            connection_window_bytes: (1 << 31) - 1,
+            is_proxy: true,
+            ..Self::peer()
         }
     }
 }
+
+/// The first byte of a connection that carries proxied calls. HTTP/2 itself always starts with `P`.
+const PROXY_MARKER: u8 = 1;
 
 /// Allows two log entries of the maximum size in flight on a stream. The HTTP/2 default of 64 KiB would stall the pipeline
 /// on every round trip.
@@ -157,7 +168,6 @@ impl Default for ServerOptions {
 
 impl ServerOptions {
     /// Settings for the peer port.
-    #[must_use]
     pub fn peer() -> Self {
         Self { concurrent_streams_max: PEER_STREAMS_MAX, ..Self::default() }
     }
@@ -165,7 +175,6 @@ impl ServerOptions {
 
 /// Creates a gRPC server builder with these settings. The message size limit ([`crate::CLIENT_BYTES_MAX`],
 /// [`crate::PEER_BYTES_MAX`]) must be set on each service separately.
-#[must_use]
 pub fn server(options: &ServerOptions) -> Server {
     Server::builder()
         .max_concurrent_streams(options.concurrent_streams_max)
@@ -176,11 +185,35 @@ pub fn server(options: &ServerOptions) -> Server {
         .initial_connection_window_size(options.connection_window_bytes)
 }
 
-/// Creates the endpoint for a channel. Every implementation of [`Connect`] starts from this.
+/// Creates a channel that opens its connections with `dial`. Every implementation of [`Connect`] uses this.
 ///
 /// # Errors
 /// [`AddressError`] when the address is not `host:port`.
-pub fn endpoint(address: &str, options: &ChannelOptions) -> Result<Endpoint, AddressError> {
+pub fn channel<S, F>(
+    address: &str,
+    options: &ChannelOptions,
+    dial: impl Fn(Uri) -> F + Send + 'static,
+) -> Result<Channel, AddressError>
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    F: Future<Output = io::Result<S>> + Send + 'static,
+{
+    let is_proxy = options.is_proxy;
+    let connect = move |uri| {
+        let dialing = dial(uri);
+        async move {
+            let mut socket = dialing.await?;
+            if is_proxy {
+                socket.write_u8(PROXY_MARKER).await?;
+            }
+            io::Result::Ok(TokioIo::new(socket))
+        }
+    };
+    Ok(endpoint(address, options)?.connect_with_connector_lazy(tower::service_fn(connect)))
+}
+
+/// Checks the address and applies the options.
+fn endpoint(address: &str, options: &ChannelOptions) -> Result<Endpoint, AddressError> {
     let invalid = || AddressError { address: address.to_owned() };
     let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
     if host.is_empty() || host.contains('/') || port.parse::<u16>().is_err() {
@@ -204,6 +237,8 @@ impl<T: AsyncRead + AsyncWrite + Send> Io for T {}
 pub struct Connection {
     io: Pin<Box<dyn Io>>,
     info: ConnectionInfo,
+    /// A byte that was read ahead. The next read returns it.
+    peeked: Option<u8>,
 }
 
 /// Describes the client of a connection. Every request has this in its extensions.
@@ -218,7 +253,6 @@ pub struct ConnectionInfo {
 impl ConnectionInfo {
     /// The address that identifies the client for per-address limits. For IPv6 it is the /64 prefix, because
     /// one host can use every address in that prefix.
-    #[must_use]
     pub fn source(&self) -> IpAddr {
         match self.remote.ip().to_canonical() {
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
@@ -231,7 +265,22 @@ impl Connection {
     /// Wraps a connection from `remote`.
     pub fn new(io: impl AsyncRead + AsyncWrite + Send + 'static, remote: SocketAddr) -> Self {
         let info = ConnectionInfo { remote, certified: None };
-        Self { io: Box::pin(io), info }
+        Self { io: Box::pin(io), info, peeked: None }
+    }
+
+    /// Puts back the byte that was read last.
+    pub(crate) fn unread(&mut self, byte: u8) {
+        self.peeked = Some(byte);
+    }
+
+    /// Waits for the first byte of a connection to the peer port, and returns whether the other node uses the connection
+    /// for proxied client calls. Call it once, before any other read.
+    ///
+    /// # Errors
+    /// The connection failed or was closed before its first byte.
+    pub async fn is_from_proxy(&mut self) -> io::Result<bool> {
+        self.peeked = Some(self.io.read_u8().await?).filter(|first| *first != PROXY_MARKER);
+        Ok(self.peeked.is_none())
     }
 
     /// Records the names from the client's verified certificate.
@@ -242,15 +291,8 @@ impl Connection {
     }
 
     /// The client of this connection.
-    #[must_use]
     pub fn info(&self) -> &ConnectionInfo {
         &self.info
-    }
-}
-
-impl fmt::Debug for Connection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Connection").field(&self.info.remote).finish()
     }
 }
 
@@ -268,7 +310,11 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.io.as_mut().poll_read(cx, buf)
+        let Some(byte) = self.peeked.take_if(|_| buf.remaining() > 0) else {
+            return self.io.as_mut().poll_read(cx, buf);
+        };
+        buf.put_slice(&[byte]);
+        Poll::Ready(Ok(()))
     }
 }
 

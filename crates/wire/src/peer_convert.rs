@@ -5,26 +5,22 @@ use crate::status::reason_or;
 use quorate_types::{Incarnation, NodeId, Reason, Refusal, Voter};
 
 /// Converts a voter to its protobuf form.
-#[must_use]
 pub fn member(voter: Voter) -> Member {
     Member { node: voter.node.get(), incarnation: voter.incarnation.get() }
 }
 
 /// Converts a protobuf `Member` to a voter.
-#[must_use]
 pub fn voter(member: &Member) -> Voter {
     Voter { node: NodeId::new(member.node), incarnation: Incarnation::new(member.incarnation) }
 }
 
 /// Builds `ForwardResponse.error`, which explains why a forwarded operation is not known to have been applied.
-#[must_use]
 pub fn forward_error(refusal: &Refusal, leader: Option<Peer>) -> ForwardError {
     ForwardError { reason: refusal.reason.code().to_owned(), message: refusal.message.clone(), leader }
 }
 
 /// Converts `ForwardResponse.error` to a refusal. An unknown reason becomes `UNAVAILABLE`, because all forwarding
 /// errors are retryable.
-#[must_use]
 pub fn refusal_of_forward(error: &ForwardError) -> Refusal {
     Refusal::new(reason_or(&error.reason, Reason::Unavailable), error.message.clone())
 }

@@ -19,8 +19,7 @@ pub async fn ping(channel: Channel) -> Result<(), Status> {
     let path = PathAndQuery::from_static(HEALTH);
     // Protobuf skips unknown fields, so any response decodes as the empty message.
     match grpc.unary::<(), (), _>(Request::new(()), path, ProstCodec::default()).await {
-        Ok(_) => Ok(()),
-        Err(status) if status.code() == Code::Unimplemented => Ok(()),
-        Err(status) => Err(status),
+        Err(status) if status.code() != Code::Unimplemented => Err(status),
+        _ => Ok(()),
     }
 }

@@ -11,8 +11,6 @@ use tonic::{Code, Status};
 
 /// Metadata key of the reason's stable code.
 pub const REASON_KEY: &str = "quorate-reason";
-/// Metadata key of the client address of the node to try next.
-pub const LEADER_KEY: &str = "quorate-leader";
 /// Metadata key of the time to wait before a retry can succeed, in milliseconds.
 pub const RETRY_AFTER_KEY: &str = "quorate-retry-after-ms";
 
@@ -25,7 +23,6 @@ const UNKNOWN_CALL: &str =
 const TEXT_BYTES_MAX: usize = 2 << 10;
 
 /// The gRPC code of a reason.
-#[must_use]
 pub const fn code_of(reason: Reason) -> Code {
     match reason {
         Reason::InvalidArgument | Reason::MessageTooLarge => Code::InvalidArgument,
@@ -87,13 +84,14 @@ pub const fn code_of(reason: Reason) -> Code {
 }
 
 /// Converts a refusal to a gRPC status.
-#[must_use]
 pub fn status_of(refusal: &Refusal) -> Status {
-    status_with_leader(refusal, None)
+    let text = &refusal.message[..refusal.message.floor_char_boundary(TEXT_BYTES_MAX)];
+    let mut status = Status::new(code_of(refusal.reason), text);
+    status.metadata_mut().insert(REASON_KEY, MetadataValue::from_static(refusal.reason.code()));
+    status
 }
 
 /// Adds the time after which the client can retry to a status.
-#[must_use]
 pub fn with_retry_after(mut status: Status, wait: Duration) -> Status {
     // Round up, so that the client does not retry too early.
     let ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).saturating_add(1);
@@ -101,22 +99,8 @@ pub fn with_retry_after(mut status: Status, wait: Duration) -> Status {
     status
 }
 
-/// Converts a refusal to a gRPC status that also has the client address of the node to try next.
-#[must_use]
-pub fn status_with_leader(refusal: &Refusal, leader: Option<&str>) -> Status {
-    let text = &refusal.message[..refusal.message.floor_char_boundary(TEXT_BYTES_MAX)];
-    let mut status = Status::new(code_of(refusal.reason), text);
-    let metadata = status.metadata_mut();
-    metadata.insert(REASON_KEY, MetadataValue::from_static(refusal.reason.code()));
-    if let Some(leader) = leader.and_then(|l| MetadataValue::try_from(l).ok()) {
-        metadata.insert(LEADER_KEY, leader);
-    }
-    status
-}
-
 /// Converts a gRPC status to a refusal. If the status has no reason (it is from a proxy or the transport), or a reason
 /// that this version does not know, the reason is derived from the gRPC code.
-#[must_use]
 pub fn refusal_of(status: &Status) -> Refusal {
     let code = status.metadata().get(REASON_KEY).and_then(|v| v.to_str().ok()).unwrap_or_default();
     let reason = reason_or(code, reason_of_code(status.code()));
@@ -125,26 +109,17 @@ pub fn refusal_of(status: &Status) -> Refusal {
     Refusal::new(reason, text)
 }
 
-/// The client address of the node to try next, when the status names one.
-#[must_use]
-pub fn leader_of(status: &Status) -> Option<&str> {
-    status.metadata().get(LEADER_KEY).and_then(|v| v.to_str().ok())
-}
-
 /// Converts a refusal to the error message that is used inside a stream.
-#[must_use]
-pub fn error_of(refusal: &Refusal, leader: Option<&str>) -> v1::Error {
+pub fn error_of(refusal: &Refusal) -> v1::Error {
     v1::Error {
         reason: refusal.reason.code().to_owned(),
         message: refusal.message.clone(),
-        leader: leader.unwrap_or_default().to_owned(),
         retryable: refusal.reason.kind() != Kind::Refused,
     }
 }
 
 /// Converts an in-stream error to a refusal. A reason that this version does not know is classified by the `retryable`
 /// flag.
-#[must_use]
 pub fn refusal_of_error(error: &v1::Error) -> Refusal {
     let fallback = if error.retryable { Reason::Unavailable } else { Reason::InvalidArgument };
     Refusal::new(reason_or(&error.reason, fallback), error.message.clone())
@@ -183,7 +158,7 @@ mod tests {
         for &reason in Reason::ALL {
             let refusal = Refusal::new(reason, format!("the topic \"ü\" \n {reason}"));
             assert_eq!(refusal_of(&status_of(&refusal)), refusal);
-            assert_eq!(refusal_of_error(&error_of(&refusal, None)), refusal);
+            assert_eq!(refusal_of_error(&error_of(&refusal)), refusal);
             assert_ne!(code_of(reason), Code::Ok);
         }
     }
@@ -204,15 +179,6 @@ mod tests {
     fn unimplemented_status_means_older_version() {
         let refusal = refusal_of(&Status::new(Code::Unimplemented, ""));
         assert_eq!(refusal, Refusal::new(Reason::Upgrading, UNKNOWN_CALL));
-    }
-
-    #[test]
-    fn status_includes_leader_address_if_valid() {
-        let refusal = Refusal::new(Reason::NotLeader, "ask the leader");
-        assert_eq!(leader_of(&status_with_leader(&refusal, Some("10.0.0.2:7400"))), Some("10.0.0.2:7400"));
-        assert_eq!(leader_of(&status_of(&refusal)), None);
-        assert_eq!(leader_of(&status_with_leader(&refusal, Some("no\nheader"))), None);
-        assert_eq!(error_of(&refusal, Some("10.0.0.2:7400")).leader, "10.0.0.2:7400");
     }
 
     #[test]

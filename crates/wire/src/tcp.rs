@@ -1,11 +1,10 @@
 //! The production network: plain TCP.
 
 use crate::known_addresses::KnownAddresses;
-use crate::net::{AddressError, ChannelOptions, Connect, Connection, Listen, Listener, endpoint};
+use crate::net::{AddressError, ChannelOptions, Connect, Connection, Listen, Listener, channel};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use http::Uri;
-use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use std::io;
 use std::net::SocketAddr;
@@ -30,7 +29,7 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 
 impl Connect for TcpNet {
     fn channel(&self, address: &str, options: &ChannelOptions) -> Result<Channel, AddressError> {
-        Ok(endpoint(address, options)?.connect_with_connector_lazy(tower::service_fn(connect)))
+        channel(address, options, |uri| async move { dial(&uri).await })
     }
 
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {
@@ -50,10 +49,6 @@ async fn connect_by_name(address: &str) -> io::Result<TcpStream> {
     let name = address.to_owned();
     let resolve = async move { lookup_host(name).await.map(Iterator::collect) };
     KNOWN_ADDRESSES.connect(address, resolve, TcpStream::connect::<SocketAddr>).await
-}
-
-async fn connect(uri: Uri) -> io::Result<TokioIo<TcpStream>> {
-    Ok(TokioIo::new(dial(&uri).await?))
 }
 
 /// Connects to the host and port of `uri` with TCP keepalive enabled, so that an idle connection to a dead host fails
@@ -85,12 +80,11 @@ impl Listen for TcpNet {
 async fn accept(listener: &TcpListener) -> Connection {
     loop {
         match listener.accept().await {
-            Ok((stream, remote)) => {
-                // This fails only if the socket is already closed.
-                if stream.set_nodelay(true).is_ok() {
-                    return Connection::new(stream, remote);
-                }
+            Ok((stream, remote)) if stream.set_nodelay(true).is_ok() => {
+                return Connection::new(stream, remote);
             }
+            // Setting the option fails only if the socket is already closed.
+            Ok(_) => {}
             Err(error) if is_connection_error(&error) => {}
             Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
         }
@@ -98,13 +92,8 @@ async fn accept(listener: &TcpListener) -> Connection {
 }
 
 fn is_connection_error(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::ConnectionAborted
-            | io::ErrorKind::ConnectionReset
-            | io::ErrorKind::ConnectionRefused
-            | io::ErrorKind::Interrupted
-    )
+    use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
+    matches!(error.kind(), ConnectionAborted | ConnectionReset | ConnectionRefused | Interrupted)
 }
 
 #[cfg(test)]

@@ -7,14 +7,13 @@
 //! For each workload, the medians over all rounds give a ratio. A ratio below [`RATIO_MIN`] can be noise, so these workloads
 //! are measured in a second set of rounds. Only a workload that is below the limit in both sets counts as slower.
 
-use crate::brokers::{Binaries, Broker};
+use crate::brokers::{Broker, Paths};
 use crate::measure;
 use crate::report::thousands;
 use crate::results::{Measurement, Results};
 use crate::workloads::Workload;
 use anyhow::{Result, ensure};
 use std::fmt;
-use std::path::Path;
 
 /// Below this ratio a workload may be slower. Smaller differences are usually noise.
 const RATIO_MIN: f64 = 0.97;
@@ -35,18 +34,13 @@ pub(crate) struct Comparison {
 }
 
 /// Compares the candidate with the baseline, and repeats the workloads that may be slower.
-pub(crate) async fn compare(
-    rounds: u32,
-    binaries: &Binaries,
-    directory: &Path,
-    workloads: &[Workload],
-) -> Result<Comparison> {
-    let mut results = measure_set(rounds, binaries, directory, workloads).await?;
+pub(crate) async fn compare(rounds: u32, paths: &Paths, workloads: &[Workload]) -> Result<Comparison> {
+    let mut results = measure_set(rounds, paths, workloads).await?;
     let mut rows = compute_verdicts(workloads, &results, rounds, Set::First);
     let suspects = suspects(workloads, &rows);
     if !suspects.is_empty() {
         eprintln!("{} of {} workloads may be slower: measuring them again", suspects.len(), workloads.len());
-        let repeated = measure_set(rounds, binaries, directory, &suspects).await?;
+        let repeated = measure_set(rounds, paths, &suspects).await?;
         rows.extend(compute_verdicts(&suspects, &repeated, rounds, Set::Repeat));
         results.measurements.extend(repeated.measurements);
     }
@@ -68,19 +62,11 @@ impl Comparison {
 }
 
 /// Measures all rounds of some workloads.
-async fn measure_set(
-    rounds: u32,
-    binaries: &Binaries,
-    directory: &Path,
-    workloads: &[Workload],
-) -> Result<Results> {
+async fn measure_set(rounds: u32, paths: &Paths, workloads: &[Workload]) -> Result<Results> {
     let mut results = Results::default();
     for round in 1..=rounds {
-        let on_measurement = |measurement: Measurement| {
-            eprintln!("{round}/{rounds} {}", measurement.summary_line());
-            results.add(measurement);
-        };
-        measure::run_round(&order(round), binaries, directory, workloads, on_measurement).await?;
+        let label = format!("{round}/{rounds}");
+        measure::run_round(&label, &order(round), paths, workloads, &mut results).await?;
     }
     Ok(results)
 }
@@ -161,16 +147,14 @@ impl Verdict {
             Set::Repeat => Self::Slower,
         }
     }
-}
 
-impl fmt::Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
+    fn text(self) -> &'static str {
+        match self {
             Self::NotSlower => "not slower",
             Self::Suspect => "measured again, see below",
             Self::Slower => "slower",
             Self::TooFewRounds => "none: fewer than 5 rounds",
-        })
+        }
     }
 }
 
@@ -212,13 +196,14 @@ fn suspects(workloads: &[Workload], rows: &[Row]) -> Vec<Workload> {
 /// Formats the comparison as a table for the terminal.
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let head = ["workload", "", "baseline", "candidate", "ratio", "verdict"];
-        let [workload, title, baseline, candidate, ratio, verdict] = head;
-        writeln!(f, "{workload:<8} {title:<33} {baseline:>11} {candidate:>11} {ratio:>6}  {verdict}")?;
+        let mut line = |[workload, title, baseline, candidate, ratio, verdict]: [&str; 6]| {
+            writeln!(f, "{workload:<8} {title:<33} {baseline:>11} {candidate:>11} {ratio:>6}  {verdict}")
+        };
+        line(["workload", "", "baseline", "candidate", "ratio", "verdict"])?;
         for row in &self.rows {
-            let Row { workload, title, ratio, verdict, .. } = row;
             let [baseline, candidate] = [row.baseline, row.candidate].map(|median| row.metric.format(median));
-            writeln!(f, "{workload:<8} {title:<33} {baseline:>11} {candidate:>11} {ratio:>6.3}  {verdict}")?;
+            let ratio = format!("{:.3}", row.ratio);
+            line([row.workload, row.title, &baseline, &candidate, &ratio, row.verdict.text()])?;
         }
         write!(f, "\nValues are medians over the rounds. A ratio below 1 means that the candidate is slower.")
     }

@@ -3,7 +3,7 @@
 //!
 //! The *floor* is a minimal replicated log without consumers that serves as a baseline.
 
-use crate::brokers::{Binaries, Broker, Cluster};
+use crate::brokers::{Broker, Cluster, Paths};
 use crate::disk;
 use crate::measure::command_line;
 use anyhow::{Context, Result};
@@ -30,12 +30,20 @@ const RECLAIMED_DIVISOR: u64 = 10;
 const CREDIT: u32 = 10_000;
 
 /// The parameters of the backlog benchmark.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct Plan {
-    pub(crate) messages: u64,
-    pub(crate) message_bytes: usize,
+    /// Total payload to publish, such as 5GB or 300MB.
+    #[arg(long, value_parser = parse_bytes, default_value = "5GB")]
+    bytes: u64,
+    /// Number of messages to publish, instead of --bytes.
+    #[arg(long, conflicts_with = "bytes")]
+    messages: Option<u64>,
+    /// Payload size in bytes.
+    #[arg(long, default_value_t = 256)]
+    message_bytes: usize,
     /// Maximum number of unconfirmed messages.
-    pub(crate) window: u32,
+    #[arg(long, default_value_t = 4_096)]
+    window: u32,
 }
 
 /// The result of one backlog benchmark of one broker.
@@ -74,16 +82,13 @@ impl BacklogResult {
     pub(crate) fn summary_line(&self) -> String {
         let DiskUsage { before, most, drained, after, back_seconds } = self.disk;
         let megabytes = |bytes: u64| bytes / 1_000_000;
-        let mut line = format!(
-            "{}, backlog of {} messages: in {:.0}/s, {:.1} MB/s",
-            self.broker.title(),
-            self.messages,
-            self.ingest.messages_per_second,
-            self.ingest.megabytes_per_second
-        );
+        let rates = |stage: &StageStats| {
+            format!("{:.0}/s, {:.1} MB/s", stage.messages_per_second, stage.megabytes_per_second)
+        };
+        let (title, ingest) = (self.broker.title(), rates(&self.ingest));
+        let mut line = format!("{title}, backlog of {} messages: in {ingest}", self.messages);
         if let Some(drain) = &self.drain {
-            line +=
-                &format!("; out {:.0}/s, {:.1} MB/s", drain.messages_per_second, drain.megabytes_per_second);
+            line += &format!("; out {}", rates(drain));
         }
         let reclaimed =
             back_seconds.map_or_else(|| "not reclaimed".to_owned(), |s| format!("reclaimed after {s:.1} s"));
@@ -98,55 +103,27 @@ impl BacklogResult {
     }
 }
 
-/// Tracks the peak memory and disk usage of a cluster.
-struct PeakUsage<'a> {
-    cluster: &'a Cluster,
-    dir: &'a Path,
-    sampled_at: Instant,
-    memory_bytes: f64,
-    disk_bytes: u64,
-}
-
-impl PeakUsage<'_> {
-    fn sample(&mut self) {
-        if self.sampled_at.elapsed() < SAMPLE_INTERVAL {
-            return;
-        }
-        self.sampled_at = Instant::now();
-        // Ignore errors here: if a node has exited, the load fails anyway.
-        let usages = self.cluster.usages().unwrap_or_default();
-        self.memory_bytes = usages.iter().map(|usage| usage.memory_bytes).fold(self.memory_bytes, f64::max);
-        self.disk_bytes = self.disk_bytes.max(disk::used_bytes(self.dir));
-    }
-}
-
 /// Starts a cluster, runs the benchmark and stops the cluster. Returns `None` if the broker is not installed.
-pub(crate) async fn measure(
-    broker: Broker,
-    plan: Plan,
-    binaries: &Binaries,
-    data_root: &Path,
-) -> Result<Option<BacklogResult>> {
-    let dir = tempfile::Builder::new().prefix("quorate-backlog-").tempdir_in(data_root)?;
-    let Some(cluster) = Cluster::start(broker, binaries, dir.path()).await? else { return Ok(None) };
+pub(crate) async fn measure(broker: Broker, plan: Plan, paths: &Paths) -> Result<Option<BacklogResult>> {
+    let Some(cluster) = Cluster::start(broker, paths, "backlog").await? else { return Ok(None) };
     let addresses = cluster.addresses.clone();
     let result = match broker {
         Broker::Quorate | Broker::QuorateBaseline => {
             let client = Client::connect(&addresses, ClientOptions::default()).await?;
-            run_backlog(&Quorate::new(vec![client]), plan, &cluster, dir.path()).await
+            run_backlog(&Quorate::new(vec![client]), plan, &cluster).await
         }
         Broker::Floor | Broker::FloorKeeping => {
             let first = addresses.first().cloned().unwrap_or_default();
-            run_backlog(&Floor::new(first), plan, &cluster, dir.path()).await
+            run_backlog(&Floor::new(first), plan, &cluster).await
         }
         Broker::JetstreamAlways | Broker::Jetstream => {
-            run_backlog(&JetStream::new(addresses).publishing_to_leader(), plan, &cluster, dir.path()).await
+            run_backlog(&JetStream::new(addresses).publishing_to_leader(), plan, &cluster).await
         }
         Broker::RabbitmqQuorum => {
-            run_backlog(&RabbitMq::new(addresses, RabbitMqKind::Quorum), plan, &cluster, dir.path()).await
+            run_backlog(&RabbitMq::new(addresses, RabbitMqKind::Quorum), plan, &cluster).await
         }
         Broker::RabbitmqStream => {
-            run_backlog(&RabbitMq::new(addresses, RabbitMqKind::Stream), plan, &cluster, dir.path()).await
+            run_backlog(&RabbitMq::new(addresses, RabbitMqKind::Stream), plan, &cluster).await
         }
     };
     cluster.stop().await?;
@@ -157,12 +134,12 @@ async fn run_backlog<T: Target + 'static>(
     target: &T,
     plan: Plan,
     cluster: &Cluster,
-    dir: &Path,
 ) -> Result<BacklogResult> {
+    let messages = plan.messages.unwrap_or(plan.bytes / plan.message_bytes.max(1) as u64);
     let consumers = u32::from(!cluster.broker.is_floor());
     let load = Load {
         topic: "backlog".to_owned(),
-        until: StopCondition::Messages(plan.messages),
+        until: StopCondition::Messages(messages),
         message_bytes: plan.message_bytes,
         window: plan.window,
         subscriptions: consumers,
@@ -171,12 +148,20 @@ async fn run_backlog<T: Target + 'static>(
         consume_after_publishing: true,
         ..Load::default()
     };
+    let dir = cluster.dir.path();
     let before = disk::used_bytes(dir);
-    let mut peak =
-        PeakUsage { cluster, dir, sampled_at: Instant::now(), memory_bytes: 0.0, disk_bytes: before };
+    let (mut sampled_at, mut memory_bytes_max, mut most) = (Instant::now(), 0.0, before);
+    let sample_peak_usage = |_| {
+        if sampled_at.elapsed() >= SAMPLE_INTERVAL {
+            sampled_at = Instant::now();
+            // Ignore errors here: if a node has exited, the load fails anyway.
+            let usages = cluster.usages().unwrap_or_default();
+            memory_bytes_max = usages.iter().map(|usage| usage.memory_bytes).fold(memory_bytes_max, f64::max);
+            most = most.max(disk::used_bytes(dir));
+        }
+    };
     target.prepare(&load.layout()).await?;
-    let Report { publish, deliver, .. } = run(target, &load, |_| peak.sample()).await?;
-    let (memory_bytes_max, most) = (peak.memory_bytes, peak.disk_bytes);
+    let Report { publish, deliver, .. } = run(target, &load, sample_peak_usage).await?;
     let mut disk = DiskUsage { before, most, drained: disk::used_bytes(dir), ..DiskUsage::default() };
     if reclaims_disk_space(cluster.broker) {
         disk.back_seconds =
@@ -186,7 +171,7 @@ async fn run_backlog<T: Target + 'static>(
     Ok(BacklogResult {
         command: command_line(),
         broker: cluster.broker,
-        messages: plan.messages,
+        messages,
         message_bytes: plan.message_bytes,
         ingest: publish,
         drain: deliver,
@@ -217,7 +202,7 @@ async fn wait_for_reclaim(dir: &Path, threshold: u64) -> Option<f64> {
 ///
 /// # Errors
 /// Returns a message for the user if the text is not a valid size.
-pub(crate) fn parse_bytes(text: &str) -> Result<u64, String> {
+fn parse_bytes(text: &str) -> Result<u64, String> {
     let units = [("GB", 1_000_000_000), ("MB", 1_000_000), ("kB", 1_000), ("B", 1), ("", 1)];
     let parts = units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, factor)));
     let parsed = parts.and_then(|(number, factor)| number.trim().parse::<u64>().ok()?.checked_mul(*factor));

@@ -2,7 +2,7 @@
 //!
 //! The *floor* is a minimal replicated log that serves as a baseline. *Peers* are the third-party brokers.
 
-use crate::peers::{Installation, NatsSync, PeerError, start_nats, start_rabbitmq};
+use crate::peers::{Installation, NatsSync, NotInstalled, PeerCluster, start_nats, start_rabbitmq};
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 use quorate_bench::FLOOR_FILE_BYTES;
@@ -10,6 +10,7 @@ use quorate_processes::{ClusterSpec, Command, LocalCluster, Ports, Process, Usag
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep};
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A broker in a particular configuration.
+/// A broker in a particular configuration. Tables and charts list the brokers in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Broker {
@@ -41,20 +42,9 @@ pub(crate) enum Broker {
 }
 
 impl Broker {
-    pub(crate) const ALL: [Self; 8] = [
-        Self::Quorate,
-        Self::QuorateBaseline,
-        Self::Floor,
-        Self::FloorKeeping,
-        Self::JetstreamAlways,
-        Self::Jetstream,
-        Self::RabbitmqQuorum,
-        Self::RabbitmqStream,
-    ];
-
     /// The default of `--brokers`. `FloorKeeping` applies only to backlogs, and `QuorateBaseline` needs `--against`.
     pub(crate) fn defaults() -> impl Iterator<Item = Self> {
-        Self::ALL.into_iter().filter(|broker| !matches!(broker, Self::FloorKeeping | Self::QuorateBaseline))
+        Self::value_variants().iter().copied().filter(|broker| *broker != Self::FloorKeeping)
     }
 
     /// Whether this is a variant of the floor, which has no consumers and no elections.
@@ -77,31 +67,18 @@ impl Broker {
     }
 }
 
-/// The paths of the binaries to run.
-#[derive(Clone, Debug)]
-pub(crate) struct Binaries {
-    quorate: PathBuf,
+/// The paths of the binaries to run, and of their data.
+pub(crate) struct Paths {
+    pub(crate) quorate: PathBuf,
     /// The binary for [`Broker::QuorateBaseline`].
-    baseline: Option<PathBuf>,
-    compare: PathBuf,
-    peers_root: Option<PathBuf>,
+    pub(crate) baseline: Option<PathBuf>,
+    pub(crate) compare: PathBuf,
+    pub(crate) peers_root: Option<PathBuf>,
+    /// The directory in which each cluster creates its own directory.
+    pub(crate) data_root: PathBuf,
 }
 
-impl Binaries {
-    pub(crate) fn find(
-        quorate: Option<PathBuf>,
-        baseline: Option<PathBuf>,
-        peers_root: Option<PathBuf>,
-    ) -> Result<Self> {
-        let compare = std::env::current_exe().context("cannot find the path of this binary")?;
-        // target/<profile>/compare
-        let target = compare.ancestors().nth(2).context("this binary is not in a Cargo target directory")?;
-        let quorate = quorate.unwrap_or_else(|| target.join("dist/quorate"));
-        Ok(Self { quorate, baseline, compare, peers_root })
-    }
-}
-
-/// A running cluster.
+/// A running cluster. Dropping it kills its processes and deletes its files.
 pub(crate) struct Cluster {
     pub(crate) broker: Broker,
     /// The processes of a peer or the floor. For a peer: one per node in the order of `addresses`, followed by helper
@@ -110,43 +87,37 @@ pub(crate) struct Cluster {
     pub(crate) quorate: Option<LocalCluster>,
     pub(crate) rabbitmq: Option<Installation>,
     pub(crate) addresses: Vec<String>,
+    /// The last field, so that it is deleted after the processes were killed.
+    pub(crate) dir: TempDir,
 }
 
 impl Cluster {
-    /// Starts a cluster. Returns `None` if the broker is not installed.
-    pub(crate) async fn start(broker: Broker, binaries: &Binaries, dir: &Path) -> Result<Option<Self>> {
-        let peers = binaries.peers_root.as_deref();
+    /// Starts a cluster in a new directory that is named after the benchmark. Returns `None` if the broker is not installed.
+    pub(crate) async fn start(broker: Broker, paths: &Paths, benchmark: &str) -> Result<Option<Self>> {
+        let dir = TempDir::with_prefix_in(format!("quorate-{benchmark}-"), &paths.data_root)?;
+        let (root, mut quorate) = (paths.peers_root.as_deref(), None);
         let started = match broker {
             Broker::Quorate | Broker::QuorateBaseline => {
-                let started = start_quorate(broker, binaries, dir).await;
-                return started.map(Some).with_context(|| format!("starting {}", broker.title()));
+                start_quorate(broker, paths, dir.path()).await.map(|cluster| PeerCluster {
+                    addresses: quorate.insert(cluster).addresses(),
+                    ..PeerCluster::default()
+                })
             }
-            Broker::Floor | Broker::FloorKeeping => {
-                return start_floor(broker, binaries, dir).await.map(Some);
-            }
-            Broker::JetstreamAlways => start_nats(peers, dir, NatsSync::Always).await,
-            Broker::Jetstream => start_nats(peers, dir, NatsSync::Default).await,
-            Broker::RabbitmqQuorum | Broker::RabbitmqStream => start_rabbitmq(peers, dir).await,
+            Broker::Floor | Broker::FloorKeeping => Ok(start_floor(broker, paths, dir.path()).await?),
+            Broker::JetstreamAlways => start_nats(root, dir.path(), NatsSync::Always).await,
+            Broker::Jetstream => start_nats(root, dir.path(), NatsSync::Default).await,
+            Broker::RabbitmqQuorum | Broker::RabbitmqStream => start_rabbitmq(root, dir.path()).await,
         };
         match started {
-            Ok(peers) => Ok(Some(Self {
-                broker,
-                processes: peers.processes,
-                quorate: None,
-                rabbitmq: peers.rabbitmq,
-                addresses: peers.addresses,
-            })),
-            Err(error @ PeerError::NotInstalled { .. }) => {
+            Ok(PeerCluster { processes, addresses, rabbitmq }) => {
+                Ok(Some(Self { broker, processes, quorate, rabbitmq, addresses, dir }))
+            }
+            Err(error) if error.is::<NotInstalled>() => {
                 eprintln!("SKIPPED: {}: {error}", broker.title());
                 Ok(None)
             }
-            Err(error) => Err(error).with_context(|| format!("starting {}", broker.title())),
+            Err(error) => Err(error.context(format!("starting {}", broker.title()))),
         }
-    }
-
-    /// Returns the total resource usage of the cluster's processes.
-    pub(crate) fn usage(&self) -> Result<Usage> {
-        Ok(self.usages()?.into_iter().fold(Usage::default(), |sum, one| sum + one))
     }
 
     /// Returns the resource usage of each process.
@@ -171,10 +142,10 @@ impl Cluster {
     }
 }
 
-async fn start_quorate(broker: Broker, binaries: &Binaries, dir: &Path) -> Result<Cluster> {
+async fn start_quorate(broker: Broker, paths: &Paths, dir: &Path) -> Result<LocalCluster> {
     let program = match broker {
-        Broker::QuorateBaseline => binaries.baseline.as_ref().context("the baseline needs --against")?,
-        _ => &binaries.quorate,
+        Broker::QuorateBaseline => paths.baseline.as_ref().context("the baseline needs --against")?,
+        _ => &paths.quorate,
     };
     let spec = ClusterSpec {
         binary: program.clone(),
@@ -185,20 +156,20 @@ async fn start_quorate(broker: Broker, binaries: &Binaries, dir: &Path) -> Resul
     let mut cluster = LocalCluster::new(&spec);
     cluster.start_all()?;
     cluster.wait_ready(READY_TIMEOUT, |_, _| {}).await?;
-    let addresses = cluster.addresses();
-    Ok(Cluster { broker, processes: Vec::new(), quorate: Some(cluster), rabbitmq: None, addresses })
+    Ok(cluster)
 }
 
-async fn start_floor(broker: Broker, binaries: &Binaries, dir: &Path) -> Result<Cluster> {
+async fn start_floor(broker: Broker, paths: &Paths, dir: &Path) -> Result<PeerCluster> {
     let addresses: Vec<String> =
         Ports::find_free(3)?.iter().map(|p| format!("127.0.0.1:{}", p.client)).collect();
     let mut processes = Vec::new();
     // Start the followers first, because the leader (process 0) connects to them.
     for (index, address) in addresses.iter().enumerate().rev() {
+        let file = dir.join(format!("floor-{index}"));
         let mut arguments = vec![
             "floor-node".to_owned(),
             format!("--listen={address}"),
-            format!("--file={}", dir.join(format!("floor-{index}")).display()),
+            format!("--file={}", file.display()),
         ];
         let is_growing = broker == Broker::FloorKeeping;
         if is_growing {
@@ -210,39 +181,33 @@ async fn start_floor(broker: Broker, binaries: &Binaries, dir: &Path) -> Result<
         }
         let mut process = Process::new(Command {
             name: format!("floor {index}"),
-            program: binaries.compare.clone(),
+            program: paths.compare.clone(),
             arguments,
             environment: Vec::new(),
             log: dir.join(format!("floor-{index}.log")),
         });
         process.start()?;
         // A follower accepts only one connection, from the leader, so readiness cannot be tested by connecting.
-        wait_preallocated(&dir.join(format!("floor-{index}")), if is_growing { 0 } else { FLOOR_FILE_BYTES })
-            .await?;
+        // The process preallocates its file just before it starts to listen.
+        let bytes = if is_growing { 0 } else { FLOOR_FILE_BYTES };
+        let is_preallocated = || async { file.metadata().is_ok_and(|metadata| metadata.len() >= bytes) };
+        wait_until(&format!("waiting for {}", file.display()), is_preallocated).await?;
+        // Give the process time to sync the file and bind its port.
+        sleep(Duration::from_secs(2)).await;
         processes.push(process);
     }
     if let Some(first) = addresses.first() {
-        wait_listening(first).await?;
+        let is_listening = || async { TcpStream::connect(first).await.is_ok() };
+        wait_until(&format!("connecting to {first}"), is_listening).await?;
     }
-    Ok(Cluster { broker, processes, quorate: None, rabbitmq: None, addresses })
+    Ok(PeerCluster { processes, addresses, rabbitmq: None })
 }
 
-/// Waits until a floor process has preallocated its file, which it does just before it starts to listen.
-async fn wait_preallocated(file: &Path, bytes: u64) -> Result<()> {
+/// Polls until `is_ready` returns true. `what` completes the error message "timed out …".
+async fn wait_until<F: Future<Output = bool>>(what: &str, is_ready: impl Fn() -> F) -> Result<()> {
     let started_at = Instant::now();
-    while std::fs::metadata(file).map_or(true, |m| m.len() < bytes) {
-        anyhow::ensure!(started_at.elapsed() < READY_TIMEOUT, "timed out waiting for {}", file.display());
-        sleep(POLL_INTERVAL).await;
-    }
-    // Give the process time to sync the file and bind its port.
-    sleep(Duration::from_secs(2)).await;
-    Ok(())
-}
-
-async fn wait_listening(address: &str) -> Result<()> {
-    let started_at = Instant::now();
-    while TcpStream::connect(address).await.is_err() {
-        anyhow::ensure!(started_at.elapsed() < READY_TIMEOUT, "timed out connecting to {address}");
+    while !is_ready().await {
+        anyhow::ensure!(started_at.elapsed() < READY_TIMEOUT, "timed out {what}");
         sleep(POLL_INTERVAL).await;
     }
     Ok(())

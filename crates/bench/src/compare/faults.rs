@@ -39,12 +39,11 @@ impl Cluster {
         }
         let started_at = Instant::now();
         loop {
-            match self.check_recovered(topic, queue).await {
+            let why = match self.check_recovered(topic, queue).await {
                 Ok(leader) => return Ok(leader),
-                Err(why) => {
-                    ensure!(started_at.elapsed() < RECOVERY_TIMEOUT, "the cluster did not recover: {why:#}")
-                }
-            }
+                Err(why) => why,
+            };
+            ensure!(started_at.elapsed() < RECOVERY_TIMEOUT, "the cluster did not recover: {why:#}");
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -65,7 +64,7 @@ impl Cluster {
             Broker::JetstreamAlways | Broker::Jetstream => nats_leader(&self.addresses, topic).await,
             Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
                 let rabbitmq = self.rabbitmq.as_ref().context("the cluster has no rabbitmqctl")?;
-                Ok(rabbitmq.leader(queue).await?)
+                rabbitmq.leader(queue).await
             }
             Broker::Floor | Broker::FloorKeeping => bail!("the floor has no leader"),
         }

@@ -18,12 +18,11 @@ mod scenario_tables;
 mod workloads;
 
 use anyhow::{Context, Result, bail, ensure};
-use brokers::{Binaries, Broker};
+use brokers::{Broker, Paths};
 use clap::builder::ArgPredicate;
 use clap::{Parser, Subcommand};
 use quorate_bench::FloorConfig;
 use results::Results;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -102,52 +101,20 @@ enum Mode {
     /// Measure the time until confirms resume after the leader fails.
     ///
     /// Also counts lost and duplicated messages. Always runs one round.
-    Failover {
-        /// Number of times that the leader is killed.
-        #[arg(long, default_value_t = 20)]
-        kills: u32,
-        /// Number of times that the leader is paused for five seconds.
-        #[arg(long, default_value_t = 5)]
-        pauses: u32,
-        /// Messages published per second.
-        #[arg(long, default_value_t = 1_000)]
-        rate: u32,
-    },
+    Failover(failover::Plan),
     /// Publish a backlog, then drain it; measure rates, memory and disk usage.
-    Backlog {
-        /// Total payload to publish, such as 5GB or 300MB.
-        #[arg(long, value_parser = backlog::parse_bytes, default_value = "5GB")]
-        bytes: u64,
-        /// Number of messages to publish, instead of --bytes.
-        #[arg(long, conflicts_with = "bytes")]
-        messages: Option<u64>,
-        /// Payload size in bytes.
-        #[arg(long, default_value_t = 256)]
-        message_bytes: usize,
-        /// Maximum number of unconfirmed messages.
-        #[arg(long, default_value_t = 4_096)]
-        window: u32,
-    },
+    Backlog(backlog::Plan),
     /// Run one process of the floor.
     #[command(hide = true)]
-    FloorNode {
-        #[arg(long)]
-        listen: SocketAddr,
-        #[arg(long, value_delimiter = ',')]
-        followers: Vec<SocketAddr>,
-        #[arg(long)]
-        file: PathBuf,
-        #[arg(long)]
-        keep: bool,
-    },
+    FloorNode(FloorConfig),
 }
 
 fn main() -> Result<()> {
     let mut args = Args::parse();
     let mode = args.mode.take();
-    if let Some(Mode::FloorNode { listen, followers, file, keep }) = mode {
-        let node = FloorConfig { listen, followers, file, keep };
-        return quorate_bench::serve(&node).with_context(|| format!("floor process at {listen} failed"));
+    if let Some(Mode::FloorNode(node)) = mode {
+        return quorate_bench::serve(&node)
+            .with_context(|| format!("floor process at {} failed", node.listen));
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -167,25 +134,22 @@ async fn measure(args: &Args, mode: Option<Mode>) -> Result<()> {
         Some(_) if args.against.is_some() => {
             bail!("--against compares workloads only: use it without a subcommand")
         }
-        Some(Mode::Failover { kills, pauses, rate }) => {
-            run_failovers(args, failover::Plan { kills, pauses, per_second: rate }).await
-        }
-        Some(Mode::Backlog { bytes, messages, message_bytes, window }) => {
-            let messages = messages.unwrap_or(bytes / message_bytes.max(1) as u64);
-            run_backlogs(args, backlog::Plan { messages, message_bytes, window }).await
-        }
+        Some(Mode::Failover(plan)) => run_failovers(args, plan).await,
+        Some(Mode::Backlog(plan)) => run_backlogs(args, plan).await,
         _ if args.against.is_some() => compare_binaries(args).await,
         _ => compare(args).await,
     }
 }
 
 impl Args {
-    fn data_root(&self) -> PathBuf {
-        self.dir.clone().unwrap_or_else(std::env::temp_dir)
-    }
-
-    fn binaries(&self) -> Result<Binaries> {
-        Binaries::find(self.quorate.clone(), self.against.clone(), self.peers_root.clone())
+    fn paths(&self) -> Result<Paths> {
+        let compare = std::env::current_exe().context("cannot find the path of this binary")?;
+        // target/<profile>/compare
+        let target = compare.ancestors().nth(2).context("this binary is not in a Cargo target directory")?;
+        let quorate = self.quorate.clone().unwrap_or_else(|| target.join("dist/quorate"));
+        let data_root = self.dir.clone().unwrap_or_else(std::env::temp_dir);
+        let (baseline, peers_root) = (self.against.clone(), self.peers_root.clone());
+        Ok(Paths { quorate, baseline, compare, peers_root, data_root })
     }
 
     /// Prints the results and writes them to `--out`, if given.
@@ -204,27 +168,14 @@ impl Args {
 }
 
 async fn compare(args: &Args) -> Result<()> {
-    let duration = Duration::from_secs(args.seconds);
-    let workloads = workloads::select(&args.workloads, duration)?;
-    let data_root = args.data_root();
-    let binaries = args.binaries()?;
+    let workloads = workloads::select(&args.workloads, Duration::from_secs(args.seconds))?;
+    let paths = args.paths()?;
     let mut results = Results::default();
     for round in 1..=args.rounds {
-        for broker in &args.brokers {
-            let round_future = measure::run_round(
-                std::slice::from_ref(broker),
-                &binaries,
-                &data_root,
-                &workloads,
-                |measurement| {
-                    eprintln!("{round}/{} {}", args.rounds, measurement.summary_line());
-                    results.add(measurement);
-                },
-            );
-            // Continue after a failure, because the other brokers' results are still useful.
-            if let Err(error) = round_future.await {
-                eprintln!("FAILED: {}: {error:#}", broker.title());
-            }
+        for &broker in &args.brokers {
+            let label = format!("{round}/{}", args.rounds);
+            let outcome = measure::run_round(&label, &[broker], &paths, &workloads, &mut results).await;
+            print_failure(broker, outcome);
         }
     }
     args.report(results)
@@ -233,7 +184,7 @@ async fn compare(args: &Args) -> Result<()> {
 /// Fails if a workload is slower than with the binary given by `--against`.
 async fn compare_binaries(args: &Args) -> Result<()> {
     let workloads = workloads::select(&args.workloads, Duration::from_secs(args.seconds))?;
-    let comparison = against::compare(args.rounds, &args.binaries()?, &args.data_root(), &workloads).await?;
+    let comparison = against::compare(args.rounds, &args.paths()?, &workloads).await?;
     println!("{comparison}");
     let outcome = comparison.check();
     args.write(comparison.results)?;
@@ -241,18 +192,13 @@ async fn compare_binaries(args: &Args) -> Result<()> {
 }
 
 async fn run_backlogs(args: &Args, plan: backlog::Plan) -> Result<()> {
-    let (binaries, data_root) = (args.binaries()?, args.data_root());
+    let paths = args.paths()?;
     let mut results = Results::default();
     for round in 1..=args.rounds {
-        for broker in &args.brokers {
-            match backlog::measure(*broker, plan, &binaries, &data_root).await {
-                Ok(Some(backlog)) => {
-                    eprintln!("{round}/{} {}", args.rounds, backlog.summary_line());
-                    results.backlogs.push(backlog);
-                }
-                Ok(None) => {}
-                // Continue after a failure, because the other brokers' results are still useful.
-                Err(error) => eprintln!("FAILED: {}: {error:#}", broker.title()),
+        for &broker in &args.brokers {
+            if let Some(backlog) = print_failure(broker, backlog::measure(broker, plan, &paths).await) {
+                eprintln!("{round}/{} {}", args.rounds, backlog.summary_line());
+                results.backlogs.push(backlog);
             }
         }
     }
@@ -260,16 +206,12 @@ async fn run_backlogs(args: &Args, plan: backlog::Plan) -> Result<()> {
 }
 
 async fn run_failovers(args: &Args, plan: failover::Plan) -> Result<()> {
-    let (binaries, data_root) = (args.binaries()?, args.data_root());
+    let paths = args.paths()?;
     let mut results = Results::default();
-    for broker in &args.brokers {
-        match failover::measure(*broker, plan, &binaries, &data_root).await {
-            Ok(Some(outcome)) => {
-                eprintln!("{}", outcome.summary_line());
-                results.failovers.push(outcome);
-            }
-            Ok(None) => {}
-            Err(error) => eprintln!("FAILED: {}: {error:#}", broker.title()),
+    for &broker in &args.brokers {
+        if let Some(outcome) = print_failure(broker, failover::measure(broker, plan, &paths).await) {
+            eprintln!("{}", outcome.summary_line());
+            results.failovers.push(outcome);
         }
     }
     let guarantee_violated =
@@ -277,6 +219,11 @@ async fn run_failovers(args: &Args, plan: failover::Plan) -> Result<()> {
     args.report(results)?;
     ensure!(!guarantee_violated, "Quorate lost a message, stored one twice, or delivered one after its ack");
     Ok(())
+}
+
+/// Prints an error and returns the default value in its place, because the other brokers' results are still useful.
+fn print_failure<T: Default>(broker: Broker, result: Result<T>) -> T {
+    result.inspect_err(|error| eprintln!("FAILED: {}: {error:#}", broker.title())).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,54 +1,51 @@
 //! Runs one round of the comparison: starts the brokers, measures each workload with its resource usage, and stops the
 //! brokers. The *floor*, one of the brokers, is a minimal replicated log that serves as a baseline.
 
-use crate::brokers::{Binaries, Broker, Cluster};
+use crate::brokers::{Broker, Cluster, Paths};
 use crate::disk;
-use crate::results::{Costs, Measurement};
+use crate::results::{Costs, Measurement, Results};
 use crate::workloads::{ConsumerPlacement, Workload};
 use anyhow::{Context, Result};
 use quorate_bench::{Floor, JetStream, Quorate, RabbitMq, RabbitMqKind, Report, Target, run};
 use quorate_client::{Client, ClientOptions};
 use quorate_processes::{Usage, usage};
-use std::path::Path;
 use std::time::Duration;
 
 /// The pause between two workloads, in which the data of the first is written back to disk.
 const WRITEBACK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Starts the brokers, measures all of them under the first workload, then under the next, and finally stops them. The order
-/// of `brokers` is the order within each workload.
+/// of `brokers` is the order within each workload. Each measurement is printed after `label` and added to `results`.
 pub(crate) async fn run_round(
+    label: &str,
     brokers: &[Broker],
-    binaries: &Binaries,
-    data_root: &Path,
+    paths: &Paths,
     workloads: &[Workload],
-    mut on_measurement: impl FnMut(Measurement),
+    results: &mut Results,
 ) -> Result<()> {
     let mut clusters = Vec::new();
     for &broker in brokers {
         let supported = supported(broker, workloads);
-        if supported.is_empty() {
-            continue;
-        }
-        let dir = tempfile::Builder::new().prefix("quorate-compare-").tempdir_in(data_root)?;
-        if let Some(cluster) = Cluster::start(broker, binaries, dir.path()).await? {
-            clusters.push((cluster, supported, dir));
+        if !supported.is_empty()
+            && let Some(cluster) = Cluster::start(broker, paths, "compare").await?
+        {
+            clusters.push((cluster, supported));
         }
     }
     for workload in workloads {
-        for (cluster, supported, dir) in &clusters {
-            if !supported.contains(&workload.name) {
-                continue;
-            }
-            match measure_workload(cluster, workload, dir.path()).await {
-                Ok(measurement) => on_measurement(measurement),
+        for (cluster, _) in clusters.iter().filter(|(_, supported)| supported.contains(&workload.name)) {
+            match measure_workload(cluster, workload).await {
+                Ok(measurement) => {
+                    eprintln!("{label} {}", measurement.summary_line());
+                    results.measurements.push(measurement);
+                }
                 // The measurements of the other workloads and brokers are still useful.
                 Err(error) => eprintln!("FAILED: {}, {}: {error:#}", cluster.broker.title(), workload.name),
             }
             tokio::time::sleep(WRITEBACK_PAUSE).await;
         }
     }
-    for (cluster, _, _dir) in clusters {
+    for (cluster, _) in clusters {
         cluster.stop().await?;
     }
     Ok(())
@@ -82,20 +79,18 @@ fn unsupported_reason(broker: Broker, workload: &Workload) -> Option<&'static st
     }
 }
 
-async fn measure_workload(cluster: &Cluster, workload: &Workload, dir: &Path) -> Result<Measurement> {
+async fn measure_workload(cluster: &Cluster, workload: &Workload) -> Result<Measurement> {
     let broker = cluster.broker;
     let leader = match workload.consumer_placement {
         ConsumerPlacement::Anywhere => None,
         _ => Some(cluster.leader("", "").await?),
     };
-    let (meter, addresses) = (Meter { cluster, dir, leader }, cluster.addresses.clone());
+    let (meter, addresses) = (Meter { cluster, leader }, cluster.addresses.clone());
     let measured = match broker {
         Broker::Quorate | Broker::QuorateBaseline => {
             let clients = connect_clients(&addresses, workload).await?;
-            let target = Quorate::new(clients).with_retention();
-            let target =
-                target.consumers(consumer_clients(cluster, workload.consumer_placement, leader).await?);
-            run_load(&target, workload, &meter).await
+            let consumers = consumer_clients(cluster, workload.consumer_placement, leader).await?;
+            run_load(&Quorate::new(clients).with_retention().consumers(consumers), workload, &meter).await
         }
         Broker::Floor | Broker::FloorKeeping => {
             run_load(&Floor::new(addresses.first().cloned().unwrap_or_default()), workload, &meter).await
@@ -117,42 +112,46 @@ async fn measure_workload(cluster: &Cluster, workload: &Workload, dir: &Path) ->
 /// Measures the CPU time, memory and I/O that a load uses.
 struct Meter<'a> {
     cluster: &'a Cluster,
-    dir: &'a Path,
     /// The leader's index. Set only for workloads that place consumers relative to the leader.
     leader: Option<usize>,
 }
 
-/// Cumulative usage: of the nodes, of this process including the nodes, and the bytes that the leader has written to
-/// files and sockets.
-type Reading = (Usage, Usage, Option<f64>);
+/// Cumulative resource usage at one moment.
+struct Reading {
+    nodes: Usage,
+    /// This process including its children, the brokers.
+    process_tree: Usage,
+    /// The bytes that the leader has written to files and sockets.
+    leader_bytes: Option<f64>,
+}
 
 impl Meter<'_> {
     fn read(&self) -> Result<Reading> {
-        Ok((self.cluster.usage()?, process_tree_usage()?, leader_output_bytes(self.cluster, self.leader)?))
+        let usages = self.cluster.usages()?;
+        Ok(Reading {
+            nodes: usages.iter().fold(Usage::default(), |sum, one| sum + *one),
+            process_tree: usage(std::process::id())
+                .context("cannot read the resource usage of this process")?,
+            leader_bytes: self.leader.and_then(|index| usages.get(index)).map(|usage| usage.output_bytes),
+        })
     }
 
     /// Computes the costs of a finished load from the reading and the disk's write counter at its start.
-    fn costs(
-        &self,
-        report: &Report,
-        (nodes, process_tree, leader): Reading,
-        written: Option<u64>,
-    ) -> Result<Costs> {
+    fn costs(&self, report: &Report, start: Reading, written: Option<u64>) -> Result<Costs> {
         let now = self.read()?;
-        let nodes = now.0 - nodes;
-        let process_tree = now.1 - process_tree;
-        let leader = now.2.zip(leader).map(|(now, before)| now - before);
-        let disk = disk::written_bytes(self.dir).zip(written).map(|(now, before)| now.saturating_sub(before));
-        let mut costs = Costs::new(report, nodes, process_tree.cpu_seconds - nodes.cpu_seconds);
-        costs.set_disk_bytes(report, disk).set_leader_bytes(report, leader);
-        Ok(costs)
+        let (nodes, process_tree) = (now.nodes - start.nodes, now.process_tree - start.process_tree);
+        let written = disk::written_bytes(self.cluster.dir.path()).zip(written);
+        let leader_bytes = now.leader_bytes.zip(start.leader_bytes);
+        let messages = report.publish.messages.max(1) as f64;
+        Ok(Costs {
+            node_cpu_us: nodes.cpu_seconds * 1e6 / messages,
+            client_cpu_us: (process_tree.cpu_seconds - nodes.cpu_seconds) * 1e6 / messages,
+            written_bytes: nodes.written_bytes / messages,
+            disk_bytes: written.map(|(now, start)| now.saturating_sub(start) as f64 / messages),
+            leader_bytes: leader_bytes.map(|(now, start)| (now - start) / messages),
+            memory_megabytes: nodes.memory_bytes / 1e6,
+        })
     }
-}
-
-/// Returns the bytes that the leader has written to files and sockets.
-fn leader_output_bytes(cluster: &Cluster, leader: Option<usize>) -> Result<Option<f64>> {
-    let usages = cluster.usages()?;
-    Ok(leader.and_then(|index| usages.get(index)).map(|usage| usage.output_bytes))
 }
 
 /// Returns the command-line arguments of this process, which are stored with each result.
@@ -180,11 +179,6 @@ async fn consumer_clients(
     Ok(clients)
 }
 
-/// Returns the usage of this process including its children, the brokers.
-fn process_tree_usage() -> Result<Usage> {
-    usage(std::process::id()).context("cannot read the resource usage of this process")
-}
-
 /// Connects one client per node, or one per producer if the workload requires separate connections.
 async fn connect_clients(addresses: &[String], workload: &Workload) -> Result<Vec<Client>> {
     let count = if workload.own_connections { workload.load.producers as usize } else { addresses.len() };
@@ -208,9 +202,9 @@ async fn run_load<T: Target + 'static>(
     let measured = async {
         target.prepare(&layout).await?;
         // Take the first reading at the first progress report, to exclude the cost of connecting.
-        let mut start_reading = None;
+        let (dir, mut start_reading) = (meter.cluster.dir.path(), None);
         let report = run(target, &workload.load, |_| {
-            start_reading.get_or_insert_with(|| (disk::written_bytes(meter.dir), meter.read()));
+            start_reading.get_or_insert_with(|| (disk::written_bytes(dir), meter.read()));
         });
         let report = report.await?;
         let (written, start_reading) = start_reading.context("the load did not start")?;

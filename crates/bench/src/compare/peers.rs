@@ -6,8 +6,8 @@ mod rabbitmq;
 pub(crate) use nats::{NatsSync, leader as nats_leader, start_nats};
 pub(crate) use rabbitmq::{Installation, start_rabbitmq};
 
-use quorate_processes::{Command, PortsError, Process, ProcessError};
-use std::io;
+use anyhow::{Context, Result};
+use quorate_processes::{Command, Process, ProcessError};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use thiserror::Error;
@@ -26,8 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The directories in which Debian installs the binaries. Other systems are searched through `PATH`.
 const DEBIAN_BIN_DIRECTORIES: [&str; 3] = ["usr/lib/rabbitmq/bin", "usr/sbin", "usr/bin"];
 
-/// A running cluster of a third-party broker. Dropping it kills its processes.
-#[derive(Debug)]
+/// A running cluster of a third-party broker or of the floor. Dropping it kills its processes.
+#[derive(Debug, Default)]
 pub(crate) struct PeerCluster {
     /// One process per node in the order of `addresses`, followed by helper processes.
     pub(crate) processes: Vec<Process>,
@@ -37,84 +37,64 @@ pub(crate) struct PeerCluster {
     pub(crate) rabbitmq: Option<Installation>,
 }
 
-/// The reason why a cluster could not be started or queried.
+/// The broker is not installed, and should be skipped.
 #[derive(Debug, Error)]
-pub(crate) enum PeerError {
-    /// The broker is not installed, and should be skipped.
-    #[error("{program} is not installed {place}", place = place.as_ref()
-        .map_or_else(|| "on the PATH".to_owned(), |root| format!("below {}", root.display())))]
-    NotInstalled {
-        /// The name of the missing binary.
-        program: &'static str,
-        /// The root directory that was searched, if any.
-        place: Option<PathBuf>,
-    },
-    /// No free ports were found.
-    #[error(transparent)]
-    Ports(#[from] PortsError),
-    /// A configuration file or directory could not be written.
-    #[error("cannot write {path}: {source}", path = path.display())]
-    Write {
-        /// The path of the file or directory.
-        path: PathBuf,
-        /// The underlying error.
-        source: io::Error,
-    },
-    /// A process failed to start or did not become ready.
-    #[error(transparent)]
-    Process(#[from] ProcessError),
+#[error("{program} is not installed {place}")]
+pub(crate) struct NotInstalled {
+    /// The name of the missing binary.
+    program: &'static str,
+    /// Describes where the binary was searched.
+    place: String,
 }
 
 impl PeerCluster {
-    fn start_all(&mut self) -> Result<(), PeerError> {
-        self.processes.iter_mut().try_for_each(Process::start).map_err(PeerError::Process)
-    }
-
-    /// Returns an error if a process has exited.
-    fn check_running(&mut self) -> Result<(), PeerError> {
-        self.processes.iter_mut().try_for_each(Process::check).map_err(PeerError::Process)
-    }
-
-    /// Waits until every address accepts connections.
-    async fn wait_listening(&mut self, addresses: &[String], started_at: Instant) -> Result<(), PeerError> {
-        for (index, address) in addresses.iter().enumerate() {
+    /// Starts the processes, and waits until every address accepts connections.
+    async fn start(&mut self, started_at: Instant) -> Result<()> {
+        self.processes.iter_mut().try_for_each(Process::start)?;
+        for (index, address) in self.addresses.clone().iter().enumerate() {
             while let Err(error) = TcpStream::connect(address).await {
-                self.sleep_until_next_check(index, started_at, || format!("{address}: {error}")).await?;
+                self.sleep_until_next_check(index, started_at, format!("{address}: {error}")).await?;
             }
         }
         Ok(())
     }
 
+    /// Returns an error if a process has exited.
+    fn check_running(&mut self) -> Result<()> {
+        Ok(self.processes.iter_mut().try_for_each(Process::check)?)
+    }
+
     /// Sleeps until the next readiness check. Fails if a process has exited or startup has timed out. The timeout error
-    /// names the process at `index`, and `state` supplies its detail.
+    /// names the process at `index`, and `state` is its detail.
     async fn sleep_until_next_check(
         &mut self,
         index: usize,
         started_at: Instant,
-        state: impl FnOnce() -> String,
-    ) -> Result<(), PeerError> {
+        state: String,
+    ) -> Result<()> {
         self.check_running()?;
         if started_at.elapsed() < READY_TIMEOUT {
             sleep(POLL_INTERVAL).await;
             return Ok(());
         }
         let command = self.processes.get(index).map(Process::command);
-        Err(PeerError::Process(ProcessError::NotReady {
+        Err(anyhow::Error::new(ProcessError::NotReady {
             name: command.map_or_else(String::new, |c| c.name.clone()),
             waited: READY_TIMEOUT,
-            state: state(),
+            state,
             log: command.map(|c| c.log.clone()).unwrap_or_default(),
         }))
     }
 }
 
 /// Finds a binary in Debian's directories below `root`. Without a root, searches below `/` and then `PATH`.
-fn find_binary(program: &'static str, root: Option<&Path>) -> Result<PathBuf, PeerError> {
+fn find_binary(program: &'static str, root: Option<&Path>) -> Result<PathBuf, NotInstalled> {
     let root_directory = root.unwrap_or(Path::new("/"));
-    let debian = DEBIAN_BIN_DIRECTORIES.iter().map(|directory| root_directory.join(directory).join(program));
-    let not_installed = || PeerError::NotInstalled { program, place: root.map(Path::to_owned) };
-    let debian_path = debian.into_iter().find(|path| path.is_file());
-    debian_path.or_else(|| root.is_none().then(|| find_on_path(program)).flatten()).ok_or_else(not_installed)
+    let mut debian =
+        DEBIAN_BIN_DIRECTORIES.iter().map(|directory| root_directory.join(directory).join(program));
+    let on_path = || root.is_none().then(|| find_on_path(program)).flatten();
+    let place = root.map_or_else(|| "on the PATH".to_owned(), |root| format!("below {}", root.display()));
+    debian.find(|path| path.is_file()).or_else(on_path).ok_or(NotInstalled { program, place })
 }
 
 /// Returns the name and version of each installed broker whose version can be determined.
@@ -145,21 +125,17 @@ fn supervised_process(
     environment: Vec<(String, String)>,
     log: PathBuf,
 ) -> Process {
-    let mut words = arguments.into_iter();
-    let first = words.next().unwrap_or_default();
-    let (program, arguments) = match find_on_path("setpriv") {
-        Some(setpriv) => {
-            (setpriv, ["--pdeathsig".to_owned(), "KILL".to_owned(), first].into_iter().chain(words).collect())
-        }
-        None => (first.into(), words.collect()),
-    };
+    let setpriv = find_on_path("setpriv")
+        .map(|setpriv| [setpriv.display().to_string(), "--pdeathsig".to_owned(), "KILL".to_owned()]);
+    let mut words = setpriv.into_iter().flatten().chain(arguments);
+    let (program, arguments) = (words.next().unwrap_or_default().into(), words.collect());
     Process::new(Command { name, program, arguments, environment, log })
 }
 
-fn make_directory(path: &Path) -> Result<(), PeerError> {
-    std::fs::create_dir_all(path).map_err(|source| PeerError::Write { path: path.to_owned(), source })
+fn make_directory(path: &Path) -> Result<()> {
+    std::fs::create_dir_all(path).with_context(|| format!("cannot write {}", path.display()))
 }
 
-fn write_file(path: &Path, text: &str) -> Result<(), PeerError> {
-    std::fs::write(path, text).map_err(|source| PeerError::Write { path: path.to_owned(), source })
+fn write_file(path: &Path, text: &str) -> Result<()> {
+    std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }

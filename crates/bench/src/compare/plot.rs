@@ -6,14 +6,15 @@ use anyhow::{Context, Result};
 use svg::Document;
 use svg::node::element::{Group, Rectangle, Text, Title};
 
-/// One color per broker, from the color-blind-safe palette by Okabe and Ito.
-const COLORS: [&str; 6] = ["#d55e00", "#999999", "#0072b2", "#56b4e9", "#009e73", "#f0e442"];
+/// One color per broker, from the color-blind-safe palette by Okabe and Ito. Further brokers would repeat the colors.
+const COLORS: [&str; 8] =
+    ["#d55e00", "#999999", "#0072b2", "#56b4e9", "#009e73", "#f0e442", "#e69f00", "#cc79a7"];
 const BAR_HEIGHT: f64 = 13.0;
 const GROUP_GAP: f64 = 14.0;
 const LEFT_MARGIN: f64 = 270.0;
 const BAR_LENGTH_MAX: f64 = 520.0;
 const WIDTH: f64 = 900.0;
-const TOP_MARGIN: f64 = 60.0;
+const LEGEND_LINE_HEIGHT: f64 = 16.0;
 
 /// Draws a chart with one group of bars per workload and one bar per measured broker. Bar lengths are logarithmic, and
 /// each bar is labelled with its median.
@@ -30,30 +31,28 @@ pub(crate) fn bar_chart(
         .collect();
     let positive_values = || medians.iter().flatten().flatten().copied().filter(|value| *value > 0.0);
     // Start the axis below the smallest value, so that the shortest bar is visible (about a tenth of a decade).
-    let (axis_min, axis_max) = (
-        positive_values().fold(f64::MAX, f64::min) / 1.25,
-        positive_values().fold(f64::MIN_POSITIVE, f64::max),
-    );
+    let axis_min = positive_values().fold(f64::MAX, f64::min) / 1.25;
+    let axis_max = positive_values().fold(f64::MIN_POSITIVE, f64::max);
     let length = |value: f64| (value / axis_min).log10() / (axis_max / axis_min).log10() * BAR_LENGTH_MAX;
     let mut document = Document::new().add(text(20.0, 24.0, 16, title));
-    let mut x = 20.0;
-    for (broker, color) in brokers.iter().zip(COLORS) {
+    let (mut x, mut y) = (20.0, 34.0);
+    for (broker, color) in brokers.iter().zip(COLORS.iter().cycle()) {
         let label = broker.title();
-        document = document.add(rectangle(x, 34.0, 11.0, color)).add(text(x + 16.0, 44.0, 11, label));
-        x += 36.0 + 6.2 * f64::from(u32::try_from(label.len()).unwrap_or(0));
+        let width = 36.0 + 6.2 * label.len() as f64;
+        if x + width > WIDTH {
+            (x, y) = (20.0, y + LEGEND_LINE_HEIGHT);
+        }
+        document = document.add(rectangle(x, y, 11.0, color)).add(text(x + 16.0, y + 10.0, 11, label));
+        x += width;
     }
-    let mut y = TOP_MARGIN;
+    y += LEGEND_LINE_HEIGHT + 10.0;
     for (workload, values) in workloads.iter().zip(&medians) {
         let mut group = Group::new().add(text(20.0, y + 11.0, 12, workload.title));
-        for ((broker, color), value) in brokers.iter().zip(COLORS).zip(values) {
+        for ((broker, color), value) in brokers.iter().zip(COLORS.iter().cycle()).zip(values) {
             let Some(value) = value.filter(|value| *value > 0.0) else { continue };
             let bar = rectangle(LEFT_MARGIN, y, length(value), color).add(Title::new(broker.title()));
-            group = group.add(bar).add(text(
-                LEFT_MARGIN + length(value) + 5.0,
-                y + 10.0,
-                10,
-                &format_label(value),
-            ));
+            let label = text(LEFT_MARGIN + length(value) + 5.0, y + 10.0, 10, &format_label(value));
+            group = group.add(bar).add(label);
             y += BAR_HEIGHT;
         }
         document = document.add(group);

@@ -8,7 +8,6 @@ use crate::results::{Measurement, RESULTS_FILE, Results, Spread};
 use crate::workloads::{self, ConsumerPlacement, Workload};
 use crate::{plot, scenario_tables};
 use anyhow::{Context, Result};
-use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -22,26 +21,22 @@ type ChartSpec = (&'static str, &'static str, WorkloadFilter, MetricFn);
 /// A summary row's title, the name of its workload, its metric, and the number of decimals.
 type SummaryRow = (&'static str, &'static str, MetricFn, usize);
 
+const CONFIRM_RATE: MetricFn = |m| Some(m.report.publish.messages_per_second);
+const DELIVERY_RATE: MetricFn = |m| Some(m.report.deliver.as_ref()?.messages_per_second);
+const DELIVERY_P50: MetricFn = |m| Some(m.report.deliver.as_ref()?.latency_ms.p50);
+const DELIVERY_P99: MetricFn = |m| Some(m.report.deliver.as_ref()?.latency_ms.p99);
+const DELIVERY_P999: MetricFn = |m| Some(m.report.deliver.as_ref()?.latency_ms.p999);
+
 const TABLES: [TableSpec; 15] = [
-    ("Confirmed messages/s", |m| Some(m.report.publish.messages_per_second), 0, Workload::is_saturated),
+    ("Confirmed messages/s", CONFIRM_RATE, 0, Workload::is_saturated),
     ("Payload confirmed, MB/s", |m| Some(m.report.publish.megabytes_per_second), 1, Workload::is_saturated),
-    (
-        "Delivered messages/s",
-        |m| Some(m.report.deliver.as_ref()?.messages_per_second),
-        0,
-        |w| w.is_saturated() && w.load.consumers > 0,
-    ),
+    ("Delivered messages/s", DELIVERY_RATE, 0, |w| w.is_saturated() && w.load.consumers > 0),
     ("Confirm p50, ms", |m| Some(m.report.publish.latency_ms.p50), 2, |_| true),
     ("Confirm p99, ms", |m| Some(m.report.publish.latency_ms.p99), 2, |_| true),
     ("Confirm p99.9, ms", |m| Some(m.report.publish.latency_ms.p999), 2, |_| true),
-    ("End to end p50, ms", |m| Some(m.report.deliver.as_ref()?.latency_ms.p50), 2, |w| w.load.consumers > 0),
-    ("End to end p99, ms", |m| Some(m.report.deliver.as_ref()?.latency_ms.p99), 2, |w| w.load.consumers > 0),
-    (
-        "End to end p99.9, ms",
-        |m| Some(m.report.deliver.as_ref()?.latency_ms.p999),
-        2,
-        |w| w.load.consumers > 0,
-    ),
+    ("End to end p50, ms", DELIVERY_P50, 2, |w| w.load.consumers > 0),
+    ("End to end p99, ms", DELIVERY_P99, 2, |w| w.load.consumers > 0),
+    ("End to end p99.9, ms", DELIVERY_P999, 2, |w| w.load.consumers > 0),
     ("CPU of all nodes, µs per published message", |m| Some(m.costs.node_cpu_us), 1, |_| true),
     ("CPU of the client, µs per published message", |m| Some(m.costs.client_cpu_us), 1, |_| true),
     ("Disk writes (block device), bytes per published message", |m| m.costs.disk_bytes, 0, |_| true),
@@ -67,10 +62,11 @@ pub(crate) fn tables(results: &Results) -> String {
     let mut text = String::new();
     for (heading, metric, decimals, includes) in TABLES {
         let rows = workloads.iter().filter(|w| includes(w)).map(|workload| {
-            let cell = |broker: &Broker| cell(results.spread(*broker, workload.name, metric), decimals);
-            (workload.title.to_owned(), brokers.iter().map(cell).collect())
+            row(workload.title, &brokers, |broker| {
+                cell(results.spread(broker, workload.name, metric), decimals)
+            })
         });
-        table(&mut text, heading, &brokers, rows.collect());
+        text += &table(heading, &brokers, rows);
     }
     text + &scenario_tables::backlogs(results) + &scenario_tables::failovers(results)
 }
@@ -82,22 +78,24 @@ fn measured_workloads(results: &Results) -> Vec<Workload> {
     all.into_iter().filter(|w| results.measurements.iter().any(|m| m.workload == w.name)).collect()
 }
 
-/// Appends a heading and a table with one column per broker. Omits rows without values, and appends nothing if no row
-/// remains.
-pub(crate) fn table(text: &mut String, heading: &str, brokers: &[Broker], rows: Vec<(String, Vec<String>)>) {
-    let mut rows =
-        rows.into_iter().filter(|(_, cells)| cells.iter().any(|cell| cell != EMPTY_CELL)).peekable();
-    if rows.peek().is_none() {
-        return;
+/// Renders a row with one cell per broker. Returns an empty string if no cell has a value.
+pub(crate) fn row(title: &str, brokers: &[Broker], cell: impl Fn(Broker) -> String) -> String {
+    let cells: Vec<String> = brokers.iter().copied().map(cell).collect();
+    if cells.iter().all(|cell| cell == EMPTY_CELL) {
+        return String::new();
+    }
+    format!("| {title} | {} |\n", cells.join(" | "))
+}
+
+/// Renders a heading and a table with one column per broker. Returns an empty string if all rows are empty.
+pub(crate) fn table(heading: &str, brokers: &[Broker], rows: impl IntoIterator<Item = String>) -> String {
+    let rows = String::from_iter(rows);
+    if rows.is_empty() {
+        return rows;
     }
     let titles: Vec<_> = brokers.iter().map(|b| b.title()).collect();
-    // Writing to a String cannot fail.
-    let _ = writeln!(text, "### {heading}\n\n| | {} |", titles.join(" | "));
-    let _ = writeln!(text, "|---|{}", "---:|".repeat(brokers.len()));
-    for (title, cells) in rows {
-        let _ = writeln!(text, "| {title} | {} |", cells.join(" | "));
-    }
-    text.push('\n');
+    let alignments = "---:|".repeat(brokers.len());
+    format!("### {heading}\n\n| | {} |\n|---|{alignments}\n{rows}\n", titles.join(" | "))
 }
 
 /// The text of a cell without a value.
@@ -105,13 +103,18 @@ const EMPTY_CELL: &str = "–";
 
 /// Formats a cell as `median (min–max)`, or as one number if all values are equal.
 pub(crate) fn cell(spread: Option<Spread>, decimals: usize) -> String {
-    let Some(spread) = spread else { return EMPTY_CELL.to_owned() };
-    let number = |value: f64| thousands(&format!("{value:.decimals$}"));
-    if spread.min < spread.max {
-        format!("{} ({}–{})", number(spread.median), number(spread.min), number(spread.max))
-    } else {
-        number(spread.median)
+    let number = |value| number_cell(value, decimals);
+    match spread {
+        Some(Spread { median, min, max }) if min < max => {
+            format!("{} ({}–{})", number(Some(median)), number(Some(min)), number(Some(max)))
+        }
+        _ => number(spread.map(|spread| spread.median)),
     }
+}
+
+/// Formats a cell with one number.
+pub(crate) fn number_cell(value: Option<f64>, decimals: usize) -> String {
+    value.map_or_else(|| EMPTY_CELL.to_owned(), |value| thousands(&format!("{value:.decimals$}")))
 }
 
 /// Inserts thousands separators: `1234567.8` becomes `1,234,567.8`.
@@ -143,21 +146,14 @@ pub(crate) fn write(mut results: Results, out: &Path) -> Result<()> {
     write_file(RESULTS_FILE, &serde_json::to_vec_pretty(results)?)?;
     let mut charts = String::new();
     let plots: [ChartSpec; 2] = [
-        ("benchmarks-throughput.svg", "Confirmed messages/s", Workload::is_saturated, |m| {
-            Some(m.report.publish.messages_per_second)
-        }),
-        (
-            "benchmarks-latency.svg",
-            "End to end p99, ms",
-            |w| !w.is_saturated(),
-            |m| Some(m.report.deliver.as_ref()?.latency_ms.p99),
-        ),
+        ("benchmarks-throughput.svg", "Confirmed messages/s", Workload::is_saturated, CONFIRM_RATE),
+        ("benchmarks-latency.svg", "End to end p99, ms", |w| !w.is_saturated(), DELIVERY_P99),
     ];
     for (name, title, includes, metric) in plots {
         let plotted_workloads: Vec<&Workload> = workloads.iter().filter(|w| includes(w)).collect();
         if !plotted_workloads.is_empty() {
             write_file(name, plot::bar_chart(title, results, &plotted_workloads, metric)?.as_bytes())?;
-            let _ = writeln!(charts, "![{title}]({name})\n");
+            charts += &format!("![{title}]({name})\n\n");
         }
     }
     write_file("benchmarks.md", summary_page(results, &charts).as_bytes())?;
@@ -166,10 +162,7 @@ pub(crate) fn write(mut results: Results, out: &Path) -> Result<()> {
 
 /// Renders the summary page. `charts` is the Markdown that embeds the charts.
 fn summary_page(results: &Results, charts: &str) -> String {
-    let mut hardware = String::new();
-    for description in &results.about {
-        let _ = writeln!(hardware, "- {description}");
-    }
+    let hardware: String = results.about.iter().map(|description| format!("- {description}\n")).collect();
     include_str!("head.txt")
         .replace("@SUMMARY@", &summary_table(results))
         .replace("@CHARTS@", charts)
@@ -179,56 +172,30 @@ fn summary_page(results: &Results, charts: &str) -> String {
 /// Renders the medians of [`SUMMARY_ROWS`], without their ranges.
 fn summary_table(results: &Results) -> String {
     let brokers = results.brokers();
-    let mut rows = Vec::new();
-    for (title, workload, metric, decimals) in SUMMARY_ROWS {
-        let median_cell = |broker: &Broker| match results.spread(*broker, workload, metric) {
-            Some(Spread { median, .. }) => thousands(&format!("{median:.decimals$}")),
-            None => EMPTY_CELL.to_owned(),
-        };
-        rows.push((title.to_owned(), brokers.iter().map(median_cell).collect::<Vec<String>>()));
-    }
-    let mut text = String::new();
-    table(&mut text, "Summary", &brokers, rows);
-    text
+    let rows = SUMMARY_ROWS.map(|(title, workload, metric, decimals)| {
+        let median = |broker| Some(results.spread(broker, workload, metric)?.median);
+        row(title, &brokers, |broker| number_cell(median(broker), decimals))
+    });
+    table("Summary", &brokers, rows)
 }
 
 /// Renders the page with all tables and the commands that produced them.
 fn details_page(results: &Results) -> String {
-    let mut commands = String::new();
-    for command in results.commands() {
-        let _ = writeln!(commands, "{COMPARE_COMMAND} {command}");
-    }
+    let commands: String =
+        results.commands().iter().map(|command| format!("{COMPARE_COMMAND} {command}\n")).collect();
     include_str!("details.txt").replace("@COMMANDS@", &commands) + tables(results).trim_end() + "\n"
-}
-
-fn confirm_rate(measurement: &Measurement) -> Option<f64> {
-    Some(measurement.report.publish.messages_per_second)
-}
-
-fn delivery_rate(measurement: &Measurement) -> Option<f64> {
-    Some(measurement.report.deliver.as_ref()?.messages_per_second)
 }
 
 /// The rows of the summary table.
 const SUMMARY_ROWS: [SummaryRow; 10] = [
-    ("Publish, window 1, messages/s", "w1", confirm_rate, 0),
-    ("Publish, window 64, messages/s", "w64", confirm_rate, 0),
-    ("Publish, window 4,096, messages/s", "w4096", confirm_rate, 0),
-    ("Publish 16 KiB, window 64, messages/s", "16k", confirm_rate, 0),
-    ("Publish, deliver and ack, messages/s", "e2e", delivery_rate, 0),
-    ("Fan-out to 50 subscriptions, deliveries/s", "fan50", delivery_rate, 0),
-    (
-        "End-to-end p50 at 1,000 messages/s, ms",
-        "open1k",
-        |m| Some(m.report.deliver.as_ref()?.latency_ms.p50),
-        2,
-    ),
-    (
-        "End-to-end p99 at 1,000 messages/s, ms",
-        "open1k",
-        |m| Some(m.report.deliver.as_ref()?.latency_ms.p99),
-        2,
-    ),
+    ("Publish, window 1, messages/s", "w1", CONFIRM_RATE, 0),
+    ("Publish, window 64, messages/s", "w64", CONFIRM_RATE, 0),
+    ("Publish, window 4,096, messages/s", "w4096", CONFIRM_RATE, 0),
+    ("Publish 16 KiB, window 64, messages/s", "16k", CONFIRM_RATE, 0),
+    ("Publish, deliver and ack, messages/s", "e2e", DELIVERY_RATE, 0),
+    ("Fan-out to 50 subscriptions, deliveries/s", "fan50", DELIVERY_RATE, 0),
+    ("End-to-end p50 at 1,000 messages/s, ms", "open1k", DELIVERY_P50, 2),
+    ("End-to-end p99 at 1,000 messages/s, ms", "open1k", DELIVERY_P99, 2),
     ("Node CPU (publish, deliver and ack), µs per message", "e2e", |m| Some(m.costs.node_cpu_us), 1),
     ("Memory of all nodes (publish, deliver and ack), MB", "e2e", |m| Some(m.costs.memory_megabytes), 0),
 ];
@@ -240,10 +207,8 @@ const COMPARE_COMMAND: &str = "cargo run --release -p quorate-bench --features c
 pub(crate) fn describe_machine() -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let cpu = read("/proc/cpuinfo");
-    let model = cpu
-        .lines()
-        .find_map(|l| l.strip_prefix("model name"))
-        .map(|m| m.trim_start_matches(['\t', ' ', ':']));
+    let model = cpu.lines().find_map(|line| line.strip_prefix("model name"));
+    let model = model.map(|model| model.trim_start_matches(['\t', ' ', ':']));
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
     let (model, kernel) = (model.unwrap_or("unknown processor"), read("/proc/sys/kernel/osrelease"));
     format!("{cores} cores ({model}), Linux {}", kernel.trim().split('-').next().unwrap_or_default())

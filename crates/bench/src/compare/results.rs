@@ -6,8 +6,8 @@ use crate::brokers::Broker;
 use crate::failover::FailoverResult;
 use anyhow::{Context, Result};
 use quorate_bench::Report;
-use quorate_processes::Usage;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
@@ -33,41 +33,12 @@ pub(crate) struct Costs {
     /// Bytes that the nodes wrote to storage per published message, according to the kernel's per-process counters.
     pub(crate) written_bytes: f64,
     /// Bytes written to the block device per published message, including writes of other processes.
-    #[serde(default)]
     pub(crate) disk_bytes: Option<f64>,
     /// Bytes that the leader wrote to files and sockets per published message. Set only for workloads that place
     /// consumers relative to the leader.
-    #[serde(default)]
     pub(crate) leader_bytes: Option<f64>,
     /// Resident memory of all nodes at the end of the workload.
     pub(crate) memory_megabytes: f64,
-}
-
-impl Costs {
-    #[expect(clippy::cast_precision_loss, reason = "shown with two digits")]
-    pub(crate) fn new(report: &Report, nodes: Usage, client_cpu_seconds: f64) -> Self {
-        let per_message = 1.0 / (report.publish.messages.max(1) as f64);
-        Self {
-            node_cpu_us: nodes.cpu_seconds * 1e6 * per_message,
-            client_cpu_us: client_cpu_seconds * 1e6 * per_message,
-            written_bytes: nodes.written_bytes * per_message,
-            disk_bytes: None,
-            leader_bytes: None,
-            memory_megabytes: nodes.memory_bytes / 1e6,
-        }
-    }
-
-    #[expect(clippy::cast_precision_loss, reason = "shown without a fraction")]
-    pub(crate) fn set_disk_bytes(&mut self, report: &Report, bytes: Option<u64>) -> &mut Self {
-        self.disk_bytes = bytes.map(|bytes| bytes as f64 / report.publish.messages.max(1) as f64);
-        self
-    }
-
-    #[expect(clippy::cast_precision_loss, reason = "shown without a fraction")]
-    pub(crate) fn set_leader_bytes(&mut self, report: &Report, bytes: Option<f64>) -> &mut Self {
-        self.leader_bytes = bytes.map(|bytes| bytes / report.publish.messages.max(1) as f64);
-        self
-    }
 }
 
 impl Measurement {
@@ -94,7 +65,7 @@ impl Measurement {
 }
 
 /// The median and range of a set of values.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Spread {
     pub(crate) median: f64,
     pub(crate) min: f64,
@@ -106,11 +77,15 @@ impl Spread {
     pub(crate) fn of(mut values: Vec<f64>) -> Option<Self> {
         values.sort_by(f64::total_cmp);
         let (min, max) = (*values.first()?, *values.last()?);
-        let middle = values.len() / 2;
-        let upper = *values.get(middle)?;
+        let upper = *values.get(values.len() / 2)?;
         let lower = *values.get(values.len().saturating_sub(1) / 2)?;
         Some(Self { median: f64::midpoint(lower, upper), min, max })
     }
+}
+
+/// Returns the distinct values in ascending order.
+pub(crate) fn distinct<T: Ord>(values: impl Iterator<Item = T>) -> Vec<T> {
+    values.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// The name of the results file in the output directory.
@@ -118,45 +93,35 @@ pub(crate) const RESULTS_FILE: &str = "benchmarks.json";
 
 /// The results of one or more runs.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Results {
     /// Descriptions of the machines, and the versions of the third-party brokers.
-    #[serde(default)]
     pub(crate) about: Vec<String>,
-    #[serde(default)]
     pub(crate) measurements: Vec<Measurement>,
-    #[serde(default)]
     pub(crate) backlogs: Vec<BacklogResult>,
-    #[serde(default)]
     pub(crate) failovers: Vec<FailoverResult>,
 }
 
 impl Results {
-    pub(crate) fn add(&mut self, measurement: Measurement) {
-        self.measurements.push(measurement);
-    }
-
     /// Loads the results of earlier runs from a directory. Returns empty results if the file does not exist.
     pub(crate) fn load(directory: &Path) -> Result<Self> {
         let path = directory.join(RESULTS_FILE);
+        let reading = || format!("reading {}", path.display());
         match std::fs::read(&path) {
-            Ok(bytes) => {
-                serde_json::from_slice(&bytes).with_context(|| format!("reading {}", path.display()))
-            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(error).with_context(|| format!("reading {}", path.display())),
+            bytes => serde_json::from_slice(&bytes.with_context(reading)?).with_context(reading),
         }
     }
 
     /// Merges in the results of a later run. A workload or backlog size that was measured again replaces the old
     /// results of all brokers, because only numbers from the same run are comparable. Failover results are replaced per
     /// broker.
-    pub(crate) fn merge(mut self, later: Self) -> Self {
+    pub(crate) fn merge(mut self, mut later: Self) -> Self {
         self.measurements.retain(|old| later.measurements.iter().all(|new| new.workload != old.workload));
         self.backlogs.retain(|old| later.backlogs.iter().all(|new| new.size() != old.size()));
         self.failovers.retain(|old| later.failovers.iter().all(|new| new.broker != old.broker));
-        let new = later.about.into_iter().filter(|new| !self.about.contains(new));
-        let new: Vec<_> = new.collect();
-        self.about.extend(new);
+        later.about.retain(|new| !self.about.contains(new));
+        self.about.extend(later.about);
         self.measurements.extend(later.measurements);
         self.backlogs.extend(later.backlogs);
         self.failovers.extend(later.failovers);
@@ -187,10 +152,9 @@ impl Results {
         Spread::of(matching.filter_map(metric).collect())
     }
 
-    /// Returns the brokers that have workload measurements, in the order of [`Broker::ALL`].
+    /// Returns the brokers that have workload measurements.
     pub(crate) fn brokers(&self) -> Vec<Broker> {
-        let was_measured = |broker: &Broker| self.measurements.iter().any(|m| m.broker == *broker);
-        Broker::ALL.into_iter().filter(was_measured).collect()
+        distinct(self.measurements.iter().map(|m| m.broker))
     }
 }
 

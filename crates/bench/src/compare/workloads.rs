@@ -33,10 +33,6 @@ impl Workload {
         Self { name, title, load, own_connections: false, consumer_placement: ConsumerPlacement::Anywhere }
     }
 
-    fn with_consumers_on(self, consumer_placement: ConsumerPlacement) -> Self {
-        Self { consumer_placement, ..self }
-    }
-
     /// Whether the workload publishes as fast as possible to measure throughput, rather than at a fixed rate to measure
     /// latency.
     pub(crate) fn is_saturated(&self) -> bool {
@@ -49,20 +45,20 @@ const CREDIT: u32 = 10_000;
 
 /// Returns all workloads, each publishing for `duration`.
 pub(crate) fn all(duration: Duration) -> Vec<Workload> {
-    let load =
-        || Load { topic: "bench".to_owned(), until: StopCondition::Elapsed(duration), ..Load::default() };
+    let load = || Load { until: StopCondition::Elapsed(duration), ..Load::default() };
     let window = |window| Load { window, ..load() };
     let with_consumers =
         |subscriptions, consumers| Load { subscriptions, consumers, credit: CREDIT, ..load() };
     let at_rate = |per_second, load| Load { pace: Pace::OpenLoop { per_second }, window: 65_536, ..load };
     let paced = |per_second| at_rate(per_second, with_consumers(1, 1));
     let fan_out = |subscriptions| Load { window: 1_024, ..with_consumers(subscriptions, 1) };
-    let mut connections = Workload::new(
-        "connections",
-        "1,000 connections, window 4 each",
-        Load { producers: 1_000, window: 4, ..load() },
-    );
-    connections.own_connections = true;
+    let placed = |name, title, subscriptions, consumer_placement| Workload {
+        consumer_placement,
+        ..Workload::new(name, title, fan_out(subscriptions))
+    };
+    let fan50 = Load { window: 256, credit: 1_000, ..with_consumers(50, 1) };
+    let connections = Load { producers: 1_000, window: 4, ..load() };
+    let connections = Workload::new("connections", "1,000 connections, window 4 each", connections);
     vec![
         Workload::new("w1", "publish, window 1", window(1)),
         Workload::new("w64", "publish, window 64", window(64)),
@@ -77,20 +73,12 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
         Workload::new("e2e1024", "1 to 1, window 1,024", fan_out(1)),
         Workload::new("fan5", "fan-out 1 to 5, window 1,024", fan_out(5)),
         Workload::new("e2e256", "1 to 1, window 256", Load { window: 256, ..with_consumers(1, 1) }),
-        Workload::new(
-            "fan50",
-            "fan-out 1 to 50, window 256",
-            Load { window: 256, credit: 1_000, ..with_consumers(50, 1) },
-        ),
+        Workload::new("fan50", "fan-out 1 to 50, window 256", fan50),
         Workload::new("compete8", "8 competing consumers", with_consumers(1, 8)),
-        Workload::new("leader1", "1 to 1, consumer on the leader", fan_out(1))
-            .with_consumers_on(ConsumerPlacement::Leader),
-        Workload::new("followers1", "1 to 1, consumer on a follower", fan_out(1))
-            .with_consumers_on(ConsumerPlacement::Followers),
-        Workload::new("leader5", "1 to 5, consumers on the leader", fan_out(5))
-            .with_consumers_on(ConsumerPlacement::Leader),
-        Workload::new("followers5", "1 to 5, consumers on followers", fan_out(5))
-            .with_consumers_on(ConsumerPlacement::Followers),
+        placed("leader1", "1 to 1, consumer on the leader", 1, ConsumerPlacement::Leader),
+        placed("followers1", "1 to 1, consumer on a follower", 1, ConsumerPlacement::Followers),
+        placed("leader5", "1 to 5, consumers on the leader", 5, ConsumerPlacement::Leader),
+        placed("followers5", "1 to 5, consumers on followers", 5, ConsumerPlacement::Followers),
         Workload::new("pub1k", "1,000 messages/s, publish only", at_rate(1_000, load())),
         Workload::new("pub5k", "5,000 messages/s, publish only", at_rate(5_000, load())),
         Workload::new("open1k", "1,000 messages/s, end to end", paced(1_000)),
@@ -100,7 +88,7 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
         Workload::new("open1k-fan5", "1,000 messages/s, 1 to 5", at_rate(1_000, with_consumers(5, 1))),
         Workload::new("open1k-fan50", "1,000 messages/s, 1 to 50", at_rate(1_000, with_consumers(50, 1))),
         Workload::new("topics", "1,000 topics in turn, window 4,096", Load { topics: 1_000, ..load() }),
-        connections,
+        Workload { own_connections: true, ..connections },
     ]
 }
 

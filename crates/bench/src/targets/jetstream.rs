@@ -3,18 +3,21 @@
 //! A topic is a file-backed stream with three replicas and one subject. A subscription is a durable consumer of that
 //! stream.
 
+use super::{pick_round_robin, topic_of};
 use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target};
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, push};
-use async_nats::jetstream::context::{CreateStreamError, DeleteStreamError, PublishAckFuture, PublishError};
+use async_nats::jetstream::context::PublishAckFuture;
 use async_nats::jetstream::message::PublishMessage;
-use async_nats::jetstream::stream::{ConsumerError, StorageType, Stream};
+use async_nats::jetstream::stream::{StorageType, Stream};
 use async_nats::jetstream::{ContextBuilder, Message, stream};
-use async_nats::{Client, ConnectErrorKind, jetstream};
+use async_nats::{Client, error::Error as NatsError, jetstream};
 use bytes::Bytes;
 use futures::StreamExt;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::fmt::{Debug, Display};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use thiserror::Error;
@@ -29,7 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const ID_BYTES: usize = 8;
 
 /// A cluster of NATS servers. Producers and consumers are spread over its nodes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct JetStream {
     addresses: Vec<String>,
     /// The total credit (maximum number of unacked deliveries) of the consumers of each subscription.
@@ -47,44 +50,27 @@ pub enum JetStreamError {
     /// The list of addresses is empty.
     #[error("no node to connect to")]
     NoNode,
-    /// Connecting failed.
+    /// The client library or the server reported an error.
     #[error(transparent)]
-    Connect(#[from] async_nats::error::Error<ConnectErrorKind>),
-    /// A topic's stream could not be created.
-    #[error(transparent)]
-    Create(#[from] CreateStreamError),
-    /// A topic's stream could not be deleted.
-    #[error(transparent)]
-    Delete(#[from] DeleteStreamError),
-    /// A subscription's durable consumer could not be created.
-    #[error(transparent)]
-    Subscribe(#[from] ConsumerError),
-    /// A publish failed.
-    #[error(transparent)]
-    Publish(#[from] PublishError),
-    /// Subscribing to a consumer's messages failed.
-    #[error(transparent)]
-    Listen(#[from] jetstream::consumer::StreamError),
-    /// Receiving a message failed.
-    #[error(transparent)]
-    Consume(#[from] push::MessagesError),
+    Client(async_nats::Error),
     /// An ack could not be sent, or the message is not a JetStream delivery.
     #[error("cannot ack: {0}")]
     Ack(#[source] async_nats::Error),
 }
 
+impl<Kind: Clone + Debug + Display + PartialEq + Send + Sync + 'static> From<NatsError<Kind>>
+    for JetStreamError
+{
+    fn from(error: NatsError<Kind>) -> Self {
+        Self::Client(Box::new(error))
+    }
+}
+
 impl JetStream {
     /// Creates a target from one address per node, such as `127.0.0.1:4222`. Producers and consumers are assigned to
     /// the addresses round-robin.
-    #[must_use]
     pub fn new(addresses: Vec<String>) -> Self {
-        Self {
-            addresses,
-            credits: Mutex::default(),
-            use_message_ids: false,
-            connect_to_leader: false,
-            leader: Mutex::default(),
-        }
+        Self { addresses, ..Self::default() }
     }
 
     /// Makes producers connect to the leader of the first topic's stream, which saves a network hop.
@@ -111,8 +97,7 @@ impl JetStream {
     }
 
     async fn connect(&self, index: u32) -> Result<Client, JetStreamError> {
-        let index = (index as usize).checked_rem(self.addresses.len());
-        let address = index.and_then(|i| self.addresses.get(i)).ok_or(JetStreamError::NoNode)?;
+        let address = pick_round_robin(&self.addresses, index).ok_or(JetStreamError::NoNode)?;
         Ok(async_nats::connect(format!("nats://{address}")).await?)
     }
 
@@ -122,8 +107,7 @@ impl JetStream {
 
     /// Adds a consumer's credit to its subscription and returns the total. The server limits only the total.
     fn add_credit(&self, subscription: &str, credit: u32) -> i64 {
-        // A panic cannot leave the map inconsistent, so poisoning is ignored.
-        let mut credits = self.credits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut credits = self.credits.lock();
         let total = credits.entry(subscription.to_owned()).or_default();
         *total += i64::from(credit);
         *total
@@ -148,23 +132,19 @@ impl Target for JetStream {
             let stream = context.create_stream(config).await?;
             if self.connect_to_leader && layout.topics.first() == Some(topic) {
                 let leader = self.leader_of(&stream).await?;
-                *self.leader.lock().unwrap_or_else(PoisonError::into_inner) = leader;
+                *self.leader.lock() = leader;
             }
             for subscription in layout.subscriptions(topic) {
                 // 0 selects the server's default limit, which applies until a consumer connects.
-                context
-                    .create_consumer_on_stream(
-                        durable_consumer_config(&subscription, 0),
-                        sanitize_name(topic),
-                    )
-                    .await?;
+                let config = durable_consumer_config(&subscription, 0);
+                context.create_consumer_on_stream(config, sanitize_name(topic)).await?;
             }
         }
         Ok(())
     }
 
     async fn producer(&self, index: u32, window: u32) -> Result<JetStreamProducer, JetStreamError> {
-        let leader = *self.leader.lock().unwrap_or_else(PoisonError::into_inner);
+        let leader = *self.leader.lock();
         let context = ContextBuilder::new()
             .timeout(TIMEOUT)
             // Use the client's own window: a publish waits for a free slot, and a resolved confirm frees one.
@@ -182,15 +162,14 @@ impl Target for JetStream {
     ) -> Result<JetStreamConsumer, JetStreamError> {
         let client = self.connect(index).await?;
         let context = ContextBuilder::new().timeout(TIMEOUT).build(client.clone());
-        // `Layout` names subscriptions `TOPIC.NUMBER`.
-        let topic = subscription.rsplit_once('.').map_or(subscription, |(topic, _)| topic);
         let config = durable_consumer_config(subscription, self.add_credit(subscription, credit));
-        let consumer = context.create_consumer_on_stream(config, sanitize_name(topic)).await?;
+        let consumer =
+            context.create_consumer_on_stream(config, sanitize_name(topic_of(subscription))).await?;
         Ok(JetStreamConsumer { client, messages: consumer.messages().await?, unacked: None })
     }
 
     async fn remove(&self, layout: &Layout) -> Result<(), JetStreamError> {
-        self.credits.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.credits.lock().clear();
         let context = self.context().await?;
         for topic in &layout.topics {
             // Deleting a stream also deletes its consumers.
@@ -226,13 +205,13 @@ pub struct JetStreamProducer {
 }
 
 /// Resolves once the stream's leader and a follower have the message.
-pub struct JetStreamConfirm {
+pub struct Confirm {
     ack: <PublishAckFuture as IntoFuture>::IntoFuture,
     /// Keeps the connection open if the producer is dropped before this confirm resolves.
     _context: Arc<jetstream::Context>,
 }
 
-impl Future for JetStreamConfirm {
+impl Future for Confirm {
     type Output = Result<(), JetStreamError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -243,21 +222,16 @@ impl Future for JetStreamConfirm {
 
 impl Producer for JetStreamProducer {
     type Error = JetStreamError;
-    type Confirm = JetStreamConfirm;
+    type Confirm = Confirm;
 
     /// Publishes to the stream's only subject, which is the topic name. The subject argument is ignored.
-    async fn send(
-        &mut self,
-        topic: &str,
-        _: &str,
-        payload: Bytes,
-    ) -> Result<JetStreamConfirm, JetStreamError> {
+    async fn send(&mut self, topic: &str, _: &str, payload: Bytes) -> Result<Confirm, JetStreamError> {
         let message = match self.use_message_ids {
             true => PublishMessage::build().message_id(format!("{:x?}", payload.get(..ID_BYTES))),
             false => PublishMessage::build(),
         };
         let ack = self.context.send_publish(topic.to_owned(), message.payload(payload)).await?.into_future();
-        Ok(JetStreamConfirm { ack, _context: Arc::clone(&self.context) })
+        Ok(Confirm { ack, _context: Arc::clone(&self.context) })
     }
 }
 

@@ -15,3 +15,14 @@ pub use jetstream::{JetStream, JetStreamError};
 pub use quorate::{Quorate, QuorateError};
 #[cfg(feature = "compare")]
 pub use rabbitmq::{RabbitMq, RabbitMqError, RabbitMqKind};
+
+/// Returns the item that `index` selects round-robin, or `None` if there are no items.
+fn pick_round_robin<T>(items: &[T], index: u32) -> Option<&T> {
+    items.get((index as usize).checked_rem(items.len())?)
+}
+
+/// Returns the topic of a subscription. [`Layout`](crate::Layout) names subscriptions `TOPIC.NUMBER`.
+#[cfg(feature = "compare")]
+fn topic_of(subscription: &str) -> &str {
+    subscription.rsplit_once('.').map_or(subscription, |(topic, _)| topic)
+}

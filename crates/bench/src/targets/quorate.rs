@@ -1,13 +1,13 @@
 //! The target for Quorate, using its public Rust client.
 
+use super::pick_round_robin;
 use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target};
 use bytes::Bytes;
+use futures::future::{FutureExt, Map};
 use quorate_client::{
-    CallError, Client, ConnectError, ConsumeError, ConsumerOptions, Message, PublishError, Publisher,
-    PublisherOptions, v1,
+    CallError, Client, Confirmation, ConnectError, ConsumeError, ConsumerOptions, Message, PublishError,
+    Publisher, PublisherOptions, v1,
 };
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
 use thiserror::Error;
 
 /// The retention limit of topics that retain their messages. Larger than any load publishes.
@@ -46,7 +46,6 @@ pub enum QuorateError {
 impl Quorate {
     /// Creates a target that assigns producers and consumers to the clients round-robin. Pass one client per node to
     /// use all nodes.
-    #[must_use]
     pub fn new(clients: Vec<Client>) -> Self {
         Self { clients, consumers: Vec::new(), retain_unconsumed: false }
     }
@@ -65,18 +64,13 @@ impl Quorate {
     }
 
     fn client(&self, index: u32) -> Result<&Client, QuorateError> {
-        pick_round_robin(&self.clients, index)
+        pick_round_robin(&self.clients, index).ok_or(QuorateError::NoNode)
     }
-}
-
-fn pick_round_robin(clients: &[Client], index: u32) -> Result<&Client, QuorateError> {
-    let index = (index as usize).checked_rem(clients.len());
-    index.and_then(|i| clients.get(i)).ok_or(QuorateError::NoNode)
 }
 
 impl Target for Quorate {
     type Error = QuorateError;
-    type Producer = QuorateProducer;
+    type Producer = Publisher;
     type Consumer = QuorateConsumer;
 
     async fn prepare(&self, layout: &Layout) -> Result<(), QuorateError> {
@@ -93,9 +87,9 @@ impl Target for Quorate {
         Ok(())
     }
 
-    async fn producer(&self, index: u32, window: u32) -> Result<QuorateProducer, QuorateError> {
+    async fn producer(&self, index: u32, window: u32) -> Result<Publisher, QuorateError> {
         let options = PublisherOptions { window_messages: window, ..PublisherOptions::default() };
-        Ok(QuorateProducer(self.client(index)?.publisher(options)))
+        Ok(self.client(index)?.publisher(options))
     }
 
     async fn consumer(
@@ -106,7 +100,8 @@ impl Target for Quorate {
     ) -> Result<QuorateConsumer, QuorateError> {
         let clients = if self.consumers.is_empty() { &self.clients } else { &self.consumers };
         let options = ConsumerOptions { credit, ..ConsumerOptions::default() };
-        Ok(QuorateConsumer(pick_round_robin(clients, index)?.consume(subscription, options).await?))
+        let client = pick_round_robin(clients, index).ok_or(QuorateError::NoNode)?;
+        Ok(QuorateConsumer(client.consume(subscription, options).await?))
     }
 
     async fn remove(&self, layout: &Layout) -> Result<(), QuorateError> {
@@ -121,29 +116,16 @@ impl Target for Quorate {
     }
 }
 
-/// A publisher of the Quorate client.
-#[derive(Debug)]
-pub struct QuorateProducer(Publisher);
-
 /// Resolves when the message is confirmed, and discards the receipt.
-#[derive(Debug)]
-pub struct Confirm(quorate_client::Confirmation);
+type Confirm = Map<Confirmation, fn(<Confirmation as Future>::Output) -> Result<(), QuorateError>>;
 
-impl Future for Confirm {
-    type Output = Result<(), QuorateError>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        ready!(Pin::new(&mut self.0).poll(context))?;
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl Producer for QuorateProducer {
+impl Producer for Publisher {
     type Error = QuorateError;
     type Confirm = Confirm;
 
     async fn send(&mut self, topic: &str, subject: &str, payload: Bytes) -> Result<Confirm, QuorateError> {
-        Ok(Confirm(self.0.send(topic, Message::new(payload).subject(subject)).await?))
+        let confirmation = Publisher::send(self, topic, Message::new(payload).subject(subject)).await?;
+        Ok(confirmation.map(|receipt| Ok(receipt.map(drop)?)))
     }
 }
 

@@ -8,8 +8,10 @@
 //!
 //! Acks are batched: one is sent after [`ACK_BATCH_MAX`] deliveries, and whenever no further delivery is waiting.
 
+use super::{pick_round_robin, topic_of};
 use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use lapin::message::Delivery;
 use lapin::options::{
@@ -17,13 +19,12 @@ use lapin::options::{
     ExchangeDeclareOptions, ExchangeDeleteOptions, QueueBindOptions, QueueDeclareOptions, QueueDeleteOptions,
 };
 use lapin::types::{AMQPValue, FieldTable, ShortString};
-use lapin::{BasicProperties, Channel, Confirmation, Connection, ConnectionProperties, ExchangeKind};
+use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, Waker, ready};
+use std::sync::Arc;
 use thiserror::Error;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 
 /// The maximum number of deliveries per ack. Much smaller than a typical credit, so that batching does not stall a
 /// consumer.
@@ -63,24 +64,19 @@ pub enum RabbitMqError {
     #[error("the broker refused a message")]
     Refused,
     /// A second consumer was requested for a stream subscription. Stream readers cannot share messages.
-    #[error("subscription {subscription} already has a consumer, and a stream supports only one")]
-    SecondReader {
-        /// The name of the subscription.
-        subscription: String,
-    },
+    #[error("subscription {0} already has a consumer, and a stream supports only one")]
+    SecondReader(String),
 }
 
 impl RabbitMq {
     /// Creates a target from one address per node, such as `127.0.0.1:5672`. Producers and consumers are assigned to
     /// the addresses round-robin.
-    #[must_use]
     pub fn new(addresses: Vec<String>, kind: RabbitMqKind) -> Self {
         Self { addresses, kind, consumed_subscriptions: Mutex::default() }
     }
 
     async fn connect(&self, index: u32) -> Result<OpenChannel, RabbitMqError> {
-        let index = (index as usize).checked_rem(self.addresses.len());
-        let address = index.and_then(|i| self.addresses.get(i)).ok_or(RabbitMqError::NoNode)?;
+        let address = pick_round_robin(&self.addresses, index).ok_or(RabbitMqError::NoNode)?;
         // %2f: the default virtual host.
         let uri = format!("amqp://{address}/%2f");
         let connection = Connection::connect(&uri, ConnectionProperties::default()).await?;
@@ -101,14 +97,10 @@ impl RabbitMq {
         if self.kind == RabbitMqKind::Quorum {
             return Ok(subscription);
         }
-        // A panic cannot leave the set inconsistent, so poisoning is ignored.
-        let mut consumed_subscriptions =
-            self.consumed_subscriptions.lock().unwrap_or_else(PoisonError::into_inner);
-        if !consumed_subscriptions.insert(subscription.to_owned()) {
-            return Err(RabbitMqError::SecondReader { subscription: subscription.to_owned() });
+        if !self.consumed_subscriptions.lock().insert(subscription.to_owned()) {
+            return Err(RabbitMqError::SecondReader(subscription.to_owned()));
         }
-        // `Layout` names subscriptions `TOPIC.NUMBER`.
-        Ok(subscription.rsplit_once('.').map_or(subscription, |(topic, _)| topic))
+        Ok(topic_of(subscription))
     }
 }
 
@@ -125,12 +117,12 @@ impl Target for RabbitMq {
         };
         for topic in &layout.topics {
             let durable = ExchangeDeclareOptions { durable: true, ..ExchangeDeclareOptions::default() };
-            let exchange = short_string(topic);
+            let exchange = ShortString::from(topic.as_str());
             channel
                 .exchange_declare(exchange.clone(), ExchangeKind::Fanout, durable, FieldTable::default())
                 .await?;
             for queue in self.queues(topic, layout) {
-                let (queue, kind) = (short_string(&queue), field_table("x-queue-type", kind));
+                let (queue, kind) = (ShortString::from(queue), field_table("x-queue-type", kind));
                 channel.queue_declare(queue.clone(), QueueDeclareOptions::durable(), kind).await?;
                 let (key, options) = (ShortString::default(), QueueBindOptions::default());
                 channel.queue_bind(queue, exchange.clone(), key, options, FieldTable::default()).await?;
@@ -163,17 +155,17 @@ impl Target for RabbitMq {
         };
         // With an empty consumer tag, the broker generates one.
         let (tag, options) = (ShortString::default(), BasicConsumeOptions::default());
-        let deliveries = link.channel.basic_consume(short_string(queue), tag, options, arguments).await?;
+        let deliveries = link.channel.basic_consume(queue.into(), tag, options, arguments).await?;
         Ok(RabbitMqConsumer { link, deliveries, last_tag: 0, unacked_count: 0 })
     }
 
     async fn remove(&self, layout: &Layout) -> Result<(), RabbitMqError> {
-        self.consumed_subscriptions.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.consumed_subscriptions.lock().clear();
         let OpenChannel { connection, channel } = self.connect(0).await?;
         for topic in &layout.topics {
-            channel.exchange_delete(short_string(topic), ExchangeDeleteOptions::default()).await?;
+            channel.exchange_delete(topic.as_str().into(), ExchangeDeleteOptions::default()).await?;
             for queue in self.queues(topic, layout) {
-                channel.queue_delete(short_string(&queue), QueueDeleteOptions::default()).await?;
+                channel.queue_delete(ShortString::from(queue), QueueDeleteOptions::default()).await?;
             }
         }
         close(&connection).await;
@@ -194,13 +186,9 @@ async fn close(connection: &Connection) {
     let _ = connection.close(200, ShortString::default()).await;
 }
 
-fn short_string(name: &str) -> ShortString {
-    ShortString::from(name)
-}
-
 fn field_table(key: &str, value: &str) -> FieldTable {
     let mut table = FieldTable::default();
-    table.insert(short_string(key), AMQPValue::LongString(value.into()));
+    table.insert(key.into(), AMQPValue::LongString(value.into()));
     table
 }
 
@@ -210,49 +198,33 @@ pub struct RabbitMqProducer {
     window: Arc<Semaphore>,
 }
 
-/// Resolves once the broker confirms the message.
-pub struct RabbitMqConfirm {
-    published: Pin<Box<dyn Future<Output = lapin::Result<Confirmation>> + Send>>,
-    /// The message's slot in the window, released when the confirm is dropped.
-    _permit: Option<OwnedSemaphorePermit>,
-}
-
-impl Future for RabbitMqConfirm {
-    type Output = Result<(), RabbitMqError>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let confirmation = ready!(self.published.as_mut().poll(context))?;
-        Poll::Ready(if confirmation.is_ack() { Ok(()) } else { Err(RabbitMqError::Refused) })
-    }
-}
-
 impl Producer for RabbitMqProducer {
     type Error = RabbitMqError;
-    type Confirm = RabbitMqConfirm;
+    type Confirm = BoxFuture<'static, Result<(), RabbitMqError>>;
 
     async fn send(
         &mut self,
         topic: &str,
         subject: &str,
         payload: Bytes,
-    ) -> Result<RabbitMqConfirm, RabbitMqError> {
+    ) -> Result<Self::Confirm, RabbitMqError> {
         // Acquiring cannot fail, because the semaphore is never closed.
         let permit = Arc::clone(&self.window).acquire_owned().await.ok();
-        let (channel, exchange, key) =
-            (self.link.channel.clone(), short_string(topic), short_string(subject));
-        let mut published = Box::pin(async move {
+        let (channel, exchange, key) = (self.link.channel.clone(), topic.into(), subject.into());
+        let mut confirm: Self::Confirm = Box::pin(async move {
+            // The message's slot in the window.
+            let _permit = permit;
             let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
             let options = BasicPublishOptions::default();
-            channel.basic_publish(exchange, key, options, &payload, properties).await?.await
+            let confirmation =
+                channel.basic_publish(exchange, key, options, &payload, properties).await?.await?;
+            if confirmation.is_ack() { Ok(()) } else { Err(RabbitMqError::Refused) }
         });
         // The first poll queues the message. lapin then waits until its I/O thread has written it, but the producer can
         // continue with the next message.
-        match published.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Pending => Ok(RabbitMqConfirm { published, _permit: permit }),
-            Poll::Ready(ready) => {
-                let published = Box::pin(std::future::ready(ready));
-                Ok(RabbitMqConfirm { published, _permit: permit })
-            }
+        match confirm.as_mut().now_or_never() {
+            None => Ok(confirm),
+            Some(result) => Ok(Box::pin(std::future::ready(result))),
         }
     }
 }
@@ -271,9 +243,8 @@ impl RabbitMqConsumer {
     fn ack(&mut self) {
         if std::mem::take(&mut self.unacked_count) > 0 {
             // The first poll queues the ack.
-            drop(
-                self.link.channel.basic_ack(self.last_tag, BasicAckOptions { multiple: true }).now_or_never(),
-            );
+            let ack = self.link.channel.basic_ack(self.last_tag, BasicAckOptions { multiple: true });
+            drop(ack.now_or_never());
         }
     }
 
@@ -299,10 +270,7 @@ impl Consumer for RabbitMqConsumer {
                 self.deliveries.next().await
             }
         };
-        Some(match next? {
-            Ok(delivery) => Ok(self.record_delivery(delivery)),
-            Err(error) => Err(error.into()),
-        })
+        Some(next?.map(|delivery| self.record_delivery(delivery)).map_err(RabbitMqError::Client))
     }
 
     async fn close(mut self) {

@@ -1,7 +1,7 @@
 //! Parses and formats a subscription's redelivery backoff: `fixed:5s`, `linear:1s:1m`, `exponential:1s:10m`.
 
+use super::time;
 use quorate_client::v1::{Backoff, ExponentialBackoff, LinearBackoff, backoff::Kind};
-use std::time::Duration;
 
 /// Parses the value of `--backoff`.
 ///
@@ -26,8 +26,7 @@ pub(super) fn parse(text: &str) -> Result<Backoff, String> {
 
 /// Formats a backoff as it is typed on the command line, or as `none`.
 pub(super) fn format_backoff(backoff: Option<&Backoff>) -> String {
-    let duration =
-        |ms: u64| humantime::format_duration(Duration::from_millis(ms)).to_string().replace(' ', "");
+    let duration = |ms: u64| time::format_duration(ms).replace(' ', "");
     match backoff.and_then(|backoff| backoff.kind.as_ref()) {
         None | Some(Kind::FixedMs(0)) => "none".to_owned(),
         Some(Kind::FixedMs(delay)) => format!("fixed:{}", duration(*delay)),

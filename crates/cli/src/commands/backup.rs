@@ -7,7 +7,9 @@ use crate::output::Output;
 use crate::partial_file::{partial_path, sync_and_rename};
 use crate::terminal;
 use clap::Args;
-use quorate_client::{BackupError, BackupSource, BackupWriter, Client, FormatError, NamespaceSummary};
+use quorate_client::{
+    BackupError, BackupSource, BackupWriter, Client, FormatError, NamespaceSummary, ShardSummary,
+};
 use quorate_node::SystemClock;
 use quorate_types::Clock;
 use serde_json::json;
@@ -53,12 +55,6 @@ pub(crate) struct BackupArgs {
     client: ClientArgs,
 }
 
-impl BackupArgs {
-    fn source(&self) -> BackupSource {
-        if self.from_replica { BackupSource::Replica } else { BackupSource::Majority }
-    }
-}
-
 pub(crate) async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
     if args.file == Path::new("-") {
         if std::io::stdout().is_terminal() {
@@ -73,17 +69,13 @@ pub(crate) async fn run(args: BackupArgs, output: Output) -> Result<(), Failure>
     let temporary_path = partial_path(&args.file);
     let unusable = |source| Failure::Directory { path: temporary_path.clone(), source };
     let file = File::create(&temporary_path).await.map_err(unusable)?;
-    match write_file(&args, file, output).await {
-        Ok(namespaces) => {
-            let name = args.file.display().to_string();
-            output.result(summary(&namespaces, &name), &json!({ "file": name, "namespaces": namespaces }))
-        }
-        Err(failure) => {
-            // The partial file is useless. The backup's error matters more than a failure to delete the file.
-            drop(tokio::fs::remove_file(&temporary_path).await);
-            Err(failure)
-        }
+    let written = write_file(&args, file, output).await;
+    if written.is_err() {
+        // The partial file is useless. The backup's error matters more than a failure to delete the file.
+        drop(tokio::fs::remove_file(&temporary_path).await);
     }
+    let (namespaces, name) = (written?, args.file.display().to_string());
+    output.result(summary(&namespaces, &name), &json!({ "file": name, "namespaces": namespaces }))
 }
 
 async fn write_file(args: &BackupArgs, file: File, output: Output) -> Result<Vec<NamespaceSummary>, Failure> {
@@ -101,12 +93,13 @@ async fn write_backup<W: AsyncWrite + Unpin>(
     let cluster = client.status().await?.cluster_id;
     let now = SystemClock.now().get();
     let mut backup = BackupWriter::begin(out, &cluster, now).await.map_err(BackupError::from)?;
+    let source = if args.from_replica { BackupSource::Replica } else { BackupSource::Majority };
     let spinner = output.spinner("backing up");
     for namespace in selected_namespaces(args, &client).await? {
         let progress = |bytes: u64| {
             spinner.set_message(terminal::escape_line(&format!("{namespace}: {} KiB", bytes >> 10)))
         };
-        client.back_up(&namespace, args.source(), &mut backup, progress).await?;
+        client.back_up(&namespace, source, &mut backup, progress).await?;
     }
     spinner.finish_and_clear();
     Ok(backup.end().await.map_err(BackupError::from)?)
@@ -131,22 +124,16 @@ async fn selected_namespaces(args: &BackupArgs, client: &Client) -> Result<Vec<S
 }
 
 fn summary(namespaces: &[NamespaceSummary], destination: &str) -> String {
-    let lines = namespaces.iter().flat_map(|namespace| shard_lines(&namespace.namespace, namespace));
-    std::iter::once(format!("backed up to {destination}")).chain(lines).collect::<Vec<_>>().join("\n")
+    let lines: String = namespaces.iter().map(|summary| shard_lines(&summary.namespace, summary)).collect();
+    format!("backed up to {destination}{lines}")
 }
 
-/// Formats one line for each shard of `namespace_summary`, with `name` as the name of the namespace.
-pub(super) fn shard_lines<'a>(
-    name: &'a str,
-    namespace_summary: &'a NamespaceSummary,
-) -> impl Iterator<Item = String> + 'a {
-    let line = move |shard: &quorate_client::ShardSummary| {
-        format!(
-            "{name} shard {}: log index {}, content hash {}",
-            shard.shard, shard.index, shard.content_hash
-        )
+/// Formats one line for each shard, with `name` as the name of the namespace. A line feed precedes each line.
+pub(super) fn shard_lines(name: &str, summary: &NamespaceSummary) -> String {
+    let line = |ShardSummary { shard, index, content_hash, .. }: &ShardSummary| {
+        format!("\n{name} shard {shard}: log index {index}, content hash {content_hash}")
     };
-    namespace_summary.shards.iter().map(line)
+    summary.shards.iter().map(line).collect()
 }
 
 impl From<BackupError> for Failure {

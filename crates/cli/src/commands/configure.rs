@@ -10,6 +10,12 @@ use serde_json::json;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OrNone<T>(pub(super) Option<T>);
 
+impl<T> OrNone<T> {
+    pub(super) fn get(self) -> Option<T> {
+        self.0
+    }
+}
+
 /// Wraps a parser so that it also accepts `none`.
 pub(super) fn or_none<T, E>(
     parse: fn(&str) -> Result<T, E>,
@@ -17,8 +23,15 @@ pub(super) fn or_none<T, E>(
     move |text| (text != "none").then(|| parse(text)).transpose().map(OrNone)
 }
 
+/// Calls the setter `set` if its option was given.
+pub(super) fn set_if_given<S, T>(settings: &mut S, option: Option<T>, set: fn(&mut S, T) -> &mut S) {
+    if let Some(value) = option {
+        set(settings, value);
+    }
+}
+
 #[derive(Args, Clone, Copy, Debug)]
-pub(super) struct Confirmation {
+pub(crate) struct Confirmation {
     /// Make the change even if it deletes messages.
     #[arg(long)]
     yes: bool,
@@ -44,17 +57,11 @@ impl Confirmation {
         output: Output,
     ) -> Result<(), Failure> {
         let v1::Deletion { messages, bytes } = deleted;
+        let amount = format!("{} ({bytes} bytes)", counted(messages, "message"));
         let text = match (self.dry_run, messages) {
-            (true, _) => {
-                format!(
-                    "the change would delete {} ({bytes} bytes) of {kind} {name}",
-                    counted(messages, "message")
-                )
-            }
+            (true, _) => format!("the change would delete {amount} of {kind} {name}"),
             (false, 0) => format!("updated {kind} {name}"),
-            (false, _) => {
-                format!("updated {kind} {name} and deleted {} ({bytes} bytes)", counted(messages, "message"))
-            }
+            (false, _) => format!("updated {kind} {name} and deleted {amount}"),
         };
         let deleted = json!({ "messages": messages, "bytes": bytes });
         output.result(text, &json!({ kind: name, "deleted": deleted, "dry_run": self.dry_run }))

@@ -9,9 +9,8 @@ use crate::peeker::{PAGE_MESSAGES_MAX, Peeker};
 use crate::signals::Signals;
 use clap::Args;
 use quorate_client::{
-    CallError, Consumer, ConsumerOptions, Delivery, Message, PeekOptions, PeekedMessage, SettleFuture, v1,
+    CallError, Consumer, ConsumerOptions, Delivery, Message, PeekOptions, SettleFuture, StoredMessage, v1,
 };
-use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -78,10 +77,8 @@ pub(crate) async fn run(args: ConsumeArgs, output: Output) -> Result<(), Failure
     if args.no_ack {
         return signals.cancel_on_signal(peek_messages(&args, &signals, output)).await.unwrap_or(Ok(()));
     }
-    // Do not lease more than `--count` messages. Other consumers should get the rest, with no attempt used up.
-    let count_max = args.count.and_then(|n| u32::try_from(n).ok()).unwrap_or(u32::MAX).max(1);
     let options = ConsumerOptions {
-        credit: args.credit.min(count_max),
+        credit: credit_for(args.credit, args.count),
         priority: args.priority,
         messages_max: args.count.unwrap_or_default(),
         ..ConsumerOptions::default()
@@ -106,6 +103,11 @@ pub(crate) async fn run(args: ConsumeArgs, output: Output) -> Result<(), Failure
     }
 }
 
+/// Limits `--credit` to `--count`. Other consumers should get the remaining messages, with no attempt used up.
+pub(super) fn credit_for(credit: u32, count: Option<u64>) -> u32 {
+    count.and_then(|count| u32::try_from(count).ok()).map_or(credit, |count| credit.min(count.max(1)))
+}
+
 /// Prints ready messages without leasing them, and polls for new ones.
 async fn peek_messages(args: &ConsumeArgs, signals: &Signals, output: Output) -> Result<(), Failure> {
     let (mut remaining, mut last_printed) = (args.count.unwrap_or(u64::MAX), Instant::now());
@@ -119,7 +121,8 @@ async fn peek_messages(args: &ConsumeArgs, signals: &Signals, output: Output) ->
             // The shards take turns, so that a busy shard does not hide the others.
             for printed in 1..=PAGE_MESSAGES_MAX {
                 let Some(peeked) = peeker.next().await? else { break };
-                print(args, &PrintableMessage::peeked(&peeked), output)?;
+                let next_attempt = peeked.attempts.saturating_add(1);
+                print(args, &peeked.topic, &peeked.stored, peeked.position, next_attempt, output)?;
                 (remaining, last_printed) = (remaining - 1, Instant::now());
                 if remaining == 0 || signals.received() {
                     return Ok(());
@@ -157,16 +160,15 @@ async fn consume_messages(
     // This loop does not yield while messages are ready.
     while !signals.received() && args.count.is_none_or(|count| *printed < count) {
         let next = match args.idle {
-            Some(idle) => match timeout(idle, consumer.next()).await {
-                Ok(next) => next,
-                Err(_) => return Ok(()),
-            },
+            Some(idle) => timeout(idle, consumer.next()).await.unwrap_or(None),
             None => consumer.next().await,
         };
-        let Some(delivery) = next else { return Ok(()) };
-        let delivery = delivery?;
+        let Some(delivery) = next.transpose()? else { return Ok(()) };
+        let Delivery { offset, timestamp, position, attempt, .. } = delivery;
+        let stored =
+            StoredMessage { offset, shard: delivery.shard(), timestamp, message: delivery.message.clone() };
         // If the output is closed, as by `head`, the reader has not seen this message.
-        print(args, &PrintableMessage::delivered(&delivery), output)
+        print(args, &delivery.topic, &stored, position, attempt, output)
             .inspect_err(|_| drop(delivery.release()))?;
         *printed += 1;
         if let Some(content) = &args.reply_with {
@@ -186,65 +188,33 @@ async fn consume_messages(
 /// Replies to a request. A refusal, for example because the requester has disconnected, is only reported as a note.
 async fn reply(delivery: &Delivery, content: &str, output: Output) -> Result<(), Failure> {
     match delivery.reply(Message::new(content.to_owned())).await {
-        Ok(()) => Ok(()),
         Err(CallError::Refused(refusal)) => {
             output.note(format!("cannot reply to {}@{}: {refusal}", delivery.topic, delivery.offset));
             Ok(())
         }
-        Err(error) => Err(error.into()),
+        result => Ok(result?),
     }
 }
 
-/// A delivered or peeked message, ready to print.
-struct PrintableMessage<'a> {
-    topic: &'a str,
-    offset: u64,
-    timestamp_ms: u64,
-    message: &'a Message,
+/// Prints a delivered or peeked message.
+fn print(
+    args: &ConsumeArgs,
+    topic: &str,
+    stored: &StoredMessage,
     position: u64,
-    /// The attempt of this delivery. For a peeked message, the number of the next attempt.
     attempt: u32,
-    shard: u32,
-}
-
-impl<'a> PrintableMessage<'a> {
-    fn delivered(delivery: &'a Delivery) -> Self {
-        Self {
-            topic: &delivery.topic,
-            offset: delivery.offset,
-            timestamp_ms: delivery.timestamp.get(),
-            message: &delivery.message,
-            position: delivery.position,
-            attempt: delivery.attempt,
-            shard: delivery.shard(),
-        }
-    }
-
-    fn peeked(peeked: &'a PeekedMessage) -> Self {
-        Self {
-            topic: &peeked.topic,
-            offset: peeked.stored.offset,
-            timestamp_ms: peeked.stored.timestamp.get(),
-            message: &peeked.stored.message,
-            position: peeked.position,
-            attempt: peeked.attempts.saturating_add(1),
-            shard: peeked.stored.shard,
-        }
-    }
-}
-
-fn print(args: &ConsumeArgs, printable: &PrintableMessage<'_>, output: Output) -> Result<(), Failure> {
-    let PrintableMessage { topic, offset, timestamp_ms, message, position, attempt, shard } = *printable;
+    output: Output,
+) -> Result<(), Failure> {
     if output.is_json() {
-        let mut document = message_document(topic, offset, timestamp_ms, message);
-        document.insert("position".to_owned(), position.into());
-        document.insert("attempt".to_owned(), attempt.into());
-        document.insert("shard".to_owned(), shard.into());
-        return output.document(&Value::Object(document));
+        let mut document = message_document(topic, stored);
+        document["position"] = position.into();
+        document["attempt"] = attempt.into();
+        document["shard"] = stored.shard.into();
+        return output.document(&document);
     }
     if args.raw {
-        return output.bytes(&raw_line(message));
+        return output.bytes(&raw_line(&stored.message));
     }
     let attempt_suffix = if attempt > 1 { format!("  (attempt {attempt})") } else { String::new() };
-    output.line(format!("{}{attempt_suffix}", message_line(topic, offset, message)))
+    output.line(format!("{}{attempt_suffix}", message_line(topic, stored.offset, &stored.message)))
 }

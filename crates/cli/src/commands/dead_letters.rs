@@ -72,7 +72,7 @@ struct Selection {
     #[arg(long)]
     topic: Option<String>,
     /// Only messages whose subject matches this filter.
-    #[arg(long, value_name = "FILTER", value_parser = parse_filter)]
+    #[arg(long, value_name = "FILTER", value_parser = Filter::parse)]
     subject: Option<Filter>,
     /// At most N messages, oldest first.
     #[arg(long, value_name = "N")]
@@ -92,10 +92,6 @@ fn parse_range(text: &str) -> Result<(u64, u64), String> {
         (first, last) if first <= last => Ok((first, last)),
         (first, last) => Err(format!("the range {first}-{last} ends before it begins")),
     }
-}
-
-fn parse_filter(text: &str) -> Result<Filter, String> {
-    Filter::parse(text).map_err(|error| error.to_string())
 }
 
 impl Selection {
@@ -155,10 +151,8 @@ fn print_dead_letter(shard: Option<u32>, dead_letter: &PeekedMessage, output: Ou
     let Some((reason, dead_lettered_at)) = dead_letter_cause(dead_letter) else { return Ok(()) };
     let shard_prefix = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
     let (number, topic, offset) = (dead_letter.position, &dead_letter.topic, dead_letter.stored.offset);
-    let text = format!(
-        "{shard_prefix}{number}  {topic}@{offset}  {reason} at {}",
-        time::format_millis(dead_lettered_at.get())
-    );
+    let time = time::format_millis(dead_lettered_at.get());
+    let text = format!("{shard_prefix}{number}  {topic}@{offset}  {reason} at {time}");
     let document = json!({
         "shard": shard.unwrap_or_default(),
         "number": number,
@@ -225,11 +219,10 @@ pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Fai
     let action = if args.to_origin { Action::RedriveToOrigin } else { Action::Redrive };
     let result = apply_to_selection(&args.selection, action, output).await?;
     let Some(RedriveResult { messages, is_full }) = result else { return Ok(()) };
+    let amount = counted(messages, "dead letter");
     let mut text = match args.to_origin {
-        false => format!("requeued {} in {name}", counted(messages, "dead letter")),
-        true => {
-            format!("returned {} from {name} to the original subscriptions", counted(messages, "dead letter"))
-        }
+        false => format!("requeued {amount} in {name}"),
+        true => format!("returned {amount} from {name} to the original subscriptions"),
     };
     if is_full {
         text += "; the rest did not fit because a backlog is full: retry after consumers have settled some messages";

@@ -20,12 +20,8 @@ const RESPONSE_BYTES_MAX: u64 = 4096;
 #[command(after_help = EXAMPLES)]
 pub(crate) struct HealthArgs {
     /// URL of the health endpoint.
-    #[arg(
-        long,
-        value_name = "URL",
-        env = "QUORATE_HEALTH_URL",
-        default_value = "http://127.0.0.1:7431/readyz"
-    )]
+    #[arg(long, value_name = "URL", env = "QUORATE_HEALTH_URL")]
+    #[arg(default_value = "http://127.0.0.1:7431/readyz")]
     url: String,
     /// How long to wait for a response.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = humantime::parse_duration)]

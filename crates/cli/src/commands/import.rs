@@ -88,7 +88,7 @@ pub(crate) async fn run(args: ImportArgs, output: Output) -> Result<(), Failure>
         }
         let message =
             json_line::decode(&line).map_err(|e| bad_line(&args, line_number, std::io::Error::other(e)))?;
-        importer.send(&args.topic, line_number, (line, message)).await?;
+        importer.send(line_number, line, message).await?;
         spinner.set_message(format!("{} stored", importer.stored));
     }
     importer.confirm_all().await?;
@@ -125,13 +125,12 @@ async fn next_line(input: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<O
 }
 
 /// Publishes each line to its shard, with the next sequence number of that shard.
-struct Importer {
+struct Importer<'a> {
+    args: &'a ImportArgs,
     client: Client,
     /// The shard of the topic, or `None` if the topic is spread over all shards.
     home_shard: Option<u32>,
     shards: Shards,
-    producer_name: String,
-    options: ProducerOptions,
     /// The producer of each shard, and the sequence number of the next line on that shard.
     producers: BTreeMap<u32, (Producer, u64)>,
     unconfirmed: VecDeque<PendingLine>,
@@ -142,7 +141,6 @@ struct Importer {
     duplicates: u64,
     /// The remainder file, which is created at the first refusal.
     remainder: Option<RemainderFile>,
-    remainder_path: PathBuf,
 }
 
 /// A line that was sent and is not confirmed yet.
@@ -153,8 +151,8 @@ struct PendingLine {
     confirmation: Sequenced<Confirmation>,
 }
 
-impl Importer {
-    async fn connect(args: &ImportArgs) -> Result<Self, Failure> {
+impl<'a> Importer<'a> {
+    async fn connect(args: &'a ImportArgs) -> Result<Self, Failure> {
         let client = connect(&args.client).await?;
         let shards = client.shards().await?;
         let home_shard = shards.home_shard(&args.topic);
@@ -162,29 +160,21 @@ impl Importer {
         let description = home_client.describe_topic(&args.topic).await?;
         let config = description.topic.and_then(|topic| topic.config).unwrap_or_default();
         let home_shard = (!config.spread_by_key || !shards.is_sharded()).then_some(home_shard);
-        let (timeout, expiry) = (args.client.timeout, args.expiry);
         Ok(Self {
+            args,
             client,
             home_shard,
             shards,
-            producer_name: args.producer.clone(),
-            options: ProducerOptions { timeout, expiry, ..ProducerOptions::default() },
             producers: BTreeMap::new(),
             unconfirmed: VecDeque::new(),
             unconfirmed_bytes: 0,
             stored: 0,
             duplicates: 0,
             remainder: None,
-            remainder_path: remainder_path(args),
         })
     }
 
-    async fn send(
-        &mut self,
-        topic: &str,
-        line_number: u64,
-        (line, message): (Vec<u8>, Message),
-    ) -> Result<(), Failure> {
+    async fn send(&mut self, line_number: u64, line: Vec<u8>, message: Message) -> Result<(), Failure> {
         // A message without a key is placed by its line number, so that a repeated import chooses the same shard.
         let by_line_number =
             || u32::try_from(line_number % u64::from(self.shards.count())).unwrap_or_default();
@@ -195,8 +185,9 @@ impl Importer {
         if !self.producers.contains_key(&shard) {
             let client =
                 if self.shards.is_sharded() { self.client.on_shard(shard) } else { self.client.clone() };
-            let producer = client.producer(&self.producer_name, self.options.clone()).await?;
-            self.producers.insert(shard, (producer, 1));
+            let (timeout, expiry) = (self.args.client.timeout, self.args.expiry);
+            let options = ProducerOptions { timeout, expiry, ..ProducerOptions::default() };
+            self.producers.insert(shard, (client.producer(&self.args.producer, options).await?, 1));
         }
         let is_new = self.producers.get(&shard).is_some_and(|(p, next)| *next > p.last_sequence());
         if is_new {
@@ -211,7 +202,7 @@ impl Importer {
             }
         }
         if let Some((producer, next)) = self.producers.get_mut(&shard) {
-            let confirmation = producer.send_at(*next, topic, [message]).await?;
+            let confirmation = producer.send_at(*next, &self.args.topic, [message]).await?;
             *next += 1;
             self.unconfirmed_bytes += line.len();
             self.unconfirmed.push_back(PendingLine { line, is_new, confirmation });
@@ -240,7 +231,7 @@ impl Importer {
             Err(PublishError::Refused(refusal)) if !refusal.reason.ends_session() => {
                 let remainder = match self.remainder.take() {
                     Some(remainder) => remainder,
-                    None => RemainderFile::create(self.remainder_path.clone(), refusal).await?,
+                    None => RemainderFile::create(remainder_path(self.args), refusal).await?,
                 };
                 self.remainder.insert(remainder).add(&line).await?;
             }

@@ -94,12 +94,10 @@ pub(super) async fn peek(args: PeekArgs, output: Output) -> Result<(), Failure> 
 }
 
 fn peeked_document(peeked: &PeekedMessage) -> Value {
-    let stored = &peeked.stored;
-    let mut document =
-        message_document(&peeked.topic, stored.offset, stored.timestamp.get(), &stored.message);
-    document.insert("shard".to_owned(), stored.shard.into());
-    document.insert("status".to_owned(), status_document(peeked.position, peeked.attempts, &peeked.state));
-    Value::Object(document)
+    let mut document = message_document(&peeked.topic, &peeked.stored);
+    document["shard"] = peeked.stored.shard.into();
+    document["status"] = status_document(peeked.position, peeked.attempts, &peeked.state);
+    document
 }
 
 pub(super) async fn trace(args: TraceArgs, output: Output) -> Result<(), Failure> {
@@ -123,8 +121,8 @@ fn trace_lines(topic: &str, offset: u64, trace: &MessageTrace) -> Vec<String> {
         0 => "history        complete".to_owned(),
         since => format!("history        only since {}", time::format_millis(since)),
     });
-    lines
-        .extend(trace.routes.iter().map(|route| format!("{:<14} {}", route.subscription, route_text(route))));
+    let route_line = |route: &TraceRoute| format!("{:<14} {}", route.subscription, route_text(route));
+    lines.extend(trace.routes.iter().map(route_line));
     lines
 }
 
@@ -158,17 +156,11 @@ fn route_text(route: &TraceRoute) -> String {
 
 /// Describes how and when a message left a subscription.
 fn finish_text(record: &v1::FinishRecord) -> String {
+    let v1::FinishRecord { reason, dead_letter_topic: topic, dead_letter_offset: offset, .. } = record;
     let outcome = match record.outcome() {
-        v1::FinishOutcome::DeadLettered if record.dead_letter_topic.is_empty() => {
-            format!("dead-lettered ({})", record.reason)
-        }
-        v1::FinishOutcome::DeadLettered => {
-            format!(
-                "dead-lettered ({}) to {}@{}",
-                record.reason, record.dead_letter_topic, record.dead_letter_offset
-            )
-        }
-        v1::FinishOutcome::Dropped => format!("dropped ({})", record.reason),
+        v1::FinishOutcome::DeadLettered if topic.is_empty() => format!("dead-lettered ({reason})"),
+        v1::FinishOutcome::DeadLettered => format!("dead-lettered ({reason}) to {topic}@{offset}"),
+        v1::FinishOutcome::Dropped => format!("dropped ({reason})"),
         outcome => finish_name(outcome).to_owned(),
     };
     let consumer =
@@ -204,19 +196,14 @@ fn finish_document(record: &v1::FinishRecord) -> Value {
 }
 
 fn trace_document(topic: &str, offset: u64, trace: &MessageTrace) -> Value {
-    let message = trace.message.as_ref().map(|stored| {
-        Value::Object(message_document(topic, stored.offset, stored.timestamp.get(), &stored.message))
-    });
+    let status =
+        |(position, attempts, state): &(u64, u32, PeekedState)| status_document(*position, *attempts, state);
     let routes = trace.routes.iter().map(|route| {
-        let statuses = route
-            .statuses
-            .iter()
-            .map(|(position, attempts, state)| status_document(*position, *attempts, state));
         json!({
             "subscription": route.subscription,
             "filters": route.filters,
             "outcome": outcome_name(route.outcome),
-            "statuses": statuses.collect::<Vec<_>>(),
+            "statuses": route.statuses.iter().map(status).collect::<Vec<_>>(),
             "ahead": route.backfill_pending,
             "ended": route.history.iter().map(finish_document).collect::<Vec<_>>(),
         })
@@ -224,7 +211,7 @@ fn trace_document(topic: &str, offset: u64, trace: &MessageTrace) -> Value {
     json!({
         "topic": topic,
         "offset": offset,
-        "message": message,
+        "message": trace.message.as_ref().map(|stored| message_document(topic, stored)),
         "group": trace.group,
         "index": Some(trace.index).filter(|_| trace.message.is_some()),
         "remembers_since_ms": trace.history_since.get(),
@@ -273,11 +260,8 @@ fn state_text(attempts: u32, state: &PeekedState) -> String {
             format!("leased to {consumer}{node} until {}", time::format_millis(until.get()))
         }
         PeekedState::Dead { reason, dead_lettered_at, until } => {
-            format!(
-                "{reason} at {}, retained until {}",
-                time::format_millis(dead_lettered_at.get()),
-                time::format_millis(until.get())
-            )
+            let [at, until] = [dead_lettered_at, until].map(|at| time::format_millis(at.get()));
+            format!("{reason} at {at}, retained until {until}")
         }
         PeekedState::Unknown => "in a state unknown to this version of quorate".to_owned(),
     };

@@ -3,6 +3,7 @@
 //! Each message is published and acked in one commit. A message that the topic refuses is *held*: it stays leased until
 //! the command ends, so that the command does not receive it repeatedly.
 
+use super::consume::credit_for;
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
@@ -57,14 +58,6 @@ pub(crate) struct MoveArgs {
     client: ClientArgs,
 }
 
-impl MoveArgs {
-    /// Returns the maximum number of messages in progress.
-    fn in_flight_max(&self) -> u32 {
-        let count_max = self.count.and_then(|n| u32::try_from(n).ok()).unwrap_or(u32::MAX).max(1);
-        self.credit.min(count_max)
-    }
-}
-
 /// The outcomes of the messages that were received.
 #[derive(Debug, Default, Serialize)]
 struct MoveStats {
@@ -104,7 +97,8 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
     let signals = Signals::catch()?;
     let attach = async {
         let client = connect(&args.client).await?;
-        let options = ConsumerOptions { credit: args.in_flight_max(), ..ConsumerOptions::default() };
+        let options =
+            ConsumerOptions { credit: credit_for(args.credit, args.count), ..ConsumerOptions::default() };
         Ok::<_, Failure>((client.consume(&args.subscription, options).await?, client))
     };
     let Some((mut consumer, client)) = signals.cancel_on_signal(attach).await.transpose()? else {
@@ -121,13 +115,12 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
     stats.held.values().flat_map(BTreeMap::values).for_each(|delivery| drop(delivery.release()));
     consumer.close().await;
     result?;
-    let MoveStats { moved: count, stale, unknown, refused, refusal, .. } = &stats;
-    output.result(
-        format!(
-            "moved {}; {refused} refused, {stale} redelivered before the commit, {unknown} with unknown outcome", counted(*count, "message")
-        ),
-        &stats,
-    )?;
+    let MoveStats { moved, stale, unknown, refused, refusal, .. } = &stats;
+    let moved = counted(*moved, "message");
+    let text = format!(
+        "moved {moved}; {refused} refused, {stale} redelivered before the commit, {unknown} with unknown outcome"
+    );
+    output.result(text, &stats)?;
     let Some(refusal) = refusal else { return Ok(()) };
     let held_max = Limits::default().credit_max;
     let stopped_early = match stats.held.keys().any(|shard| stats.held_count(*shard) >= held_max) {
@@ -170,20 +163,14 @@ async fn move_messages(
                 }
             }
             next = consumer.next(), if may_take => {
-                let Some(delivery) = next else { return Ok(()) };
-                let delivery = delivery?;
+                let Some(delivery) = next.transpose()? else { return Ok(()) };
                 accepted_count += 1;
                 idle_since = Instant::now();
                 let message = strip_dead_letter_headers(&delivery.message, &args.topic);
                 let commit = Commit::new().ack(&delivery).publish(&args.topic, message).must_store();
                 let sent = publisher.send_commit(commit).await;
-                committing.push(async move {
-                    let outcome = match sent {
-                        Ok(confirmation) => confirmation.await,
-                        Err(error) => Err(error),
-                    };
-                    (delivery, outcome)
-                });
+                let outcome = async move { sent?.await };
+                committing.push(async move { (delivery, outcome.await) });
             }
             () = sleep_until(idle_since + args.idle.unwrap_or_default()),
                 if args.idle.is_some() && committing.is_empty() => return Ok(()),

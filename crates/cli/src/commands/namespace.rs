@@ -3,8 +3,8 @@
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
-use crate::output::Output;
-use clap::{Args, Subcommand};
+use crate::output::{Column, Output};
+use clap::Subcommand;
 use quorate_client::v1;
 use serde_json::{Value, json};
 
@@ -18,15 +18,9 @@ Examples:
   quorate namespace create clicks --shards 4      four replicated logs, led by different nodes
   quorate namespace list";
 
-#[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct NamespaceArgs {
-    #[command(subcommand)]
-    command: NamespaceCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum NamespaceCommand {
+#[command(after_help = EXAMPLES)]
+pub(crate) enum NamespaceCommand {
     /// Create a namespace.
     ///
     /// Does nothing if the namespace already exists with the same settings.
@@ -43,10 +37,7 @@ enum NamespaceCommand {
         client: ClientArgs,
     },
     /// List all namespaces.
-    List {
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    List(ClientArgs),
     /// Delete a namespace that is empty or whose restore failed.
     Delete {
         /// Name of the namespace.
@@ -56,23 +47,14 @@ enum NamespaceCommand {
     },
 }
 
-pub(crate) async fn run(args: NamespaceArgs, output: Output) -> Result<(), Failure> {
-    match args.command {
+pub(crate) async fn run(command: NamespaceCommand, output: Output) -> Result<(), Failure> {
+    match command {
         NamespaceCommand::Create { name, shards, client } => {
             let namespace = connect(&client).await?.create_namespace(&name, shards).await?;
             output.result(format!("namespace {name} is ready"), &document(&namespace))
         }
-        NamespaceCommand::List { client } => {
-            let namespaces = connect(&client).await?.namespaces().await?;
-            let row = |n: &v1::Namespace| {
-                vec![n.name.clone(), n.groups.len().to_string(), format_groups(n), state_name(n).to_owned()]
-            };
-            let documents: Vec<Value> = namespaces.iter().map(document).collect();
-            output.table(
-                &["NAMESPACE", "SHARDS", "GROUPS", "STATE"],
-                namespaces.iter().map(row).collect(),
-                &documents,
-            )
+        NamespaceCommand::List(client) => {
+            output.list(&connect(&client).await?.namespaces().await?, COLUMNS, document)
         }
         NamespaceCommand::Delete { name, client } => {
             connect(&client).await?.delete_namespace(&name).await?;
@@ -85,9 +67,12 @@ fn state_name(namespace: &v1::Namespace) -> &'static str {
     if namespace.restoring { "restoring" } else { "open" }
 }
 
-fn format_groups(namespace: &v1::Namespace) -> String {
-    namespace.groups.iter().map(u64::to_string).collect::<Vec<_>>().join(",")
-}
+const COLUMNS: &[Column<v1::Namespace>] = &[
+    ("NAMESPACE", |namespace| namespace.name.clone()),
+    ("SHARDS", |namespace| namespace.groups.len().to_string()),
+    ("GROUPS", |namespace| namespace.groups.iter().map(u64::to_string).collect::<Vec<_>>().join(",")),
+    ("STATE", |namespace| state_name(namespace).to_owned()),
+];
 
 fn document(namespace: &v1::Namespace) -> Value {
     json!({ "namespace": namespace.name, "id": namespace.id, "groups": namespace.groups, "state": state_name(namespace) })

@@ -4,8 +4,8 @@ use super::time;
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
-use crate::output::Output;
-use clap::{Args, Subcommand};
+use crate::output::{Column, Output};
+use clap::Subcommand;
 use quorate_client::v1;
 use serde_json::{Value, json};
 
@@ -18,20 +18,11 @@ Examples:
   quorate producer show ingest --output json
   quorate producer delete ingest";
 
-#[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct ProducerArgs {
-    #[command(subcommand)]
-    command: ProducerCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum ProducerCommand {
+#[command(after_help = EXAMPLES)]
+pub(crate) enum ProducerCommand {
     /// List the producers of the namespace.
-    List {
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    List(ClientArgs),
     /// Show a producer's last sequence number and expiry time.
     Show {
         /// Name of the producer.
@@ -50,21 +41,16 @@ enum ProducerCommand {
     },
 }
 
-pub(crate) async fn run(args: ProducerArgs, output: Output) -> Result<(), Failure> {
-    match args.command {
-        ProducerCommand::List { client } => {
-            let producers = connect(&client).await?.producers().await?;
-            let header = ["PRODUCER", "LAST SEQUENCE", "EPOCH", "LAST SEEN", "EXPIRES", "GROUP"];
-            let documents: Vec<Value> = producers.iter().map(document).collect();
-            output.table(&header, producers.iter().map(row).collect(), &documents)
+pub(crate) async fn run(command: ProducerCommand, output: Output) -> Result<(), Failure> {
+    match command {
+        ProducerCommand::List(client) => {
+            output.list(&connect(&client).await?.producers().await?, COLUMNS, document)
         }
         ProducerCommand::Show { producer, client } => {
             let producer = connect(&client).await?.describe_producer(&producer).await?;
-            let [name, last_sequence, epoch, last_seen, expires, group] = fields(&producer);
-            let text = format!(
-                "producer          {name}\nlast sequence     {last_sequence}\nepoch             {epoch}\nlast seen         {last_seen}\nexpires           {expires}\ngroup             {group}"
-            );
-            output.result(text, &document(&producer))
+            let lines =
+                COLUMNS.iter().map(|(name, cell)| format!("{:<18}{}", name.to_lowercase(), cell(&producer)));
+            output.result(lines.collect::<Vec<_>>().join("\n"), &document(&producer))
         }
         ProducerCommand::Delete { producer, client } => {
             connect(&client).await?.delete_producer(&producer).await?;
@@ -73,20 +59,15 @@ pub(crate) async fn run(args: ProducerArgs, output: Output) -> Result<(), Failur
     }
 }
 
-fn row(producer: &v1::Producer) -> Vec<String> {
-    fields(producer).into()
-}
-
-fn fields(producer: &v1::Producer) -> [String; 6] {
-    [
-        producer.name.clone(),
-        producer.last_sequence.to_string(),
-        producer.epoch.to_string(),
-        time::format_seconds(producer.last_seen_ms),
-        time::format_seconds(producer.last_seen_ms.saturating_add(producer.timeout_ms)),
-        producer.group.to_string(),
-    ]
-}
+/// The columns of `list`, which are also the lines of `show`.
+const COLUMNS: &[Column<v1::Producer>] = &[
+    ("PRODUCER", |producer| producer.name.clone()),
+    ("LAST SEQUENCE", |producer| producer.last_sequence.to_string()),
+    ("EPOCH", |producer| producer.epoch.to_string()),
+    ("LAST SEEN", |producer| time::format_seconds(producer.last_seen_ms)),
+    ("EXPIRES", |producer| time::format_seconds(producer.last_seen_ms.saturating_add(producer.timeout_ms))),
+    ("GROUP", |producer| producer.group.to_string()),
+];
 
 fn document(producer: &v1::Producer) -> Value {
     json!({

@@ -1,9 +1,9 @@
 //! `quorate profile`: lists the saved connection settings.
 
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Output, table};
 use crate::profiles::{Profile, Profiles};
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use serde_json::json;
 
 const EXAMPLES: &str = "\
@@ -24,21 +24,14 @@ Examples:
   quorate topic list --profile prod
   export QUORATE_PROFILE=prod";
 
-#[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct ProfileArgs {
-    #[command(subcommand)]
-    command: ProfileCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum ProfileCommand {
+#[command(after_help = EXAMPLES)]
+pub(crate) enum ProfileCommand {
     /// List the profiles in the profiles file.
     List,
 }
 
-pub(crate) fn run(args: &ProfileArgs, output: Output) -> Result<(), Failure> {
-    let ProfileCommand::List = args.command;
+pub(crate) fn list(output: Output) -> Result<(), Failure> {
     let Profiles { path, by_name } = Profiles::load()?;
     if by_name.is_empty() && !output.is_json() {
         return output.text(format!("no profiles in {}; see `quorate profile --help`", path.display()));
@@ -46,7 +39,7 @@ pub(crate) fn run(args: &ProfileArgs, output: Output) -> Result<(), Failure> {
     let rows = by_name.iter().map(|(name, profile)| row(name, profile)).collect();
     let documents: Vec<_> =
         by_name.iter().map(|(name, profile)| json!({ "profile": name, "settings": profile })).collect();
-    output.table(&["PROFILE", "NODES", "NAMESPACE", "TLS", "LOGIN"], rows, &documents)
+    output.result(table(&["PROFILE", "NODES", "NAMESPACE", "TLS", "LOGIN"], rows), &documents)
 }
 
 fn row(name: &str, profile: &Profile) -> Vec<String> {

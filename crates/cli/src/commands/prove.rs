@@ -104,14 +104,10 @@ async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     let spinner = output.spinner("starting three nodes");
     let mut cluster = TempCluster::start(3, args.dir.as_deref(), NODE_ARGUMENTS).await?;
     spinner.finish_and_clear();
-    let directory = cluster.directory().to_owned();
+    let directory = cluster.directory.path().to_owned();
     let options = args.options(Some(&directory), seed);
-    let trial = Trial::new(
-        options,
-        ClusterTarget::without_auth(cluster.processes.addresses()),
-        OsEntropy.next_u64(),
-        output,
-    );
+    let target = ClusterTarget::without_auth(cluster.processes.addresses());
+    let trial = Trial::new(options, target, output);
     let nemesis = Nemesis::new(&mut cluster.processes, seed, &directory)?;
     let report = trial.run(Some(nemesis)).await;
     let keep = args.keep || !report.as_ref().is_ok_and(|r| r.passed);
@@ -129,12 +125,7 @@ async fn audit(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     // An audit needs no files. The container image has no writable temporary directory.
     let directory = tempfile::Builder::new().prefix("quorate-prove-").tempdir().ok();
     let options = args.options(directory.as_ref().map(tempfile::TempDir::path), OsEntropy.next_u64());
-    let trial = Trial::new(
-        options,
-        ClusterTarget::new(args.nodes.clone(), &args.access)?,
-        OsEntropy.next_u64(),
-        output,
-    );
+    let trial = Trial::new(options, ClusterTarget::new(args.nodes.clone(), &args.access)?, output);
     let report = trial.run(None).await?;
     if !args.keep && report.passed {
         trial.clean_up().await?;

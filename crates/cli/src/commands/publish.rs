@@ -5,13 +5,14 @@ use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
 use crate::message_text::parse_header;
-use crate::output::Output;
+use crate::output::{Output, counted};
 use crate::suggest::closest;
 use bytes::Bytes;
 use clap::Args;
+use futures::future::Either;
 use quorate_client::{
-    Client, Confirmation, Message, OsEntropy, Producer, ProducerOptions, PublishError, Publisher,
-    PublisherOptions, Receipt, Sequenced, TraceParent,
+    Client, Message, OsEntropy, Producer, ProducerOptions, PublishError, Publisher, PublisherOptions,
+    Receipt, TraceParent,
 };
 use quorate_types::{Entropy, Millis};
 use serde_json::json;
@@ -171,41 +172,35 @@ enum Sender {
     Producer(Producer, u64),
 }
 
-/// The pending confirmation of a message that was sent.
-enum PendingConfirm {
-    Message(Confirmation),
-    Numbered(Sequenced<Confirmation>),
-}
+/// The sequence number (for a producer) and the receipt of a confirmed message.
+///
+/// The receipt is `None` for a duplicate whose original result the cluster no longer stores.
+type Confirmed = (Option<u64>, Option<Receipt>);
 
 impl Sender {
-    async fn send(&mut self, topic: &str, message: Message) -> Result<PendingConfirm, Failure> {
-        match self {
-            Self::Anonymous(publisher) => Ok(PendingConfirm::Message(publisher.send(topic, message).await?)),
+    /// Sends a message, and returns a future that waits for its confirmation.
+    async fn send(
+        &mut self,
+        topic: &str,
+        message: Message,
+    ) -> Result<impl Future<Output = Result<Confirmed, PublishError>> + use<>, Failure> {
+        Ok(match self {
+            Self::Anonymous(publisher) => {
+                let sent = publisher.send(topic, message).await?;
+                Either::Left(async move { sent.await.map(|receipt| (None, Some(receipt))) })
+            }
             Self::Producer(producer, next) => {
                 let sent = producer.send_at(*next, topic, [message]).await?;
                 *next += 1;
-                Ok(PendingConfirm::Numbered(sent))
+                let sequence = Some(sent.sequence());
+                Either::Right(async move {
+                    match sent.await {
+                        Err(PublishError::Duplicate) => Ok((sequence, None)),
+                        result => result.map(|receipt| (sequence, Some(receipt))),
+                    }
+                })
             }
-        }
-    }
-}
-
-impl PendingConfirm {
-    /// Waits for the confirmation. Returns the sequence number (for a producer) and the receipt.
-    ///
-    /// The receipt is `None` for a duplicate whose original result the cluster no longer stores.
-    async fn wait(self) -> Result<(Option<u64>, Option<Receipt>), Failure> {
-        match self {
-            Self::Message(confirmation) => Ok((None, Some(confirmation.await?))),
-            Self::Numbered(sent) => {
-                let sequence = sent.sequence();
-                match sent.await {
-                    Ok(receipt) => Ok((Some(sequence), Some(receipt))),
-                    Err(PublishError::Duplicate) => Ok((Some(sequence), None)),
-                    Err(error) => Err(error.into()),
-                }
-            }
-        }
+        })
     }
 }
 
@@ -217,21 +212,21 @@ async fn publish_one(
 ) -> Result<(), Failure> {
     let topic = &args.topic;
     let sent = args.publisher(client).await?.send(topic, args.message(payload)).await?;
-    let (sequence, receipt) = sent.wait().await?;
+    let (sequence, receipt) = sent.await?;
     let Some(receipt) = receipt else {
         let text = "duplicate: this sequence number was already published; the message was not stored again";
         return output.result(text, &json!({ "topic": topic, "sequence": sequence, "duplicate": true }));
     };
-    let (location, outcome) = (format!("{topic}@{}", receipt.offset), outcome(&receipt));
-    let text = match outcome {
-        "duplicate" => format!("duplicate: already stored at {location}; the message was not stored again"),
-        "discarded" => {
-            format!(
-                "discarded: no subscription matched, and topic {topic} has no retention (offset {})",
-                receipt.offset
-            )
-        }
-        _ => format!("stored at {location}, {}", routing_text(&receipt)),
+    let (offset, location) = (receipt.offset, format!("{topic}@{}", receipt.offset));
+    let (outcome, text) = if receipt.duplicate {
+        ("duplicate", format!("duplicate: already stored at {location}; the message was not stored again"))
+    } else if receipt.discarded > 0 {
+        let reason = format!("no subscription matched, and topic {topic} has no retention");
+        ("discarded", format!("discarded: {reason} (offset {offset})"))
+    } else if receipt.routed == 0 {
+        ("stored", format!("stored at {location}, no subscription matched"))
+    } else {
+        ("stored", format!("stored at {location}, routed to {}", counted(receipt.routed, "subscription")))
     };
     let document = json!({
         "sequence": sequence,
@@ -261,35 +256,6 @@ async fn warn_of_typo(client: &Client, topic: &str, output: Output) {
     }
 }
 
-/// Returns the name of the outcome of a single publish.
-fn outcome(receipt: &Receipt) -> &'static str {
-    if receipt.duplicate {
-        "duplicate"
-    } else if receipt.discarded > 0 {
-        "discarded"
-    } else {
-        "stored"
-    }
-}
-
-fn routing_text(receipt: &Receipt) -> String {
-    match receipt.routed {
-        0 => "no subscription matched".to_owned(),
-        1 => "routed to 1 subscription".to_owned(),
-        n => format!("routed to {n} subscriptions"),
-    }
-}
-
-/// Formats the numbers of messages that were not stored, as a suffix of the summary.
-fn not_stored_text(duplicates: u64, discarded: u64) -> String {
-    let counts = [
-        (duplicates, "already published and not stored again"),
-        (discarded, "discarded: no subscription matched, and the topic has no retention"),
-    ];
-    let counts = counts.iter().filter(|(count, _)| *count > 0);
-    counts.map(|(count, label)| format!("; {count} {label}")).collect::<Vec<_>>().concat()
-}
-
 async fn publish_lines(
     args: &PublishArgs,
     client: &Client,
@@ -301,25 +267,10 @@ async fn publish_lines(
     let spinner = output.spinner("publishing");
     let mut lines = lines.split(b'\n');
     let mut unconfirmed = VecDeque::new();
-    let (mut stored_count, mut first_offset, mut last_offset) = (0_u64, None, None);
-    let (mut duplicates, mut discarded, mut last_sequence) = (0_u64, 0_u64, None);
-    let mut record_confirm = |(sequence, receipt): (Option<u64>, Option<Receipt>)| {
-        last_sequence = sequence;
-        let Some(receipt) = receipt else {
-            duplicates += 1;
-            return;
-        };
-        if receipt.duplicate {
-            duplicates += 1;
-        } else if receipt.discarded > 0 {
-            discarded += 1;
-            return;
-        } else {
-            stored_count += 1;
-        }
-        first_offset.get_or_insert(receipt.offset);
-        last_offset = Some(receipt.offset);
-        spinner.set_message(format!("{stored_count} confirmed"));
+    let mut totals = Totals::default();
+    let mut record_confirm = |confirmed| {
+        totals.add(confirmed);
+        spinner.set_message(format!("{} confirmed", totals.stored));
     };
     while let Some(line) = lines.next_segment().await.map_err(|e| unreadable(source, e))? {
         if !args.message_id.is_empty()
@@ -332,31 +283,68 @@ async fn publish_lines(
         if unconfirmed.len() > WINDOW_MESSAGES
             && let Some(oldest) = unconfirmed.pop_front()
         {
-            record_confirm(oldest.wait().await?);
+            record_confirm(oldest.await?);
         }
     }
     for confirmation in unconfirmed {
-        record_confirm(confirmation.wait().await?);
+        record_confirm(confirmation.await?);
     }
     spinner.finish_and_clear();
-    let topic = &args.topic;
-    let text = match (first_offset, last_offset) {
-        (Some(first_offset), Some(last_offset)) if stored_count > 0 => {
-            format!("{stored_count} messages stored, {topic}@{first_offset} to {topic}@{last_offset}")
+    totals.print(&args.topic, output)
+}
+
+/// The outcomes of the lines that have been confirmed.
+#[derive(Default)]
+struct Totals {
+    stored: u64,
+    duplicates: u64,
+    discarded: u64,
+    first_offset: Option<u64>,
+    last_offset: Option<u64>,
+    last_sequence: Option<u64>,
+}
+
+impl Totals {
+    fn add(&mut self, (sequence, receipt): Confirmed) {
+        self.last_sequence = sequence;
+        match receipt {
+            None => self.duplicates += 1,
+            Some(receipt) if !receipt.duplicate && receipt.discarded > 0 => self.discarded += 1,
+            Some(receipt) => {
+                self.duplicates += u64::from(receipt.duplicate);
+                self.stored += u64::from(!receipt.duplicate);
+                self.first_offset.get_or_insert(receipt.offset);
+                self.last_offset = Some(receipt.offset);
+            }
         }
-        _ if duplicates > 0 => "no new messages".to_owned(),
-        _ if discarded > 0 => "no messages stored".to_owned(),
-        _ => "nothing to publish".to_owned(),
-    };
-    let text = text + &not_stored_text(duplicates, discarded);
-    let document = json!({
-        "topic": topic,
-        "messages": stored_count,
-        "discarded": discarded,
-        "first_offset": first_offset,
-        "last_offset": last_offset,
-        "duplicates": duplicates,
-        "last_sequence": last_sequence,
-    });
-    output.result(text, &document)
+    }
+
+    fn print(self, topic: &str, output: Output) -> Result<(), Failure> {
+        let Self { stored, duplicates, discarded, first_offset, last_offset, last_sequence } = self;
+        let mut text = match (first_offset, last_offset) {
+            (Some(first_offset), Some(last_offset)) if stored > 0 => {
+                format!("{stored} messages stored, {topic}@{first_offset} to {topic}@{last_offset}")
+            }
+            _ if duplicates > 0 => "no new messages".to_owned(),
+            _ if discarded > 0 => "no messages stored".to_owned(),
+            _ => "nothing to publish".to_owned(),
+        };
+        if duplicates > 0 {
+            text += &format!("; {duplicates} already published and not stored again");
+        }
+        if discarded > 0 {
+            text +=
+                &format!("; {discarded} discarded: no subscription matched, and the topic has no retention");
+        }
+        let document = json!({
+            "topic": topic,
+            "messages": stored,
+            "discarded": discarded,
+            "first_offset": first_offset,
+            "last_offset": last_offset,
+            "duplicates": duplicates,
+            "last_sequence": last_sequence,
+        });
+        output.result(text, &document)
+    }
 }

@@ -3,7 +3,7 @@
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Column, Output};
 use clap::{Args, Subcommand};
 use quorate_client::v1::{self, quota::Scope};
 use serde_json::{Value, json};
@@ -18,15 +18,9 @@ Examples:
   quorate quota list
   quorate quota delete --of-namespace shop";
 
-#[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct QuotaArgs {
-    #[command(subcommand)]
-    command: QuotaCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum QuotaCommand {
+#[command(after_help = EXAMPLES)]
+pub(crate) enum QuotaCommand {
     /// Create or replace a quota.
     Set {
         #[command(flatten)]
@@ -44,10 +38,7 @@ enum QuotaCommand {
         client: ClientArgs,
     },
     /// List all quotas.
-    List {
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    List(ClientArgs),
     /// Delete a quota.
     Delete {
         #[command(flatten)]
@@ -60,7 +51,7 @@ enum QuotaCommand {
 /// The namespace or user that a quota applies to.
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
-struct QuotaTarget {
+pub(crate) struct QuotaTarget {
     /// Namespace that the quota applies to.
     #[arg(long, value_name = "NAME")]
     of_namespace: Option<String>,
@@ -75,26 +66,16 @@ impl QuotaTarget {
     }
 }
 
-pub(crate) async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> {
-    match args.command {
+pub(crate) async fn run(command: QuotaCommand, output: Output) -> Result<(), Failure> {
+    match command {
         QuotaCommand::Set { of, messages_per_second, bytes_per_second, streams_max, client } => {
             let quota =
                 v1::Quota { scope: of.into_scope(), messages_per_second, bytes_per_second, streams_max };
             connect(&client).await?.put_quota(quota.clone()).await?;
             output.result(format!("set the quota of {}", target_name(&quota)), &document(&quota))
         }
-        QuotaCommand::List { client } => {
-            let quotas = connect(&client).await?.quotas().await?;
-            let format_bound =
-                |bound: Option<u64>| bound.map_or_else(|| "-".to_owned(), |bound| bound.to_string());
-            let row = |quota: &v1::Quota| {
-                let streams = quota.streams_max.map(u64::from);
-                let bounds = [quota.messages_per_second, quota.bytes_per_second, streams];
-                std::iter::once(target_name(quota)).chain(bounds.map(format_bound)).collect()
-            };
-            let documents: Vec<Value> = quotas.iter().map(document).collect();
-            let header = ["APPLIES TO", "MESSAGES/S", "BYTES/S", "STREAMS"];
-            output.table(&header, quotas.iter().map(row).collect(), &documents)
+        QuotaCommand::List(client) => {
+            output.list(&connect(&client).await?.quotas().await?, COLUMNS, document)
         }
         QuotaCommand::Delete { of, client } => {
             let quota = v1::Quota { scope: of.into_scope(), ..Default::default() };
@@ -104,6 +85,17 @@ pub(crate) async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> 
             output.result(format!("{} now has no quota", target_name(&quota)), &document(&quota))
         }
     }
+}
+
+const COLUMNS: &[Column<v1::Quota>] = &[
+    ("APPLIES TO", target_name),
+    ("MESSAGES/S", |quota| format_bound(quota.messages_per_second)),
+    ("BYTES/S", |quota| format_bound(quota.bytes_per_second)),
+    ("STREAMS", |quota| format_bound(quota.streams_max.map(u64::from))),
+];
+
+fn format_bound(bound: Option<u64>) -> String {
+    bound.map_or_else(|| "-".to_owned(), |bound| bound.to_string())
 }
 
 fn target_name(quota: &v1::Quota) -> String {

@@ -9,7 +9,6 @@ use crate::output::Output;
 use clap::Args;
 use quorate_client::{ReadFrom, ReadOptions};
 use quorate_types::Millis;
-use serde_json::Value;
 
 const EXAMPLES: &str = "\
 Reading changes nothing and needs no subscription. A message that all subscriptions have settled can be read
@@ -57,23 +56,17 @@ pub(crate) struct ReadArgs {
 }
 
 pub(crate) async fn run(args: ReadArgs, output: Output) -> Result<(), Failure> {
-    let from = match (args.offset, args.time, args.last) {
-        (Some(offset), _, _) => ReadFrom::Offset(offset),
-        (_, Some(time), _) => ReadFrom::Time(time),
-        (_, _, Some(last)) => ReadFrom::Newest(last),
-        _ => ReadFrom::Oldest,
-    };
+    let from = args.offset.map(ReadFrom::Offset).or(args.time.map(ReadFrom::Time));
+    let from = from.or(args.last.map(ReadFrom::Newest)).unwrap_or(ReadFrom::Oldest);
     let key = args.key.map(Into::into);
     let options = ReadOptions { from, limit: args.limit, linearizable: args.linearizable, key };
     let client = connect(&args.client).await?;
     let mut reader = client.read(&args.topic, options);
-    while let Some(stored) = reader.next().await {
-        let stored = stored?;
+    while let Some(stored) = reader.next().await.transpose()? {
         if output.is_json() {
-            let mut document =
-                message_document(&args.topic, stored.offset, stored.timestamp.get(), &stored.message);
-            document.insert("shard".to_owned(), stored.shard.into());
-            output.document(&Value::Object(document))?;
+            let mut document = message_document(&args.topic, &stored);
+            document["shard"] = stored.shard.into();
+            output.document(&document)?;
         } else if args.raw {
             output.bytes(&raw_line(&stored.message))?;
         } else {

@@ -3,11 +3,10 @@
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
-use crate::message_text::{insert_content, raw_line};
+use crate::message_text::{content_document, raw_line};
 use crate::output::Output;
 use clap::Args;
 use quorate_client::Message;
-use serde_json::{Map, Value};
 
 const EXAMPLES: &str = "\
 Publishes the request like any other message and prints the reply. Replies are not stored. If no reply
@@ -36,9 +35,8 @@ pub(crate) async fn run(args: RequestArgs, output: Output) -> Result<(), Failure
     let message = Message::new(args.message).subject(args.subject);
     let reply = client.request(&args.topic, message, args.client.timeout).await?;
     if output.is_json() {
-        let mut document = Map::new();
-        insert_content(&mut document, &reply);
-        return output.document(&Value::Object(document));
+        output.document(&content_document(&reply))
+    } else {
+        output.bytes(&raw_line(&reply))
     }
-    output.bytes(&raw_line(&reply))
 }

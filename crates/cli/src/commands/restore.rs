@@ -53,18 +53,14 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     let progress = |parts: u64| spinner.set_message(format!("{parts} parts restored"));
     let restored = client.restore(&mut backup, &names, progress).await?;
     spinner.finish_and_clear();
-    let lines = restored.iter().flat_map(|r| shard_lines(&r.namespace, &r.source));
-    let text = std::iter::once("restored".to_owned()).chain(lines).collect::<Vec<_>>().join("\n");
+    let lines: String = restored.iter().map(|r| shard_lines(&r.namespace, &r.source)).collect();
     let namespaces: Vec<Value> = restored
         .iter()
         .map(|r| json!({ "namespace": r.namespace, "of": r.source.namespace, "shards": r.source.shards }))
         .collect();
-    let document = json!({
-        "cluster": backup.cluster(),
-        "created_ms": backup.created_ms(),
-        "namespaces": namespaces,
-    });
-    output.result(text, &document)
+    let document =
+        json!({ "cluster": backup.cluster(), "created_ms": backup.created_ms(), "namespaces": namespaces });
+    output.result(format!("restored{lines}"), &document)
 }
 
 impl From<RestoreError> for Failure {

@@ -3,8 +3,8 @@
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
-use crate::output::Output;
-use clap::{Args, Subcommand};
+use crate::output::{Column, Output};
+use clap::Subcommand;
 use quorate_client::{Reason, Refusal, v1};
 use quorate_types::{Permission, RoleName};
 use serde_json::{Value, json};
@@ -23,15 +23,9 @@ Examples:
   quorate role show clerk
   quorate role delete clerk";
 
-#[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct RoleArgs {
-    #[command(subcommand)]
-    command: RoleCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum RoleCommand {
+#[command(after_help = EXAMPLES)]
+pub(crate) enum RoleCommand {
     /// Create a role, or replace its grants.
     ///
     /// The change also applies to open streams.
@@ -45,10 +39,7 @@ enum RoleCommand {
         client: ClientArgs,
     },
     /// List all roles except the built-in role `admin`.
-    List {
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    List(ClientArgs),
     /// Show the grants of a role.
     Show {
         /// Name of the role.
@@ -65,28 +56,25 @@ enum RoleCommand {
     },
 }
 
-pub(crate) async fn run(args: RoleArgs, output: Output) -> Result<(), Failure> {
-    match args.command {
+pub(crate) async fn run(command: RoleCommand, output: Output) -> Result<(), Failure> {
+    match command {
         RoleCommand::Put { name, grants, client } => {
             connect(&client).await?.put_role(&name, grants.clone()).await?;
             let role = v1::UserRole { name, grants };
             output.result(format!("saved role {}", role.name), &document(&role))
         }
-        RoleCommand::List { client } => {
+        RoleCommand::List(client) => {
             let roles = connect(&client).await?.roles().await?;
-            let row = |role: &v1::UserRole| vec![role.name.clone(), format_grants(role).join(" ")];
-            let documents: Vec<Value> = roles.iter().map(document).collect();
-            output.table(&["ROLE", "GRANTS"], roles.iter().map(row).collect(), &documents)
+            let columns: &[Column<v1::UserRole>] =
+                &[("ROLE", |role| role.name.clone()), ("GRANTS", |role| format_grants(role).join(" "))];
+            output.list(&roles, columns, document)
         }
         RoleCommand::Show { name, client } => {
             let roles = connect(&client).await?.roles().await?;
-            let role =
-                roles.into_iter().chain([admin_role()]).find(|role| role.name == name).ok_or_else(|| {
-                    Failure::Refused(Refusal::new(
-                        Reason::RoleNotFound,
-                        format!("role {name} does not exist"),
-                    ))
-                })?;
+            let Some(role) = roles.into_iter().chain([admin_role()]).find(|role| role.name == name) else {
+                let message = format!("role {name} does not exist");
+                return Err(Failure::Refused(Refusal::new(Reason::RoleNotFound, message)));
+            };
             output.result(format_grants(&role).join("\n"), &document(&role))
         }
         RoleCommand::Delete { name, client } => {
@@ -112,18 +100,13 @@ fn parse_grant(text: &str) -> Result<v1::Grant, String> {
     if permissions.iter().any(String::is_empty) {
         return Err("expected PERMISSIONS@NAMESPACE:NAMES, such as publish,consume@shop:orders.#".to_owned());
     }
-    Ok(v1::Grant {
-        permissions,
-        namespace: or_default(namespace, "default"),
-        name_filter: or_default(names, "#"),
-    })
+    let (namespace, name_filter) = (or_default(namespace, "default"), or_default(names, "#"));
+    Ok(v1::Grant { permissions, namespace, name_filter })
 }
 
 fn format_grants(role: &v1::UserRole) -> Vec<String> {
-    role.grants
-        .iter()
-        .map(|g| format!("{}@{}:{}", g.permissions.join(","), g.namespace, g.name_filter))
-        .collect()
+    let format = |g: &v1::Grant| format!("{}@{}:{}", g.permissions.join(","), g.namespace, g.name_filter);
+    role.grants.iter().map(format).collect()
 }
 
 fn document(role: &v1::UserRole) -> Value {

@@ -1,4 +1,4 @@
-//! Parses and formats timestamps.
+//! Parses and formats timestamps and durations.
 
 use quorate_types::Millis;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -25,6 +25,11 @@ pub(super) fn format_millis(ms: u64) -> String {
 /// Formats milliseconds since 1970 in RFC 3339, with second precision.
 pub(super) fn format_seconds(ms: u64) -> String {
     format_with(ms, |time| humantime::format_rfc3339_seconds(time).to_string())
+}
+
+/// Formats a duration in milliseconds with units, such as `1m 30s`.
+pub(super) fn format_duration(ms: u64) -> String {
+    humantime::format_duration(Duration::from_millis(ms)).to_string()
 }
 
 fn format_with(ms: u64, text: impl FnOnce(SystemTime) -> String) -> String {

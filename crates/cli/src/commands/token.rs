@@ -27,15 +27,9 @@ Examples:
   quorate token show ann.token
   quorate publish orders hello --token-file ann.token --ca ca.crt";
 
-#[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct TokenArgs {
-    #[command(subcommand)]
-    command: TokenCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum TokenCommand {
+#[command(after_help = EXAMPLES)]
+pub(crate) enum TokenCommand {
     /// Create a signing key (Ed25519) and its public key set.
     ///
     /// Nodes verify tokens with the public key set.
@@ -58,7 +52,7 @@ enum TokenCommand {
 }
 
 #[derive(Args, Debug)]
-struct Create {
+pub(crate) struct Create {
     /// File that contains the signing key (PEM, Ed25519).
     #[arg(long, value_name = "PATH")]
     key_file: PathBuf,
@@ -79,8 +73,8 @@ struct Create {
     valid: Duration,
 }
 
-pub(crate) fn run(args: TokenArgs, output: Output) -> Result<(), Failure> {
-    match args.command {
+pub(crate) fn run(command: TokenCommand, output: Output) -> Result<(), Failure> {
+    match command {
         TokenCommand::Keys { key_file, jwks_file } => create_keys(&key_file, &jwks_file, output),
         TokenCommand::Create(create) => output.text(sign_token(&create)?),
         TokenCommand::Show { token_file } => show(&secrets::from_file(&token_file)?, output),
@@ -130,10 +124,8 @@ fn sign_token(create: &Create) -> Result<String, Failure> {
         "iss": create.issuer, "aud": create.audience, "sub": user.as_str(),
         "iat": now_seconds, "exp": now_seconds.saturating_add(create.valid.as_secs()),
     });
-    if !create.roles.is_empty()
-        && let Some(claims) = claims.as_object_mut()
-    {
-        claims.insert("roles".to_owned(), json!(create.roles));
+    if !create.roles.is_empty() {
+        claims["roles"] = json!(create.roles);
     }
     let header = json!({ "alg": "EdDSA", "typ": "JWT", "kid": key_id(&pair) });
     let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());

@@ -1,13 +1,14 @@
 //! `quorate topic`: creates, describes, configures, binds and deletes topics, and cancels scheduled messages.
 
-use super::configure::{Confirmation, OrNone, nothing_to_change, or_none, suggest_yes};
+use super::configure::{Confirmation, OrNone, nothing_to_change, or_none, set_if_given, suggest_yes};
 use super::inspect::{self, TraceArgs};
 use super::subscription::backlog;
 use super::subscription::binding::{MATCH_ALL, binding_text, bindings_document};
+use super::time;
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
-use crate::output::{Output, counted};
+use crate::output::{Column, Output, counted};
 use clap::{Args, Subcommand};
 use quorate_client::{Client, TopicSettings, v1};
 use serde_json::{Value, json};
@@ -27,15 +28,9 @@ Examples:
   quorate topic bind orders audit '*.paid'                    also send paid orders to audit
   quorate topic unbind orders audit '*.paid'";
 
-#[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct TopicArgs {
-    #[command(subcommand)]
-    command: TopicCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum TopicCommand {
+#[command(after_help = EXAMPLES)]
+pub(crate) enum TopicCommand {
     /// Create a topic.
     ///
     /// Does nothing if the topic already exists with the same settings.
@@ -51,10 +46,7 @@ enum TopicCommand {
         client: ClientArgs,
     },
     /// List the topics of the namespace.
-    List {
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    List(ClientArgs),
     /// Show a topic and its bindings.
     Describe {
         /// Name of the topic.
@@ -116,7 +108,7 @@ enum TopicCommand {
 
 /// The settings that can be changed after creation.
 #[derive(Args, Debug)]
-struct Settings {
+pub(crate) struct Settings {
     /// Retain settled messages up to this age, or `none`.
     #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
     retention_age: Option<OrNone<Duration>>,
@@ -144,30 +136,20 @@ struct Settings {
 impl From<Settings> for TopicSettings {
     fn from(args: Settings) -> Self {
         let mut settings = Self::default();
-        if let Some(OrNone(value)) = args.retention_age {
-            settings.retention_age(value);
-        }
-        if let Some(OrNone(value)) = args.retention_bytes {
-            settings.retention_bytes(value);
-        }
-        if let Some(OrNone(value)) = args.ttl {
-            settings.ttl(value);
-        }
+        set_if_given(&mut settings, args.retention_age.map(OrNone::get), Self::retention_age);
+        set_if_given(&mut settings, args.retention_bytes.map(OrNone::get), Self::retention_bytes);
+        set_if_given(&mut settings, args.ttl.map(OrNone::get), Self::ttl);
         if let Some(OrNone(value)) = args.alternate_topic {
             settings.alternate_topic(value.as_deref());
         }
-        if let Some(value) = args.compact {
-            settings.compacted(value);
-        }
-        if let Some(OrNone(value)) = args.message_id_window {
-            settings.message_id_window(value);
-        }
+        set_if_given(&mut settings, args.compact, Self::compacted);
+        set_if_given(&mut settings, args.message_id_window.map(OrNone::get), Self::message_id_window);
         settings
     }
 }
 
 #[derive(Args, Debug)]
-struct TopicBinding {
+pub(crate) struct TopicBinding {
     /// Topic that forwards the messages.
     from: String,
     /// Topic that receives the messages.
@@ -177,24 +159,20 @@ struct TopicBinding {
     filter: String,
 }
 
-impl TopicBinding {
-    fn document(&self) -> Value {
-        forwarding_document(&self.from, &self.to, &self.filter)
-    }
-}
-
 fn forwarding_document(from: &str, to: &str, filter: &str) -> Value {
     json!({ "from": from, "to": to, "filter": filter })
 }
 
-pub(crate) async fn run(args: TopicArgs, output: Output) -> Result<(), Failure> {
-    match args.command {
+pub(crate) async fn run(command: TopicCommand, output: Output) -> Result<(), Failure> {
+    match command {
         TopicCommand::Create { topic, settings, spread, client } => {
             let config = v1::TopicConfig { spread_by_key: spread, ..TopicSettings::from(settings).into() };
             connect(&client).await?.create_topic(&topic, config).await?;
             output.result(format!("topic {topic} is ready"), &json!({ "topic": topic }))
         }
-        TopicCommand::List { client } => list(&connect(&client).await?, output).await,
+        TopicCommand::List(client) => {
+            output.list(&connect(&client).await?.topics().await?, COLUMNS, document)
+        }
         TopicCommand::Describe { topic, client } => describe(&connect(&client).await?, &topic, output).await,
         TopicCommand::Configure { topic, settings, confirmation, client } => {
             let settings = TopicSettings::from(settings);
@@ -206,15 +184,15 @@ pub(crate) async fn run(args: TopicArgs, output: Output) -> Result<(), Failure> 
             confirmation.report(("topic", &topic), deleted.map_err(suggest_yes)?, output)
         }
         TopicCommand::Trace(args) => inspect::trace(args, output).await,
-        TopicCommand::Bind { binding, client } => {
-            let TopicBinding { from, to, filter } = &binding;
-            connect(&client).await?.bind_topic(from, to, filter).await?;
-            output.result(format!("added binding {from} {filter} -> topic {to}"), &binding.document())
+        TopicCommand::Bind { binding: TopicBinding { from, to, filter }, client } => {
+            connect(&client).await?.bind_topic(&from, &to, &filter).await?;
+            let text = format!("added binding {from} {filter} -> topic {to}");
+            output.result(text, &forwarding_document(&from, &to, &filter))
         }
-        TopicCommand::Unbind { binding, client } => {
-            let TopicBinding { from, to, filter } = &binding;
-            connect(&client).await?.unbind_topic(from, to, filter).await?;
-            output.result(format!("removed binding {from} {filter} -> topic {to}"), &binding.document())
+        TopicCommand::Unbind { binding: TopicBinding { from, to, filter }, client } => {
+            connect(&client).await?.unbind_topic(&from, &to, &filter).await?;
+            let text = format!("removed binding {from} {filter} -> topic {to}");
+            output.result(text, &forwarding_document(&from, &to, &filter))
         }
         TopicCommand::Delete { topic, yes, client } => {
             let client = connect(&client).await?;
@@ -244,39 +222,29 @@ async fn check_dead_letters(client: &Client, topic: &str) -> Result<(), Failure>
     )))
 }
 
-async fn list(client: &Client, output: Output) -> Result<(), Failure> {
-    let topics = client.topics().await?;
-    let header = ["TOPIC", "PUBLISHED", "RETAINED", "BYTES", "UNROUTED", "RETENTION", "GROUP"];
-    output.table(&header, topics.iter().map(row).collect(), &topics.iter().map(document).collect::<Vec<_>>())
-}
-
 async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let description = client.describe_topic(name).await?;
     let topic = description.topic.unwrap_or_default();
     let bindings = &description.bindings;
-    let mut text = format!(
-        "topic        {}\npublished    {}\nretained     {} messages, {} bytes, from offset {}\nunrouted     {}\nretention    {}\ntime to live {}\ngroup        {}",
-        topic.name,
-        topic.next_offset,
-        topic.messages,
-        topic.bytes,
-        topic.first_offset,
-        topic.unrouted,
-        format_retention(&topic),
-        format_ttl(&topic),
-        format_groups(&topic)
-    );
+    let config = topic.config.clone().unwrap_or_default();
+    let v1::Topic { messages, bytes, first_offset, .. } = topic;
+    let mut text = format!("topic        {}", topic.name);
+    text += &format!("\npublished    {}", topic.next_offset);
+    text += &format!("\nretained     {messages} messages, {bytes} bytes, from offset {first_offset}");
+    text += &format!("\nunrouted     {}", topic.unrouted);
+    text += &format!("\nretention    {}", format_retention(&topic));
+    text += &format!("\ntime to live {}", config.ttl_ms.map_or("none".to_owned(), time::format_duration));
+    text += &format!("\ngroup        {}", format_groups(&topic));
     for binding in bindings {
         text += &format!("\nbinding      {} -> {}", binding_text(binding), binding.subscription);
     }
     for binding in &description.topic_bindings {
         text += &format!("\nbinding      {} -> topic {}", binding.filter, binding.to);
     }
-    if topic.config.as_ref().is_some_and(|config| config.compacted) {
+    if config.compacted {
         text += &format!("\ncompacted    {} keys, about {} bytes", topic.keys, topic.live_bytes);
     }
-    if let Some(window) = topic.config.as_ref().and_then(|config| config.message_id_window_ms) {
-        let window = humantime::format_duration(Duration::from_millis(window));
+    if let Some(window) = config.message_id_window_ms.map(time::format_duration) {
         text += &format!("\nmessage ids  {} within {window}", topic.message_ids);
     }
     if let Some(to) = alternate(&topic) {
@@ -296,17 +264,15 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     output.result(text, &document)
 }
 
-fn row(topic: &v1::Topic) -> Vec<String> {
-    vec![
-        topic.name.clone(),
-        topic.next_offset.to_string(),
-        topic.messages.to_string(),
-        topic.bytes.to_string(),
-        topic.unrouted.to_string(),
-        format_retention(topic),
-        format_groups(topic),
-    ]
-}
+const COLUMNS: &[Column<v1::Topic>] = &[
+    ("TOPIC", |topic| topic.name.clone()),
+    ("PUBLISHED", |topic| topic.next_offset.to_string()),
+    ("RETAINED", |topic| topic.messages.to_string()),
+    ("BYTES", |topic| topic.bytes.to_string()),
+    ("UNROUTED", |topic| topic.unrouted.to_string()),
+    ("RETENTION", format_retention),
+    ("GROUP", format_groups),
+];
 
 /// Formats the topic's Raft group, or all of its groups if the topic is spread over several shards.
 fn format_groups(topic: &v1::Topic) -> String {
@@ -337,7 +303,7 @@ fn document(topic: &v1::Topic) -> Value {
         "message_ids": topic.message_ids,
         "compacted": config.compacted,
         "keys": topic.keys,
-        "needed_bytes": topic.live_bytes,
+        "live_bytes": topic.live_bytes,
         "alternate_topic": alternate(topic),
         "spread_by_key": config.spread_by_key,
         "group": topic.group,
@@ -357,14 +323,9 @@ fn shard_document(shard: &v1::TopicShard) -> Value {
     })
 }
 
-fn format_ttl(topic: &v1::Topic) -> String {
-    let ttl = topic.config.as_ref().and_then(|config| config.ttl_ms).map(Duration::from_millis);
-    ttl.map_or_else(|| "none".to_owned(), |ttl| humantime::format_duration(ttl).to_string())
-}
-
 fn format_retention(topic: &v1::Topic) -> String {
     let config = topic.config.clone().unwrap_or_default();
-    let age = config.retention_ms.map(|ms| humantime::format_duration(Duration::from_millis(ms)).to_string());
+    let age = config.retention_ms.map(time::format_duration);
     let bytes = config.retention_bytes.map(|bytes| format!("{bytes} bytes"));
     match (age, bytes) {
         (None, None) => "until settled".to_owned(),

@@ -3,7 +3,7 @@
 use crate::args::ClientArgs;
 use crate::clients::{connect, lazy_client};
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Column, Output};
 use crate::secrets;
 use clap::{Args, Subcommand};
 use quorate_client::{Client, v1};
@@ -23,14 +23,7 @@ Examples:
   quorate user whoami";
 
 #[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct UserArgs {
-    #[command(subcommand)]
-    command: UserCommand,
-}
-
-#[derive(Args, Debug)]
-struct NewPassword {
+pub(crate) struct NewPassword {
     /// Read the new password from this file [default: prompt, or standard input].
     #[arg(long, value_name = "PATH")]
     new_password_file: Option<PathBuf>,
@@ -50,7 +43,8 @@ impl NewPassword {
 }
 
 #[derive(Debug, Subcommand)]
-enum UserCommand {
+#[command(after_help = EXAMPLES)]
+pub(crate) enum UserCommand {
     /// Create a user.
     Add {
         /// Name of the user.
@@ -82,10 +76,7 @@ enum UserCommand {
         client: ClientArgs,
     },
     /// List the users.
-    List {
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    List(ClientArgs),
     /// Delete a user.
     Delete {
         /// Name of the user.
@@ -94,14 +85,11 @@ enum UserCommand {
         client: ClientArgs,
     },
     /// Show the user and roles of your credentials.
-    Whoami {
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    Whoami(ClientArgs),
 }
 
-pub(crate) async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
-    match args.command {
+pub(crate) async fn run(command: UserCommand, output: Output) -> Result<(), Failure> {
+    match command {
         UserCommand::Add { name, roles, password, client } => {
             let client = lazy_client(&client)?;
             let password = password.read(&name, &client)?;
@@ -119,20 +107,12 @@ pub(crate) async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
             let text = if roles.is_empty() { "none".to_owned() } else { roles.join(", ") };
             output.result(format!("roles of user {name}: {text}"), &json!({ "user": name, "roles": roles }))
         }
-        UserCommand::List { client } => {
-            let users = connect(&client).await?.users().await?;
-            let row = |u: &v1::User| {
-                let password = if u.has_password { "yes" } else { "no" };
-                vec![u.name.clone(), u.roles.join(", "), password.to_owned()]
-            };
-            let documents: Vec<Value> = users.iter().map(document).collect();
-            output.table(&["USER", "ROLES", "PASSWORD"], users.iter().map(row).collect(), &documents)
-        }
+        UserCommand::List(client) => output.list(&connect(&client).await?.users().await?, COLUMNS, document),
         UserCommand::Delete { name, client } => {
             connect(&client).await?.delete_user(&name).await?;
             output.result(format!("deleted user {name}"), &json!({ "user": name }))
         }
-        UserCommand::Whoami { client } => {
+        UserCommand::Whoami(client) => {
             let v1::WhoAmIResponse { user, roles } = connect(&client).await?.who_am_i().await?;
             let text = match user.as_str() {
                 "" => "this cluster does not require a login; everything is permitted".to_owned(),
@@ -142,6 +122,12 @@ pub(crate) async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
         }
     }
 }
+
+const COLUMNS: &[Column<v1::User>] = &[
+    ("USER", |user| user.name.clone()),
+    ("ROLES", |user| user.roles.join(", ")),
+    ("PASSWORD", |user| if user.has_password { "yes" } else { "no" }.to_owned()),
+];
 
 fn document(user: &v1::User) -> Value {
     json!({ "user": user.name, "roles": user.roles, "has_password": user.has_password })

@@ -28,15 +28,7 @@ pub(crate) enum ConfigFailure {
 impl ConfigFailure {
     /// Returns the error code. Codes are stable, so that scripts can match them.
     pub(crate) fn code(&self) -> &'static str {
-        match self {
-            Self::Unreadable { .. } => "CONFIG_UNREADABLE",
-            Self::Syntax { .. }
-            | Self::DuplicatePeer { .. }
-            | Self::InvalidPodName { .. }
-            | Self::PodNodeMismatch { .. }
-            | Self::TooLarge { .. }
-            | Self::Invalid(_) => "CONFIG_INVALID",
-        }
+        if matches!(self, Self::Unreadable { .. }) { "CONFIG_UNREADABLE" } else { "CONFIG_INVALID" }
     }
 }
 

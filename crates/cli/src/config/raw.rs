@@ -211,8 +211,8 @@ section! {
         #[arg(long, value_name = "BYTES", env = "QUORATE_MEMORY_BYTES_MAX")]
         memory_bytes_max: u64,
         /// Maximum bytes in the buffers of all client connections.
-        #[arg(long, value_name = "BYTES", env = "QUORATE_UNREAD_BYTES_MAX")]
-        unread_bytes_max: u64,
+        #[arg(long, value_name = "BYTES", env = "QUORATE_CLIENT_BUFFER_BYTES_MAX")]
+        client_buffer_bytes_max: u64,
         /// Maximum number of client connections, not counting anonymous ones.
         #[arg(long, value_name = "COUNT", env = "QUORATE_CONNECTIONS_MAX")]
         connections_max: u64,
@@ -257,8 +257,8 @@ section! {
         #[arg(long, value_name = "BYTES", env = "QUORATE_SEGMENT_BYTES")]
         segment_bytes: u64,
         /// Bytes of recent log to keep in memory.
-        #[arg(long, value_name = "BYTES", env = "QUORATE_WINDOW_BYTES")]
-        window_bytes: u64,
+        #[arg(long, value_name = "BYTES", env = "QUORATE_LOG_CACHE_BYTES")]
+        log_cache_bytes: u64,
     }
 }
 

@@ -63,49 +63,31 @@ impl Settings {
     /// The error names the invalid setting and the values that it accepts.
     pub(crate) fn resolve(raw: RawSettings) -> Result<Self, ConfigFailure> {
         let mut settings = Self::default();
-        let RawSettings {
-            node,
-            pod,
-            data_dir,
-            peers,
-            join,
-            zone,
-            auto_create_topics,
-            insecure,
-            worker_threads,
-            listen,
-            advertise,
-            tls,
-            auth,
-            limits,
-            consensus,
-            storage,
-            log,
-            trace,
-        } = raw;
+        let RawSettings { listen, advertise, limits, consensus, storage, log, trace, .. } = raw;
         let config = &mut settings.node;
-        set(&mut config.node, resolve_node_id(node, pod)?.map(NodeId::new));
-        set(&mut settings.data_dir, data_dir);
-        set(&mut settings.worker_threads, worker_threads);
-        set(&mut config.peers, peers.map(peer_map).transpose()?);
-        set(&mut config.join, join);
-        set(&mut config.zone, zone);
-        set(&mut config.auto_create_topics, auto_create_topics);
+        set(&mut config.node, resolve_node_id(raw.node, raw.pod)?.map(NodeId::new));
+        set(&mut settings.data_dir, raw.data_dir);
+        set(&mut settings.worker_threads, raw.worker_threads);
+        set(&mut config.peers, raw.peers.map(peer_map).transpose()?);
+        set(&mut config.join, raw.join);
+        set(&mut config.zone, raw.zone);
+        set(&mut config.auto_create_topics, raw.auto_create_topics);
         set(&mut config.listen.client, listen.client);
         set(&mut config.listen.peer, listen.peer);
         set(&mut config.listen.http, listen.http.map(|http| (http != OFF).then_some(http)));
         set(&mut config.advertise.client, advertise.client.map(Some));
         set(&mut config.advertise.peer, advertise.peer.map(Some));
-        set(&mut config.insecure, insecure);
-        config.tls = tls_config(tls);
-        config.auth = auth_config(auth);
+        set(&mut config.insecure, raw.insecure);
+        config.tls = tls_config(raw.tls);
+        config.auth = auth_config(raw.auth);
         set(&mut config.session_timeout, limits.session_timeout_ms.map(Duration::from_millis));
         set(&mut config.operation_timeout, limits.operation_timeout_ms.map(Duration::from_millis));
         set(&mut config.connection_bytes_max, to_usize("connection_bytes_max", limits.connection_bytes_max)?);
         set(&mut config.node_bytes_max, to_usize("node_bytes_max", limits.node_bytes_max)?);
         set(&mut config.disk_free_bytes_min, limits.disk_free_bytes_min);
         set(&mut config.memory_bytes_max, limits.memory_bytes_max);
-        set(&mut config.unread_bytes_max, to_usize("unread_bytes_max", limits.unread_bytes_max)?);
+        let buffer_bytes_max = to_usize("client_buffer_bytes_max", limits.client_buffer_bytes_max)?;
+        set(&mut config.client_buffer_bytes_max, buffer_bytes_max);
         set(&mut config.connections_max, to_usize("connections_max", limits.connections_max)?);
         set(&mut config.compaction_bytes_min, limits.compaction_bytes_min);
         let raft = &mut config.consensus;
@@ -116,7 +98,7 @@ impl Settings {
         set(&mut raft.snapshot_bytes, consensus.snapshot_bytes);
         set(&mut raft.merge_entries_min, consensus.merge_entries_min);
         set(&mut config.storage.segment_bytes, storage.segment_bytes);
-        set(&mut config.storage.cache_bytes, storage.window_bytes);
+        set(&mut config.storage.cache_bytes, storage.log_cache_bytes);
         set(&mut config.trace.collector, trace.collector.map(|to| (to != OFF).then_some(to)));
         set(&mut config.trace.per_million, trace.per_million);
         set(&mut settings.log.filter, log.filter);
@@ -163,7 +145,7 @@ impl Settings {
                 node_bytes_max: Some(config.node_bytes_max as u64),
                 disk_free_bytes_min: Some(config.disk_free_bytes_min),
                 memory_bytes_max: Some(config.memory_bytes_max),
-                unread_bytes_max: Some(config.unread_bytes_max as u64),
+                client_buffer_bytes_max: Some(config.client_buffer_bytes_max as u64),
                 connections_max: Some(config.connections_max as u64),
                 compaction_bytes_min: Some(config.compaction_bytes_min),
             },
@@ -177,7 +159,7 @@ impl Settings {
             },
             storage: Storage {
                 segment_bytes: Some(config.storage.segment_bytes),
-                window_bytes: Some(config.storage.cache_bytes),
+                log_cache_bytes: Some(config.storage.cache_bytes),
             },
             trace: Trace {
                 collector: Some(config.trace.collector.clone().unwrap_or_else(|| OFF.to_owned())),
@@ -280,7 +262,8 @@ mod tests {
     #[test]
     fn every_setting_is_printed() {
         let printed = toml::to_string(&Settings::default().to_raw()).unwrap();
-        for setting in ["data_dir", "session_timeout_ms", "window_bytes", "election_timeout_max_ms", "filter"]
+        for setting in
+            ["data_dir", "session_timeout_ms", "log_cache_bytes", "election_timeout_max_ms", "filter"]
         {
             assert!(printed.contains(&format!("{setting} = ")), "{setting} is not in:\n{printed}");
         }

@@ -1,8 +1,13 @@
 //! Checks the state of the cluster at the end of `quorate prove`: the topic's messages as read through every node, the
 //! counters of the subscriptions, and the state hashes of the replicas of each Raft group.
 
+use super::checker::Checker;
+use super::history::History;
+use super::payload::MessageId;
 use super::verdict::Violations;
+use crate::counters::{counters_of, unsettled};
 use crate::failure::Failure;
+use indicatif::ProgressBar;
 use quorate_client::{Client, ReadFrom, ReadOptions, v1};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,22 +19,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait until all replicas have applied the same entries.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Reads the whole topic through each client, and passes each payload with its shard and offset to `record`.
+/// Reads the whole topic through each client, and passes the id and offset of each message to `record`.
 pub(super) async fn read_back(
     clients: &[Client],
     topic: &str,
-    mut record: impl FnMut(&[u8], (u32, u64)),
-    mut progress: impl FnMut(u64),
+    history: &History,
+    record: fn(&mut Checker, MessageId, u64),
+    spinner: &ProgressBar,
 ) -> Result<(), Failure> {
-    let mut count = 0;
+    let mut count = 0_u64;
     for client in clients {
         let all = ReadOptions { from: ReadFrom::Oldest, limit: None, linearizable: true, key: None };
         let mut reader = client.read(topic, all);
-        while let Some(stored) = reader.next().await {
-            let stored = stored?;
-            record(&stored.message.payload, (stored.shard, stored.offset));
+        while let Some(stored) = reader.next().await.transpose()? {
+            if let Some(id) = history.identify(&stored.message.payload) {
+                record(&mut history.checker.lock(), id, history.global_offset(stored.shard, stored.offset));
+            }
             count += 1;
-            progress(count);
+            if count.is_multiple_of(1_000) {
+                spinner.set_message(format!("reading back: {count} messages"));
+            }
         }
     }
     Ok(())
@@ -43,9 +52,7 @@ pub(super) async fn wait_until_settled(
 ) -> Result<(), Failure> {
     let mut last_change = (u64::MAX, Instant::now());
     loop {
-        let described = client.describe_subscription(subscription).await?;
-        let counters = described.subscription.and_then(|s| s.counters).unwrap_or_default();
-        let unsettled = counters.ready + counters.leased + counters.delayed;
+        let unsettled = unsettled(&counters_of(&client.describe_subscription(subscription).await?));
         if unsettled == 0 {
             return Ok(());
         }
@@ -64,20 +71,17 @@ pub(super) async fn check_consistency(
     client: &Client,
     subscriptions: &[String],
     violations: &mut Violations,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     for subscription in subscriptions {
-        let described = client.describe_subscription(subscription).await?;
-        let counters = described.subscription.and_then(|s| s.counters).unwrap_or_default();
-        if !adds_up(&counters) {
-            violations.not_conserved += 1;
-        }
+        let counters = counters_of(&client.describe_subscription(subscription).await?);
+        violations.not_conserved += u64::from(!adds_up(&counters));
     }
     let started = Instant::now();
     loop {
         let (diverged_groups, are_comparable) = compare_replicas(&client.status().await?.groups);
         if diverged_groups > 0 || are_comparable || started.elapsed() >= CONVERGENCE_TIMEOUT {
             violations.replicas_differ += diverged_groups;
-            return Ok(());
+            return Ok(are_comparable);
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -85,18 +89,8 @@ pub(super) async fn check_consistency(
 
 /// Returns true if routed = ready + leased + delayed + dead + acked + expired + dead-lettered + dropped + purged.
 fn adds_up(counters: &v1::SubscriptionCounters) -> bool {
-    let parts = [
-        counters.ready,
-        counters.leased,
-        counters.delayed,
-        counters.dead,
-        counters.acked,
-        counters.expired,
-        counters.dead_lettered,
-        counters.dropped,
-        counters.purged,
-    ];
-    parts.iter().sum::<u64>() == counters.routed
+    let v1::SubscriptionCounters { dead, acked, expired, dead_lettered, dropped, purged, .. } = *counters;
+    counters.routed == unsettled(counters) + dead + acked + expired + dead_lettered + dropped + purged
 }
 
 /// Returns the number of groups in which replicas have different states at the same log index, and whether all replicas

@@ -105,7 +105,6 @@ const OFFSETS_PER_MESSAGE: u64 = 4 * Shards::MAX as u64;
 impl Checker {
     /// Creates an empty checker. `exclusive` has one flag per subscription, which is true if that subscription has one
     /// consumer at a time.
-    #[must_use]
     pub(crate) fn new(publishers: usize, exclusive: &[bool]) -> Self {
         let subscription = |&exclusive: &bool| Subscription {
             exclusive,
@@ -243,21 +242,13 @@ impl Checker {
     }
 
     /// Returns the number of confirmed messages that are not delivered yet, summed over all subscriptions.
-    #[must_use]
     pub(crate) fn outstanding(&self) -> u64 {
         self.subscriptions.iter().map(|s| s.confirmed_undelivered).sum()
     }
 
     /// Returns the counts so far.
-    #[must_use]
     pub(crate) fn counts(&self) -> &Counts {
         &self.counts
-    }
-
-    /// Returns the violations found so far, before the final check.
-    #[cfg(test)]
-    pub(crate) fn violations(&self) -> &Violations {
-        &self.violations
     }
 
     /// Runs the final checks after the topic was read back. A confirmed message that was never seen counts as lost.
@@ -293,7 +284,6 @@ impl Checker {
 
     /// Records that a receipt, a delivery or a read showed the message at `offset`.
     fn record_offset(&mut self, id: MessageId, offset: u64) {
-        let sent = self.counts.sent;
         let Some(message) = self.message(id) else { return };
         if message.offset_plus_one == 0 {
             message.offset_plus_one = offset.saturating_add(1);
@@ -301,10 +291,8 @@ impl Checker {
             message.is_stored_twice = true;
             self.violations.stored_twice += 1;
         }
-        let index = (offset < OFFSETS_PER_MESSAGE * sent + OFFSET_SLACK)
-            .then(|| usize::try_from(offset).ok())
-            .flatten();
-        let Some(index) = index else {
+        let offset_max = OFFSETS_PER_MESSAGE * self.counts.sent + OFFSET_SLACK;
+        let Some(index) = usize::try_from(offset).ok().filter(|_| offset < offset_max) else {
             self.violations.offset_clash += 1;
             return;
         };

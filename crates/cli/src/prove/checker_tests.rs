@@ -70,14 +70,14 @@ fn message_at_two_offsets_is_stored_twice() {
 fn two_messages_at_one_offset_clash() {
     let (mut checker, keys) = three_confirmed();
     checker.record_stored(keys[2], 1);
-    assert_eq!(checker.violations().offset_clash, 1);
+    assert_eq!(checker.violations.offset_clash, 1);
 }
 
 #[test]
 fn huge_offset_is_a_violation_and_is_not_allocated() {
     let (mut checker, keys) = three_confirmed();
     checker.record_delivery(0, seen(keys[0], u64::MAX - 1, 1, 1));
-    assert_eq!(checker.violations().offset_clash, 1);
+    assert_eq!(checker.violations.offset_clash, 1);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn redelivery_of_an_unacked_message_is_allowed_and_counted() {
     checker.record_delivery(0, seen(keys[0], 0, 2, 2));
     checker.record_ack(0, keys[0], 2);
     assert_eq!(checker.counts().redelivered, 1);
-    assert_eq!(*checker.violations(), Violations::default());
+    assert_eq!(checker.violations, Violations::default());
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn older_attempt_that_arrives_after_the_ack_is_allowed() {
     checker.record_delivery(0, seen(keys[0], 0, 2, 2));
     checker.record_ack(0, keys[0], 2);
     checker.record_delivery(0, seen(keys[0], 0, 1, 1));
-    assert_eq!(*checker.violations(), Violations::default());
+    assert_eq!(checker.violations, Violations::default());
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn newer_attempt_after_a_committed_ack_is_a_violation() {
     deliver_all(&mut checker, &keys);
     checker.record_delivery(0, seen(keys[0], 0, 2, 2));
     checker.record_delivery(0, seen(keys[0], 0, 3, 2));
-    assert_eq!(checker.violations().delivered_after_ack, 1, "counted once per message");
+    assert_eq!(checker.violations.delivered_after_ack, 1, "counted once per message");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn ack_committed_after_a_newer_attempt_is_a_violation() {
     checker.record_delivery(0, seen(keys[0], 0, 1, 1));
     checker.record_delivery(0, seen(keys[0], 0, 2, 2));
     checker.record_ack(0, keys[0], 1);
-    assert_eq!(checker.violations().delivered_after_ack, 1);
+    assert_eq!(checker.violations.delivered_after_ack, 1);
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn one_attempt_for_two_consumers_is_leased_twice() {
     let (mut checker, keys) = three_confirmed();
     checker.record_delivery(0, seen(keys[0], 0, 1, 1));
     checker.record_delivery(0, seen(keys[0], 0, 1, 2));
-    assert_eq!(checker.violations().leased_twice, 1);
+    assert_eq!(checker.violations.leased_twice, 1);
 }
 
 #[test]
@@ -173,5 +173,5 @@ fn unsent_message_is_corrupt() {
     checker.record_delivery(0, seen(MessageId { publisher: 9, sequence: 0 }, 0, 1, 1));
     checker.record_stored(MessageId { publisher: 0, sequence: 99 }, 0);
     checker.record_corruption();
-    assert_eq!(checker.violations().corrupt, 3);
+    assert_eq!(checker.violations.corrupt, 3);
 }

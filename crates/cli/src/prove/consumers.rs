@@ -5,7 +5,7 @@ use super::checker::ObservedDelivery;
 use super::exclusive::ExclusivityCheck;
 use super::history::History;
 use super::payload::{MessageId, SplitMix64};
-use quorate_client::{Client, Consumer, ConsumerOptions, Delivery, SettleFuture};
+use quorate_client::{Client, Consumer, ConsumerOptions, SettleFuture};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -67,9 +67,8 @@ async fn attach(client: &Client, spec: &ConsumerSpec, stop: &mut watch::Receiver
         if let Some(exclusive) = &spec.exclusive {
             exclusive.wait().await;
         }
-        client
-            .consume(&spec.subscription, ConsumerOptions { credit: CREDIT, ..ConsumerOptions::default() })
-            .await
+        let options = ConsumerOptions { credit: CREDIT, ..ConsumerOptions::default() };
+        client.consume(&spec.subscription, options).await
     };
     let attached = tokio::select! {
         biased;
@@ -100,28 +99,17 @@ async fn settle_deliveries(
         if current != generation {
             (generation, attachment) = (current, history.next_attachment_id());
         }
-        let Some(id) = record_delivery(history, spec.subscription_index, &delivery, attachment) else {
-            continue;
-        };
-        if delivery.attempt == 1 && is_nacked(history.trial_id, id) {
+        let Some(id) = history.identify(&delivery.message.payload) else { continue };
+        let (offset, attempt) = (history.global_offset(delivery.shard(), delivery.offset), delivery.attempt);
+        let observed = ObservedDelivery { id, offset, attempt, attachment };
+        history.checker.lock().record_delivery(spec.subscription_index, observed);
+        if attempt == 1 && is_nacked(history.trial_id, id) {
             drop(delivery.nack());
         } else {
-            let pending_ack = PendingAck { id, attempt: delivery.attempt, settling: delivery.ack() };
             // The channel is open as long as the consumer's task lives.
-            drop(acks.send(pending_ack));
+            drop(acks.send(PendingAck { id, attempt, settling: delivery.ack() }));
         }
     }
-}
-
-fn record_delivery(
-    history: &History,
-    subscription: usize,
-    delivery: &Delivery,
-    attachment: u32,
-) -> Option<MessageId> {
-    let (offset, attempt) = (history.global_offset((delivery.shard(), delivery.offset)), delivery.attempt);
-    let observe = |id| ObservedDelivery { id, offset, attempt, attachment };
-    history.record_delivery(subscription, &delivery.message.payload, observe)
 }
 
 fn is_nacked(trial_id: u64, id: MessageId) -> bool {
@@ -143,7 +131,7 @@ async fn record_acks(
     while let Some(PendingAck { id, attempt, settling }) = acks.recv().await {
         // After an error, the outcome is unknown or the message will be redelivered.
         if settling.await.is_ok() {
-            history.checker().record_ack(subscription, id, attempt);
+            history.checker.lock().record_ack(subscription, id, attempt);
         }
     }
 }

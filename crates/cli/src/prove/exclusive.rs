@@ -6,7 +6,7 @@
 //! messages in order.
 
 use crate::access::ClusterTarget;
-use crate::clients::client_in_namespace;
+use crate::clients::client_starting_at;
 use crate::failure::Failure;
 use quorate_client::{CallError, Client, ReadFrom, ReadOptions};
 use std::time::Duration;
@@ -28,12 +28,13 @@ pub(crate) struct ExclusivityCheck {
 
 impl ExclusivityCheck {
     pub(crate) fn new(
-        (cluster, namespace): (&ClusterTarget, &str),
+        cluster: &ClusterTarget,
+        namespace: &str,
         topic: &str,
         subscription: &str,
     ) -> Result<Self, Failure> {
-        let nodes =
-            cluster.nodes.iter().map(|node| client_in_namespace(&cluster.for_node(node), 0, namespace));
+        let only = |node: &String| ClusterTarget { nodes: vec![node.clone()], ..cluster.clone() };
+        let nodes = cluster.nodes.iter().map(|node| client_starting_at(&only(node), 0, namespace));
         let nodes = nodes.collect::<Result<_, _>>()?;
         Ok(Self { nodes, topic: topic.to_owned(), subscription: subscription.to_owned() })
     }

@@ -1,11 +1,11 @@
 //! The record of a trial (one run of `quorate prove`), which all publishers and consumers share. It holds the
 //! [`Checker`], decodes payloads for the checker, and measures the longest time without a confirm.
 
-use super::checker::{Checker, ObservedDelivery, Outcome};
+use super::checker::{Checker, Outcome};
 use super::payload::MessageId;
+use parking_lot::Mutex;
 use quorate_types::Shards;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -15,7 +15,8 @@ pub(crate) struct History {
     /// Random id of this trial, which every payload contains.
     pub(crate) trial_id: u64,
     shards: Shards,
-    checker: Mutex<Checker>,
+    /// Do not hold the guard across an `await`.
+    pub(super) checker: Mutex<Checker>,
     gap: Mutex<ConfirmGap>,
     last_attachment_id: AtomicU32,
 }
@@ -47,26 +48,26 @@ impl History {
     }
 
     /// Combines a shard and an offset into one number that is unique in the topic. Each shard counts its own offsets.
-    pub(crate) fn global_offset(&self, (shard, offset): (u32, u64)) -> u64 {
+    pub(crate) fn global_offset(&self, shard: u32, offset: u64) -> u64 {
         offset.saturating_mul(self.shards.count().into()).saturating_add(shard.into())
     }
 
     /// Like [`Self::global_offset`], for the offset in a receipt. A receipt has no shard, so the shard is derived from
     /// the message's key.
     pub(crate) fn global_offset_of(&self, id: MessageId, offset: u64) -> u64 {
-        self.global_offset((self.shards.shard_for_key(&id.key_bytes()).unwrap_or_default(), offset))
+        self.global_offset(self.shards.shard_for_key(&id.key_bytes()).unwrap_or_default(), offset)
     }
 
     /// Records that the load starts or ends now. Both events delimit a period without a confirm.
     pub(crate) fn mark_load_boundary(&self) {
-        self.gap().confirm(Instant::now());
+        self.gap.lock().confirm(Instant::now());
     }
 
     pub(crate) fn record_outcome(&self, id: MessageId, outcome: Outcome) {
         if matches!(outcome, Outcome::Confirmed { .. }) {
-            self.gap().confirm(Instant::now());
+            self.gap.lock().confirm(Instant::now());
         }
-        self.checker().record_outcome(id, outcome);
+        self.checker.lock().record_outcome(id, outcome);
     }
 
     /// Returns a unique id for a new attachment of a consumer.
@@ -74,47 +75,17 @@ impl History {
         self.last_attachment_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Records a delivery. Returns `None`, and records corruption, if the payload is not a message of this trial.
-    pub(crate) fn record_delivery(
-        &self,
-        subscription: usize,
-        payload: &[u8],
-        observe: impl FnOnce(MessageId) -> ObservedDelivery,
-    ) -> Option<MessageId> {
+    /// Returns the id in a payload. Returns `None`, and records corruption, if it is not a message of this trial.
+    pub(crate) fn identify(&self, payload: &[u8]) -> Option<MessageId> {
         let id = MessageId::from_payload(self.trial_id, payload);
-        match id {
-            Some(id) => self.checker().record_delivery(subscription, observe(id)),
-            None => self.checker().record_corruption(),
+        if id.is_none() {
+            self.checker.lock().record_corruption();
         }
         id
     }
 
-    pub(crate) fn record_stored(&self, payload: &[u8], location: (u32, u64)) {
-        self.record(payload, |checker, id| checker.record_stored(id, self.global_offset(location)));
-    }
-
-    pub(crate) fn record_moved(&self, payload: &[u8], location: (u32, u64)) {
-        self.record(payload, |checker, id| checker.record_moved(id, self.global_offset(location)));
-    }
-
     pub(crate) fn longest_gap(&self) -> Duration {
-        self.gap().longest
-    }
-
-    fn record(&self, payload: &[u8], record: impl FnOnce(&mut Checker, MessageId)) {
-        match MessageId::from_payload(self.trial_id, payload) {
-            Some(id) => record(&mut self.checker(), id),
-            None => self.checker().record_corruption(),
-        }
-    }
-
-    /// Locks the checker. Do not hold the guard across an `await`.
-    pub(crate) fn checker(&self) -> MutexGuard<'_, Checker> {
-        self.checker.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn gap(&self) -> MutexGuard<'_, ConfirmGap> {
-        self.gap.lock().unwrap_or_else(PoisonError::into_inner)
+        self.gap.lock().longest
     }
 }
 

@@ -6,6 +6,7 @@
 use super::faults::{Fault, FaultPlan};
 use crate::failure::Failure;
 use quorate_processes::{LocalCluster, ProcessError};
+use serde::Serialize;
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
@@ -27,11 +28,14 @@ const READY_TIMEOUT_ALL: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The numbers of faults so far.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct FaultCounts {
     pub(crate) kills: u64,
     pub(crate) pauses: u64,
+    /// How often all nodes were killed at once. Each of these nodes is also counted in `kills`.
     pub(crate) full_stops: u64,
+    /// The report lists these among the violations.
+    #[serde(skip)]
     pub(crate) unexpected_exits: u64,
 }
 
@@ -41,7 +45,7 @@ pub(crate) struct Nemesis<'a> {
     plan: FaultPlan,
     log: File,
     started: Instant,
-    counts: FaultCounts,
+    pub(super) counts: FaultCounts,
     /// The last victim, until it is ready again.
     recovering: Option<usize>,
 }
@@ -52,19 +56,8 @@ impl<'a> Nemesis<'a> {
         let path = directory.join("faults.log");
         let log = File::create(&path).map_err(|source| Failure::Directory { path, source })?;
         let plan = FaultPlan::new(seed, processes.nodes().len());
-        Ok(Self {
-            processes,
-            plan,
-            log,
-            started: Instant::now(),
-            counts: FaultCounts::default(),
-            recovering: None,
-        })
-    }
-
-    /// Returns the numbers of faults so far.
-    pub(crate) fn counts(&self) -> FaultCounts {
-        self.counts
+        let (started, counts) = (Instant::now(), FaultCounts::default());
+        Ok(Self { processes, plan, log, started, counts, recovering: None })
     }
 
     /// Injects faults one after another until the deadline. Calls `on_fault` after each one.
@@ -146,16 +139,13 @@ impl<'a> Nemesis<'a> {
     async fn wait_for_victim(&mut self, node: usize) {
         let waiting_since = Instant::now();
         self.recovering = Some(node);
-        loop {
-            if self.processes.is_ready(node).await {
-                self.recovering = None;
-                return;
-            }
+        while !self.processes.is_ready(node).await {
             if self.is_behind_schedule() || waiting_since.elapsed() >= READY_TIMEOUT {
                 return;
             }
             sleep(POLL_INTERVAL).await;
         }
+        self.recovering = None;
     }
 
     async fn wait_for_all(&mut self) {

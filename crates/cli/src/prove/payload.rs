@@ -1,7 +1,7 @@
 //! The payloads of a trial (one run of `quorate prove`). Each contains the id of its message, followed by pseudo-random
 //! bytes derived from that id, so that any corruption is detected.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Identifies the payload format. A new format needs a new number.
 const MAGIC: u32 = 0x5150_5631;
@@ -49,17 +49,10 @@ impl MessageId {
 
     /// Returns the id in a payload, or `None` if the payload belongs to another trial or any byte differs from what was
     /// sent.
-    #[must_use]
     pub(crate) fn from_payload(trial_id: u64, payload: &[u8]) -> Option<Self> {
-        let header = payload.get(..HEADER_BYTES)?;
-        let (magic, rest) = header.split_first_chunk::<4>()?;
-        let (payload_trial_id, rest) = rest.split_first_chunk::<8>()?;
-        let (publisher, rest) = rest.split_first_chunk::<4>()?;
-        let (sequence, _) = rest.split_first_chunk::<8>()?;
-        if u32::from_le_bytes(*magic) != MAGIC || u64::from_le_bytes(*payload_trial_id) != trial_id {
-            return None;
-        }
-        let id = Self { publisher: u32::from_le_bytes(*publisher), sequence: u64::from_le_bytes(*sequence) };
+        // The comparison below also checks the magic number and the trial id, which are skipped here.
+        let mut fields = payload.get(4 + 8..HEADER_BYTES)?;
+        let id = Self { publisher: fields.get_u32_le(), sequence: fields.get_u64_le() };
         let expected = id.payload(trial_id, payload.len());
         (expected == payload).then_some(id)
     }
@@ -73,7 +66,6 @@ pub(crate) struct SplitMix64(u64);
 
 impl SplitMix64 {
     /// Creates a generator from a seed.
-    #[must_use]
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }

@@ -61,7 +61,7 @@ pub(crate) async fn publish(
         messages_due += f64::from(spec.messages_per_second) * elapsed.as_secs_f64();
         while messages_due >= 1.0 {
             messages_due -= 1.0;
-            let Some(id) = history.checker().record_send(spec.publisher) else { return };
+            let Some(id) = history.checker.lock().record_send(spec.publisher) else { return };
             let message = Message::new(id.payload(history.trial_id, spec.message_bytes))
                 .subject(format!("prove.{}", id.publisher))
                 .key(id.key_bytes().to_vec());

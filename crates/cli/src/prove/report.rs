@@ -25,10 +25,8 @@ pub(crate) struct Report {
     /// The count of each kind of violation.
     pub(crate) violations: Violations,
     pub(crate) longest_time_without_confirm_ms: u64,
-    pub(crate) kills: u64,
-    pub(crate) pauses: u64,
-    /// How often all nodes were killed at once. Each of these nodes is also counted in `kills`.
-    pub(crate) full_stops: u64,
+    #[serde(flatten)]
+    pub(crate) faults: FaultCounts,
     /// Absent when there were no workers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) worker_kills: Option<u64>,
@@ -58,9 +56,7 @@ impl Report {
             passed: violations.is_empty(),
             violations,
             longest_time_without_confirm_ms: u64::try_from(longest_gap.as_millis()).unwrap_or(u64::MAX),
-            kills: faults.kills,
-            pauses: faults.pauses,
-            full_stops: faults.full_stops,
+            faults,
             worker_kills: None,
         }
     }
@@ -73,17 +69,18 @@ impl Report {
     }
 
     fn fault_lines(&self) -> Vec<String> {
-        let full_stop_kills = NODES * self.full_stops;
+        let FaultCounts { kills, pauses, full_stops, .. } = self.faults;
+        let full_stop_kills = NODES * full_stops;
         let mut lines = vec![
-            line("kills", self.kills, "nodes killed with SIGKILL and restarted"),
-            line("  one node", self.kills.saturating_sub(full_stop_kills), "the other nodes kept running"),
-            line("  all nodes", full_stop_kills, &format!("{} x {NODES} nodes at once", self.full_stops)),
-            line("pauses", self.pauses, "nodes frozen with SIGSTOP and resumed"),
+            line("kills", kills, "nodes killed with SIGKILL and restarted"),
+            line("  one node", kills.saturating_sub(full_stop_kills), "the other nodes kept running"),
+            line("  all nodes", full_stop_kills, &format!("{full_stops} x {NODES} nodes at once")),
+            line("pauses", pauses, "nodes frozen with SIGSTOP and resumed"),
         ];
         lines.extend(
             self.worker_kills.map(|kills| line("worker kills", kills, "workers killed and restarted")),
         );
-        let outage = format!("{:.1} s", seconds(self.longest_time_without_confirm_ms));
+        let outage = format!("{:.1} s", self.longest_time_without_confirm_ms as f64 / 1000.0);
         lines.push(line("longest outage", outage, "longest time without any confirm"));
         lines
     }
@@ -93,6 +90,8 @@ impl Report {
         let first_deliveries = counts.delivered.saturating_sub(counts.redelivered);
         let of_confirmed =
             (subscriptions * counts.confirmed).saturating_sub(self.violations.lost_undelivered);
+        let of_unknown = first_deliveries.saturating_sub(of_confirmed);
+        let unanswered = first_deliveries.saturating_sub(counts.acked);
         let expected = match self.violations.lost_undelivered {
             0 => format!("{} confirmed x {subscriptions} subscriptions", counts.confirmed),
             lost => format!("{} confirmed x {subscriptions} subscriptions - {lost} lost", counts.confirmed),
@@ -104,19 +103,11 @@ impl Report {
             line("  unknown", counts.unknown, "no answer in time; may be stored, at most once"),
             line("delivered", counts.delivered, "deliveries to consumers"),
             line("  of confirmed", of_confirmed, &expected),
-            line(
-                "  of unknown",
-                first_deliveries.saturating_sub(of_confirmed),
-                "stored, although the confirm was lost",
-            ),
+            line("  of unknown", of_unknown, "stored, although the confirm was lost"),
             line("  redelivered", counts.redelivered, "nacked on purpose, or interrupted by a fault"),
             line("acks", first_deliveries, "one per message and subscription"),
             line("  answered", counts.acked, "the consumer learned that the ack is committed"),
-            line(
-                "  unanswered",
-                first_deliveries.saturating_sub(counts.acked),
-                "a fault cut off the ack or its answer",
-            ),
+            line("  unanswered", unanswered, "a fault cut off the ack or its answer"),
         ];
         if self.worker_kills.is_some() {
             let of_confirmed =
@@ -168,11 +159,6 @@ impl Report {
 
 fn line(name: &str, value: impl Display, meaning: &str) -> String {
     format!("{name:<22}{value:>9}  {meaning}")
-}
-
-#[expect(clippy::cast_precision_loss, reason = "the value is shown with one decimal place")]
-fn seconds(ms: u64) -> f64 {
-    ms as f64 / 1000.0
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! The [`Nemesis`] injects the faults. With `--exactly-once`, [`Workers`] also move every message to a second topic.
 
 use super::audit;
+use super::checker::Checker;
 use super::consumers::{ConsumerSpec, consume};
 use super::exclusive::ExclusivityCheck;
 use super::history::History;
@@ -12,12 +13,12 @@ use super::publishers::{PublisherSpec, publish};
 use super::report::Report;
 use super::workers::Workers;
 use crate::access::ClusterTarget;
-use crate::clients::client_in_namespace;
+use crate::clients::client_starting_at;
 use crate::failure::Failure;
 use crate::output::Output;
 use indicatif::ProgressBar;
-use quorate_client::{Client, v1};
-use quorate_types::{NamespaceName, Shards};
+use quorate_client::{Client, OsEntropy, v1};
+use quorate_types::{Entropy, NamespaceName, Shards};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,8 +73,9 @@ pub(crate) struct Trial {
 const EXCLUSIVE: [bool; 2] = [true, false];
 
 impl Trial {
-    /// Creates a trial. `trial_id` is part of its payloads and of the names of its topics and subscriptions.
-    pub(crate) fn new(options: TrialOptions, cluster: ClusterTarget, trial_id: u64, output: Output) -> Self {
+    /// Creates a trial. Its random id is part of its payloads and of the names of its topics and subscriptions.
+    pub(crate) fn new(options: TrialOptions, cluster: ClusterTarget, output: Output) -> Self {
+        let trial_id = OsEntropy.next_u64();
         let topic = format!("prove-{trial_id:016x}");
         let subscriptions = vec![format!("{topic}-one"), format!("{topic}-many")];
         let history =
@@ -86,7 +88,8 @@ impl Trial {
 
     /// Runs the trial, with faults if there is a nemesis, and returns its report.
     pub(crate) async fn run(&self, mut nemesis: Option<Nemesis<'_>>) -> Result<Report, Failure> {
-        let clients = self.clients()?;
+        let clients: Vec<Client> =
+            (0..self.cluster.nodes.len()).map(|index| self.client(index)).collect::<Result<_, _>>()?;
         let first_client =
             clients.first().ok_or_else(|| Failure::Usage("no node address was given".to_owned()))?;
         self.prepare(first_client).await?;
@@ -115,21 +118,19 @@ impl Trial {
         let _ = stop_consumers.send(true);
         while consumers.join_next().await.is_some() {}
         spinner.set_message("reading the topic back through every node");
-        let progress = |n| {
-            if n % 1_000 == 0 {
-                spinner.set_message(format!("reading back: {n} messages"));
-            }
-        };
-        let record_stored = |payload: &[u8], location| self.history.record_stored(payload, location);
-        audit::read_back(&clients, &self.topic, record_stored, progress).await?;
+        audit::read_back(&clients, &self.topic, &self.history, Checker::record_stored, &spinner).await?;
         if workers.is_some() {
-            let record_moved = |payload: &[u8], location| self.history.record_moved(payload, location);
-            audit::read_back(&clients, &self.worker_route.1, record_moved, progress).await?;
+            let topic = &self.worker_route.1;
+            audit::read_back(&clients, topic, &self.history, Checker::record_moved, &spinner).await?;
         }
-        let (counts, mut violations) = self.history.checker().finish(workers.is_some());
-        audit::check_consistency(first_client, &self.subscriptions, &mut violations).await?;
+        let (counts, mut violations) = self.history.checker.lock().finish(workers.is_some());
+        let all_compared =
+            audit::check_consistency(first_client, &self.subscriptions, &mut violations).await?;
         spinner.finish_and_clear();
-        let fault_counts = nemesis.map(|n| n.counts()).unwrap_or_default();
+        if !all_compared {
+            self.output.note("some replicas were behind or unreachable, so their state was not compared");
+        }
+        let fault_counts = nemesis.map(|n| n.counts).unwrap_or_default();
         let mut report = Report::new(counts, violations, self.history.longest_gap(), fault_counts);
         report.seconds = started.elapsed().as_secs_f64();
         report.publishers = self.options.publishers;
@@ -140,8 +141,7 @@ impl Trial {
 
     /// Deletes the trial's subscriptions, topics and namespace from a cluster that is also used by others.
     pub(crate) async fn clean_up(&self) -> Result<(), Failure> {
-        let clients = self.clients()?;
-        let Some(client) = clients.first() else { return Ok(()) };
+        let client = self.client(0)?;
         for subscription in &self.subscriptions {
             client.delete_subscription(subscription).await?;
         }
@@ -156,11 +156,9 @@ impl Trial {
         Ok(())
     }
 
-    /// Returns one client per node, each of which connects to that node first.
-    fn clients(&self) -> Result<Vec<Client>, Failure> {
-        (0..self.cluster.nodes.len())
-            .map(|i| client_in_namespace(&self.cluster, i, &self.namespace))
-            .collect()
+    /// Returns a client that connects first to the node at `index`.
+    fn client(&self, index: usize) -> Result<Client, Failure> {
+        client_starting_at(&self.cluster, index, &self.namespace)
     }
 
     async fn prepare(&self, client: &Client) -> Result<(), Failure> {
@@ -194,7 +192,7 @@ impl Trial {
                 messages_per_second: (self.options.messages_per_second / count).max(1),
                 message_bytes: self.options.message_bytes,
             };
-            let client = client_in_namespace(&self.cluster, publisher as usize, &self.namespace)?;
+            let client = self.client(publisher as usize)?;
             tasks.spawn(publish(client, Arc::clone(&self.history), spec, stop.clone()));
         }
         Ok(tasks)
@@ -203,35 +201,24 @@ impl Trial {
     fn start_consumers(&self, stop: &watch::Receiver<bool>) -> Result<JoinSet<()>, Failure> {
         let mut tasks = JoinSet::new();
         for (subscription_index, subscription) in self.subscriptions.iter().enumerate() {
-            let exclusive = EXCLUSIVE.get(subscription_index).copied().unwrap_or(false);
-            let count = if exclusive { 1 } else { self.cluster.nodes.len() };
+            let is_exclusive = EXCLUSIVE[subscription_index];
+            let check = || ExclusivityCheck::new(&self.cluster, &self.namespace, &self.topic, subscription);
+            let exclusive = is_exclusive.then(check).transpose()?;
+            let spec = ConsumerSpec { subscription_index, subscription: subscription.clone(), exclusive };
+            let count = if is_exclusive { 1 } else { self.cluster.nodes.len() };
             for index in 0..count {
-                let spec = ConsumerSpec {
-                    subscription_index,
-                    subscription: subscription.clone(),
-                    exclusive: exclusive
-                        .then(|| {
-                            ExclusivityCheck::new((&self.cluster, &self.namespace), &self.topic, subscription)
-                        })
-                        .transpose()?,
-                };
-                let client = client_in_namespace(&self.cluster, index, &self.namespace)?;
-                tasks.spawn(consume(client, Arc::clone(&self.history), spec, stop.clone()));
+                let client = self.client(index)?;
+                tasks.spawn(consume(client, Arc::clone(&self.history), spec.clone(), stop.clone()));
             }
         }
         Ok(tasks)
     }
 
     fn start_workers(&self) -> Result<Option<Workers>, Failure> {
-        let start = |(directory, seed): &(Option<PathBuf>, u64)| {
-            Workers::start(
-                directory.as_deref(),
-                *seed,
-                (&self.cluster, &self.namespace),
-                (&self.worker_route.0, &self.worker_route.1),
-            )
-        };
-        self.options.workers.as_ref().map(start).transpose()
+        let Some((directory, seed)) = &self.options.workers else { return Ok(None) };
+        let (subscription, topic) = &self.worker_route;
+        Workers::start(directory.as_deref(), *seed, (&self.cluster, &self.namespace), (subscription, topic))
+            .map(Some)
     }
 
     async fn run_load(
@@ -244,15 +231,11 @@ impl Trial {
         let (faults, fault_counts) = watch::channel(FaultCounts::default());
         let deadline = Instant::now() + self.options.duration;
         let injecting = async {
-            match nemesis {
-                Some(nemesis) => {
-                    nemesis.inject_until(deadline, |fault_counts| _ = faults.send_replace(fault_counts)).await
-                }
-                None => {
-                    sleep(self.options.duration).await;
-                    Ok(())
-                }
-            }
+            let Some(nemesis) = nemesis else {
+                sleep(self.options.duration).await;
+                return Ok(());
+            };
+            nemesis.inject_until(deadline, |fault_counts| _ = faults.send_replace(fault_counts)).await
         };
         let killing_workers = async {
             match workers {
@@ -276,7 +259,8 @@ impl Trial {
         let mut ticks = interval(PROGRESS_INTERVAL);
         loop {
             ticks.tick().await;
-            let (counts, fault_counts) = (self.history.checker().counts().clone(), *fault_counts.borrow());
+            let (counts, fault_counts) =
+                (self.history.checker.lock().counts().clone(), *fault_counts.borrow());
             bar.set_position(u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
             bar.set_message(format!(
                 "{} kills, {} pauses, {} confirmed, {} delivered",
@@ -289,12 +273,12 @@ impl Trial {
     async fn wait_for_deliveries(&self, spinner: &ProgressBar) {
         let mut last_change = (0, Instant::now());
         loop {
-            let outstanding = self.history.checker().outstanding();
+            let outstanding = self.history.checker.lock().outstanding();
             if outstanding == 0 {
                 break;
             }
             spinner.set_message(format!("draining: {outstanding} to be delivered"));
-            let delivered = self.history.checker().counts().delivered;
+            let delivered = self.history.checker.lock().counts().delivered;
             if delivered != last_change.0 {
                 last_change = (delivered, Instant::now());
             } else if last_change.1.elapsed() >= STALL_TIMEOUT {

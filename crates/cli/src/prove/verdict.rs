@@ -60,19 +60,16 @@ pub(crate) struct Violations {
 
 impl Violations {
     /// Returns the number of confirmed messages that are missing.
-    #[must_use]
     pub(crate) fn lost(&self) -> u64 {
         self.lost_undelivered + self.lost_stored + self.lost_unmoved
     }
 
     /// Returns the number of duplicated messages.
-    #[must_use]
     pub(crate) fn duplicates(&self) -> u64 {
         self.stored_twice + self.delivered_after_ack + self.moved_twice
     }
 
     /// Returns true if there is no violation.
-    #[must_use]
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -3,6 +3,7 @@
 use super::payload::SplitMix64;
 use crate::access::ClusterTarget;
 use crate::failure::Failure;
+use crate::temp_cluster::current_binary;
 use quorate_processes::{Command, Process};
 use std::path::Path;
 use std::time::Duration;
@@ -32,29 +33,19 @@ impl Workers {
         (cluster, namespace): (&ClusterTarget, &str),
         (subscription, topic): (&str, &str),
     ) -> Result<Self, Failure> {
-        let program = std::env::current_exe().map_err(|source| Failure::Runtime { source })?;
+        let program = current_binary()?;
         let worker = |number: usize| {
             // Each worker lists a different node first.
-            let nodes: Vec<&str> = cluster
-                .nodes
-                .iter()
-                .cycle()
-                .skip(number)
-                .take(cluster.nodes.len())
-                .map(String::as_str)
-                .collect();
+            let mut nodes = cluster.nodes.clone();
+            nodes.rotate_left(number % cluster.nodes.len().max(1));
             let credit = format!("--credit={CREDIT}");
             let nodes = format!("--nodes={}", nodes.join(","));
             let namespace = format!("--namespace={namespace}");
-            let arguments = ["move", subscription, topic, &credit, &nodes, &namespace];
+            let arguments = ["move", subscription, topic, &credit, &nodes, &namespace].map(str::to_owned);
             Process::new(Command {
                 name: format!("worker {number}"),
                 program: program.clone(),
-                arguments: arguments
-                    .map(str::to_owned)
-                    .into_iter()
-                    .chain(cluster.arguments.clone())
-                    .collect(),
+                arguments: [&arguments[..], &cluster.arguments].concat(),
                 environment: Vec::new(),
                 log: directory.map_or_else(|| "/dev/null".into(), |d| d.join(format!("worker-{number}.log"))),
             })

@@ -1,7 +1,6 @@
 //! Streams the shards of a namespace into a backup. A node sends a shard as a sequence of *parts*, from a header to a
 //! trailer. A shard without its trailer is incomplete.
 
-use super::backup_client;
 use super::error::{BackupError, FormatError};
 use super::format::BackupWriter;
 use crate::client::Client;
@@ -45,24 +44,19 @@ impl Client {
         for shard in shards.numbers() {
             let interrupted =
                 |last| BackupError::Interrupted { namespace: namespace.to_owned(), shard, last };
+            let unavailable = |text: &str| interrupted(Refusal::new(Reason::Unavailable, text));
+            let timed_out = |_| unavailable("timed out waiting for the next part");
             let mut parts = client.export_shard(shard, source).await?;
             let mut is_complete = false;
             loop {
-                let next_part = timeout(self.options.call_timeout, parts.message()).await;
-                let timed_out =
-                    |_| interrupted(Refusal::new(Reason::Unavailable, "timed out waiting for the next part"));
-                let part =
-                    next_part.map_err(timed_out)?.map_err(|status| interrupted(refusal_of(&status)))?;
-                let Some(part) = part else { break };
+                let next = timeout(self.options.call_timeout, parts.message()).await.map_err(timed_out)?;
+                let Some(part) = next.map_err(|status| interrupted(refusal_of(&status)))? else { break };
                 backup.part(&part).await?;
                 progress(backup.bytes());
                 is_complete = matches!(part.part, Some(Part::Trailer(_)));
             }
             if !is_complete {
-                return Err(interrupted(Refusal::new(
-                    Reason::Unavailable,
-                    "the stream ended before its last part",
-                )));
+                return Err(unavailable("the stream ended before its last part"));
             }
         }
         Ok(())
@@ -88,7 +82,7 @@ impl Client {
         let request = v1::ExportShardRequest { namespace: self.namespace_name(), shard, from_replica };
         // A large shard can be slow to produce its first part, so one attempt may use the whole call timeout.
         let client = self.with_timeout(self.options.call_timeout);
-        client.call(request, async |channel, r| backup_client(channel).export_shard(r).await).await.result
+        client.call(request, async |node, r| node.backup().export_shard(r).await).await
     }
 }
 

@@ -184,7 +184,7 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
     pub async fn begin(input: R) -> Result<Self, FormatError> {
         let mut frames = FrameReader::begin(input, MAGIC).await?;
         let (kind, body) = frames.next().await?;
-        let header: Option<Header> = parse_json(&body).filter(|_| kind == HEADER);
+        let header = serde_json::from_slice::<Header>(&body).ok().filter(|_| kind == HEADER);
         let header = header.ok_or_else(|| frames.damaged("invalid header"))?;
         if header.format != FORMAT {
             return Err(FormatError::Version { found: header.format, known: FORMAT });
@@ -212,16 +212,16 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         let (kind, body) = self.frames.next().await?;
         match kind {
             NAMESPACE if self.shards_remaining == 0 => {
-                let header: NamespaceHeader =
-                    parse_json(&body).ok_or_else(|| self.frames.damaged("invalid namespace frame"))?;
-                let NamespaceHeader { namespace, shards } = header;
+                let NamespaceHeader { namespace, shards } = serde_json::from_slice(&body)
+                    .map_err(|_| self.frames.damaged("invalid namespace frame"))?;
                 self.namespaces.push(NamespaceSummary { namespace: namespace.clone(), shards: Vec::new() });
                 self.shards_remaining = shards;
                 Ok(BackupItem::Namespace { namespace, shards })
             }
             PART if self.shards_remaining > 0 => self.part(body).map(BackupItem::Part),
             END if self.shards_remaining == 0 => {
-                let end: End = parse_json(&body).ok_or_else(|| self.frames.damaged("invalid end frame"))?;
+                let end: End =
+                    serde_json::from_slice(&body).map_err(|_| self.frames.damaged("invalid end frame"))?;
                 if end.namespaces != self.namespaces {
                     return Err(self.frames.damaged("the end frame does not match the content"));
                 }
@@ -250,10 +250,6 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         }
         Ok(part)
     }
-}
-
-fn parse_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Option<T> {
-    serde_json::from_slice(body).ok()
 }
 
 #[cfg(test)]

@@ -68,9 +68,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let mut file_magic = vec![0; magic.len()];
         match input.read_exact(&mut file_magic).await {
             Ok(_) if file_magic == magic => Ok(Self { input, crc: 0, frames: 0 }),
-            Ok(_) => Err(FormatError::NotABackup),
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(FormatError::NotABackup),
-            Err(error) => Err(error.into()),
+            Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(error.into()),
+            _ => Err(FormatError::NotABackup),
         }
     }
 

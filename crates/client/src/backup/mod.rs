@@ -10,11 +10,3 @@ pub use error::{BackupError, FormatError, RestoreError};
 pub use export::BackupSource;
 pub use format::{BackupItem, BackupReader, BackupWriter, NamespaceSummary, ShardSummary};
 pub use restore::RestoredNamespace;
-
-use crate::channel::Channel;
-use quorate_wire::CLIENT_BYTES_MAX;
-use quorate_wire::v1::backup_client::BackupClient;
-
-fn backup_client(channel: Channel) -> BackupClient<Channel> {
-    BackupClient::new(channel).max_decoding_message_size(CLIENT_BYTES_MAX)
-}

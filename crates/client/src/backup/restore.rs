@@ -1,11 +1,9 @@
 //! Restores namespaces from a backup, by sending the *parts* of each shard (header, content, trailer) to the cluster in
 //! order.
 
-use super::backup_client;
 use super::error::RestoreError;
 use super::format::{BackupItem, BackupReader, NamespaceSummary, hex};
 use crate::client::Client;
-use crate::error::CallError;
 use bytes::Bytes;
 use quorate_wire::v1::{self, backup_part::Part};
 use std::collections::BTreeMap;
@@ -59,26 +57,6 @@ impl Client {
             }
         }
     }
-
-    async fn begin_restore(&self, namespace: &str, shards: u32, token: &Bytes) -> Result<(), CallError> {
-        let request =
-            v1::BeginRestoreRequest { namespace: namespace.to_owned(), shards, token: token.clone() };
-        let call = self.call(request, async |channel, r| backup_client(channel).begin_restore(r).await);
-        call.await.result.map(drop)
-    }
-
-    async fn restore_part(&self, request: v1::RestorePartRequest) -> Result<Bytes, CallError> {
-        let call = self.call(request, async |channel, r| backup_client(channel).restore_part(r).await);
-        call.await.result.map(|response| response.content_hash)
-    }
-
-    async fn end_restore(&self, namespace: &str, token: &Bytes) -> Result<(), CallError> {
-        let request = v1::EndRestoreRequest { namespace: namespace.to_owned(), token: token.clone() };
-        self.call(request, async |channel, r| backup_client(channel).end_restore(r).await)
-            .await
-            .result
-            .map(drop)
-    }
 }
 
 impl RestoreJob<'_> {
@@ -108,15 +86,11 @@ impl RestoreJob<'_> {
     }
 
     async fn begin(&mut self, namespace: String, shards: u32) -> Result<(), RestoreError> {
-        let name = match self.names.get(&namespace) {
-            Some(name) => name.clone(),
-            None if self.names.is_empty() => namespace.clone(),
-            None => {
-                self.current = None;
-                return Ok(());
-            }
-        };
-        self.client.begin_restore(&name, shards, &self.token).await?;
+        self.current = None;
+        let name = if self.names.is_empty() { Some(&namespace) } else { self.names.get(&namespace) };
+        let Some(name) = name.cloned() else { return Ok(()) };
+        let request = v1::BeginRestoreRequest { namespace: name.clone(), shards, token: self.token.clone() };
+        self.client.call(request, async |node, r| node.backup().begin_restore(r).await).await?;
         self.started.push((name.clone(), namespace));
         self.current = Some((name, 0, 0));
         Ok(())
@@ -124,13 +98,12 @@ impl RestoreJob<'_> {
 
     async fn send_part(&mut self, part: v1::BackupPart) -> Result<(), RestoreError> {
         let Some((namespace, shard, number)) = self.current.as_mut() else { return Ok(()) };
-        if let Some(Part::Header(head)) = &part.part {
-            (*shard, *number) = (head.shard, 0);
+        let mut expected_hash = None;
+        match &part.part {
+            Some(Part::Header(head)) => (*shard, *number) = (head.shard, 0),
+            Some(Part::Trailer(end)) => expected_hash = Some(end.content_hash.clone()),
+            _ => {}
         }
-        let expected_hash = match &part.part {
-            Some(Part::Trailer(end)) => Some(end.content_hash.clone()),
-            _ => None,
-        };
         let request = v1::RestorePartRequest {
             namespace: namespace.clone(),
             shard: *shard,
@@ -139,14 +112,14 @@ impl RestoreJob<'_> {
             part: Some(part),
         };
         *number += 1;
-        let restored_hash = self.client.restore_part(request).await?;
-        match expected_hash.filter(|expected| *expected != restored_hash) {
+        let response = self.client.call(request, async |node, r| node.backup().restore_part(r).await).await?;
+        match expected_hash.filter(|expected| *expected != response.content_hash) {
             None => Ok(()),
             Some(expected) => Err(RestoreError::HashMismatch {
                 namespace: namespace.clone(),
                 shard: *shard,
                 copied: hex(&expected),
-                restored: hex(&restored_hash),
+                restored: hex(&response.content_hash),
             }),
         }
     }
@@ -154,12 +127,11 @@ impl RestoreJob<'_> {
     /// Ends the restore of each namespace, which makes it available to clients.
     async fn open(self, namespaces: Vec<NamespaceSummary>) -> Result<Vec<RestoredNamespace>, RestoreError> {
         let mut restored = Vec::new();
-        for (name, source_name) in &self.started {
-            self.client.end_restore(name, &self.token).await?;
-            let summary = namespaces.iter().find(|namespace| namespace.namespace == *source_name);
-            restored.extend(
-                summary.map(|summary| RestoredNamespace { namespace: name.clone(), source: summary.clone() }),
-            );
+        for (namespace, source_name) in self.started {
+            let request = v1::EndRestoreRequest { namespace: namespace.clone(), token: self.token.clone() };
+            self.client.call(request, async |node, r| node.backup().end_restore(r).await).await?;
+            let source = namespaces.iter().find(|source| source.namespace == source_name).cloned();
+            restored.extend(source.map(|source| RestoredNamespace { namespace, source }));
         }
         Ok(restored)
     }

@@ -13,18 +13,19 @@ mod sources;
 use crate::client::Client;
 use crate::error::{CallError, ConsumeError, SettleError};
 use crate::message::Message;
+use crate::options::millis;
 use bytes::Bytes;
-use futures::Stream;
-use quorate_types::{Limits, Millis, Reason, Refusal};
+use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
+use quorate_types::{Limits, Millis, Refusal};
 use quorate_wire::v1;
 use settlements::{PendingSettlement, SettlementQueue};
 use sources::Source;
 pub(crate) use sources::start;
-use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -86,32 +87,20 @@ struct Shared {
     taken_count: AtomicU64,
 }
 
-impl Shared {
-    fn settlements(&self) -> MutexGuard<'_, SettlementQueue> {
-        self.settlements.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns whether the consumer is closed, whether settlements are queued, and the number of requests in flight.
-    fn status(&self) -> (bool, bool, usize) {
-        let settlements = self.settlements();
-        (settlements.closed, settlements.has_queued(), settlements.in_flight())
-    }
-}
-
 impl Consumer {
     /// Returns the next delivery. Cancel safe.
     ///
     /// Returns `None` after a final error. It also returns `None` once [`crate::ConsumerOptions::messages_max`]
     /// messages have been delivered, and either all are settled or the connection was lost.
     pub async fn next(&mut self) -> Option<Result<Delivery, ConsumeError>> {
-        std::future::poll_fn(|cx| self.poll(cx)).await
+        StreamExt::next(self).await
     }
 
     /// Watches the attachment to the first shard.
     #[must_use]
     pub fn attachment(&self) -> watch::Receiver<Attachment> {
-        // A consumer always has at least one source, so the fallback is never used.
-        self.attachments().next().unwrap_or_else(|| watch::channel(Attachment::default()).1)
+        // A consumer always has at least one source.
+        self.sources[0].attachment.clone()
     }
 
     /// Watches the attachment to each shard, in shard order.
@@ -134,15 +123,20 @@ impl Consumer {
     pub async fn close(mut self) {
         self.begin_close();
         for source in &mut self.sources {
-            source.wait_closed().await;
+            // An error means that the task was dropped with its runtime.
+            let _ = (&mut source.task).await;
         }
     }
 
     fn begin_close(&self) {
         self.sources.iter().for_each(Source::begin_close);
     }
+}
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Delivery, ConsumeError>>> {
+impl Stream for Consumer {
+    type Item = Result<Delivery, ConsumeError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if self.has_failed {
             return Poll::Ready(None);
         }
@@ -168,14 +162,6 @@ impl Consumer {
     }
 }
 
-impl Stream for Consumer {
-    type Item = Result<Delivery, ConsumeError>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.poll(cx)
-    }
-}
-
 /// A message that is leased to this consumer and must be settled. If it is dropped unsettled, it stays leased until the
 /// lease times out or the consumer detaches.
 #[derive(Clone, Debug)]
@@ -192,14 +178,7 @@ pub struct Delivery {
     pub timestamp: Millis,
     /// The message.
     pub message: Message,
-    lease: Lease,
-}
-
-#[derive(Clone, Debug)]
-struct Lease {
-    /// The [`Attachment::generation`] in which the message was received.
-    generation: u64,
-    /// Number of the attach that received the message. Unlike `generation`, it also counts failed attaches.
+    /// Number of the attach that received the message. Unlike [`Attachment::generation`], it counts failed attaches.
     epoch: u64,
     shared: Arc<Shared>,
 }
@@ -216,7 +195,7 @@ impl Delivery {
     /// # Errors
     /// See [`Client::reply`].
     pub async fn reply(&self, reply: Message) -> Result<(), CallError> {
-        self.lease.shared.client.reply(&self.message, reply).await
+        self.shared.client.reply(&self.message, reply).await
     }
 
     /// Reports that processing failed. The message is requeued at its original position and redelivered after the
@@ -236,7 +215,7 @@ impl Delivery {
                 Limits::NACK_DELAY_MAX.as_millis()
             ));
         }
-        self.settle(v1::Verdict::Nack, Some(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)))
+        self.settle(v1::Verdict::Nack, Some(millis(delay)))
     }
 
     /// Reports that the message can never be processed. It becomes a dead letter.
@@ -258,13 +237,12 @@ impl Delivery {
     /// The shard that the message is stored on. 0 if the namespace has only one.
     #[must_use]
     pub fn shard(&self) -> u32 {
-        self.lease.shared.client.shard().unwrap_or_default()
+        self.shared.client.shard().unwrap_or_default()
     }
 
     /// The subscription, the identity of its consumer, and the epoch of that consumer's attach.
     pub(crate) fn lease_holder(&self) -> (String, Bytes, u64) {
-        let shared = &self.lease.shared;
-        (shared.subscription.clone(), shared.identity.clone(), self.lease.epoch)
+        (self.shared.subscription.clone(), self.shared.identity.clone(), self.epoch)
     }
 
     fn settle(&self, verdict: v1::Verdict, delay_ms: Option<u64>) -> SettleFuture {
@@ -281,7 +259,7 @@ impl Delivery {
         result_sender: Option<oneshot::Sender<Result<(), SettleError>>>,
     ) {
         let pending = PendingSettlement {
-            generation: self.lease.generation,
+            epoch: self.epoch,
             position: self.position,
             attempt: self.attempt,
             verdict,
@@ -289,9 +267,9 @@ impl Delivery {
             retried: false,
             result_sender,
         };
-        let was_empty = self.lease.shared.settlements().push(pending);
+        let was_empty = self.shared.settlements.lock().push(pending);
         if was_empty {
-            self.lease.shared.wake.notify_one();
+            self.shared.wake.notify_one();
         }
     }
 }
@@ -303,7 +281,7 @@ pub struct SettleFuture(oneshot::Receiver<Result<(), SettleError>>);
 impl SettleFuture {
     fn refused(text: String) -> Self {
         let (result_sender, receiver) = oneshot::channel();
-        let _ = result_sender.send(Err(SettleError::Refused(Refusal::new(Reason::InvalidArgument, text))));
+        let _ = result_sender.send(Err(SettleError::Refused(Refusal::invalid(text))));
         Self(receiver)
     }
 }
@@ -312,8 +290,7 @@ impl Future for SettleFuture {
     type Output = Result<(), SettleError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let result = ready!(Pin::new(&mut self.0).poll(cx));
-        // The task was dropped with its runtime, so the outcome is unknown.
-        Poll::Ready(result.unwrap_or(Err(SettleError::Detached { sent: true })))
+        // If the task was dropped with its runtime, the outcome is unknown.
+        Pin::new(&mut self.0).poll(cx).map(|done| done.unwrap_or(Err(SettleError::Detached { sent: true })))
     }
 }

@@ -3,9 +3,10 @@
 
 use super::Delivery;
 use crate::error::ConsumeError;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_wire::v1::Verdict;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -49,7 +50,7 @@ struct State {
     /// The total size of the items.
     bytes: usize,
     bytes_max: usize,
-    credit: usize,
+    credit: u32,
     /// [`crate::ConsumerOptions::messages_max`] is set, so the node would not replace a released delivery.
     has_message_limit: bool,
     /// Zero if the node did not report it.
@@ -59,44 +60,39 @@ struct State {
 }
 
 impl PrefetchQueue {
-    pub(super) fn new(bytes_max: usize) -> Self {
-        Self(Arc::new(Mutex::new(State { bytes_max, ..State::default() })))
+    pub(super) fn new(bytes_max: usize, has_message_limit: bool) -> Self {
+        Self(Arc::new(Mutex::new(State { bytes_max, has_message_limit, ..State::default() })))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Sets the limits of the current attachment.
-    pub(super) fn set_limits(&self, credit: u32, has_message_limit: bool) {
-        let mut state = self.state();
-        (state.credit, state.has_message_limit) = (credit.max(1) as usize, has_message_limit);
+    /// Sets the credit of the current attachment.
+    pub(super) fn set_credit(&self, credit: u32) {
+        self.0.lock().credit = credit.max(1);
     }
 
     /// The credit that is in effect on the current attachment.
     pub(super) fn credit(&self) -> u32 {
-        u32::try_from(self.state().credit).unwrap_or(u32::MAX)
+        self.0.lock().credit
     }
 
     /// Whether the task should read more deliveries. It is notified when this becomes true again.
     pub(super) fn has_room(&self) -> bool {
-        let state = self.state();
-        state.items.len() <= state.credit
+        let state = self.0.lock();
+        state.items.len() <= state.credit as usize
     }
 
     /// How full the queue is. The task is notified when this becomes [`Fill::Low`].
     pub(super) fn fill(&self) -> Fill {
-        self.state().fill()
+        self.0.lock().fill()
     }
 
     /// Appends items, each with its size in bytes. Beyond the capacity the oldest are released; their leases have most likely ended.
     pub(super) fn push(&self, items: Vec<(Item, usize)>, lease_timeout: Duration) {
-        let (mut state, now) = (self.state(), Instant::now());
+        let (mut state, now) = (self.0.lock(), Instant::now());
         state.lease_timeout = lease_timeout;
         state.bytes += items.iter().map(|(_, bytes)| bytes).sum::<usize>();
         state.items.extend(items.into_iter().map(|(item, bytes)| Entry { item, bytes, leased_at: now }));
         if !state.has_message_limit {
-            let capacity = state.credit * CAPACITY_PER_CREDIT;
+            let capacity = state.credit as usize * CAPACITY_PER_CREDIT;
             state.release_beyond(capacity);
         }
         wake(state);
@@ -105,15 +101,12 @@ impl PrefetchQueue {
     /// Releases all deliveries, which requeues them without using up an attempt. After a detach they are only dropped.
     /// Returns false if the queue was empty.
     pub(super) fn release_all(&self) -> bool {
-        let mut state = self.state();
-        let had_items = !state.items.is_empty();
-        state.release_beyond(0);
-        had_items
+        self.0.lock().release_beyond(0) > 0
     }
 
     /// Marks the end: no items will be added.
     pub(super) fn end(&self) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.has_ended = true;
         wake(state);
     }
@@ -123,13 +116,13 @@ impl PrefetchQueue {
     /// Leases are extended here and not by a timer, so that the messages of a hung application are redelivered to other
     /// consumers.
     pub(super) fn poll_next(&self, cx: &Context<'_>, task: &Notify) -> Poll<Option<Item>> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.extend_leases_if_due();
         match state.items.pop_front() {
             Some(Entry { item, bytes, .. }) => {
                 let was_low = state.fill() == Fill::Low;
                 state.bytes -= bytes;
-                if state.items.len() == state.credit || (!was_low && state.fill() == Fill::Low) {
+                if state.items.len() == state.credit as usize || (!was_low && state.fill() == Fill::Low) {
                     task.notify_one();
                 }
                 Poll::Ready(Some(item))
@@ -152,7 +145,8 @@ impl State {
         }
     }
 
-    fn release_beyond(&mut self, count: usize) {
+    /// Releases all but the newest `count` items. Returns how many it released.
+    fn release_beyond(&mut self, count: usize) -> usize {
         let excess = self.items.len().saturating_sub(count);
         for Entry { item, bytes, .. } in self.items.drain(..excess) {
             self.bytes -= bytes;
@@ -160,6 +154,7 @@ impl State {
                 delivery.enqueue(Verdict::Release, None, None);
             }
         }
+        excess
     }
 
     fn extend_leases_if_due(&mut self) {

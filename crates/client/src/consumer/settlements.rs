@@ -1,7 +1,7 @@
 //! Tracks a consumer's settlements (acks, nacks and so on). It queues them, merges consecutive positions into ranges,
 //! and matches the node's responses to the waiting callers.
 //!
-//! An *attachment* is one stream between the consumer and a node, and its *generation* is its number. A message can
+//! An *attachment* is one stream between the consumer and a node, and its *epoch* is its number. A message can
 //! only be settled on the attachment that delivered it.
 
 use crate::error::SettleError;
@@ -16,7 +16,7 @@ const RANGES_MAX: usize = 10_000;
 /// The settlement of one message, until its result is known.
 #[derive(Debug)]
 pub(super) struct PendingSettlement {
-    pub(super) generation: u64,
+    pub(super) epoch: u64,
     pub(super) position: u64,
     pub(super) attempt: u32,
     pub(super) verdict: v1::Verdict,
@@ -29,8 +29,8 @@ pub(super) struct PendingSettlement {
 }
 
 impl PendingSettlement {
-    fn complete(mut self, outcome: Result<(), SettleError>) {
-        if let Some(sender) = self.result_sender.take() {
+    fn complete(self, outcome: Result<(), SettleError>) {
+        if let Some(sender) = self.result_sender {
             // The caller may have dropped the future.
             let _ = sender.send(outcome);
         }
@@ -39,8 +39,8 @@ impl PendingSettlement {
     /// Whether this settlement can extend a range that ends with `previous`.
     fn follows(&self, previous: &Self) -> bool {
         self.position == previous.position.wrapping_add(1)
-// A range has one outcome. The client's own settlements must not make the application's settlements look stale.
-&& self.result_sender.is_some() == previous.result_sender.is_some()
+            // A range has one outcome. The client's own settlements must not make the application's settlements look stale.
+            && self.result_sender.is_some() == previous.result_sender.is_some()
             && (self.attempt, self.verdict, self.delay_ms, self.retried)
                 == (previous.attempt, previous.verdict, previous.delay_ms, previous.retried)
     }
@@ -52,22 +52,20 @@ type SettlementRange = Vec<PendingSettlement>;
 /// The queued and in-flight settlements of a consumer on one shard.
 #[derive(Debug, Default)]
 pub(super) struct SettlementQueue {
-    /// Generation of the current attachment. `None` while detached.
-    generation: Option<u64>,
+    /// Epoch of the current attachment. `None` while detached.
+    epoch: Option<u64>,
     waiting: Vec<PendingSettlement>,
     /// The ranges of each unanswered request, by request ID.
     in_flight: BTreeMap<u64, Vec<SettlementRange>>,
     last_id: u64,
     /// The consumer was closed: the task sends the remaining settlements and detaches.
     pub(super) closed: bool,
-    /// The task has ended, so no more settlements can be sent.
-    is_finished: bool,
 }
 
 impl SettlementQueue {
     /// Queues a settlement, or fails it immediately if its attachment has ended. Returns true if the queue was empty.
     pub(super) fn push(&mut self, pending: PendingSettlement) -> bool {
-        if self.is_finished || Some(pending.generation) != self.generation {
+        if Some(pending.epoch) != self.epoch {
             pending.complete(Err(SettleError::Detached { sent: false }));
             return false;
         }
@@ -76,14 +74,14 @@ impl SettlementQueue {
     }
 
     /// Starts a new attachment, which invalidates the leases of the previous one.
-    pub(super) fn attach(&mut self, generation: u64) {
+    pub(super) fn attach(&mut self, epoch: u64) {
         self.detach();
-        self.generation = Some(generation);
+        self.epoch = Some(epoch);
     }
 
     /// Fails all settlements because the attachment has ended. Settlements that were sent may have been applied.
     pub(super) fn detach(&mut self) {
-        self.generation = None;
+        self.epoch = None;
         for pending in self.waiting.drain(..) {
             let sent = pending.retried;
             pending.complete(Err(SettleError::Detached { sent }));
@@ -93,17 +91,9 @@ impl SettlementQueue {
         }
     }
 
-    pub(super) fn finish(&mut self) {
-        self.detach();
-        self.is_finished = true;
-    }
-
-    pub(super) fn in_flight(&self) -> usize {
-        self.in_flight.len()
-    }
-
-    pub(super) fn has_queued(&self) -> bool {
-        !self.waiting.is_empty()
+    /// Returns whether the consumer is closed, whether settlements are queued, and the number of requests in flight.
+    pub(super) fn status(&self) -> (bool, bool, usize) {
+        (self.closed, !self.waiting.is_empty(), self.in_flight.len())
     }
 
     /// Turns the queued settlements into one request with as few ranges as possible, and marks them as in flight.
@@ -154,10 +144,8 @@ impl SettlementQueue {
 
     /// Queues the settlements of a request again, because its outcome is unknown.
     pub(super) fn retry(&mut self, id: u64) {
-        for mut pending in self.in_flight.remove(&id).into_iter().flatten().flatten() {
-            pending.retried = true;
-            self.waiting.push(pending);
-        }
+        let settlements = self.in_flight.remove(&id).into_iter().flatten().flatten();
+        self.waiting.extend(settlements.map(|pending| PendingSettlement { retried: true, ..pending }));
     }
 }
 
@@ -206,7 +194,7 @@ mod tests {
     ) -> ResultReceiver {
         let (result_sender, settled) = oneshot::channel();
         let pending = PendingSettlement {
-            generation: 1,
+            epoch: 1,
             position,
             attempt,
             verdict,

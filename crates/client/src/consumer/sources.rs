@@ -1,14 +1,17 @@
 //! Attaches a consumer to its shards. A [`Source`] is the consumer's handle to the stream of one shard.
 
+use super::driver::Driver;
 use super::prefetched::PrefetchQueue;
-use super::{Attachment, Consumer, SettlementQueue, Shared, driver};
+use super::{Attachment, Consumer, Shared};
 use crate::client::Client;
 use crate::error::{CallError, ConsumeError};
 use crate::options::ConsumerOptions;
+use parking_lot::Mutex;
 use quorate_types::Reason;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
 
 /// The credit that nodes grant when a consumer asks for 0.
 const CREDIT_DEFAULT: u32 = 1_000;
@@ -19,23 +22,15 @@ pub(super) struct Source {
     pub(super) attachment: watch::Receiver<Attachment>,
     pub(super) prefetched: PrefetchQueue,
     pub(super) shared: Arc<Shared>,
-    /// Resolves when the background task has ended.
-    closed: Option<oneshot::Receiver<()>>,
+    /// The background task. It ends when it has detached, after [`Self::begin_close`].
+    pub(super) task: JoinHandle<()>,
 }
 
 impl Source {
     /// Ends deliveries. Pending settlements are still sent.
     pub(super) fn begin_close(&self) {
-        self.shared.settlements().closed = true;
+        self.shared.settlements.lock().closed = true;
         self.shared.wake.notify_one();
-    }
-
-    /// Waits until the task has detached, after [`Self::begin_close`].
-    pub(super) async fn wait_closed(&mut self) {
-        if let Some(closed) = self.closed.take() {
-            // An error means that the task has already ended.
-            let _ = closed.await;
-        }
     }
 }
 
@@ -60,11 +55,14 @@ pub(crate) async fn start(
             attached => return attached,
         }
     }
-    let clients = client.shard_clients().await.map_err(|error| match error {
+    attach(client.shard_clients().await.map_err(consume_error)?, subscription, &options).await
+}
+
+fn consume_error(error: CallError) -> ConsumeError {
+    match error {
         CallError::Refused(refusal) => ConsumeError::Refused(refusal),
         CallError::TimedOut { after, last, .. } => ConsumeError::TimedOut { after, last },
-    })?;
-    attach(clients, subscription, &options).await
+    }
 }
 
 /// Attaches to the shards in order, so that one of two consumers that compete for an exclusive subscription gets all shards.
@@ -75,43 +73,37 @@ async fn attach(
 ) -> Result<Consumer, ConsumeError> {
     let shares = split_credit(options.credit, clients.len());
     let prefetch_bytes = options.prefetch_bytes / clients.len().max(1);
-    let mut sources: Vec<Source> = Vec::with_capacity(clients.len());
+    let mut consumer = Consumer { next_source: 0, sources: Vec::new(), has_failed: false };
     for (client, credit) in clients.into_iter().zip(shares) {
         let options = ConsumerOptions { credit, prefetch_bytes, ..options.clone() };
         match attach_shard(client, subscription, options).await {
-            Ok(source) => sources.push(source),
+            Ok(source) => consumer.sources.push(source),
             Err(error) => {
-                sources.iter().for_each(Source::begin_close);
-                for source in &mut sources {
-                    source.wait_closed().await;
-                }
-                return Err(error);
+                consumer.close().await;
+                return Err(consume_error(error));
             }
         }
     }
-    Ok(Consumer { next_source: 0, sources, has_failed: false })
+    Ok(consumer)
 }
 
 async fn attach_shard(
     client: Client,
     subscription: &str,
     options: ConsumerOptions,
-) -> Result<Source, ConsumeError> {
+) -> Result<Source, CallError> {
     let shared = Arc::new(Shared {
-        client: client.clone(),
-        subscription: subscription.to_owned(),
         identity: client.random_identity(),
-        settlements: Mutex::new(SettlementQueue::default()),
+        client,
+        subscription: subscription.to_owned(),
+        settlements: Mutex::default(),
         wake: Notify::new(),
         credit: AtomicU32::new(options.credit),
         taken_count: AtomicU64::new(0),
     });
-    let (closed_sender, closed) = oneshot::channel();
-    let prefetched = PrefetchQueue::new(options.prefetch_bytes);
-    let inputs =
-        driver::DriverInputs { client, options, shared: Arc::clone(&shared), prefetched: prefetched.clone() };
-    let attachment = driver::attach_first(inputs, closed_sender).await?;
-    Ok(Source { attachment, prefetched, shared, closed: Some(closed) })
+    let prefetched = PrefetchQueue::new(options.prefetch_bytes, options.messages_max > 0);
+    let (attachment, task) = Driver::start(options, Arc::clone(&shared), prefetched.clone()).await?;
+    Ok(Source { attachment, prefetched, shared, task })
 }
 
 /// Divides a credit among shards. Credit that one shard does not use is not moved to another.

@@ -12,7 +12,6 @@ use crate::error::PublishError;
 use crate::message::Receipt;
 use bytes::BytesMut;
 use prost::Message as _;
-use quorate_types::{GroupId, LogId};
 use quorate_wire::v1;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -98,7 +97,7 @@ pub(super) struct Batch {
     /// No further publish call may join the batch.
     is_sealed: bool,
     /// Set if the batch is a commit, which publishes and settles messages atomically.
-    commit: Option<v1::Commit>,
+    pub(super) commit: Option<v1::Commit>,
     /// A producer's sequence number. A batch that has one is always sent, to avoid a gap.
     pub(super) sequence: Option<u64>,
     /// Refuse messages that match no subscription. Each publish call then has its own run, so that it fails alone.
@@ -114,11 +113,6 @@ impl Batch {
     /// Creates a batch for a single waiter, which no other messages can join.
     pub(super) fn sealed(waiter: Waiter, sequence: Option<u64>, mandatory: bool) -> Self {
         Self { waiters: vec![waiter], is_sealed: true, sequence, ..Self::new(mandatory) }
-    }
-
-    /// Makes the batch a commit: its messages and the settlements are applied atomically.
-    pub(super) fn with_commit(self, commit: v1::Commit) -> Self {
-        Self { commit: Some(commit), ..self }
     }
 
     /// Whether the batch can no longer grow.
@@ -226,13 +220,6 @@ impl Batch {
         freed
     }
 
-    /// Fails the waiters that have timed out, but keeps their messages. Waiters are in deadline order.
-    pub(super) fn fail_timed_out(&mut self, now: Instant, error: &PublishError) {
-        for waiter in self.waiters.iter_mut().take_while(|w| w.deadline <= now) {
-            waiter.complete(Err(error.clone()));
-        }
-    }
-
     /// Sends each waiter the outcome of its run, and returns the batch's window capacity.
     pub(super) fn complete_each(
         mut self,
@@ -248,7 +235,7 @@ impl Batch {
                 && let Some(waiter) = waiters.next()
             {
                 waiter.complete(match &outcome {
-                    Ok(receipt) => Ok(receipt_of(receipt, completed, waiter.count)),
+                    Ok(receipt) => Ok(Receipt::part(receipt, completed, waiter.count)),
                     Err(error) => Err(error.clone()),
                 });
                 completed += u64::from(waiter.count);
@@ -262,8 +249,7 @@ impl Batch {
         mut self,
         outcomes: impl IntoIterator<Item = Result<v1::Receipt, PublishError>>,
     ) -> Permits {
-        let receipt = |receipt: v1::Receipt| receipt_of(&receipt, 0, receipt.count);
-        let receipts = outcomes.into_iter().map(|outcome| outcome.map(receipt)).collect();
+        let receipts = outcomes.into_iter().map(|outcome| outcome.map(Receipt::from)).collect();
         if let Some(waiter) = self.waiters.first_mut()
             && let Some(ConfirmSender::Commit(confirm)) = waiter.confirm.take()
         {
@@ -284,29 +270,8 @@ fn needs_separate_request(messages: usize, bytes: usize) -> bool {
     messages == 1 && bytes >= SEPARATE_REQUEST_BYTES
 }
 
-/// Extracts the receipt of `count` messages from the receipt of their run, starting at index `start` of the run.
-fn receipt_of(receipt: &v1::Receipt, start: u64, count: u32) -> Receipt {
-    let end = start.saturating_add(u64::from(count));
-    let overlap = |range: &v1::MessageRange| {
-        let (first, last) = (u64::from(range.first), u64::from(range.first) + u64::from(range.count));
-        u32::try_from(end.min(last).saturating_sub(start.max(first))).unwrap_or(u32::MAX)
-    };
-    Receipt {
-        discarded: receipt.discarded.iter().map(overlap).sum(),
-        offset: receipt.first_offset.saturating_add(start),
-        count,
-        routed: receipt.routed,
-        group: GroupId::new(receipt.group),
-        log_id: LogId { term: receipt.term, index: receipt.index },
-        duplicate: receipt.duplicate,
-    }
-}
-
 fn permits_of(waiters: &[Waiter]) -> Permits {
-    waiters.iter().fold(Permits::default(), |permits, w| Permits {
-        messages: permits.messages + w.count as usize,
-        bytes: permits.bytes + w.window_bytes as usize,
-    })
+    waiters.iter().map(|w| Permits { messages: w.count as usize, bytes: w.window_bytes as usize }).sum()
 }
 
 /// Encodes a message. Small messages share a buffer, so hundreds of them need only one allocation.

@@ -45,10 +45,8 @@ impl FlushTracker {
     /// Resolves when `count` confirmations have completed, or when `is_closed` says that no more will.
     pub(super) async fn wait_for(&self, count: u64, is_closed: impl Fn() -> bool) {
         loop {
+            // Created before checking the count, so that no call of `notify_waiters` is missed.
             let progress = self.progress.notified();
-            tokio::pin!(progress);
-            // Register before checking the count, so that no notification is missed.
-            progress.as_mut().enable();
             if self.completed.load(Ordering::Acquire) >= count || is_closed() {
                 return;
             }

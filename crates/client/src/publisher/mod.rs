@@ -30,11 +30,10 @@ use quorate_types::{Reason, Refusal, Subject, TopicName};
 use quorate_wire::{CLIENT_BYTES_MAX, v1};
 use shard_publisher::{ShardPublisher, Shared};
 use shard_router::ShardRouter;
-use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use tokio::sync::oneshot;
 
 /// Maximum size of an encoded message: the request size limit, minus room for the request's other fields.
@@ -61,11 +60,11 @@ pub struct Publisher {
     router: Arc<ShardRouter>,
 }
 
-pub(crate) fn start(client: Client, options: PublisherOptions) -> Publisher {
-    Publisher { router: Arc::new(ShardRouter::new(client, options)) }
-}
-
 impl Publisher {
+    pub(crate) fn new(client: Client, options: PublisherOptions) -> Self {
+        Self { router: Arc::new(ShardRouter::new(client, options)) }
+    }
+
     /// Publishes a message and waits until it is durable and routed.
     ///
     /// If the future is dropped after it was polled, the message may or may not be published. See [`Publisher::send`].
@@ -85,7 +84,7 @@ impl Publisher {
         let message = validate_message(topic, message)?;
         let bytes = encoded_bytes(&message)?;
         let shard_publisher = self.router.publisher_for(self.router.shard_of(topic, &message).await?).await?;
-        shard_publisher.send(topic, &[message], bytes).await
+        Ok(shard_publisher.send(topic, &[message], bytes, None).await?.confirmation)
     }
 
     /// Queues many messages for one topic, with one confirmation per request instead of one per message. Each request
@@ -156,23 +155,22 @@ impl Publisher {
     /// later.
     ///
     /// # Errors
-    /// As for [`Publisher::send`].
+    /// As for [`Publisher::send`]. `CROSS_SHARD` if the commit involves several shards, or if its deliveries are not
+    /// from the shard that was selected with [`Client::on_shard`].
     pub async fn send_commit(&self, commit: Commit) -> Result<CommitConfirmation, PublishError> {
-        let (commit, publishes) = CommitMessages::from_commit(commit)?;
-        let mut shard = publishes.settlement_shard()?;
-        for (topic, message) in &publishes.messages {
+        let commit = ValidCommit::new(commit, self.router.client.shard)?;
+        let mut shard = commit.shard;
+        for (topic, message) in &commit.messages {
             let Some(other) = self.router.shard_of(topic, message).await? else { continue };
             let first = *shard.get_or_insert(other);
             if first != other {
-                return Err(cross_shard_error(first, (topic, other)));
+                let text = format!(
+                    "a commit can involve only one shard, but this one involves shard {first} and, through topic {topic}, shard {other}: use topics with the same home shard, or spread topics and the same key"
+                );
+                return Err(PublishError::Refused(Refusal::new(Reason::CrossShard, text)));
             }
         }
-        self.router
-            .publisher_for(shard)
-            .await?
-            .commit(commit, publishes, |_| Ok(None))
-            .await
-            .map(|(confirmation, _)| confirmation)
+        Ok(self.router.publisher_for(shard).await?.commit(commit, None).await?.confirmation)
     }
 
     /// Waits until every earlier message has been confirmed, has been refused, or has timed out. Does not wait for
@@ -183,19 +181,21 @@ impl Publisher {
 }
 
 impl ShardPublisher {
+    /// Queues messages that are stored together. `requested` is as for [`Self::enqueue`].
     async fn send(
         &self,
         topic: &str,
         messages: &[v1::Message],
         bytes: usize,
-    ) -> Result<Confirmation, PublishError> {
-        let permits = (messages.len(), bytes);
-        self.window().reserve(permits.0, permits.1).await?;
-        let (sender, receiver) = oneshot::channel();
-        self.enqueue(permits, ConfirmSender::Messages(sender), |queue, waiter| {
-            Ok((queue.put(topic, messages, bytes, waiter), ()))
-        })?;
-        Ok(Confirmation(receiver))
+        requested: Option<u64>,
+    ) -> Result<Sequenced<Confirmation>, PublishError> {
+        let put = |queue: &mut Queue, sequence, waiter| match sequence {
+            Some(sequence) => queue.put_numbered(sequence, topic, messages, waiter),
+            None => queue.put(topic, messages, bytes, waiter),
+        };
+        let size = (messages.len(), bytes);
+        let (sequence, receiver) = self.enqueue(size, requested, ConfirmSender::Messages, put).await?;
+        Ok(Sequenced { sequence, confirmation: Confirmation(receiver) })
     }
 
     /// Queues messages for one topic, given with their sizes, in as few parts as possible. A message with an ID is a
@@ -207,7 +207,7 @@ impl ShardPublisher {
         confirmations: &mut Vec<Confirmation>,
     ) -> Result<(), PublishError> {
         let mut rest = messages.into_iter().peekable();
-        let messages_max = BATCH_MESSAGES_MAX.min(self.window().messages_max());
+        let messages_max = BATCH_MESSAGES_MAX.min(self.window_messages());
         while rest.peek().is_some() {
             let (mut part, mut bytes, mut has_id) = (Vec::new(), 0, false);
             while let Some((size, message)) = rest.next_if(|(size, message)| {
@@ -218,42 +218,40 @@ impl ShardPublisher {
                 part.push(message);
                 bytes += size;
             }
-            confirmations.push(self.send(topic, &part, bytes).await?);
+            confirmations.push(self.send(topic, &part, bytes, None).await?.confirmation);
         }
         Ok(())
     }
 
-    /// Queues a commit. `assign_sequence` returns its sequence number if the publisher is a producer.
+    /// Queues a commit. `requested` is as for [`Self::enqueue`].
     async fn commit(
         &self,
-        commit: v1::Commit,
-        publishes: CommitMessages,
-        assign_sequence: impl FnOnce(&mut Queue) -> Result<Option<u64>, PublishError>,
-    ) -> Result<(CommitConfirmation, Option<u64>), PublishError> {
-        let CommitMessages { messages, bytes, .. } = publishes;
-        // A commit with more messages than the window takes the entire window, and must not release more than that.
-        let permits = (messages.len().clamp(1, self.window().messages_max()), bytes);
-        self.window().reserve(permits.0, permits.1).await?;
-        let (sender, receiver) = oneshot::channel();
-        let sequence = self.enqueue(permits, ConfirmSender::Commit(sender), |queue, waiter| {
-            let sequence = assign_sequence(queue)?;
-            Ok((queue.put_commit(sequence, commit, &messages, waiter), sequence))
-        })?;
-        Ok((CommitConfirmation(receiver), sequence))
+        commit: ValidCommit,
+        requested: Option<u64>,
+    ) -> Result<Sequenced<CommitConfirmation>, PublishError> {
+        let ValidCommit { settlements, messages, bytes, .. } = commit;
+        let size = (messages.len().max(1), bytes);
+        let put =
+            |queue: &mut Queue, sequence, waiter| queue.put_commit(sequence, settlements, &messages, waiter);
+        let (sequence, receiver) = self.enqueue(size, requested, ConfirmSender::Commit, put).await?;
+        Ok(Sequenced { sequence, confirmation: CommitConfirmation(receiver) })
     }
 }
 
-/// The validated messages of a commit, and the shards of its settlements.
-struct CommitMessages {
+/// A commit that has passed the local checks.
+struct ValidCommit {
+    settlements: v1::Commit,
     messages: Vec<(String, v1::Message)>,
     bytes: usize,
-    settlement_shards: BTreeSet<u32>,
+    /// The shard of the settlements, if there are any.
+    shard: Option<u32>,
 }
 
-impl CommitMessages {
-    fn from_commit(commit: Commit) -> Result<(v1::Commit, Self), PublishError> {
-        let settlement_shards = commit.shards();
-        let (commit, publishes) = commit.into_parts();
+impl ValidCommit {
+    /// `selected` is the shard that the client has selected, if any.
+    fn new(commit: Commit, selected: Option<u32>) -> Result<Self, PublishError> {
+        let (shard, other_shard) = (commit.shards.first().copied(), commit.shards.iter().nth(1).copied());
+        let (settlements, publishes) = commit.into_parts();
         let mut messages = Vec::with_capacity(publishes.len());
         let (mut bytes, mut topic_bytes) = (0, 0);
         for (topic, message) in publishes {
@@ -262,36 +260,33 @@ impl CommitMessages {
             topic_bytes += topic.len() + PER_MESSAGE_BYTES;
             messages.push((topic, message));
         }
-        check_request_size("commit", bytes + topic_bytes + prost::Message::encoded_len(&commit))?;
-        Ok((commit, Self { messages, bytes, settlement_shards }))
-    }
-
-    /// The shard of the settlements, if there are any. Fails if they are on several shards.
-    fn settlement_shard(&self) -> Result<Option<u32>, PublishError> {
-        let mut shards = self.settlement_shards.iter();
-        match (shards.next(), shards.next()) {
-            (Some(one), Some(other)) => {
-                let text = format!(
-                    "a commit can involve only one shard, but its deliveries are from shard {one} and shard {other}: commit them separately"
-                );
-                Err(PublishError::Refused(Refusal::new(Reason::CrossShard, text)))
-            }
-            (one, _) => Ok(one.copied()),
+        check_request_size("commit", bytes + topic_bytes + prost::Message::encoded_len(&settlements))?;
+        if let (Some(one), Some(other)) = (shard, other_shard) {
+            let text = format!(
+                "a commit can involve only one shard, but its deliveries are from shard {one} and shard {other}: commit them separately"
+            );
+            return Err(PublishError::Refused(Refusal::new(Reason::CrossShard, text)));
         }
+        // Another shard does not know the consumer. It would answer `STALE_LEASE`, which workers ignore.
+        if let (Some(shard), Some(selected)) = (shard, selected)
+            && shard != selected
+        {
+            let text = format!(
+                "the deliveries of the commit are from shard {shard}, but the client has selected shard {selected}: commit them through a client for shard {shard}"
+            );
+            return Err(PublishError::Refused(Refusal::new(Reason::CrossShard, text)));
+        }
+        Ok(Self { settlements, messages, bytes, shard })
     }
 }
 
-fn cross_shard_error(first: u32, (topic, other): (&str, u32)) -> PublishError {
-    let text = format!(
-        "a commit can involve only one shard, but this one involves shard {first} and, through topic {topic}, shard {other}: use topics with the same home shard, or spread topics and the same key"
-    );
-    PublishError::Refused(Refusal::new(Reason::CrossShard, text))
+fn invalid(text: impl std::fmt::Display) -> PublishError {
+    PublishError::Refused(Refusal::invalid(text))
 }
 
 fn validate_message(topic: &str, message: Message) -> Result<v1::Message, PublishError> {
-    let invalid = |text: String| PublishError::Refused(Refusal::new(Reason::InvalidArgument, text));
-    TopicName::parse(topic).map_err(|e| invalid(e.to_string()))?;
-    Subject::parse(&message.subject).map_err(|e| invalid(e.to_string()))?;
+    TopicName::parse(topic).map_err(invalid)?;
+    Subject::parse(&message.subject).map_err(invalid)?;
     Ok(message.into())
 }
 
@@ -336,8 +331,7 @@ impl Future for Confirmation {
     type Output = Result<Receipt, PublishError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let result = ready!(Pin::new(&mut self.0).poll(cx));
-        Poll::Ready(result.unwrap_or(Err(PublishError::Closed)))
+        Pin::new(&mut self.0).poll(cx).map(|result| result.unwrap_or(Err(PublishError::Closed)))
     }
 }
 
@@ -349,8 +343,7 @@ impl Future for CommitConfirmation {
     type Output = Result<Vec<Receipt>, PublishError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let result = ready!(Pin::new(&mut self.0).poll(cx));
-        Poll::Ready(result.unwrap_or(Err(PublishError::Closed)))
+        Pin::new(&mut self.0).poll(cx).map(|result| result.unwrap_or(Err(PublishError::Closed)))
     }
 }
 
@@ -395,6 +388,13 @@ impl std::ops::AddAssign for Permits {
     fn add_assign(&mut self, other: Self) {
         self.messages += other.messages;
         self.bytes += other.bytes;
+    }
+}
+
+impl std::iter::Sum for Permits {
+    fn sum<I: Iterator<Item = Self>>(permits: I) -> Self {
+        let add = |a: Self, b: Self| Self { messages: a.messages + b.messages, bytes: a.bytes + b.bytes };
+        permits.fold(Self::default(), add)
     }
 }
 

@@ -1,26 +1,18 @@
 //! [`Producer`], a named publisher whose sequence numbers survive a restart of the program.
 
-use super::batch::ConfirmSender;
-use super::encoded_bytes;
-use super::queue::Queue;
 use super::shard_publisher::{ShardPublisher, Window};
-use super::{
-    CommitConfirmation, CommitMessages, Confirmation, PER_MESSAGE_BYTES, check_request_size, validate_message,
-};
+use super::{CommitConfirmation, Confirmation, PER_MESSAGE_BYTES, ValidCommit};
+use super::{check_request_size, encoded_bytes, invalid, validate_message};
 use crate::client::Client;
 use crate::commit::Commit;
 use crate::error::{CallError, PublishError};
 use crate::message::{Message, Receipt};
-use crate::options::{ProducerOptions, PublisherOptions};
-use quorate_types::{Reason, Refusal, SessionId};
+use crate::options::{ProducerOptions, PublisherOptions, millis};
 use quorate_wire::v1;
-use quorate_wire::v1::publisher_client::PublisherClient;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 /// Maximum number of unconfirmed requests. The cluster caches this many results, so every retry gets its original
 /// result.
@@ -59,7 +51,9 @@ const SESSION_TIMEOUT_UNUSED: Duration = Duration::ZERO;
 /// Cheap to clone. Clones share their message order, window and sequence numbers.
 #[derive(Clone, Debug)]
 pub struct Producer {
-    shard_publisher: ShardPublisher,
+    shard_publisher: Arc<ShardPublisher>,
+    /// The shard that the client has selected, if any.
+    shard: Option<u32>,
     epoch: u64,
     last_sequence: u64,
 }
@@ -67,8 +61,8 @@ pub struct Producer {
 /// A confirmation with the sequence number of its request. Resolves to the result of the confirmation.
 #[derive(Debug)]
 pub struct Sequenced<C> {
-    sequence: u64,
-    confirmation: C,
+    pub(super) sequence: u64,
+    pub(super) confirmation: C,
 }
 
 impl<C> Sequenced<C> {
@@ -102,29 +96,21 @@ impl Client {
             shard: self.shard(),
             producer: name.to_owned(),
             instance: self.random_identity(),
-            timeout_ms: u64::try_from(options.expiry.as_millis()).unwrap_or(u64::MAX),
+            timeout_ms: millis(options.expiry),
         };
-        let opened = self.call(request, |channel, request| async move {
-            PublisherClient::new(channel).open_producer(request).await
-        });
-        let opened = opened.await.result?;
-        let ProducerOptions { window_messages, window_bytes, timeout, prefer_leader, mandatory, .. } =
-            options;
-        let window_messages = window_messages.min(WINDOW_MAX);
+        let opened = self.call(request, async |node, r| node.publisher().open_producer(r).await).await?;
         let options = PublisherOptions {
-            mandatory,
-            window_messages,
-            window_bytes,
-            timeout,
+            window_messages: options.window_messages.min(WINDOW_MAX),
+            window_bytes: options.window_bytes,
+            timeout: options.timeout,
             session_timeout: SESSION_TIMEOUT_UNUSED,
-            prefer_leader,
+            prefer_leader: options.prefer_leader,
+            mandatory: options.mandatory,
         };
-        let (session, last_sequence) = (SessionId::new(opened.session), opened.last_sequence);
-        let queue = Queue::for_producer(last_sequence, mandatory);
+        let (epoch, last_sequence) = (opened.epoch, opened.last_sequence);
         let window = Arc::new(Window::new(&options));
-        let shard_publisher =
-            ShardPublisher::spawn(self.clone(), options, window, queue, Some((session, opened.leader)));
-        Ok(Producer { shard_publisher, epoch: opened.epoch, last_sequence })
+        let shard_publisher = ShardPublisher::spawn(self.clone(), options, window, Some(opened));
+        Ok(Producer { shard_publisher, shard: self.shard, epoch, last_sequence })
     }
 }
 
@@ -207,18 +193,13 @@ impl Producer {
     /// Queues a commit with the given sequence number, or with the next one.
     ///
     /// # Errors
-    /// As for [`Producer::send_at`].
+    /// As for [`Producer::send_at`]. `CROSS_SHARD` if the deliveries are not from the producer's shard.
     pub async fn send_commit(
         &self,
         sequence: Option<u64>,
         commit: Commit,
     ) -> Result<Sequenced<CommitConfirmation>, PublishError> {
-        let assign_sequence = |queue: &mut Queue| assign_sequence(queue, sequence).map(Some);
-        let (commit, publishes) = CommitMessages::from_commit(commit)?;
-        publishes.settlement_shard()?;
-        let (confirmation, sequence) =
-            self.shard_publisher.commit(commit, publishes, assign_sequence).await?;
-        Ok(Sequenced { sequence: sequence.unwrap_or_default(), confirmation })
+        self.shard_publisher.commit(ValidCommit::new(commit, self.shard)?, sequence).await
     }
 
     /// Waits until every earlier request has been confirmed, has been refused, or has timed out.
@@ -234,41 +215,14 @@ impl Producer {
     ) -> Result<Sequenced<Confirmation>, PublishError> {
         let messages: Vec<v1::Message> =
             messages.into_iter().map(|message| validate_message(topic, message)).collect::<Result<_, _>>()?;
-        let most = self.shard_publisher.window().messages_max();
-        if messages.is_empty() || messages.len() > most {
-            let text = format!(
-                "the request has {} messages; it must have 1 to {most} (the window size)",
-                messages.len()
-            );
+        let (count, most) = (messages.len(), self.shard_publisher.window_messages());
+        if count == 0 || count > most {
+            let text =
+                format!("the request has {count} messages; it must have 1 to {most} (the window size)");
             return Err(invalid(text));
         }
-        let mut bytes = 0;
-        for message in &messages {
-            bytes += encoded_bytes(message)?;
-        }
-        check_request_size("request", bytes + messages.len() * PER_MESSAGE_BYTES)?;
-        let permits = (messages.len(), bytes);
-        self.shard_publisher.window().reserve(permits.0, permits.1).await?;
-        let (sender, receiver) = oneshot::channel();
-        let sequence =
-            self.shard_publisher.enqueue(permits, ConfirmSender::Messages(sender), |queue, waiter| {
-                let sequence = assign_sequence(queue, requested)?;
-                Ok((queue.put_numbered(sequence, topic, &messages, waiter), sequence))
-            })?;
-        Ok(Sequenced { sequence, confirmation: Confirmation(receiver) })
+        let bytes = messages.iter().map(encoded_bytes).sum::<Result<usize, _>>()?;
+        check_request_size("request", bytes + count * PER_MESSAGE_BYTES)?;
+        self.shard_publisher.send(topic, &messages, bytes, requested).await
     }
-}
-
-fn assign_sequence(queue: &mut Queue, requested: Option<u64>) -> Result<u64, PublishError> {
-    if requested == Some(0) {
-        return Err(invalid("sequence number 0 is invalid: numbers start at 1".to_owned()));
-    }
-    queue.assign_sequence(requested).map_err(|gap| {
-        let (at, next) = (requested.unwrap_or_default(), gap.next);
-        invalid(format!("sequence number {at} would leave a gap: the next one is {next}"))
-    })
-}
-
-fn invalid(text: String) -> PublishError {
-    PublishError::Refused(Refusal::new(Reason::InvalidArgument, text))
 }

@@ -3,13 +3,11 @@
 //! A [`Waiter`] is the caller of one publish call. The *window* is the publisher's limit on unconfirmed messages.
 
 use super::batch::{Batch, Waiter};
-use super::flush::FlushTracker;
-use super::{Encoded, Permits};
+use super::{Encoded, Permits, invalid};
 use crate::error::PublishError;
 use bytes::BytesMut;
 use quorate_wire::v1;
 use std::collections::VecDeque;
-use std::sync::Arc;
 use tokio::time::Instant;
 
 /// Batches in publish order. Only the last one grows.
@@ -18,19 +16,11 @@ pub(super) struct Queue {
     batches: VecDeque<Batch>,
     /// The shared buffer that small messages are encoded into.
     arena: BytesMut,
-    pub(super) flush_tracker: Arc<FlushTracker>,
     /// All handles were dropped, so no more messages will be added.
     pub(super) closed: bool,
     /// A producer's next sequence number. `None` for a publisher, whose task assigns the numbers.
     next_sequence: Option<u64>,
     mandatory: bool,
-}
-
-/// The requested sequence number would leave a gap.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Gap {
-    /// The next valid sequence number.
-    pub(super) next: u64,
 }
 
 impl Queue {
@@ -45,71 +35,58 @@ impl Queue {
     }
 
     /// Returns the sequence number for a producer's request: `requested` if given, which may be an old number, or else
-    /// the next one.
-    pub(super) fn assign_sequence(&mut self, requested: Option<u64>) -> Result<u64, Gap> {
-        let next = self.next_sequence.unwrap_or(1);
+    /// the next one. Returns `None` for a publisher.
+    pub(super) fn assign_sequence(&mut self, requested: Option<u64>) -> Result<Option<u64>, PublishError> {
+        let Some(next) = self.next_sequence else { return Ok(None) };
+        if requested == Some(0) {
+            return Err(invalid("sequence number 0 is invalid: numbers start at 1"));
+        }
         let sequence = requested.unwrap_or(next);
         if sequence > next {
-            return Err(Gap { next });
+            let text = format!("sequence number {sequence} would leave a gap: the next one is {next}");
+            return Err(invalid(text));
         }
         self.next_sequence = Some(next.max(sequence.saturating_add(1)));
-        Ok(sequence)
+        Ok(Some(sequence))
     }
 
-    /// Adds the messages of one call as a separate request with this sequence number. Returns whether the queue was
-    /// empty.
+    /// Adds the messages of one call as a separate request with this sequence number.
     pub(super) fn put_numbered(
         &mut self,
         sequence: u64,
         topic: &str,
         messages: &[v1::Message],
         waiter: Waiter,
-    ) -> bool {
-        let waiter = waiter.register(&self.flush_tracker);
+    ) {
         let mut batch = Batch::sealed(waiter, Some(sequence), self.mandatory);
         batch.add_messages(topic, messages, &mut self.arena);
-        self.push(batch)
+        self.batches.push_back(batch);
     }
 
-    /// Adds the messages of one call to the last batch, or to a new one. Returns whether the queue was empty.
-    pub(super) fn put(
-        &mut self,
-        topic: &str,
-        messages: &[v1::Message],
-        bytes: usize,
-        waiter: Waiter,
-    ) -> bool {
-        let (was_empty, waiter) = (self.batches.is_empty(), waiter.register(&self.flush_tracker));
+    /// Adds the messages of one call to the last batch, or to a new one.
+    pub(super) fn put(&mut self, topic: &str, messages: &[v1::Message], bytes: usize, waiter: Waiter) {
         if !self.batches.back().is_some_and(|b| b.has_room_for(topic, messages.len(), bytes)) {
             self.batches.push_back(Batch::new(self.mandatory));
         }
         if let Some(batch) = self.batches.back_mut() {
             batch.add_with_waiter(topic, messages, bytes, waiter, &mut self.arena);
         }
-        was_empty
     }
 
-    /// Adds a commit as a separate request, with a producer's sequence number if given. Returns whether the queue was
-    /// empty.
+    /// Adds a commit as a separate request, with a producer's sequence number if given.
     pub(super) fn put_commit(
         &mut self,
         sequence: Option<u64>,
         commit: v1::Commit,
         publishes: &[(String, v1::Message)],
         waiter: Waiter,
-    ) -> bool {
-        let mut batch =
-            Batch::sealed(waiter.register(&self.flush_tracker), sequence, self.mandatory).with_commit(commit);
+    ) {
+        let mut batch = Batch::sealed(waiter, sequence, self.mandatory);
+        batch.commit = Some(commit);
         for (topic, message) in publishes {
             batch.add_messages(topic, std::slice::from_ref(message), &mut self.arena);
         }
-        self.push(batch)
-    }
-
-    fn push(&mut self, batch: Batch) -> bool {
-        let was_empty = self.batches.is_empty();
         self.batches.push_back(batch);
-        was_empty
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -149,11 +126,9 @@ impl Queue {
     ) -> Permits {
         let mut permits = Permits::default();
         if self.next_sequence.is_some() {
-            let is_overdue = |batch: &&mut Batch| batch.waiters.first().is_some_and(|w| w.deadline <= now);
-            self.batches
-                .iter_mut()
-                .take_while(is_overdue)
-                .for_each(|batch| batch.fail_timed_out(now, sent_error));
+            // Waiters are in deadline order.
+            let waiters = self.batches.iter_mut().flat_map(|batch| &mut batch.waiters);
+            waiters.take_while(|w| w.deadline <= now).for_each(|w| w.complete(Err(sent_error.clone())));
             return permits;
         }
         while let Some(batch) = self.batches.front_mut() {

@@ -1,16 +1,17 @@
 //! The handle that queues messages for one shard, and the window that limits a publisher's unconfirmed messages.
 
 use super::batch::{ConfirmSender, Waiter};
-use super::driver;
 use super::flush::FlushTracker;
 use super::queue::Queue;
+use super::{Permits, driver};
 use crate::client::Client;
 use crate::error::PublishError;
 use crate::options::PublisherOptions;
-use quorate_types::SessionId;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use quorate_wire::v1;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{AcquireError, Notify, Semaphore, oneshot};
 use tokio::time::Instant;
 
 /// Limits the number and size of unconfirmed messages over all shards of a publisher. Responses release the permits.
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 pub(super) struct Window {
     pub(super) messages: Semaphore,
     pub(super) bytes: Semaphore,
-    messages_max: u32,
+    pub(super) messages_max: u32,
     bytes_max: u32,
     timeout: Duration,
 }
@@ -26,18 +27,8 @@ pub(super) struct Window {
 impl Window {
     pub(super) fn new(options: &PublisherOptions) -> Self {
         let (messages_max, bytes_max) = (options.window_messages.max(1), options.window_bytes.max(1));
-        Self {
-            messages: Semaphore::new(messages_max as usize),
-            bytes: Semaphore::new(bytes_max as usize),
-            messages_max,
-            bytes_max,
-            timeout: options.timeout,
-        }
-    }
-
-    /// Maximum number of unconfirmed messages.
-    pub(super) fn messages_max(&self) -> usize {
-        self.messages_max as usize
+        let (messages, bytes) = (Semaphore::new(messages_max as usize), Semaphore::new(bytes_max as usize));
+        Self { messages, bytes, messages_max, bytes_max, timeout: options.timeout }
     }
 
     /// Whether publishing has to wait for a response.
@@ -45,155 +36,127 @@ impl Window {
         self.messages.available_permits() == 0
     }
 
-    /// The byte permits that `bytes` needs. A message larger than the window takes the entire window.
-    pub(super) fn byte_permits(&self, bytes: usize) -> u32 {
-        u32::try_from(bytes).unwrap_or(u32::MAX).min(self.bytes_max)
-    }
-
-    /// The message permits that `messages` needs, at most the entire window.
-    fn message_permits(&self, messages: usize) -> u32 {
-        u32::try_from(messages).unwrap_or(u32::MAX).min(self.messages_max)
-    }
-
     /// Waits for capacity, at most for the publisher's timeout, because none is released while the cluster has no
     /// quorum.
-    pub(super) async fn reserve(&self, messages: usize, bytes: usize) -> Result<(), PublishError> {
+    async fn reserve(&self, messages: u32, bytes: u32) -> Result<(), PublishError> {
         // Yield occasionally even if the window is never full. Do it before taking permits, which would leak if the
         // future were dropped here.
         tokio::task::consume_budget().await;
-        if self.try_reserve(messages, bytes) {
+        // Capacity that is available immediately needs no timer.
+        if let (Ok(messages), Ok(bytes)) =
+            (self.messages.try_acquire_many(messages), self.bytes.try_acquire_many(bytes))
+        {
+            messages.forget();
+            bytes.forget();
             return Ok(());
         }
-        let after = self.timeout;
-        let room = tokio::time::timeout(after, self.acquire(messages, bytes)).await;
-        room.unwrap_or(Err(PublishError::NotSent { after, last: None }))
-    }
-
-    /// Takes capacity if it is available immediately, which avoids creating a timer.
-    fn try_reserve(&self, messages: usize, bytes: usize) -> bool {
-        let messages = self.messages.try_acquire_many(self.message_permits(messages));
-        let bytes = self.bytes.try_acquire_many(self.byte_permits(bytes));
-        match (messages, bytes) {
-            (Ok(messages), Ok(bytes)) => {
-                messages.forget();
-                bytes.forget();
-                true
-            }
-            _ => false,
+        let acquire = async {
+            let messages = self.messages.acquire_many(messages).await?;
+            // Keep the permits only once both are acquired, so that dropping the future earlier releases them.
+            self.bytes.acquire_many(bytes).await?.forget();
+            messages.forget();
+            Ok::<_, AcquireError>(())
+        };
+        match tokio::time::timeout(self.timeout, acquire).await {
+            Ok(acquired) => acquired.map_err(|_| PublishError::Closed),
+            Err(_) => Err(PublishError::NotSent { after: self.timeout, last: None }),
         }
     }
 
-    async fn acquire(&self, messages: usize, bytes: usize) -> Result<(), PublishError> {
-        let messages = self.messages.acquire_many(self.message_permits(messages)).await;
-        let messages = messages.map_err(|_| PublishError::Closed)?;
-        let bytes = self.bytes.acquire_many(self.byte_permits(bytes)).await;
-        // Keep the permits only once both are acquired, so that dropping the future earlier releases them.
-        bytes.map_err(|_| PublishError::Closed)?.forget();
-        messages.forget();
-        Ok(())
-    }
-
-    fn release(&self, messages: usize, bytes: usize) {
-        self.messages.add_permits(self.message_permits(messages) as usize);
-        self.bytes.add_permits(self.byte_permits(bytes) as usize);
+    pub(super) fn release(&self, permits: Permits) {
+        self.bytes.add_permits(permits.bytes);
+        self.messages.add_permits(permits.messages);
     }
 }
 
 /// State that the handles and the background task share.
 #[derive(Debug)]
 pub(super) struct Shared {
-    queue: Mutex<Queue>,
+    pub(super) queue: Mutex<Queue>,
     /// Wakes the task when the queue becomes non-empty or is closed.
     pub(super) wake: Notify,
     pub(super) window: Arc<Window>,
     pub(super) flush_tracker: Arc<FlushTracker>,
 }
 
-impl Shared {
-    pub(super) fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Publishes to one shard. Cheap to clone; clones share their session and message order.
-#[derive(Clone, Debug)]
-pub(super) struct ShardPublisher {
-    handle: Arc<Handle>,
-}
-
-/// Closes the queue when the last clone of a [`ShardPublisher`] is dropped.
+/// Publishes to one shard, in one session and in order. Dropping it closes the queue.
 #[derive(Debug)]
-struct Handle {
+pub(super) struct ShardPublisher {
     shared: Arc<Shared>,
 }
 
-impl Drop for Handle {
+impl Drop for ShardPublisher {
     fn drop(&mut self) {
-        self.shared.queue().closed = true;
+        self.shared.queue.lock().closed = true;
         self.shared.wake.notify_one();
     }
 }
 
 impl ShardPublisher {
-    /// Starts the background task. For a producer, `producer` has its session and the leader's address if known.
+    /// Starts the background task, for a publisher or for the `producer` that was just opened.
     pub(super) fn spawn(
         client: Client,
         options: PublisherOptions,
         window: Arc<Window>,
-        queue: Queue,
-        producer: Option<(SessionId, String)>,
-    ) -> Self {
-        let flush_tracker = Arc::clone(&queue.flush_tracker);
-        let shared =
-            Arc::new(Shared { queue: Mutex::new(queue), wake: Notify::new(), window, flush_tracker });
+        producer: Option<v1::OpenProducerResponse>,
+    ) -> Arc<Self> {
+        let queue = Mutex::new(match &producer {
+            Some(producer) => Queue::for_producer(producer.last_sequence, options.mandatory),
+            None => Queue::new(options.mandatory),
+        });
+        let shared = Arc::new(Shared { queue, wake: Notify::new(), window, flush_tracker: Arc::default() });
         tokio::spawn(driver::run(client, options, Arc::clone(&shared), producer));
-        Self { handle: Arc::new(Handle { shared }) }
+        Arc::new(Self { shared })
     }
 
-    pub(super) fn window(&self) -> &Window {
-        &self.handle.shared.window
+    /// Maximum number of unconfirmed messages.
+    pub(super) fn window_messages(&self) -> usize {
+        self.shared.window.messages_max as usize
     }
 
-    /// Queues messages for which window capacity was reserved. The closure adds them and returns whether the queue was
-    /// empty. If it fails, the capacity is released.
-    pub(super) fn enqueue<T>(
+    /// Waits for room in the window, and then calls `put` to queue the messages. Returns the sequence number, and the
+    /// channel for the result of the messages.
+    ///
+    /// A producer's request gets the sequence number `requested`, or else the next one. A publisher's request has no
+    /// number yet, so `put` receives `None` and 0 is returned.
+    pub(super) async fn enqueue<R>(
         &self,
         (messages, bytes): (usize, usize),
-        confirm: ConfirmSender,
-        put: impl FnOnce(&mut Queue, Waiter) -> Result<(bool, T), PublishError>,
-    ) -> Result<T, PublishError> {
-        let shared = &self.handle.shared;
-        let count = u32::try_from(messages).unwrap_or(u32::MAX);
-        let deadline = Instant::now() + shared.window.timeout;
-        let waiter = Waiter::new(count, shared.window.byte_permits(bytes), deadline, confirm);
-        // Release the lock before waking the task.
-        let result = {
-            let mut queue = shared.queue();
-            // The task was dropped with its runtime, and would never process the queue.
-            if shared.window.messages.is_closed() {
-                Err(PublishError::Closed)
-            } else {
-                put(&mut queue, waiter)
-            }
+        requested: Option<u64>,
+        confirm: fn(oneshot::Sender<R>) -> ConfirmSender,
+        put: impl FnOnce(&mut Queue, Option<u64>, Waiter),
+    ) -> Result<(u64, oneshot::Receiver<R>), PublishError> {
+        let window = &self.shared.window;
+        // A request that is larger than the window takes the entire window, and must not release more than that.
+        let messages = u32::try_from(messages).unwrap_or(u32::MAX).min(window.messages_max);
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(window.bytes_max);
+        window.reserve(messages, bytes).await?;
+        let (sender, receiver) = oneshot::channel();
+        let waiter = Waiter::new(messages, bytes, Instant::now() + window.timeout, confirm(sender));
+        let mut queue = self.shared.queue.lock();
+        let was_empty = queue.is_empty();
+        // A closed window means that the task was dropped with its runtime, and would never process the queue.
+        let sequence = if window.messages.is_closed() {
+            Err(PublishError::Closed)
+        } else {
+            queue.assign_sequence(requested)
         };
-        match result {
-            Ok((was_empty, value)) => {
-                if was_empty {
-                    shared.wake.notify_one();
-                }
-                Ok(value)
-            }
-            Err(error) => {
-                shared.window.release(messages, bytes);
-                Err(error)
-            }
+        if let Ok(sequence) = sequence {
+            put(&mut queue, sequence, waiter.register(&self.shared.flush_tracker));
         }
+        // Release the lock before waking the task.
+        drop(queue);
+        if sequence.is_err() {
+            window.release(Permits { messages: messages as usize, bytes: bytes as usize });
+        } else if was_empty {
+            self.shared.wake.notify_one();
+        }
+        Ok((sequence?.unwrap_or_default(), receiver))
     }
 
-    /// Resolves when all messages that were queued before this call have a result.
-    pub(super) fn flush(&self) -> impl Future<Output = ()> + use<> {
-        let shared = Arc::clone(&self.handle.shared);
-        let queued_count = shared.flush_tracker.queued();
-        async move { shared.flush_tracker.wait_for(queued_count, || shared.window.messages.is_closed()).await }
+    /// Waits until all messages that are queued now have a result.
+    pub(super) async fn flush(&self) {
+        let Shared { flush_tracker, window, .. } = &*self.shared;
+        flush_tracker.wait_for(flush_tracker.queued(), || window.messages.is_closed()).await;
     }
 }

@@ -1,26 +1,27 @@
 //! Routes a publisher's messages to one [`ShardPublisher`] per shard.
 
-use super::queue::Queue;
 use super::shard_publisher::{ShardPublisher, Window};
 use crate::client::Client;
 use crate::error::{CallError, PublishError};
 use crate::options::PublisherOptions;
+use futures::future::join_all;
+use parking_lot::Mutex;
 use quorate_types::{Shards, simulation};
 use quorate_wire::v1;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// The per-shard publishers of one `Publisher`. They start on demand, and share one limit on unconfirmed messages, the
 /// [`Window`].
 #[derive(Debug)]
 pub(super) struct ShardRouter {
-    client: Client,
+    pub(super) client: Client,
     options: PublisherOptions,
     window: Arc<Window>,
     /// Used if the namespace has one shard, or the client has selected one.
-    single: OnceLock<ShardPublisher>,
-    by_shard: Mutex<BTreeMap<u32, ShardPublisher>>,
+    single: OnceLock<Arc<ShardPublisher>>,
+    by_shard: Mutex<BTreeMap<u32, Arc<ShardPublisher>>>,
     /// Round-robin counter for messages that can be stored on any shard.
     next_shard: AtomicU32,
 }
@@ -34,46 +35,43 @@ impl ShardRouter {
         this
     }
 
-    /// Resolves when all messages that were queued before this call have a result.
-    pub(super) fn flush(&self) -> impl Future<Output = ()> + use<> {
-        let by_shard = self.by_shard.lock().unwrap_or_else(PoisonError::into_inner);
-        let flushes: Vec<_> =
-            self.single.get().into_iter().chain(by_shard.values()).map(ShardPublisher::flush).collect();
-        async move {
-            for flush in flushes {
-                flush.await;
-            }
-        }
+    /// Waits until all messages that are queued now have a result.
+    pub(super) async fn flush(&self) {
+        let shards: Vec<_> = self.by_shard.lock().values().chain(self.single.get()).cloned().collect();
+        // Start all flushes at once, so that none waits for messages that are queued later.
+        join_all(shards.iter().map(|shard| shard.flush())).await;
     }
 
     /// Returns the single shard publisher if only one shard is known to be in use, starting it if necessary.
-    fn single_shard(&self) -> Option<&ShardPublisher> {
-        let is_single = self.client.shard().is_some() || self.client.cached_shards() == Some(Shards::ONE);
+    fn single_shard(&self) -> Option<&Arc<ShardPublisher>> {
+        let is_single = self.client.shard().is_some() || self.client.layout.shards() == Some(Shards::ONE);
         is_single.then(|| self.single.get_or_init(|| self.spawn(self.client.clone())))
     }
 
-    fn spawn(&self, client: Client) -> ShardPublisher {
-        let queue = Queue::new(self.options.mandatory);
-        ShardPublisher::spawn(client, self.options.clone(), Arc::clone(&self.window), queue, None)
+    fn spawn(&self, client: Client) -> Arc<ShardPublisher> {
+        ShardPublisher::spawn(client, self.options.clone(), Arc::clone(&self.window), None)
     }
 
     /// Returns the publisher for `shard`, or for the next shard in round-robin order.
-    pub(super) async fn publisher_for(&self, shard: Option<u32>) -> Result<ShardPublisher, PublishError> {
+    pub(super) async fn publisher_for(
+        &self,
+        shard: Option<u32>,
+    ) -> Result<Arc<ShardPublisher>, PublishError> {
         if let Some(single) = self.single_shard() {
-            return Ok(single.clone());
+            return Ok(Arc::clone(single));
         }
         let shards = self.client.get_or_fetch_shards().await.map_err(layout_error)?;
         if let Some(single) = self.single_shard() {
-            return Ok(single.clone());
+            return Ok(Arc::clone(single));
         }
         let next_shard = || self.next_shard.fetch_add(1, Ordering::Relaxed) % shards.count();
         let shard = match shard {
             Some(shard) if !simulation::bug_enabled("ignore the key when choosing a shard") => shard,
             _ => next_shard(),
         };
-        let mut by_shard = self.by_shard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_shard = self.by_shard.lock();
         let publisher = by_shard.entry(shard).or_insert_with(|| self.spawn(self.client.on_shard(shard)));
-        Ok(publisher.clone())
+        Ok(Arc::clone(publisher))
     }
 
     /// Returns the shard that a message belongs on, or `None` if any shard will do.

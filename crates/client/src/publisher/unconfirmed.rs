@@ -5,12 +5,10 @@
 //! unconfirmed messages. The caller must release them. A [`crate::Producer`] numbers its batches itself, and never
 //! changes its session.
 
-use super::Encoded;
-use super::Permits;
 use super::batch::Batch;
+use super::{Encoded, Permits};
 use crate::error::PublishError;
-use quorate_types::simulation;
-use quorate_types::{Reason, Refusal, SessionId};
+use quorate_types::{Reason, Refusal, SessionId, simulation};
 use quorate_wire::v1;
 use std::collections::VecDeque;
 use tokio::time::Instant;
@@ -87,11 +85,6 @@ impl Unconfirmed {
         }
     }
 
-    /// Creates the state for a producer's session, whose batches already have sequence numbers.
-    pub(super) fn for_producer(session: SessionId) -> Self {
-        Self { session: Some(session), ..Self::default() }
-    }
-
     /// Marks all batches for resending after the stream has broken.
     pub(super) fn rewind(&mut self) {
         self.in_flight = 0;
@@ -134,17 +127,16 @@ impl Unconfirmed {
         sequence: u64,
         outcomes: Outcomes,
     ) -> Result<Permits, UnexpectedResponse> {
-        let is_match = |n: &SequencedBatch| match &outcomes {
-            Outcomes::All(_) => n.sequence == sequence,
+        let has_all_outcomes = |batch: &Batch| match &outcomes {
+            Outcomes::All(_) => true,
             // A producer can reuse a number. The response then belongs to the original request, whose topics may
             // differ.
-            Outcomes::Each(_) if n.batch.sequence.is_some() => n.sequence == sequence,
-            Outcomes::Each(each) => n.sequence == sequence && n.batch.outcome_count() == each.len(),
+            Outcomes::Each(each) => batch.sequence.is_some() || batch.outcome_count() == each.len(),
         };
-        if self.in_flight == 0 || !self.batches.front().is_some_and(is_match) {
-            return Err(UnexpectedResponse);
-        }
-        let Some(entry) = self.batches.pop_front() else { return Err(UnexpectedResponse) };
+        let is_match = |n: &mut SequencedBatch| {
+            self.in_flight > 0 && n.sequence == sequence && has_all_outcomes(&n.batch)
+        };
+        let entry = self.batches.pop_front_if(is_match).ok_or(UnexpectedResponse)?;
         self.in_flight -= 1;
         Ok(match outcomes {
             Outcomes::All(error) => entry.batch.fail_all(&error),
@@ -157,19 +149,6 @@ impl Unconfirmed {
     /// session had ended. They are not stored, and are resent in the next session.
     pub(super) fn lose_session(&mut self) -> Permits {
         self.session = None;
-        self.fail_possibly_stored()
-    }
-
-    /// Handles the end of a producer's session. Batches that were sent on an earlier stream fail with `Unknown`, and
-    /// the others with `refusal`.
-    pub(super) fn end_producer(&mut self, refusal: &Refusal) -> Permits {
-        let mut permits = self.fail_possibly_stored();
-        permits += self.refuse(refusal);
-        permits
-    }
-
-    /// Fails the batches that were sent on an earlier stream with `Unknown`, and removes them.
-    fn fail_possibly_stored(&mut self) -> Permits {
         let in_flight = std::mem::take(&mut self.in_flight);
         let was_sent_earlier =
             |(index, n): (usize, &SequencedBatch)| n.send_count > u32::from(index < in_flight);
@@ -178,20 +157,15 @@ impl Unconfirmed {
         let mut permits = Permits::default();
         for entry in self.batches.drain(..possibly_stored) {
             simulation::reached("publish outcome lost with its session");
-            let freed = entry.batch.fail_all(&PublishError::Unknown);
-            permits += freed;
+            permits += entry.batch.fail_all(&PublishError::Unknown);
         }
         permits
     }
 
     /// Fails all batches with `refusal`, because no session can be opened.
     pub(super) fn refuse(&mut self, refusal: &Refusal) -> Permits {
-        let mut permits = Permits::default();
-        for entry in self.batches.drain(..) {
-            let freed = entry.batch.fail_all(&PublishError::Refused(refusal.clone()));
-            permits += freed;
-        }
-        permits
+        let error = PublishError::Refused(refusal.clone());
+        self.batches.drain(..).map(|entry| entry.batch.fail_all(&error)).sum()
     }
 
     pub(super) fn first_topic(&self) -> Option<Encoded> {

@@ -2,15 +2,12 @@
 
 mod shard_reader;
 
-use crate::channel::Channel;
 use crate::client::Client;
-use crate::error::CallError;
-use crate::layout::is_wrong_shard;
+use crate::error::{CallError, is_refused};
 use crate::message::{Message, numbered};
 use bytes::Bytes;
 use quorate_types::{Millis, Reason, Refusal};
-use quorate_wire::v1::reader_client::ReaderClient;
-use quorate_wire::{CLIENT_BYTES_MAX, v1};
+use quorate_wire::v1;
 use shard_reader::ShardReader;
 
 /// Where a [`Reader`] starts.
@@ -56,8 +53,7 @@ pub struct StoredMessage {
 /// Reads the messages of a topic in offset order, and fails over to another node if necessary.
 ///
 /// A topic that is spread by key is read from all shards, unless the client has selected one. The shards' messages are
-/// merged by
-/// timestamp, and each shard's messages stay in offset order.
+/// merged by timestamp, and each shard's messages stay in offset order.
 ///
 /// The reader stops at the end that the topic had when the read started. After a failover, it stops at the end that the
 /// topic had at the failover, so it can also return newer messages.
@@ -67,15 +63,9 @@ pub struct Reader {
     options: ReadOptions,
     /// One reader per shard, each with its next message if that has been fetched.
     shard_readers: Vec<(ShardReader, Option<StoredMessage>)>,
-    /// Number of messages that remain of the limit. `None`: no limit.
-    remaining: Option<u64>,
-    /// `next` has returned at least once.
-    has_started: bool,
+    /// Number of messages that were returned.
+    count: u64,
     has_ended: bool,
-}
-
-pub(crate) fn reader_client(channel: Channel) -> ReaderClient<Channel> {
-    ReaderClient::new(channel).max_decoding_message_size(CLIENT_BYTES_MAX)
 }
 
 /// Decodes a run: consecutive messages of one topic. A malformed message does not affect the others.
@@ -87,10 +77,7 @@ pub(crate) fn decode_run(
     let (timestamp, shard) = (Millis::new(timestamp_ms), shard.unwrap_or_default());
     numbered(first_offset, messages).map(move |(offset, encoded)| match Message::decode(encoded) {
         Ok(message) => Ok(StoredMessage { offset, shard, timestamp, message }),
-        Err(error) => {
-            let text = format!("offset {offset} of {topic}: {error}");
-            Err(Refusal::new(Reason::InvalidArgument, text))
-        }
+        Err(error) => Err(Refusal::invalid(format!("offset {offset} of {topic}: {error}"))),
     })
 }
 
@@ -98,15 +85,14 @@ impl Client {
     /// Creates a reader for a topic. It sends no request until [`Reader::next`] is called.
     #[must_use]
     pub fn read(&self, topic: &str, options: ReadOptions) -> Reader {
-        let reader = ShardReader::new(self.clone(), topic, &options);
+        let shard_readers = vec![(ShardReader::new(self.clone(), topic, &options), None)];
         Reader {
             client: self.clone(),
             topic: topic.to_owned(),
-            remaining: options.limit,
-            has_ended: options.limit == Some(0),
             options,
-            shard_readers: vec![(reader, None)],
-            has_started: false,
+            shard_readers,
+            count: 0,
+            has_ended: false,
         }
     }
 }
@@ -114,25 +100,18 @@ impl Client {
 impl Reader {
     /// Returns the next message, or `None` at the end and after an error. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<StoredMessage, CallError>> {
-        if self.has_ended {
+        if self.has_ended || self.options.limit == Some(self.count) {
             return None;
         }
-        let result = match self.fetch().await {
-            result if !self.has_started && self.client.shard().is_none() && is_wrong_shard(&result) => {
-                match self.read_all_shards(result).await {
-                    Ok(()) => self.fetch().await,
-                    Err(error) => Err(error),
-                }
-            }
-            result => result,
-        };
-        self.has_started = true;
-        if let Some(remaining) = &mut self.remaining {
-            *remaining = remaining.saturating_sub(1);
+        let mut result = self.fetch().await;
+        // Offsets are per shard, so a read from an offset keeps the error.
+        let may_merge = self.client.shard.is_none() && !matches!(self.options.from, ReadFrom::Offset(_));
+        if self.count == 0 && may_merge && is_refused(&result, Reason::WrongShard) {
+            result = self.read_all_shards().await;
         }
-        let result = result.transpose();
-        self.has_ended = !matches!(result, Some(Ok(_))) || self.remaining == Some(0);
-        result
+        self.has_ended = !matches!(result, Ok(Some(_)));
+        self.count += u64::from(!self.has_ended);
+        result.transpose()
     }
 
     /// Whether the reader merges the messages of several shards. This is known after the first call of [`Self::next`].
@@ -145,7 +124,7 @@ impl Reader {
     async fn fetch(&mut self) -> Result<Option<StoredMessage>, CallError> {
         for (reader, next) in &mut self.shard_readers {
             if next.is_none() {
-                *next = reader.next().await.transpose()?;
+                *next = reader.next().await?;
             }
         }
         let time = |next: &Option<StoredMessage>| next.as_ref().map(|next| (next.timestamp, next.shard));
@@ -153,18 +132,11 @@ impl Reader {
         Ok(candidates.min_by_key(|next| time(next)).and_then(Option::take))
     }
 
-    /// Switches to reading all shards after `WRONG_SHARD`. Offsets are per shard, so a read from an offset keeps the
-    /// error.
-    async fn read_all_shards(
-        &mut self,
-        refused: Result<Option<StoredMessage>, CallError>,
-    ) -> Result<(), CallError> {
-        if matches!(self.options.from, ReadFrom::Offset(_)) {
-            return refused.map(drop);
-        }
+    /// Switches to reading all shards, and returns their oldest message.
+    async fn read_all_shards(&mut self) -> Result<Option<StoredMessage>, CallError> {
         let shards = self.client.shard_clients().await?;
         let new_reader = |client| (ShardReader::new(client, &self.topic, &self.options), None);
         self.shard_readers = shards.into_iter().map(new_reader).collect();
-        Ok(())
+        self.fetch().await
     }
 }

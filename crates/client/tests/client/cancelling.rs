@@ -1,9 +1,12 @@
-//! Tests that dropping `consume()` before it has returned detaches the consumer.
+//! Tests that the methods which are documented as cancel safe can be dropped before they have returned.
 
 use crate::consuming::TIMEOUT;
 use crate::fake::FakeNode;
-use futures::future::{BoxFuture, Ready, ready};
-use quorate_client::{Client, ClientOptions, ConsumerOptions, v1};
+use bytes::Bytes;
+use futures::future::{BoxFuture, pending};
+use futures::stream::{self, BoxStream, StreamExt};
+use quorate_client::{Client, ClientOptions, ConsumerOptions, ReadOptions, Reason, Refusal, v1};
+use quorate_wire::status_of;
 use std::convert::Infallible;
 use std::task::{Context, Poll};
 use tokio::time::timeout;
@@ -34,9 +37,54 @@ async fn dropping_consume_detaches_from_every_shard() {
     }
 }
 
+#[tokio::test]
+async fn reader_continues_after_next_was_dropped_while_fetching_the_shard_count() {
+    let fake = FakeNode::default();
+    fake.state().is_admin_silent = true;
+    let options = ClientOptions { namespace: "shop".to_owned(), ..ClientOptions::default() };
+    let client = Client::new(&[fake.serve().await], options).unwrap();
+    let mut reader = client.read("t", ReadOptions::default());
+    tokio::select! {
+        next = reader.next() => panic!("the shard count is never answered: {next:?}"),
+        () = fake.admin_call_ignored.notified() => {}
+    }
+    fake.state().is_admin_silent = false;
+    let mut shards = Vec::new();
+    while let Some(message) = timeout(TIMEOUT, reader.next()).await.unwrap() {
+        shards.push(message.unwrap().shard);
+    }
+    assert_eq!(shards, [0, 1, 2]);
+}
+
+/// A `Reader` service for a topic that has one message on each shard.
+pub(crate) struct SpreadTopic;
+
+type Reply<T> = Result<Response<T>, Status>;
+
+#[tonic::async_trait]
+impl v1::reader_server::Reader for SpreadTopic {
+    type ReadStream = BoxStream<'static, Result<v1::ReadResponse, Status>>;
+
+    async fn read(&self, request: Request<v1::ReadRequest>) -> Reply<Self::ReadStream> {
+        if request.get_ref().shard.is_none() {
+            return Err(status_of(&Refusal::new(Reason::WrongShard, "the topic is spread")));
+        }
+        let run = v1::Run { messages: vec![Bytes::new()], ..Default::default() };
+        Ok(Response::new(stream::iter([Ok(v1::ReadResponse { runs: vec![run], next_offset: 1 })]).boxed()))
+    }
+
+    async fn peek(&self, _: Request<v1::PeekRequest>) -> Reply<v1::PeekResponse> {
+        Err(Status::unimplemented("the fake only reads"))
+    }
+
+    async fn trace(&self, _: Request<v1::TraceRequest>) -> Reply<v1::TraceResponse> {
+        Err(Status::unimplemented("the fake only reads"))
+    }
+}
+
 /// An `Admin` service that answers only `DescribeNamespace`.
 #[derive(Clone)]
-pub(crate) struct FakeAdmin;
+pub(crate) struct FakeAdmin(pub(crate) FakeNode);
 
 impl NamedService for FakeAdmin {
     const NAME: &'static str = "quorate.v1.Admin";
@@ -44,16 +92,20 @@ impl NamedService for FakeAdmin {
 
 impl UnaryService<v1::DescribeNamespaceRequest> for DescribeNamespace {
     type Response = v1::DescribeNamespaceResponse;
-    type Future = Ready<Result<Response<Self::Response>, Status>>;
+    type Future = BoxFuture<'static, Reply<Self::Response>>;
 
     fn call(&mut self, _: Request<v1::DescribeNamespaceRequest>) -> Self::Future {
+        if self.0.state().is_admin_silent {
+            self.0.admin_call_ignored.notify_one();
+            return Box::pin(pending());
+        }
         let mut response = v1::DescribeNamespaceResponse::default();
         response.namespace.get_or_insert_default().groups = (1..=u64::from(SHARDS)).collect();
-        ready(Ok(Response::new(response)))
+        Box::pin(async { Ok(Response::new(response)) })
     }
 }
 
-struct DescribeNamespace;
+struct DescribeNamespace(FakeNode);
 
 impl Service<http::Request<Body>> for FakeAdmin {
     type Response = http::Response<Body>;
@@ -65,6 +117,7 @@ impl Service<http::Request<Body>> for FakeAdmin {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        Box::pin(async move { Ok(Grpc::new(ProstCodec::default()).unary(DescribeNamespace, request).await) })
+        let service = DescribeNamespace(self.0.clone());
+        Box::pin(async move { Ok(Grpc::new(ProstCodec::default()).unary(service, request).await) })
     }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use quorate_client::{
     Client, ClientOptions, Commit, ConsumeError, Consumer, ConsumerOptions, Delivery, Message,
-    PublisherOptions, Reason, SettleError,
+    ProducerOptions, PublishError, PublisherOptions, Reason, SettleError,
 };
 use quorate_wire::v1;
 use std::time::Duration;
@@ -132,6 +132,23 @@ async fn commit_names_the_attach_that_received_the_message() {
     drop(timeout(TIMEOUT, publisher.commit(commit)).await.unwrap());
     let state = fake.state();
     assert_eq!((state.committed[0].epoch, state.attaches[0].epoch, state.attaches[1].epoch), (1, 1, 2));
+}
+
+#[tokio::test]
+async fn commit_of_a_delivery_from_another_shard_than_the_selected_one_is_refused() {
+    let fake = FakeNode::default();
+    fake.state().deliveries.push_back(deliveries(0, 1, 1));
+    let client = client_of(&fake).await;
+    let mut consumer = client.on_shard(1).consume("s", ConsumerOptions::default()).await.unwrap();
+    let commit = Commit::new().ack(&next_delivery(&mut consumer).await).publish("t", Message::new("x"));
+    let publisher = client.on_shard(2).publisher(PublisherOptions::default());
+    let producer = client.on_shard(2).producer("p", ProducerOptions::default()).await.unwrap();
+    for result in [publisher.commit(commit.clone()).await, producer.commit(commit.clone()).await] {
+        let is_refused = matches!(&result, Err(PublishError::Refused(r)) if r.reason == Reason::CrossShard);
+        assert!(is_refused, "{result:?}");
+    }
+    assert!(fake.state().requests.is_empty());
+    client.on_shard(1).publisher(PublisherOptions::default()).commit(commit).await.unwrap();
 }
 
 #[tokio::test]

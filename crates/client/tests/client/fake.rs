@@ -1,20 +1,22 @@
 //! An in-memory fake of a node that records requests and injects faults.
 
 use crate::backing_up::TruncatedBackup;
-use crate::cancelling::FakeAdmin;
+use crate::cancelling::{FakeAdmin, SpreadTopic};
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::v1::backup_server::BackupServer;
 use quorate_wire::v1::consume_request::Request as ConsumeKind;
 use quorate_wire::v1::consume_response::Response as Consumed;
 use quorate_wire::v1::consumer_server::{Consumer, ConsumerServer};
 use quorate_wire::v1::publisher_server::{Publisher, PublisherServer};
+use quorate_wire::v1::reader_server::ReaderServer;
 use quorate_wire::v1::requests_server::RequestsServer;
 use quorate_wire::v1::{publish_response::Outcome, topic_outcome};
 use quorate_wire::{Listen, ServerOptions, TcpNet, error_of, server, status_of, v1};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::sleep;
@@ -60,6 +62,8 @@ pub(crate) struct State {
     pub(crate) backlog: VecDeque<v1::Deliveries>,
     /// The shard that attaches a consumer but never answers.
     pub(crate) silent_shard: Option<u32>,
+    /// `DescribeNamespace` calls that arrive are never answered.
+    pub(crate) is_admin_silent: bool,
     pub(crate) attaches: Vec<v1::Attach>,
     /// The settlements of all commits.
     pub(crate) committed: Vec<v1::CommitSettle>,
@@ -100,18 +104,21 @@ pub(crate) struct FakeNode {
     pub(crate) attached: watch::Sender<u32>,
     /// The number of `Stop` requests received.
     pub(crate) stops: watch::Sender<u32>,
+    /// Notified when a `DescribeNamespace` call is left without an answer.
+    pub(crate) admin_call_ignored: Arc<Notify>,
 }
 
 impl FakeNode {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap()
+        self.state.lock()
     }
 
     /// Serves on a free port; returns its address.
     pub(crate) async fn serve(&self) -> String {
         let bound = TcpNet.bind("127.0.0.1:0").await.unwrap();
         let router = server(&ServerOptions::default())
-            .add_service(FakeAdmin)
+            .add_service(FakeAdmin(self.clone()))
+            .add_service(ReaderServer::new(SpreadTopic))
             .add_service(BackupServer::new(TruncatedBackup))
             .add_service(RequestsServer::new(self.clone()))
             .add_service(PublisherServer::new(self.clone()))
@@ -191,11 +198,11 @@ impl FakeNode {
         let mut outcomes = outcome.unwrap_or_else(|refusal| vec![Err(refusal)]).into_iter();
         let outcome = outcomes.next().map(|first| match first {
             Ok(receipt) => Outcome::Receipt(receipt),
-            Err(refusal) => Outcome::Error(error_of(&refusal, None)),
+            Err(refusal) => Outcome::Error(error_of(&refusal)),
         });
         let more = outcomes.map(|more| match more {
             Ok(receipt) => topic_outcome::Outcome::Receipt(receipt),
-            Err(refusal) => topic_outcome::Outcome::Error(error_of(&refusal, None)),
+            Err(refusal) => topic_outcome::Outcome::Error(error_of(&refusal)),
         });
         let extra_outcomes = more.map(|outcome| v1::TopicOutcome { outcome: Some(outcome) }).collect();
         Ok(Some(v1::PublishResponse { sequence, outcome, extra_outcomes }))

@@ -1,14 +1,9 @@
 //! Fuzz targets of this crate's decoders: see docs/development/fuzzing.md.
 
-use super::message::{
-    TransferRequest, TransferResponse, VoteRequest, VoteResponse, decode_transfer, decode_transfer_response,
-    decode_vote_request, decode_vote_response, encode_transfer, encode_transfer_response,
-    encode_vote_request, encode_vote_response,
-};
 use super::record::{decode_payload, encode_payload};
 use super::*;
 use crate::type_config::{
-    Entry, EntryData, Membership, Payload, Peer, RaftLogId, SnapshotMeta, StoredMembership, Vote, raft_log_id,
+    Entry, EntryData, Membership, Payload, RaftLogId, SnapshotMeta, StoredMembership, Vote, raft_log_id,
 };
 use bytes::Bytes;
 use openraft::raft::{StreamAppendError, TransferLeaderError};
@@ -42,8 +37,8 @@ pub(super) fn vote(source: &mut Source<'_>) -> Vote {
 }
 
 pub(super) fn membership(source: &mut Source<'_>) -> Membership {
-    let nodes: BTreeMap<Voter, Peer> =
-        (0..=source.below(5)).map(|_| (voter(source), Peer { address: source.text() })).collect();
+    let nodes: BTreeMap<Voter, String> =
+        (0..=source.below(5)).map(|_| (voter(source), source.text())).collect();
     let members: Vec<Voter> = nodes.keys().copied().collect();
     let voters: BTreeSet<Voter> = members[..=source.below(members.len())].iter().copied().collect();
     let configs = if source.boolean() { vec![voters, members.into_iter().collect()] } else { vec![voters] };

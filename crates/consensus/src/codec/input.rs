@@ -1,17 +1,13 @@
 //! A bounds-checked cursor for decoding, and the decoding error.
 
 use bytes::{Buf, Bytes};
-use quorate_types::{Incarnation, LogId, NodeId, Voter};
 
 /// Why bytes from the disk or a peer could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The input ends too early.
-    #[error("{what} is truncated")]
-    Truncated {
-        /// Name of the value being decoded.
-        what: &'static str,
-    },
+    /// The input ends before the end of the named value.
+    #[error("{0} is truncated")]
+    Truncated(&'static str),
     /// The format version is unknown.
     #[error("{what} has format {found}, this version reads up to {supported}")]
     Version {
@@ -38,50 +34,47 @@ pub enum DecodeError {
         /// Number of trailing bytes.
         bytes: usize,
     },
-    /// The value is invalid, for example a string that is not UTF-8 or a voter without an address.
-    #[error("{what} is invalid")]
-    Invalid {
-        /// Name of the value being decoded.
-        what: &'static str,
-    },
+    /// The named value is invalid, for example a string that is not UTF-8 or a voter without an address.
+    #[error("{0} is invalid")]
+    Invalid(&'static str),
 }
 
 /// A cursor over received bytes that can fail but never panics.
-pub(crate) struct Input {
+pub(super) struct Input {
     what: &'static str,
     rest: Bytes,
 }
 
+/// Decodes a whole value: checks that the first byte is the `supported` version, calls `read`, and checks that no input is
+/// left. `what` names the value in errors.
+pub(super) fn decode<T>(
+    what: &'static str,
+    bytes: Bytes,
+    supported: u8,
+    read: impl FnOnce(&mut Input) -> Result<T, DecodeError>,
+) -> Result<T, DecodeError> {
+    let mut input = Input { what, rest: bytes };
+    let found = input.u8()?;
+    if found != supported {
+        return Err(DecodeError::Version { what, found, supported });
+    }
+    let value = read(&mut input)?;
+    match input.rest.len() {
+        0 => Ok(value),
+        bytes => Err(DecodeError::Trailing { what, bytes }),
+    }
+}
+
 impl Input {
-    /// Starts decoding, and checks that the first byte is the `supported` version. `what` names the value in errors.
-    pub(crate) fn versioned(what: &'static str, bytes: Bytes, supported: u8) -> Result<Self, DecodeError> {
-        let mut input = Self { what, rest: bytes };
-        match input.u8()? {
-            found if found == supported => Ok(input),
-            found => Err(DecodeError::Version { what, found, supported }),
-        }
+    pub(super) fn u8(&mut self) -> Result<u8, DecodeError> {
+        self.rest.try_get_u8().map_err(|_| DecodeError::Truncated(self.what))
     }
 
-    fn ensure_remaining(&self, bytes: usize) -> Result<(), DecodeError> {
-        if self.rest.remaining() < bytes { Err(DecodeError::Truncated { what: self.what }) } else { Ok(()) }
+    pub(super) fn u64(&mut self) -> Result<u64, DecodeError> {
+        self.rest.try_get_u64_le().map_err(|_| DecodeError::Truncated(self.what))
     }
 
-    pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
-        self.ensure_remaining(1)?;
-        Ok(self.rest.get_u8())
-    }
-
-    pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
-        self.ensure_remaining(4)?;
-        Ok(self.rest.get_u32_le())
-    }
-
-    pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
-        self.ensure_remaining(8)?;
-        Ok(self.rest.get_u64_le())
-    }
-
-    pub(crate) fn flag(&mut self) -> Result<bool, DecodeError> {
+    pub(super) fn flag(&mut self) -> Result<bool, DecodeError> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
@@ -90,47 +83,23 @@ impl Input {
     }
 
     /// Reads `len` bytes without copying.
-    pub(crate) fn bytes(&mut self, len: usize) -> Result<Bytes, DecodeError> {
-        self.ensure_remaining(len)?;
-        Ok(self.rest.split_to(len))
+    pub(super) fn bytes(&mut self, len: usize) -> Result<Bytes, DecodeError> {
+        (len <= self.rest.len()).then(|| self.rest.split_to(len)).ok_or(DecodeError::Truncated(self.what))
     }
 
-    /// Reads a count of items, and checks that at least `bytes_each` bytes remain per item. This limits what a decoder
-    /// allocates to a multiple of the input size.
-    pub(crate) fn count(&mut self, bytes_each: usize) -> Result<usize, DecodeError> {
-        let count = usize::try_from(self.u32()?).map_err(|_| DecodeError::Truncated { what: self.what })?;
-        self.ensure_remaining(count.saturating_mul(bytes_each))?;
-        Ok(count)
+    /// Reads a `u32` count of items, and checks that at least `bytes_each` bytes remain per item. This limits what a
+    /// decoder allocates to a multiple of the input size.
+    pub(super) fn count(&mut self, bytes_each: usize) -> Result<usize, DecodeError> {
+        let count = self.rest.try_get_u32_le().ok().and_then(|count| usize::try_from(count).ok());
+        let fits = |count: &usize| count.saturating_mul(bytes_each) <= self.rest.len();
+        count.filter(fits).ok_or(DecodeError::Truncated(self.what))
     }
 
-    pub(crate) fn voter(&mut self) -> Result<Voter, DecodeError> {
-        Ok(Voter { node: NodeId::new(self.u64()?), incarnation: Incarnation::new(self.u64()?) })
-    }
-
-    pub(crate) fn log_id(&mut self) -> Result<LogId, DecodeError> {
-        Ok(LogId { term: self.u64()?, index: self.u64()? })
-    }
-
-    pub(crate) fn option<T>(
-        &mut self,
-        read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
-    ) -> Result<Option<T>, DecodeError> {
-        if self.flag()? { read(self).map(Some) } else { Ok(None) }
-    }
-
-    pub(crate) fn unknown_tag(&self, found: u8) -> DecodeError {
+    pub(super) fn unknown_tag(&self, found: u8) -> DecodeError {
         DecodeError::UnknownTag { what: self.what, found }
     }
 
-    pub(crate) fn invalid(&self) -> DecodeError {
-        DecodeError::Invalid { what: self.what }
-    }
-
-    /// Checks that no input is left.
-    pub(crate) fn end(self) -> Result<(), DecodeError> {
-        match self.rest.remaining() {
-            0 => Ok(()),
-            bytes => Err(DecodeError::Trailing { what: self.what, bytes }),
-        }
+    pub(super) fn invalid(&self) -> DecodeError {
+        DecodeError::Invalid(self.what)
     }
 }

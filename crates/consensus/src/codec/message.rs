@@ -3,13 +3,13 @@
 //! An append is `[version][vote][previous id?][commit id?][entries u32] { [term u64][index u64][flags u8][len u32] }`
 //! followed by the bytes of all entries, so that the receiver can slice them out of one buffer.
 
-use super::membership::put_count;
+use super::fields::{Field, put_count};
 use super::record::{decode_payload, encode_payload};
-use super::vote::{get_log_id_option, get_vote, put_log_id, put_log_id_option, put_vote, put_voter};
-use super::{DecodeError, Input};
-use crate::type_config::{Entry, TypeConfig, raft_log_id};
-use bytes::{BufMut, Bytes, BytesMut};
-use openraft::raft::{StreamAppendError, StreamAppendResult, TransferLeaderError};
+use super::{DecodeError, decode, encode};
+use crate::type_config::{Entry, TypeConfig};
+use bytes::{BufMut, Bytes};
+use openraft::raft::TransferLeaderError::{LogNotFlushed, VoteChanged};
+use openraft::raft::{StreamAppendError, StreamAppendResult};
 use quorate_types::Parts;
 
 /// A leader's request to append entries, or a heartbeat.
@@ -37,12 +37,12 @@ pub(crate) fn encode_append(request: &AppendRequest) -> Parts {
     let mut parts = Parts::default();
     let out = parts.inline();
     out.put_u8(VERSION);
-    put_vote(out, &request.vote);
-    put_log_id_option(out, request.prev_log_id.as_ref());
-    put_log_id_option(out, request.leader_commit.as_ref());
+    request.vote.put(out);
+    request.prev_log_id.put(out);
+    request.leader_commit.put(out);
     put_count(out, encoded.len());
     for (entry, (bytes, has_block)) in request.entries.iter().zip(&encoded) {
-        put_log_id(out, &entry.log_id);
+        entry.log_id.put(out);
         out.put_u8(if *has_block { FLAG_BLOCK } else { 0 });
         put_count(out, bytes.len());
     }
@@ -51,146 +51,86 @@ pub(crate) fn encode_append(request: &AppendRequest) -> Parts {
 }
 
 pub(crate) fn decode_append(bytes: Bytes) -> Result<AppendRequest, DecodeError> {
-    let mut input = Input::versioned("append request", bytes, VERSION)?;
-    let vote = get_vote(&mut input)?;
-    let prev_log_id = get_log_id_option(&mut input)?;
-    let leader_commit = get_log_id_option(&mut input)?;
-    let count = input.count(ENTRY_HEADER_BYTES)?;
-    let mut headers = Vec::with_capacity(count);
-    for _ in 0..count {
-        let id = input.log_id()?;
-        let has_block = input.flag()?;
-        headers.push((id, has_block, input.u32()?));
-    }
-    let mut entries = Vec::with_capacity(count);
-    for (id, has_block, len) in headers {
-        let len = usize::try_from(len).map_err(|_| input.invalid())?;
-        let payload = decode_payload(input.bytes(len)?, has_block)?;
-        entries.push(Entry { log_id: raft_log_id(id), payload });
-    }
-    input.end()?;
-    Ok(AppendRequest { vote, prev_log_id, entries, leader_commit })
+    decode("append request", bytes, VERSION, |input| {
+        let vote = input.vote()?;
+        let prev_log_id = input.optional_log_id()?;
+        let leader_commit = input.optional_log_id()?;
+        let count = input.count(ENTRY_HEADER_BYTES)?;
+        let mut headers = Vec::with_capacity(count);
+        for _ in 0..count {
+            // The length is checked when the entry's bytes are read.
+            headers.push((input.log_id()?, input.flag()?, input.count(0)?));
+        }
+        let mut entries = Vec::with_capacity(count);
+        for (log_id, has_block, len) in headers {
+            entries.push(Entry { log_id, payload: decode_payload(input.bytes(len)?, has_block)? });
+        }
+        Ok(AppendRequest { vote, prev_log_id, entries, leader_commit })
+    })
 }
 
 pub(crate) fn encode_append_response(response: &AppendResponse) -> Bytes {
-    let mut out = BytesMut::with_capacity(32);
-    out.put_u8(VERSION);
     match response {
-        Ok(matching) => {
-            out.put_u8(0);
-            put_log_id_option(&mut out, matching.as_ref());
-        }
-        Err(StreamAppendError::Conflict(conflict)) => {
-            out.put_u8(1);
-            put_log_id(&mut out, conflict);
-        }
-        Err(StreamAppendError::HigherVote(vote)) => {
-            out.put_u8(2);
-            put_vote(&mut out, vote);
-        }
+        Ok(matching) => encode(VERSION, &[&0_u8, matching]),
+        Err(StreamAppendError::Conflict(conflict)) => encode(VERSION, &[&1_u8, conflict]),
+        Err(StreamAppendError::HigherVote(vote)) => encode(VERSION, &[&2_u8, vote]),
     }
-    out.freeze()
 }
 
 pub(crate) fn decode_append_response(bytes: Bytes) -> Result<AppendResponse, DecodeError> {
-    let mut input = Input::versioned("append response", bytes, VERSION)?;
-    let response = match input.u8()? {
-        0 => Ok(get_log_id_option(&mut input)?),
-        1 => Err(StreamAppendError::Conflict(raft_log_id(input.log_id()?))),
-        2 => Err(StreamAppendError::HigherVote(get_vote(&mut input)?)),
-        tag => return Err(input.unknown_tag(tag)),
-    };
-    input.end()?;
-    Ok(response)
+    decode("append response", bytes, VERSION, |input| match input.u8()? {
+        0 => Ok(Ok(input.optional_log_id()?)),
+        1 => Ok(Err(StreamAppendError::Conflict(input.log_id()?))),
+        2 => Ok(Err(StreamAppendError::HigherVote(input.vote()?))),
+        tag => Err(input.unknown_tag(tag)),
+    })
 }
 
 pub(crate) fn encode_vote_request(request: &VoteRequest) -> Bytes {
-    let mut out = BytesMut::with_capacity(64);
-    out.put_u8(VERSION);
-    put_vote(&mut out, &request.vote);
-    put_log_id_option(&mut out, request.last_log_id.as_ref());
-    out.put_u8(u8::from(request.leadership_transfer));
-    out.freeze()
+    encode(VERSION, &[&request.vote, &request.last_log_id, &u8::from(request.leadership_transfer)])
 }
 
 pub(crate) fn decode_vote_request(bytes: Bytes) -> Result<VoteRequest, DecodeError> {
-    let mut input = Input::versioned("vote request", bytes, VERSION)?;
-    let vote = get_vote(&mut input)?;
-    let last_log_id = get_log_id_option(&mut input)?;
-    let leadership_transfer = input.flag()?;
-    input.end()?;
-    Ok(VoteRequest { vote, last_log_id, leadership_transfer })
+    decode("vote request", bytes, VERSION, |input| {
+        let (vote, last_log_id) = (input.vote()?, input.optional_log_id()?);
+        Ok(VoteRequest { vote, last_log_id, leadership_transfer: input.flag()? })
+    })
 }
 
 pub(crate) fn encode_vote_response(response: &VoteResponse) -> Bytes {
-    let mut out = BytesMut::with_capacity(64);
-    out.put_u8(VERSION);
-    put_vote(&mut out, &response.vote);
-    out.put_u8(u8::from(response.vote_granted));
-    put_log_id_option(&mut out, response.last_log_id.as_ref());
-    out.freeze()
+    encode(VERSION, &[&response.vote, &u8::from(response.vote_granted), &response.last_log_id])
 }
 
 pub(crate) fn decode_vote_response(bytes: Bytes) -> Result<VoteResponse, DecodeError> {
-    let mut input = Input::versioned("vote response", bytes, VERSION)?;
-    let vote = get_vote(&mut input)?;
-    let vote_granted = input.flag()?;
-    let last_log_id = get_log_id_option(&mut input)?;
-    input.end()?;
-    Ok(VoteResponse { vote, vote_granted, last_log_id })
+    decode("vote response", bytes, VERSION, |input| {
+        let (vote, vote_granted) = (input.vote()?, input.flag()?);
+        Ok(VoteResponse { vote, vote_granted, last_log_id: input.optional_log_id()? })
+    })
 }
 
 pub(crate) fn encode_transfer(request: &TransferRequest) -> Bytes {
-    let mut out = BytesMut::with_capacity(64);
-    out.put_u8(VERSION);
-    put_vote(&mut out, request.from_leader());
-    put_voter(&mut out, request.to_node_id());
-    put_log_id_option(&mut out, request.last_log_id());
-    out.freeze()
+    encode(VERSION, &[request.from_leader(), request.to_node_id(), &request.last_log_id().copied()])
 }
 
 pub(crate) fn decode_transfer(bytes: Bytes) -> Result<TransferRequest, DecodeError> {
-    let mut input = Input::versioned("transfer request", bytes, VERSION)?;
-    let from = get_vote(&mut input)?;
-    let to = input.voter()?;
-    let last = get_log_id_option(&mut input)?;
-    input.end()?;
-    Ok(TransferRequest::new(from, to, last))
+    decode("transfer request", bytes, VERSION, |input| {
+        Ok(TransferRequest::new(input.vote()?, input.voter()?, input.optional_log_id()?))
+    })
 }
 
 pub(crate) fn encode_transfer_response(response: &TransferResponse) -> Bytes {
-    let mut out = BytesMut::with_capacity(64);
-    out.put_u8(VERSION);
     match response {
-        Ok(()) => out.put_u8(0),
-        Err(TransferLeaderError::VoteChanged { expected, actual }) => {
-            out.put_u8(1);
-            put_vote(&mut out, expected);
-            put_vote(&mut out, actual);
-        }
-        Err(TransferLeaderError::LogNotFlushed { expected, actual }) => {
-            out.put_u8(2);
-            put_log_id_option(&mut out, expected.as_ref());
-            put_log_id_option(&mut out, actual.as_ref());
-        }
+        Ok(()) => encode(VERSION, &[&0_u8]),
+        Err(VoteChanged { expected, actual }) => encode(VERSION, &[&1_u8, expected, actual]),
+        Err(LogNotFlushed { expected, actual }) => encode(VERSION, &[&2_u8, expected, actual]),
     }
-    out.freeze()
 }
 
 pub(crate) fn decode_transfer_response(bytes: Bytes) -> Result<TransferResponse, DecodeError> {
-    let mut input = Input::versioned("transfer response", bytes, VERSION)?;
-    let response = match input.u8()? {
-        0 => Ok(()),
-        1 => {
-            let expected = get_vote(&mut input)?;
-            Err(TransferLeaderError::VoteChanged { expected, actual: get_vote(&mut input)? })
-        }
-        2 => {
-            let expected = get_log_id_option(&mut input)?;
-            Err(TransferLeaderError::LogNotFlushed { expected, actual: get_log_id_option(&mut input)? })
-        }
-        tag => return Err(input.unknown_tag(tag)),
-    };
-    input.end()?;
-    Ok(response)
+    decode("transfer response", bytes, VERSION, |input| match input.u8()? {
+        0 => Ok(Ok(())),
+        1 => Ok(Err(VoteChanged { expected: input.vote()?, actual: input.vote()? })),
+        2 => Ok(Err(LogNotFlushed { expected: input.optional_log_id()?, actual: input.optional_log_id()? })),
+        tag => Err(input.unknown_tag(tag)),
+    })
 }

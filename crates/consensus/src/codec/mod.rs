@@ -4,6 +4,7 @@
 //! position. Every format here is little-endian and begins with a version byte. Decoders check each length against the
 //! remaining input before they allocate.
 
+mod fields;
 mod input;
 mod membership;
 mod message;
@@ -16,14 +17,10 @@ mod fuzz;
 #[cfg(test)]
 mod tests;
 
+use fields::encode;
 pub use input::DecodeError;
-pub(crate) use input::Input;
-pub(crate) use message::{
-    AppendRequest, AppendResponse, decode_append, decode_append_response, decode_transfer,
-    decode_transfer_response, decode_vote_request, decode_vote_response, encode_append,
-    encode_append_response, encode_transfer, encode_transfer_response, encode_vote_request,
-    encode_vote_response,
-};
+use input::{Input, decode};
+pub(crate) use message::*;
 pub(crate) use record::{decode_entry, encode_payload, extract_batch};
 pub(crate) use snapshot::{decode_snapshot_meta, encode_snapshot_meta};
 pub(crate) use vote::{decode_vote, encode_vote};

@@ -4,10 +4,10 @@
 //! [`TAG_MIN`] is the version byte of a batch in the state machine's encoding. A batch therefore needs no prefix, and
 //! its messages are never copied to add one. Higher values are the tags defined in this file.
 
-use super::membership::{get_membership, put_membership};
-use super::{DecodeError, Input};
+use super::membership::get_membership;
+use super::{DecodeError, decode, encode};
 use crate::type_config::{Entry, EntryData, Payload, raft_log_id};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use quorate_storage::Record;
 
 /// The lowest tag. The state machine's entry versions must stay below this value.
@@ -23,21 +23,11 @@ const ESCAPED: u8 = 0xF2;
 pub(crate) fn encode_payload(payload: &Payload) -> (Bytes, bool) {
     match payload {
         Payload::Blank => (Bytes::from_static(&[BLANK]), false),
-        Payload::Membership(membership) => {
-            let mut out = BytesMut::with_capacity(128);
-            out.put_u8(MEMBERSHIP);
-            put_membership(&mut out, membership);
-            (out.freeze(), false)
-        }
+        Payload::Membership(membership) => (encode(MEMBERSHIP, &[membership]), false),
         Payload::Normal(data) if data.bytes.first().is_some_and(|first| *first < TAG_MIN) => {
             (data.bytes.clone(), data.has_block)
         }
-        Payload::Normal(data) => {
-            let mut out = BytesMut::with_capacity(data.bytes.len() + 1);
-            out.put_u8(ESCAPED);
-            out.put_slice(&data.bytes);
-            (out.freeze(), data.has_block)
-        }
+        Payload::Normal(data) => ([&[ESCAPED], &data.bytes[..]].concat().into(), data.has_block),
     }
 }
 
@@ -47,15 +37,12 @@ pub(crate) fn encode_payload(payload: &Payload) -> (Bytes, bool) {
 /// If the bytes are malformed.
 pub(crate) fn decode_payload(bytes: Bytes, has_block: bool) -> Result<Payload, DecodeError> {
     match bytes.first() {
-        None => Err(DecodeError::Truncated { what: "entry" }),
+        None => Err(DecodeError::Truncated("entry")),
         Some(first) if *first < TAG_MIN => Ok(Payload::Normal(EntryData::new(bytes, has_block))),
         Some(&BLANK) if bytes.len() == 1 => Ok(Payload::Blank),
         Some(&BLANK) => Err(DecodeError::Trailing { what: "blank entry", bytes: bytes.len() - 1 }),
         Some(&MEMBERSHIP) => {
-            let mut input = Input::versioned("membership entry", bytes, MEMBERSHIP)?;
-            let membership = get_membership(&mut input)?;
-            input.end()?;
-            Ok(Payload::Membership(membership))
+            decode("membership entry", bytes, MEMBERSHIP, get_membership).map(Payload::Membership)
         }
         Some(&ESCAPED) => Ok(Payload::Normal(EntryData::new(bytes.slice(1..), has_block))),
         Some(tag) => Err(DecodeError::UnknownTag { what: "entry", found: *tag }),

@@ -1,10 +1,5 @@
 //! Tests that every format round-trips, and that malformed input is refused without a panic.
 
-use super::message::{
-    AppendRequest, TransferRequest, VoteRequest, VoteResponse, decode_transfer, decode_transfer_response,
-    decode_vote_request, decode_vote_response, encode_transfer, encode_transfer_response,
-    encode_vote_request, encode_vote_response,
-};
 use super::record::{decode_payload, encode_payload};
 use super::*;
 use crate::type_config::{Entry, EntryData, Payload, SnapshotMeta, StoredMembership, Vote};
@@ -180,5 +175,5 @@ fn count_beyond_the_input_is_refused_before_allocating() {
     .to_vec();
     let len = bytes.len();
     bytes[len - 4..].fill(0xFF);
-    assert_eq!(decode_append(bytes.into()).unwrap_err(), DecodeError::Truncated { what: "append request" });
+    assert_eq!(decode_append(bytes.into()).unwrap_err(), DecodeError::Truncated("append request"));
 }

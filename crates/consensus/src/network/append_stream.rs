@@ -1,22 +1,21 @@
 //! The leader's side of an append stream: a long-lived gRPC stream that pipelines entries to one follower.
 
-use super::client::{RpcError, malformed_response, status_error, timeout_error, unreachable};
+use super::client::{Client, RpcError, timeout_error, unreachable};
 use crate::codec::{self, AppendRequest, AppendResponse};
 use crate::replica::Replica;
 use crate::type_config::log_id;
+use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use openraft::AnyError;
-use openraft::error::RPCError;
 use quorate_types::simulation;
 use quorate_wire::peer::Frame;
 use quorate_wire::{PEER_BYTES_MAX, VectoredMessage, vectored_body};
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
-use tonic::transport::Channel;
 
 /// Requests queued between openraft and the connection: one being written and one waiting.
 const FRAMES_MAX: usize = 2;
@@ -29,31 +28,21 @@ const STREAM_APPEND: &str = "/quorate.peer.v1.Raft/StreamAppend";
 /// only to shards without consumers.
 const COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
 
-/// The destination and settings of an append stream.
-pub(super) struct AppendTarget {
-    pub(super) channel: Channel,
-    /// The template for each request: sender, receiver and group, without data.
-    pub(super) frame: Frame,
-    pub(super) replica: Arc<Replica>,
-    /// How long a request may remain unanswered. An idle stream has no timeout. openraft has no timeout of its own
-    /// here, so a lost response would stop replication forever.
-    pub(super) request_timeout: Duration,
-}
-
 /// An open append stream, which sends openraft's requests and yields the follower's responses.
 ///
 /// Only the task that polls for responses takes requests from `input`. In openraft (0.10.0-alpha.37) an abandoned
 /// stream and its successor draw requests from the same state. The connection notices the end of a stream later than
 /// openraft does. If it polled `input` itself, the old stream could take and lose a request meant for the new one.
 pub(super) struct AppendStream<S> {
-    target: AppendTarget,
+    client: Client,
     input: S,
     /// `None` when there is nothing more to send.
     frames: Option<mpsc::Sender<VectoredMessage<Frame>>>,
     responses: Streaming<Frame>,
     /// Number of requests that were sent and have no response yet.
     unanswered: u64,
-    /// When the oldest unanswered request times out.
+    /// When the oldest unanswered request times out. An idle stream has no timeout. openraft has no timeout of its own here,
+    /// so a lost response would stop replication forever.
     deadline: Instant,
     /// Index of the last entry in the leader's log.
     appended: watch::Receiver<u64>,
@@ -63,37 +52,23 @@ pub(super) struct AppendStream<S> {
 
 impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
     /// Opens a stream with its first request.
-    pub(super) async fn open(
-        mut target: AppendTarget,
-        first: AppendRequest,
-        input: S,
-    ) -> Result<Self, RpcError> {
-        if is_stuck_at_purged_entries(&first, &target.replica) {
+    pub(super) async fn open(client: Client, first: AppendRequest, input: S) -> Result<Self, RpcError> {
+        if is_stuck_at_purged_entries(&first, &client.replica) {
             return Err(purged_error());
         }
         let (frames, queue) = mpsc::channel(FRAMES_MAX);
         // Cannot fail: the channel is empty.
-        let _ = frames.try_send(target.frame(&first));
+        let _ = frames.try_send(append_frame(&client, &first));
         let queue = ReceiverStream::new(queue);
-        let open = vectored_body::stream(&mut target.channel, STREAM_APPEND, queue, PEER_BYTES_MAX);
-        let responses = match timeout(target.request_timeout, open).await {
-            Ok(Ok(responses)) => responses,
-            Ok(Err(status)) => return Err(status_error(status)),
-            Err(_) => return Err(timeout_error("opening an append stream")),
-        };
-        let deadline = Instant::now() + target.request_timeout;
-        let appended = target.replica.appended();
-        let commit_delay = None;
-        Ok(Self {
-            target,
-            input,
-            frames: Some(frames),
-            responses,
-            unanswered: 1,
-            deadline,
-            appended,
-            commit_delay,
-        })
+        let mut channel = client.channel.clone().map_err(unreachable)?;
+        let request_timeout = client.replica.options.request_timeout;
+        let open = vectored_body::stream(&mut channel, STREAM_APPEND, queue, PEER_BYTES_MAX);
+        let opened = timeout(request_timeout, open).await;
+        let responses =
+            opened.map_err(|_| timeout_error("opening an append stream"))?.map_err(unreachable)?;
+        let appended = client.replica.appended.subscribe();
+        let (frames, deadline) = (Some(frames), Instant::now() + request_timeout);
+        Ok(Self { client, input, frames, responses, unanswered: 1, deadline, appended, commit_delay: None })
     }
 
     /// Returns the responses, until the stream fails or both sides have finished.
@@ -109,10 +84,11 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
 
     async fn next(&mut self) -> Option<Result<AppendResponse, RpcError>> {
         let confirm_early_bug = simulation::bug_enabled("confirm before commit");
+        let request_timeout = self.client.replica.options.request_timeout;
         loop {
-            let (frames, input) = (self.frames.clone(), &mut self.input);
-            let (commit_delay, appended) =
-                (self.commit_delay.filter(|_| self.target.replica.can_delay_commit()), &mut self.appended);
+            let (frames, input, appended) = (self.frames.clone(), &mut self.input, &mut self.appended);
+            let commit_delay =
+                self.commit_delay.filter(|_| self.client.replica.can_delay_commit.load(Ordering::Relaxed));
             let request = async move {
                 wait_for_new_entries(commit_delay, appended).await;
                 let permit = frames?.reserve_owned().await.ok()?;
@@ -122,12 +98,12 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
                 biased;
                 response = self.responses.message() => {
                     let response = match response {
-                        Ok(Some(frame)) => codec::decode_append_response(frame.data).map_err(malformed_response),
+                        Ok(Some(frame)) => codec::decode_append_response(frame.data).map_err(unreachable),
                         Ok(None) => return None,
-                        Err(status) => Err(status_error(status)),
+                        Err(status) => Err(unreachable(status)),
                     };
                     self.unanswered = self.unanswered.saturating_sub(1);
-                    self.deadline = Instant::now() + self.target.request_timeout;
+                    self.deadline = Instant::now() + request_timeout;
                     if !confirm_early_bug || response.is_err() {
                         return Some(response);
                     }
@@ -138,15 +114,15 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
                         self.frames = None;
                         continue;
                     };
-                    if is_stuck_at_purged_entries(&request, &self.target.replica) {
+                    if is_stuck_at_purged_entries(&request, &self.client.replica) {
                         return Some(Err(purged_error()));
                     }
-                    permit.send(self.target.frame(&request));
+                    permit.send(append_frame(&self.client, &request));
                     if let Some(last) = request.entries.last() {
                         self.commit_delay = Some((log_id(&last.log_id).index, Instant::now() + COMMIT_DELAY_MAX));
                     }
                     if self.unanswered == 0 {
-                        self.deadline = Instant::now() + self.target.request_timeout;
+                        self.deadline = Instant::now() + request_timeout;
                     }
                     self.unanswered += 1;
                     if confirm_early_bug {
@@ -165,16 +141,13 @@ async fn wait_for_new_entries(commit_delay: Option<(u64, Instant)>, appended: &m
     drop(timeout_at(until, appended.wait_for(|last| *last > sent_index)).await);
 }
 
-impl AppendTarget {
-    fn frame(&self, request: &AppendRequest) -> VectoredMessage<Frame> {
-        self.frame.clone().with_data(codec::encode_append(request).into())
-    }
+fn append_frame(client: &Client, request: &AppendRequest) -> VectoredMessage<Frame> {
+    client.frame(Bytes::new()).with_data(codec::encode_append(request).into())
 }
 
 fn purged_error() -> RpcError {
     simulation::reached("replication of purged entries stopped");
-    let text = "the entries to send were purged: the peer needs a snapshot";
-    RPCError::Unreachable(unreachable(&AnyError::error(text)))
+    unreachable(AnyError::error("the entries to send were purged: the peer needs a snapshot"))
 }
 
 /// Returns whether a request is empty because the entries that the follower needs next were purged.
@@ -183,7 +156,7 @@ fn purged_error() -> RpcError {
 /// earlier attempt. The log may then be purged while the current stream continues. That stream would send empty
 /// requests forever and ignore new instructions from openraft. Failing the stream makes openraft start over.
 fn is_stuck_at_purged_entries(request: &AppendRequest, replica: &Replica) -> bool {
-    let purged = replica.storage().purged().map_or(0, |id| id.index + 1);
+    let purged = replica.storage.purged().map_or(0, |id| id.index + 1);
     let next = request.prev_log_id.as_ref().map_or(0, |id| log_id(id).index + 1);
     request.entries.is_empty() && next < purged
 }

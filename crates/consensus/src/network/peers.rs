@@ -5,22 +5,24 @@
 
 use crate::options::ConsensusOptions;
 use crate::tick_schedule::TickSchedule;
+use parking_lot::Mutex;
 use quorate_types::{ClusterId, Voter};
 use quorate_wire::peer::Link;
-use quorate_wire::{AddressError, Connect, member, voter};
+use quorate_wire::{Connect, member, voter};
 use std::collections::BTreeMap;
-use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use thiserror::Error;
+use tonic::Status;
 use tonic::transport::Channel;
 
 /// This node's identity and one channel per peer, shared by all groups.
 pub(crate) struct Peers {
-    me: Voter,
+    pub(crate) me: Voter,
     cluster: ClusterId,
-    connect: Arc<dyn Connect>,
-    options: Arc<ConsensusOptions>,
-    tick_schedule: TickSchedule,
+    pub(crate) connect: Arc<dyn Connect>,
+    pub(crate) options: Arc<ConsensusOptions>,
+    /// The schedule on which all groups of this node send heartbeats.
+    pub(crate) tick_schedule: TickSchedule,
     channels: Mutex<BTreeMap<String, Channel>>,
 }
 
@@ -40,48 +42,22 @@ impl Peers {
         me: Voter,
         cluster: ClusterId,
         connect: Arc<dyn Connect>,
-        options: Arc<ConsensusOptions>,
+        options: ConsensusOptions,
     ) -> Self {
-        Self {
-            me,
-            cluster,
-            connect,
-            options,
-            tick_schedule: TickSchedule::start(),
-            channels: Mutex::new(BTreeMap::new()),
-        }
-    }
-
-    pub(crate) fn me(&self) -> Voter {
-        self.me
-    }
-
-    pub(crate) fn options(&self) -> &Arc<ConsensusOptions> {
-        &self.options
-    }
-
-    /// Returns the schedule on which all groups of this node send heartbeats.
-    pub(crate) fn tick_schedule(&self) -> TickSchedule {
-        self.tick_schedule
+        let (options, tick_schedule) = (Arc::new(options), TickSchedule::start());
+        Self { me, cluster, connect, options, tick_schedule, channels: Mutex::default() }
     }
 
     /// Returns the channel to an address, creating it on first use. It reconnects automatically.
-    pub(crate) fn channel(&self, address: &str) -> Result<Channel, AddressError> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn channel(&self, address: &str) -> Result<Channel, Status> {
+        let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }
-        let channel = self.connect.channel(address, &self.options.channel)?;
+        let channel = self.connect.channel(address, &self.options.channel);
+        let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
         channels.insert(address.to_owned(), channel.clone());
         Ok(channel)
-    }
-
-    /// Checks whether a process listens at `address`.
-    ///
-    /// # Errors
-    /// The connection error, which is `ConnectionRefused` if no process listens.
-    pub(crate) async fn probe(&self, address: &str) -> io::Result<()> {
-        self.connect.probe(address).await
     }
 
     /// Returns the link from this node to `target`.

@@ -1,6 +1,6 @@
 //! The requests with which [`crate::repair`] fetches an entry or a snapshot from another node.
 
-use super::client::stub_for;
+use super::client::stub;
 use super::peers::Peers;
 use bytes::Bytes;
 use quorate_storage::{DamagedEntry, FoundEntry, Storage, StorageError};
@@ -20,7 +20,7 @@ pub(crate) async fn request_entry(
     address: &str,
     entry: &DamagedEntry,
 ) -> Result<FoundEntry, Status> {
-    let mut stub = stub_for(peers, address)?;
+    let mut stub = stub(peers.channel(address)?);
     let request = FindEntryRequest {
         link: Some(peers.link(voter)),
         group: entry.group.get(),
@@ -28,7 +28,7 @@ pub(crate) async fn request_entry(
         index: entry.id.index,
         crc: entry.crc,
     };
-    let call = timeout(peers.options().request_timeout, stub.find_entry(request));
+    let call = timeout(peers.options.request_timeout, stub.find_entry(request));
     let answer = call.await.map_err(|_| Status::deadline_exceeded("the request timed out"))??.into_inner();
     match answer.result() {
         Found::Intact => Ok(FoundEntry::Intact(answer.data)),
@@ -49,9 +49,9 @@ pub(crate) async fn request_snapshot(
     address: &str,
     group: GroupId,
 ) -> Result<(), Status> {
-    let mut stub = stub_for(peers, address)?;
+    let mut stub = stub(peers.channel(address)?);
     let frame = Frame { link: Some(peers.link(voter)), group: group.get(), data: Bytes::new() };
-    let sent = timeout(peers.options().transfer_timeout, stub.send_snapshot(frame)).await;
+    let sent = timeout(peers.options.transfer_timeout, stub.send_snapshot(frame)).await;
     sent.map_err(|_| Status::deadline_exceeded("the transfer took too long"))?.map(drop)
 }
 

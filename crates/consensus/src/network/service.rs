@@ -2,10 +2,10 @@
 //!
 //! Each request names its group and carries a *link*: the cluster id, the sender and the intended receiver.
 
+use super::client::Client;
 use super::peers::LinkError;
 use super::repair_requests::find_entry;
 use super::snapshot_receiver::{InstallTarget, receive_snapshot};
-use super::snapshot_sender::send_current_snapshot;
 use crate::codec::{self, DecodeError};
 use crate::group::Group;
 use crate::registry::RegistryState;
@@ -40,8 +40,19 @@ impl RaftService {
 
     /// Checks a frame's link and returns its group.
     fn group_of(&self, frame: &Frame) -> Result<Group, Status> {
-        self.groups.peers().check(frame.link.as_ref()).map_err(wrong_link)?;
+        self.groups.peers.check(frame.link.as_ref()).map_err(wrong_link)?;
         self.groups.get(GroupId::new(frame.group)).ok_or_else(|| no_group(frame.group))
+    }
+
+    /// Checks the link of a unary request, and returns its group and its decoded message.
+    fn accept<T>(
+        &self,
+        request: Request<Frame>,
+        decode: fn(Bytes) -> Result<T, DecodeError>,
+    ) -> Result<(Group, T), Status> {
+        let frame = request.into_inner();
+        let group = self.group_of(&frame)?;
+        Ok((group, decode(frame.data).map_err(|error| Status::invalid_argument(error.to_string()))?))
     }
 }
 
@@ -51,7 +62,7 @@ impl RaftService {
 /// replica does not have yet. Until the current replica has caught up, it refuses candidates whose log is behind that
 /// of the removed replica (Raft §5.4.1).
 fn raft_if_eligible(group: &Group, last: Option<LogId>) -> Result<&Raft, Status> {
-    match group.replica().storage().catch_up_target().filter(|required| last < Some(*required)) {
+    match group.replica().storage.catch_up_target().filter(|required| last < Some(*required)) {
         Some(required) => Err(Status::unavailable(format!(
             "this node once had the log of group {} up to {required}, and does not vote for a candidate that is behind it",
             group.id()
@@ -72,10 +83,6 @@ fn wrong_link(error: LinkError) -> Status {
         LinkError::Target { .. } => Reason::WrongIncarnation,
     };
     status_of(&Refusal::new(reason, error.to_string()))
-}
-
-fn malformed(error: DecodeError) -> Status {
-    Status::invalid_argument(error.to_string())
 }
 
 /// The status for a replica that has stopped or is stopping.
@@ -105,18 +112,14 @@ impl raft_server::Raft for RaftService {
         let group = self.group_of(&first)?;
         let raft = group.raft().clone();
         let requests = append_requests(self.clone(), group, first, frames);
-        let answers = raft.stream_append(requests).map(|result| match result {
-            Ok(result) => Ok(response_frame(codec::encode_append_response(&result))),
-            Err(fatal) => Err(stopped(fatal)),
-        });
+        let encode = |result| response_frame(codec::encode_append_response(&result));
+        let answers = raft.stream_append(requests).map(move |result| result.map(encode).map_err(stopped));
         Ok(Response::new(answers.boxed()))
     }
 
     async fn append(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let frame = request.into_inner();
-        let group = self.group_of(&frame)?;
-        let append = codec::decode_append(frame.data).map_err(malformed)?;
-        group.record_leader_contact(append.vote.leader_id.term, append.vote.leader_id.voted_for);
+        let (group, append) = self.accept(request, codec::decode_append)?;
+        group.record_leader_contact(append.vote);
         let previous = append.prev_log_id;
         let last = append.entries.last().map(|entry| entry.log_id).or(previous);
         let result = group.raft().append_entries(append).await.map_err(stopped)?;
@@ -129,29 +132,23 @@ impl raft_server::Raft for RaftService {
     }
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let frame = request.into_inner();
-        let group = self.group_of(&frame)?;
-        let vote = codec::decode_vote_request(frame.data).map_err(malformed)?;
+        let (group, vote) = self.accept(request, codec::decode_vote_request)?;
         let raft = raft_if_eligible(&group, vote.last_log_id.as_ref().map(log_id))?;
         let response = raft.vote(vote).await.map_err(stopped)?;
         Ok(Response::new(response_frame(codec::encode_vote_response(&response))))
     }
 
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let frame = request.into_inner();
-        let group = self.group_of(&frame)?;
-        let vote = codec::decode_vote_request(frame.data).map_err(malformed)?;
+        let (group, vote) = self.accept(request, codec::decode_vote_request)?;
         let raft = raft_if_eligible(&group, vote.last_log_id.as_ref().map(log_id))?;
         let response = raft.pre_vote(vote).await.map_err(stopped)?;
         Ok(Response::new(response_frame(codec::encode_vote_response(&response))))
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let frame = request.into_inner();
-        let group = self.group_of(&frame)?;
-        let transfer = codec::decode_transfer(frame.data).map_err(malformed)?;
+        let (group, transfer) = self.accept(request, codec::decode_transfer)?;
         // This replica would be the candidate, so check its own log.
-        let raft = raft_if_eligible(&group, group.replica().storage().last())?;
+        let raft = raft_if_eligible(&group, group.replica().storage.last())?;
         let response = raft.handle_transfer_leader(transfer).await.map_err(stopped)?;
         Ok(Response::new(response_frame(codec::encode_transfer_response(&response))))
     }
@@ -163,7 +160,11 @@ impl raft_server::Raft for RaftService {
         let to = to.ok_or_else(|| wrong_link(LinkError::Missing))?;
         let address = group.members().addresses.get(&to).cloned();
         let address = address.ok_or_else(|| Status::failed_precondition(format!("{to} is not a member")))?;
-        send_current_snapshot(self.groups.peers(), group.replica(), to, &address).await.map_err(stopped)?;
+        // The member cannot start, because it has a damaged entry that this replica has purged.
+        let replica = group.replica();
+        let client = Client::new(&self.groups.peers, replica, to, &address);
+        let vote = || replica.storage.vote().unwrap_or_default();
+        client.send_snapshot(replica.applied_state().0, vote).await.map_err(stopped)?;
         Ok(Response::new(response_frame(Bytes::new())))
     }
 
@@ -172,8 +173,8 @@ impl raft_server::Raft for RaftService {
         request: Request<FindEntryRequest>,
     ) -> Result<Response<FindEntryResponse>, Status> {
         let request = request.into_inner();
-        self.groups.peers().check(request.link.as_ref()).map_err(wrong_link)?;
-        find_entry(self.groups.storage(), &request).await.map(Response::new).map_err(stopped)
+        self.groups.peers.check(request.link.as_ref()).map_err(wrong_link)?;
+        find_entry(&self.groups.storage, &request).await.map(Response::new).map_err(stopped)
     }
 
     async fn snapshot(
@@ -185,20 +186,18 @@ impl raft_server::Raft for RaftService {
         let Some(snapshot_frame::Frame::Header(header)) = first else {
             return Err(Status::invalid_argument("a snapshot must begin with a header"));
         };
-        self.groups.peers().check(header.link.as_ref()).map_err(wrong_link)?;
+        self.groups.peers.check(header.link.as_ref()).map_err(wrong_link)?;
         let id = GroupId::new(header.group);
         let receiver = if let Some(group) = self.groups.get(id) {
-            InstallTarget::Running { raft: group.raft().clone(), replica: Arc::clone(group.replica()) }
+            InstallTarget::Running(group)
         } else if is_blocked_by_damage(&self.groups, id).await {
-            InstallTarget::Damaged {
-                groups: Arc::clone(&self.groups),
-                storage: self.groups.storage().group(id),
-            }
+            let storage = self.groups.storage.group(id);
+            InstallTarget::Damaged { groups: Arc::clone(&self.groups), storage }
         } else {
             return Err(no_group(header.group));
         };
         let (replies, queue) = mpsc::channel(1);
-        let idle_timeout = self.groups.peers().options().transfer_idle_timeout;
+        let idle_timeout = self.groups.peers.options.transfer_idle_timeout;
         tokio::spawn(receive_snapshot(receiver, header, frames, replies, idle_timeout));
         Ok(Response::new(ReceiverStream::new(queue).boxed()))
     }
@@ -217,13 +216,11 @@ fn append_requests(
     let frames = stream::once(future::ready(Ok(first))).chain(frames);
     tokio_stream::StreamExt::map_while(frames, move |frame| {
         let frame = frame.ok()?;
-        if frame.group != id || service.groups.peers().check(frame.link.as_ref()).is_err() {
+        if frame.group != id || service.groups.peers.check(frame.link.as_ref()).is_err() {
             return None;
         }
         codec::decode_append(frame.data)
-            .inspect(|append| {
-                guard.0.record_leader_contact(append.vote.leader_id.term, append.vote.leader_id.voted_for)
-            })
+            .inspect(|append| guard.0.record_leader_contact(append.vote))
             .inspect_err(|error| tracing::warn!(group = id, %error, "cannot decode an append request"))
             .ok()
     })

@@ -6,15 +6,15 @@
 //! when the end frame arrives.
 
 use crate::codec::{self, DecodeError};
+use crate::group::Group;
 use crate::registry::RegistryState;
-use crate::replica::{BlockDropGuard, Image, Replica};
+use crate::replica::{BlockDropGuard, Image};
 use crate::type_config::{Raft, SnapshotMeta, Vote, log_id};
 use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::LogId;
-use quorate_wire::peer::{
-    HeldBlock, HeldBlocks, SnapshotEnd, SnapshotFrame, SnapshotHeader, SnapshotReply, snapshot_frame,
-    snapshot_reply,
-};
+use quorate_wire::peer::snapshot_frame::Frame;
+use quorate_wire::peer::snapshot_reply::Reply;
+use quorate_wire::peer::{HeldBlock, HeldBlocks, SnapshotEnd, SnapshotFrame, SnapshotHeader, SnapshotReply};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +72,7 @@ type Replies = mpsc::Sender<Result<SnapshotReply, Status>>;
 /// The replica into which a snapshot is installed.
 pub(super) enum InstallTarget {
     /// A running replica.
-    Running { raft: Raft, replica: Arc<Replica> },
+    Running(Group),
     /// A replica that cannot start, because its log has a damaged entry that the other members have purged.
     Damaged { groups: Arc<RegistryState>, storage: GroupStorage },
 }
@@ -80,27 +80,21 @@ pub(super) enum InstallTarget {
 impl InstallTarget {
     fn storage(&self) -> &GroupStorage {
         match self {
-            Self::Running { replica, .. } => replica.storage(),
+            Self::Running(group) => &group.replica().storage,
             Self::Damaged { storage, .. } => storage,
         }
     }
 
-    /// Prevents blocks from being released until the guard is dropped. A stopped replica releases none and needs no
-    /// guard.
-    fn prevent_block_drops(&self) -> Option<BlockDropGuard> {
+    /// Returns index and checksum of the blocks that the sender can skip, and a guard that prevents their release. A stopped
+    /// replica releases no blocks and needs no guard.
+    async fn hold_stable_blocks(&self) -> (Option<BlockDropGuard>, Vec<(u64, u32)>) {
         match self {
-            Self::Running { replica, .. } => Some(replica.prevent_block_drops()),
-            Self::Damaged { .. } => None,
-        }
-    }
-
-    /// Returns index and checksum of the blocks that the sender can skip.
-    async fn stable_blocks(&self) -> Vec<(u64, u32)> {
-        match self {
-            Self::Running { replica, .. } => replica.stable_blocks(),
+            Self::Running(group) => {
+                (Some(group.replica().prevent_block_drops()), group.replica().stable_blocks())
+            }
             Self::Damaged { storage, .. } => {
                 let (applied, _) = storage.checkpoint_metadata().await;
-                storage.held_blocks(applied.map_or(0, |applied| applied.index))
+                (None, storage.held_blocks(applied.map_or(0, |applied| applied.index)))
             }
         }
     }
@@ -114,13 +108,11 @@ impl InstallTarget {
         live_blocks: Vec<u64>,
     ) -> Result<Vote, ReceiveError> {
         match self {
-            Self::Running { raft, .. } => {
-                commit_if_in_log(raft, vote, &meta).await?;
-                let snapshot =
-                    openraft::Snapshot { meta, snapshot: Arc::new(Image::received(rows, live_blocks)) };
-                let answer =
-                    raft.install_full_snapshot(vote, snapshot).await.map_err(|_| ReceiveError::Stopped)?;
-                Ok(answer.vote)
+            Self::Running(group) => {
+                commit_if_in_log(group.raft(), vote, &meta).await?;
+                let snapshot = openraft::Snapshot { meta, snapshot: Arc::new(Image::stored(rows)) };
+                let answer = group.raft().install_full_snapshot(vote, snapshot).await;
+                Ok(answer.map_err(|_| ReceiveError::Stopped)?.vote)
             }
             Self::Damaged { groups, storage } => {
                 let _no_start = groups.prevent_start(storage.id()).await.ok_or(ReceiveError::Stopped)?;
@@ -164,7 +156,7 @@ pub(super) async fn receive_snapshot(
 ) {
     let result = receive_and_install(&target, header, frames, &replies, idle_timeout).await;
     let final_reply = match result {
-        Ok(vote) => Ok(reply(snapshot_reply::Reply::Installed(codec::encode_vote(&vote).into()))),
+        Ok(vote) => Ok(reply(Reply::Installed(codec::encode_vote(&vote).into()))),
         Err(error) => {
             tracing::warn!(group = target.storage().id().get(), %error, "failed to receive a snapshot");
             Err(error.into())
@@ -174,7 +166,7 @@ pub(super) async fn receive_snapshot(
     drop(replies.send(final_reply).await);
 }
 
-fn reply(reply: snapshot_reply::Reply) -> SnapshotReply {
+fn reply(reply: Reply) -> SnapshotReply {
     SnapshotReply { reply: Some(reply) }
 }
 
@@ -188,20 +180,19 @@ async fn receive_and_install(
     let vote = codec::decode_vote(header.vote)?;
     let meta = codec::decode_snapshot_meta(header.meta)?;
     // The blocks reported as held must still exist when the snapshot is installed.
-    let _drop_guard = target.prevent_block_drops();
+    let (_drop_guard, stable_blocks) = target.hold_stable_blocks().await;
     let storage = target.storage();
-    send_held_blocks(&target.stable_blocks().await, replies).await?;
+    send_held_blocks(stable_blocks, replies).await?;
     let mut rows = Vec::new();
     let (mut blocks, mut unsynced_bytes) = (0, 0);
     let end = loop {
         let frame = timeout(idle_timeout, frames.message()).await.map_err(|_| ReceiveError::Stalled)??;
         match frame.and_then(|frame| frame.frame).ok_or(ReceiveError::Ended)? {
-            snapshot_frame::Frame::Rows(chunk) => {
-                rows.extend(
-                    chunk.rows.into_iter().map(|row| Row { key: row.key.into(), value: row.value.into() }),
-                );
+            Frame::Rows(chunk) => {
+                let received = chunk.rows.into_iter();
+                rows.extend(received.map(|row| Row { key: row.key.into(), value: row.value.into() }));
             }
-            snapshot_frame::Frame::Block(block) => {
+            Frame::Block(block) => {
                 let id = LogId { term: block.term, index: block.index };
                 unsynced_bytes += block.data.len();
                 storage.receive_block(id, block.data)?;
@@ -211,8 +202,8 @@ async fn receive_and_install(
                 }
                 blocks += 1;
             }
-            snapshot_frame::Frame::End(end) => break end,
-            snapshot_frame::Frame::Header(_) => return Err(ReceiveError::Incomplete("a second header")),
+            Frame::End(end) => break end,
+            Frame::Header(_) => return Err(ReceiveError::Incomplete("a second header")),
         }
     };
     check_complete(storage, &end, rows.len() as u64, blocks)?;
@@ -239,13 +230,13 @@ fn check_complete(
     Ok(())
 }
 
-async fn send_held_blocks(held: &[(u64, u32)], replies: &Replies) -> Result<(), ReceiveError> {
+async fn send_held_blocks(held: Vec<(u64, u32)>, replies: &Replies) -> Result<(), ReceiveError> {
     let mut pages = held.chunks(HELD_BLOCKS_PER_REPLY).peekable();
     loop {
         let page = pages.next().unwrap_or_default();
         let blocks = page.iter().map(|(index, crc)| HeldBlock { index: *index, crc: *crc }).collect();
         let last = pages.peek().is_none();
-        let held = reply(snapshot_reply::Reply::Held(HeldBlocks { blocks, last }));
+        let held = reply(Reply::Held(HeldBlocks { blocks, last }));
         replies.send(Ok(held)).await.map_err(|_| ReceiveError::Ended)?;
         if last {
             return Ok(());
@@ -256,8 +247,9 @@ async fn send_held_blocks(held: &[(u64, u32)], replies: &Replies) -> Result<(), 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::type_config::{Entry, Membership, Payload, Peer, StoredMembership, raft_log_id};
-    use crate::{ConsensusOptions, NoEffects, Registry};
+    use crate::suite::NoEffects;
+    use crate::type_config::{Entry, Membership, Payload, StoredMembership, raft_log_id};
+    use crate::{ConsensusOptions, Registry};
     use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
     use quorate_types::{ClusterId, GroupId, Voter};
     use std::collections::BTreeMap;
@@ -273,7 +265,7 @@ mod tests {
         let group = registry.start_group(GroupId::new(1), None).await.unwrap();
 
         let id = |index| raft_log_id(LogId { term: 1, index });
-        let peers = BTreeMap::from([leader, me].map(|voter| (voter, Peer { address: "127.0.0.1:1".into() })));
+        let peers = BTreeMap::from([leader, me].map(|voter| (voter, "127.0.0.1:1".to_owned())));
         let members = Membership::new(vec![BTreeSet::from([leader])], peers).unwrap();
         let payloads = [Payload::Membership(members.clone()), Payload::Blank, Payload::Blank, Payload::Blank];
         let entries = (0..).zip(payloads).map(|(index, payload)| Entry { log_id: id(index), payload });
@@ -285,8 +277,7 @@ mod tests {
 
         let last_membership = StoredMembership::new(Some(id(0)), members);
         let meta = SnapshotMeta { last_log_id: Some(id(1)), last_membership };
-        let target =
-            InstallTarget::Running { raft: group.raft().clone(), replica: Arc::clone(group.replica()) };
+        let target = InstallTarget::Running(group.clone());
         target.install(vote, meta, Vec::new(), Vec::new()).await.unwrap();
 
         // A heartbeat commits the rest, and no further entry follows.

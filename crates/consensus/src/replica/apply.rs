@@ -7,13 +7,12 @@ use super::checkpoint::snapshot_delay;
 use super::{Image, Replica, State};
 use crate::codec;
 use crate::effects::GroupEvent;
-use crate::type_config::{Entry, Payload, Replies, SnapshotMeta, StoredMembership, log_id};
-use quorate_machine::{Applied, DeathReason, Effect, FinishedRun, History, Outcome, entry};
+use crate::type_config::{Entry, Payload, SnapshotMeta, StoredMembership, log_id};
+use quorate_machine::{Applied, DeathReason, Effect, FinishedRun, History, Outcome, Reply, entry};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, LogId};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 /// Approximate bytes that the log adds to each entry.
@@ -53,13 +52,11 @@ impl Replica {
                 }
                 state.machine.apply(at, &batch)
             }
-            (Payload::Membership(membership), None) => {
+            (payload, None) => {
                 state.machine.skip(at);
-                state.membership = StoredMembership::new(Some(raft_entry.log_id), membership);
-                Applied::default()
-            }
-            (Payload::Blank | Payload::Normal(_), None) => {
-                state.machine.skip(at);
+                if let Payload::Membership(membership) = payload {
+                    state.membership = StoredMembership::new(Some(raft_entry.log_id), membership);
+                }
                 Applied::default()
             }
         };
@@ -75,7 +72,6 @@ impl Replica {
         report_leases(group, &effects);
         report_evictions(group, &finished);
         let should_wake = state.count_applied(bytes);
-        let hints = self.leader_hints(&state);
         let is_replaying = state.replay_until.is_some();
         let caught_up = state.replay_until.is_some_and(|until| at.index >= until);
         if caught_up {
@@ -86,37 +82,14 @@ impl Replica {
         } else {
             state.history.record(&finished);
         }
-        drop(state);
-        self.applied.send_replace(at.index);
-        self.publish_hints(hints);
+        self.publish_progress(state, at.index);
         if should_wake {
             self.maintenance_wakeup.notify_one();
         }
         if is_replaying {
             effects.clear();
         }
-        Ok(AppliedEntry { at, replies: Replies(replies), effects, caught_up })
-    }
-
-    /// Publishes the hints. Wakes the leader's background tasks only if a value changed, which is rare.
-    fn publish_hints(
-        &self,
-        LeaderHints { has_scan, compactable_bytes, needs_merge, can_delay_commit }: LeaderHints,
-    ) {
-        self.scan_pending.send_if_modified(|previous| std::mem::replace(previous, has_scan) != has_scan);
-        self.compactable_bytes
-            .send_if_modified(|previous| std::mem::replace(previous, compactable_bytes) != compactable_bytes);
-        self.needs_merge.send_if_modified(|previous| std::mem::replace(previous, needs_merge) != needs_merge);
-        self.can_delay_commit.store(can_delay_commit, Ordering::Relaxed);
-    }
-
-    fn leader_hints(&self, state: &State) -> LeaderHints {
-        LeaderHints {
-            has_scan: state.has_scan(),
-            compactable_bytes: state.compactable_bytes(),
-            needs_merge: self.options.needs_merge(&state.machine),
-            can_delay_commit: state.can_delay_commit(),
-        }
+        Ok(AppliedEntry { at, replies, effects, caught_up })
     }
 
     /// Sends the effects of an applied entry to the node's effect sink.
@@ -153,24 +126,13 @@ impl Replica {
         new_state.is_running = state.is_running;
         new_state.stored_snapshot = (!state.is_running).then(|| (meta.clone(), image));
         *state = new_state;
-        let hints = self.leader_hints(&state);
-        drop(state);
-        self.applied.send_replace(last.index);
-        self.publish_hints(hints);
+        self.publish_progress(state, last.index);
         self.effects.emit(GroupEvent::Installed { group: self.group, at: last });
         if is_replaying {
             self.effects.emit(GroupEvent::CaughtUp { group: self.group });
         }
         Ok(())
     }
-}
-
-/// Values derived from the state for the leader: pending background work, and whether commit notifications can wait.
-struct LeaderHints {
-    has_scan: bool,
-    compactable_bytes: u64,
-    needs_merge: bool,
-    can_delay_commit: bool,
 }
 
 /// Reports new leases to the simulator. All replicas report the same leases, and the first report counts.
@@ -204,9 +166,7 @@ impl State {
     /// Accounts for an applied entry of `bytes`. Returns whether to wake the maintenance task.
     fn count_applied(&mut self, bytes: u64) -> bool {
         let was_clean = self.dirty_since.is_none();
-        if was_clean {
-            self.dirty_since = Some(Instant::now());
-        }
+        self.dirty_since.get_or_insert_with(Instant::now);
         let wakes_before = self.bytes_since_snapshot / WAKE_BYTES;
         self.bytes_since_checkpoint += bytes;
         self.bytes_since_snapshot += bytes;
@@ -223,7 +183,7 @@ pub(crate) struct AppliedEntry {
     /// The entry's log id.
     pub(crate) at: LogId,
     /// One reply per operation.
-    pub(crate) replies: Replies,
+    pub(crate) replies: Vec<Reply>,
     /// The effects for the node; empty during the replay after a start.
     pub(crate) effects: Vec<Effect>,
     /// The replay ended with this entry.

@@ -48,36 +48,27 @@ impl FrozenState {
 }
 
 /// The state machine's rows as of one entry, and the blocks that they reference. openraft's snapshot data.
+#[derive(Default)]
 pub(crate) struct Image {
     pub(crate) rows: Vec<Row>,
     /// Indexes of the entries whose blocks the state needs, ascending.
     pub(crate) live_blocks: Vec<u64>,
     /// Until this time the blocks are retained even if newer entries drop them. `None` if the image is not being sent.
-    pinned_until: Option<Instant>,
+    pub(crate) pinned_until: Option<Instant>,
     /// When the image was read; `None` if other transfers may not reuse it.
     read_at: Option<Instant>,
 }
 
 impl Image {
-    /// Creates an image that is never sent: the rows of a snapshot file for a local restore, or an empty placeholder
-    /// for openraft.
+    /// Creates an image that is never sent: the rows of a snapshot file for a local restore, or of a snapshot that
+    /// the leader sent.
     pub(crate) fn stored(rows: Vec<Row>) -> Self {
-        Self { rows, live_blocks: Vec::new(), pinned_until: None, read_at: None }
-    }
-
-    /// Creates an image from a snapshot that the leader sent.
-    pub(crate) fn received(rows: Vec<Row>, live_blocks: Vec<u64>) -> Self {
-        Self { rows, live_blocks, pinned_until: None, read_at: None }
+        Self { rows, ..Self::default() }
     }
 
     /// Loads a state machine from the rows.
     pub(super) fn machine(&self, group: GroupId) -> Result<Machine, LoadError> {
         Machine::load(group, self.rows.iter().map(|row| (row.key.clone(), row.value.clone())))
-    }
-
-    /// Returns the time by which a transfer of this image must finish.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.pinned_until
     }
 
     pub(super) fn pins_block(&self, index: u64, now: Instant) -> bool {
@@ -168,10 +159,10 @@ impl Replica {
         state.machine.applied()?;
         let current = state.transfer_image.as_ref().filter(|(_, image)| image.is_fresh(Instant::now()));
         let meta = current.map_or_else(|| state.meta(), |(meta, _)| meta.clone());
-        Some((meta, Arc::new(Image::stored(Vec::new()))))
+        Some((meta, Arc::default()))
     }
 
-    /// Returns an image for a follower, as of entry `check_min` or a later one. Reuses a recent image if possible.
+    /// Returns an image for a follower, as of entry `at_least` or a later one. Reuses a recent image if possible.
     ///
     /// # Errors
     /// As [`Self::read_state`].
@@ -244,9 +235,7 @@ impl State {
 
     /// Drops the cached image if it is too old for new transfers.
     pub(super) fn expire_transfer_image(&mut self, now: Instant) {
-        if self.transfer_image.as_ref().is_some_and(|(_, image)| !image.is_fresh(now)) {
-            self.transfer_image = None;
-        }
+        self.transfer_image.take_if(|(_, image)| !image.is_fresh(now));
         self.pinned_images.retain(|pin| pin.strong_count() > 0);
     }
 }

@@ -21,6 +21,7 @@ pub(crate) use image::{Image, LogRetentionGuard};
 use crate::codec;
 use crate::effects::{EffectSink, GroupEvent};
 use crate::error::StartError;
+use crate::options::ConsensusOptions;
 use crate::type_config::{SnapshotMeta, StoredMembership, raft_log_id};
 use quorate_machine::{History, Machine, Shard};
 use quorate_storage::{GroupStorage, Row, StorageError};
@@ -35,41 +36,32 @@ use tokio::time::Instant;
 
 /// The state of one replica, shared by all tasks of its group.
 pub(crate) struct Replica {
-    me: Voter,
-    group: GroupId,
-    storage: GroupStorage,
+    pub(crate) me: Voter,
+    pub(crate) group: GroupId,
+    pub(crate) storage: GroupStorage,
+    pub(crate) options: Arc<ConsensusOptions>,
     effects: Arc<dyn EffectSink>,
-    options: ReplicaOptions,
+    /// The standard mutex, because its poisoning keeps a state that a panic left half-changed from reaching the disk.
     state: Mutex<State>,
     /// Serializes checkpoints and snapshot installs, so that they reach the disk in order.
     write_lock: Arc<tokio::sync::Mutex<()>>,
-    applied: watch::Sender<u64>,
-    /// Index of the last entry appended since this replica started, or 0.
-    appended: watch::Sender<u64>,
-    /// Whether the group is a shard without consumers. See [`Self::can_delay_commit`].
-    can_delay_commit: AtomicBool,
+    /// Index of the last applied entry, 0 before the first.
+    pub(crate) applied: watch::Sender<u64>,
+    /// Index of the last entry appended since this replica started, or 0. The entry may not be durable yet.
+    pub(crate) appended: watch::Sender<u64>,
+    /// Whether followers may learn the commit index a little late. True for a shard without consumers, because no delivery
+    /// waits for it.
+    pub(crate) can_delay_commit: AtomicBool,
     /// Whether the state machine needs the leader to scan blocks.
-    scan_pending: watch::Sender<bool>,
-    compactable_bytes: watch::Sender<u64>,
-    needs_merge: watch::Sender<bool>,
-    maintenance_wakeup: Notify,
+    pub(crate) scan_pending: watch::Sender<bool>,
+    /// The bytes that compaction would free.
+    pub(crate) compactable_bytes: watch::Sender<u64>,
+    /// Whether the leader should merge small blocks.
+    pub(crate) needs_merge: watch::Sender<bool>,
+    /// Notified when a checkpoint or snapshot may be due.
+    pub(crate) maintenance_wakeup: Notify,
     /// Notified when a [`LogRetentionGuard`] is dropped.
-    log_released: Arc<Notify>,
-}
-
-/// The subset of [`crate::ConsensusOptions`] that a replica needs.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ReplicaOptions {
-    /// How long the blocks of a snapshot transfer are retained, at most.
-    pub(crate) transfer_timeout: Duration,
-    /// Number of retained entries from which the leader merges small blocks.
-    pub(crate) merge_entries_min: u64,
-}
-
-impl ReplicaOptions {
-    fn needs_merge(self, machine: &Machine) -> bool {
-        machine.shard().is_some_and(|shard| shard.retained_entries() >= self.merge_entries_min)
-    }
+    pub(crate) log_released: Arc<Notify>,
 }
 
 /// The state that changes as entries are applied. Locked for one entry at a time, and never across an await.
@@ -115,15 +107,13 @@ impl Replica {
         group: GroupId,
         storage: GroupStorage,
         effects: Arc<dyn EffectSink>,
-        options: ReplicaOptions,
+        options: Arc<ConsensusOptions>,
     ) -> Result<Arc<Self>, StartError> {
         let unreadable = |source| StartError::Storage { group, source };
         let recovered = storage.recovered().await.map_err(unreadable)?;
         let machine = checkpointed_machine(group, recovered.applied, recovered.rows)?;
-        let membership = match recovered.meta {
-            None => StoredMembership::default(),
-            Some(meta) => validated_meta(group, meta)?.last_membership,
-        };
+        let meta = recovered.meta.map(|meta| validated_meta(group, meta)).transpose()?;
+        let membership = meta.map(|meta| meta.last_membership).unwrap_or_default();
         let stored = match storage.snapshot().await.map_err(unreadable)? {
             None => None,
             Some(stored) => Some((validated_meta(group, stored.meta)?, Arc::new(Image::stored(stored.rows)))),
@@ -138,12 +128,7 @@ impl Replica {
         state.stored_snapshot = stored;
         state.use_rows_if_snapshot_unreadable(storage.purged());
         state.pending_drops = orphaned_blocks(&storage, &state.machine);
-        let caught_up = state.replay_until.is_none();
-        let applied = watch::Sender::new(state.applied_index());
-        let scan_pending = watch::Sender::new(state.has_scan());
-        let compactable_bytes = watch::Sender::new(state.compactable_bytes());
-        let needs_merge = watch::Sender::new(options.needs_merge(&state.machine));
-        let can_delay_commit = AtomicBool::new(state.can_delay_commit());
+        let (applied, caught_up) = (state.applied_index(), state.replay_until.is_none());
         let replica = Self {
             me,
             group,
@@ -152,67 +137,37 @@ impl Replica {
             options,
             state: Mutex::new(state),
             write_lock: Arc::default(),
-            applied,
-            appended: watch::Sender::new(0),
-            can_delay_commit,
-            scan_pending,
-            compactable_bytes,
-            needs_merge,
+            applied: watch::Sender::default(),
+            appended: watch::Sender::default(),
+            can_delay_commit: AtomicBool::default(),
+            scan_pending: watch::Sender::default(),
+            compactable_bytes: watch::Sender::default(),
+            needs_merge: watch::Sender::default(),
             maintenance_wakeup: Notify::new(),
             log_released: Arc::default(),
         };
+        replica.publish_progress(replica.lock(), applied);
         if caught_up {
             replica.effects.emit(GroupEvent::CaughtUp { group });
         }
         Ok(Arc::new(replica))
     }
 
-    pub(crate) fn me(&self) -> Voter {
-        self.me
-    }
-
-    pub(crate) fn group(&self) -> GroupId {
-        self.group
-    }
-
-    pub(crate) fn storage(&self) -> &GroupStorage {
-        &self.storage
-    }
-
-    /// Index of the last applied entry, 0 before the first.
-    pub(crate) fn applied(&self) -> watch::Receiver<u64> {
-        self.applied.subscribe()
-    }
-
-    /// Watches the index of the last entry appended since this replica started.
-    pub(crate) fn appended(&self) -> watch::Receiver<u64> {
-        self.appended.subscribe()
-    }
-
-    /// Records that the log now ends at `index`. The entries may not be durable yet.
-    pub(crate) fn record_appended(&self, index: u64) {
-        self.appended.send_replace(index);
-    }
-
-    /// Returns whether followers may learn the commit index a little late. True for a shard without consumers, because
-    /// no delivery waits for it.
-    pub(crate) fn can_delay_commit(&self) -> bool {
-        self.can_delay_commit.load(Ordering::Relaxed)
-    }
-
-    /// Watches whether the state machine needs the leader to scan blocks.
-    pub(crate) fn scan_pending(&self) -> watch::Receiver<bool> {
-        self.scan_pending.subscribe()
-    }
-
-    /// Watches the bytes that compaction would free.
-    pub(crate) fn compactable_bytes(&self) -> watch::Receiver<u64> {
-        self.compactable_bytes.subscribe()
-    }
-
-    /// Watches whether the leader should merge small blocks.
-    pub(crate) fn needs_merge(&self) -> watch::Receiver<bool> {
-        self.needs_merge.subscribe()
+    /// Unlocks the state, then publishes the applied index and the values that the leader derives from the state. The leader's
+    /// background tasks are woken only if their value changed, which is rare.
+    fn publish_progress(&self, state: MutexGuard<'_, State>, applied: u64) {
+        let shard = state.machine.shard();
+        let scan_pending = shard.is_some_and(Shard::has_scan);
+        let compactable_bytes = shard.map_or(0, Shard::compactable_bytes);
+        let needs_merge =
+            shard.is_some_and(|shard| shard.retained_entries() >= self.options.merge_entries_min);
+        let can_delay_commit = shard.is_some_and(|shard| !shard.has_consumers());
+        drop(state);
+        self.applied.send_replace(applied);
+        send_if_changed(&self.scan_pending, scan_pending);
+        send_if_changed(&self.compactable_bytes, compactable_bytes);
+        send_if_changed(&self.needs_merge, needs_merge);
+        self.can_delay_commit.store(can_delay_commit, Ordering::Relaxed);
     }
 
     /// Calls `query` with the state machine. It must be short, because it blocks the applying of entries.
@@ -226,10 +181,7 @@ impl Replica {
         // A reader cannot leave the state half-changed, so its panic must not poison the lock and stop the replica.
         let result = catch_unwind(AssertUnwindSafe(|| query(&state.machine, &state.history)));
         drop(state);
-        match result {
-            Ok(result) => result,
-            Err(panic) => resume_unwind(panic),
-        }
+        result.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
     /// The last applied entry and the membership as of it.
@@ -264,16 +216,6 @@ impl Replica {
         if caught_up {
             self.effects.emit(GroupEvent::CaughtUp { group: self.group });
         }
-    }
-
-    /// Waits until a checkpoint or snapshot may be due.
-    pub(crate) async fn wait_for_maintenance(&self) {
-        self.maintenance_wakeup.notified().await;
-    }
-
-    /// Waits until a transfer has released the log entries that it retained.
-    pub(crate) async fn wait_for_log_release(&self) {
-        self.log_released.notified().await;
     }
 
     /// Locks the state, even if a panic has poisoned the lock. A poisoned replica stops at its next entry.
@@ -330,18 +272,6 @@ impl State {
         self.machine.applied().map_or(0, |id| id.index)
     }
 
-    fn has_scan(&self) -> bool {
-        self.machine.shard().is_some_and(Shard::has_scan)
-    }
-
-    fn can_delay_commit(&self) -> bool {
-        self.machine.shard().is_some_and(|shard| !shard.has_consumers())
-    }
-
-    fn compactable_bytes(&self) -> u64 {
-        self.machine.shard().map_or(0, Shard::compactable_bytes)
-    }
-
     /// Returns the snapshot metadata for the current state.
     fn meta(&self) -> SnapshotMeta {
         SnapshotMeta {
@@ -349,6 +279,11 @@ impl State {
             last_membership: self.membership.clone(),
         }
     }
+}
+
+/// Sets the value of a channel, and wakes its receivers only if the value is different.
+pub(crate) fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|current| std::mem::replace(current, value) != *current);
 }
 
 /// Loads the state machine from the rows of a checkpoint, or creates an empty one if no entry was `applied`.

@@ -1,7 +1,7 @@
 //! Tests of checkpoints, block retention and restarts on one replica, without openraft.
 
 use super::checkpoint::snapshot_delay;
-use super::{Image, Replica, ReplicaOptions};
+use super::{Image, Replica};
 use crate::codec;
 use crate::effects::{EffectSink, GroupEvent};
 use crate::maintenance::purge_point;
@@ -11,6 +11,7 @@ use crate::type_config::{Entry, EntryData, Payload, SnapshotMeta, log_id, raft_l
 use bytes::Bytes;
 use futures::FutureExt;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use parking_lot::Mutex;
 use quorate_machine::block;
 use quorate_machine::{
     Answer, Batch, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun, Reply, Start,
@@ -21,8 +22,8 @@ use quorate_types::{
     Filter, GroupId, LogId, Millis, NodeId, SessionId, Subject, SubscriptionName, TopicName, Voter,
 };
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const GROUP: GroupId = GroupId::new(3);
@@ -33,7 +34,7 @@ struct Events(Mutex<Vec<GroupEvent>>);
 
 impl EffectSink for Events {
     fn emit(&self, event: GroupEvent) {
-        self.0.lock().unwrap().push(event);
+        self.0.lock().push(event);
     }
 }
 
@@ -53,10 +54,8 @@ async fn recover(disk: &SimDisk, store: &SimStore) -> (Storage, Arc<Events>, Arc
     let storage = Storage::open(disk.mount(), store.mount(), StorageOptions::default()).await.unwrap();
     let events = Arc::new(Events::default());
     let sink = Arc::clone(&events) as Arc<dyn EffectSink>;
-    let bounds = ReplicaOptions {
-        transfer_timeout: TRANSFER_TIMEOUT,
-        ..ConsensusOptions::default().replica_options()
-    };
+    let bounds =
+        Arc::new(ConsensusOptions { transfer_timeout: TRANSFER_TIMEOUT, ..ConsensusOptions::default() });
     let replica = Replica::recover(Voter::from(1), GROUP, storage.group(GROUP), sink, bounds).await.unwrap();
     (storage, events, replica)
 }
@@ -98,7 +97,7 @@ impl Fixture {
         let (id, payload) = self.append(op, block).await;
         let mut applied = self.replica.apply(Entry { log_id: raft_log_id(id), payload }).unwrap();
         self.replica.emit_effects(applied.at, applied.effects, applied.caught_up);
-        applied.replies.0.remove(0)
+        applied.replies.remove(0)
     }
 
     async fn append(&mut self, op: Envelope, block: Bytes) -> (LogId, Payload) {
@@ -110,8 +109,7 @@ impl Fixture {
         let (bytes, has_block) = codec::encode_payload(&payload);
         let (done, written) = tokio::sync::oneshot::channel();
         let record = Record { id, has_block, bytes };
-        let append =
-            self.replica.storage().append(vec![record], Box::new(|result| done.send(result).unwrap()));
+        let append = self.replica.storage.append(vec![record], Box::new(|result| done.send(result).unwrap()));
         append.unwrap();
         written.await.unwrap().unwrap();
         (id, payload)
@@ -166,18 +164,18 @@ impl Fixture {
     /// Writes a checkpoint and purges the whole log, so that only live blocks remain.
     async fn purge_log(&self) {
         self.replica.checkpoint().await.unwrap();
-        self.replica.storage().purge(LogId { term: 1, index: self.next - 1 }).await.unwrap();
+        self.replica.storage.purge(LogId { term: 1, index: self.next - 1 }).await.unwrap();
     }
 
     async fn has_block(&self, index: u64) -> bool {
-        self.replica.storage().entry(index).await.unwrap().is_some()
+        self.replica.storage.entry(index).await.unwrap().is_some()
     }
 }
 
 /// Applies the entries after the last checkpoint.
 async fn replay(replica: &Replica) {
     let from = replica.read(|machine| machine.applied()).unwrap().index + 1;
-    for record in replica.storage().read(from, u64::MAX, usize::MAX).await.unwrap() {
+    for record in replica.storage.read(from, u64::MAX, usize::MAX).await.unwrap() {
         let applied = replica.apply(codec::decode_entry(record).unwrap()).unwrap();
         replica.emit_effects(applied.at, applied.effects, applied.caught_up);
     }
@@ -272,14 +270,11 @@ async fn replay_restores_the_state_without_emitting_effects() {
     fixture.disk.crash();
     fixture.store.crash();
     let (_storage, events, replica) = recover(&fixture.disk, &fixture.store).await;
-    assert!(
-        events.0.lock().unwrap().is_empty(),
-        "not caught up yet: the log has entries after the checkpoint"
-    );
+    assert!(events.0.lock().is_empty(), "not caught up yet: the log has entries after the checkpoint");
     replay(&replica).await;
     assert_eq!(replica.read(|machine| (machine.applied(), machine.hash())), expected);
-    assert_eq!(*events.0.lock().unwrap(), [GroupEvent::CaughtUp { group: GROUP }]);
-    assert_eq!(fixture.events.0.lock().unwrap().first(), Some(&GroupEvent::CaughtUp { group: GROUP }));
+    assert_eq!(*events.0.lock(), [GroupEvent::CaughtUp { group: GROUP }]);
+    assert_eq!(fixture.events.0.lock().first(), Some(&GroupEvent::CaughtUp { group: GROUP }));
 }
 
 #[tokio::test]
@@ -314,7 +309,7 @@ async fn early_checkpoint_is_postponed_after_a_slow_one() {
     let mut fixture = Fixture::new().await;
     for due in [512, 1_024] {
         // Like the maintenance task, check only after a wake-up.
-        while fixture.replica.wait_for_maintenance().now_or_never().is_none()
+        while fixture.replica.maintenance_wakeup.notified().now_or_never().is_none()
             || !fixture.replica.is_checkpoint_due(&options)
         {
             fixture.publish(b"x").await;
@@ -390,7 +385,7 @@ async fn snapshot_of_a_removed_group_leaves_no_file() {
     let mut fixture = Fixture::new().await;
     fixture.publish(b"x").await;
     fixture.replica.checkpoint().await.unwrap();
-    let mut builder = StateMachine::new(Arc::clone(&fixture.replica)).get_snapshot_builder().await;
+    let mut builder = StateMachine { replica: Arc::clone(&fixture.replica) }.get_snapshot_builder().await;
     fixture.storage.remove_group(GROUP).await.unwrap();
     assert!(builder.build_snapshot().await.is_err());
     assert_eq!(fixture.storage.group(GROUP).snapshot().await.unwrap(), None);
@@ -405,9 +400,9 @@ async fn truncating_the_unapplied_entries_ends_the_replay() {
     fixture.disk.crash();
     fixture.store.crash();
     let (_storage, events, replica) = recover(&fixture.disk, &fixture.store).await;
-    assert!(events.0.lock().unwrap().is_empty());
+    assert!(events.0.lock().is_empty());
     replica.record_truncation(Some(applied));
-    assert_eq!(*events.0.lock().unwrap(), [GroupEvent::CaughtUp { group: GROUP }]);
+    assert_eq!(*events.0.lock(), [GroupEvent::CaughtUp { group: GROUP }]);
 }
 
 #[tokio::test]
@@ -417,9 +412,9 @@ async fn blocks_of_unapplied_entries_are_not_reported_as_held() {
     let (op, block) = fixture.publish_op(b"appended but possibly uncommitted");
     let (open, _) = fixture.append(op, block).await;
     let indexes = |blocks: Vec<(u64, u32)>| blocks.into_iter().map(|(index, _)| index).collect::<Vec<_>>();
-    assert_eq!(indexes(fixture.replica.storage().held_blocks(u64::MAX)), [applied, open.index]);
+    assert_eq!(indexes(fixture.replica.storage.held_blocks(u64::MAX)), [applied, open.index]);
     assert_eq!(indexes(fixture.replica.stable_blocks()), [applied]);
-    fixture.replica.storage().receive_block(open, Bytes::from_static(b"received")).unwrap();
+    fixture.replica.storage.receive_block(open, Bytes::from_static(b"received")).unwrap();
     assert_eq!(indexes(fixture.replica.stable_blocks()), [applied, open.index]);
 }
 

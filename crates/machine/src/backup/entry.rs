@@ -8,7 +8,7 @@ use crate::block::{BlockError, fragment, span};
 use crate::codec::encode_row;
 use crate::rows::RowKey;
 use crate::shard::Block;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use quorate_types::TopicId;
 use std::ops::Range;
 
@@ -31,7 +31,6 @@ pub struct ExtractedEntry {
 
 impl SourceEntry {
     /// The index of the entry in the log of the source shard.
-    #[must_use]
     pub fn index(&self) -> u64 {
         self.index
     }
@@ -50,12 +49,13 @@ impl SourceEntry {
         spans.sort_by_key(|(span, topic, first_offset, _)| (span.start, *topic, *first_offset));
         let mut parts: Vec<Part> = Vec::new();
         for (span, topic, first_offset, block) in spans {
-            // A span that starts after the end of all earlier spans shares nothing with them, and begins a new part.
-            if parts.last().is_none_or(|part| span.start >= part.end()) {
-                parts.push(Part::default());
-            }
-            if let Some(part) = parts.last_mut() {
-                part.add(span, (topic, first_offset, block));
+            match parts.last_mut() {
+                Some(part) if span.start < part.range.end => {
+                    part.range.end = part.range.end.max(span.end);
+                    part.blocks.push((topic, first_offset, block));
+                }
+                // A span that starts after the end of all earlier spans shares nothing with them, and begins a new part.
+                _ => parts.push(Part { range: span, blocks: vec![(topic, first_offset, block)] }),
             }
         }
         Ok(parts.into_iter().map(|part| part.extract(payloads)).collect())
@@ -68,40 +68,28 @@ impl SourceEntry {
             let slot = block.origin.as_ref().map_or(0, |origin| origin.slot);
             let payloads = fragment(&vec![placeholder; slot as usize + block.count as usize]);
             let blocks = vec![(topic, first_offset, Block { fragment: 0, ..block })];
-            Part { range: Some(0..payloads.len()), blocks }.extract(&payloads)
+            Part { range: 0..payloads.len(), blocks }.extract(&payloads)
         };
         self.blocks.into_iter().map(extract_block).collect()
     }
 }
 
 /// Blocks whose fragments overlap, and which are therefore extracted together.
-#[derive(Default)]
 struct Part {
     /// The byte range of the entry's payloads that the blocks cover.
-    range: Option<Range<usize>>,
+    range: Range<usize>,
     blocks: Vec<(TopicId, u64, Block)>,
 }
 
 impl Part {
-    fn end(&self) -> usize {
-        self.range.as_ref().map_or(0, |range| range.end)
-    }
-
-    fn add(&mut self, span: Range<usize>, block: (TopicId, u64, Block)) {
-        let range = self.range.get_or_insert_with(|| span.clone());
-        range.end = range.end.max(span.end);
-        self.blocks.push(block);
-    }
-
     fn extract(self, payloads: &Bytes) -> ExtractedEntry {
-        let range = self.range.unwrap_or_default();
-        let begin = u32::try_from(range.start).unwrap_or(u32::MAX);
+        let begin = u32::try_from(self.range.start).unwrap_or(u32::MAX);
         let row = |(topic, first_offset, block): (TopicId, u64, Block)| {
             let fragment = block.fragment.saturating_sub(begin);
             let key = RowKey::Block(topic, first_offset);
             EncodedRow { key: key.encode(), value: encode_row(&with_location(block, 0, fragment, 0)) }
         };
-        let payload = BytesMut::from(&payloads[range]).freeze();
+        let payload = Bytes::copy_from_slice(&payloads[self.range]);
         ExtractedEntry { rows: self.blocks.into_iter().map(row).collect(), payload }
     }
 }

@@ -19,32 +19,27 @@ impl ContentHash {
         let mut hasher = Xxh3::new();
         hasher.update(key);
         hasher.update(value);
-        *self = Self::from(u128::from(*self).wrapping_add(hasher.digest128()));
+        *self = Self::from_sum(self.sum().wrapping_add(hasher.digest128()));
     }
 
     /// Encodes the hash for storage and transmission.
     #[must_use]
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
-        u128::from(self).to_be_bytes()
+        self.sum().to_be_bytes()
     }
 
     /// Decodes the result of [`Self::to_bytes`].
-    #[must_use]
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
-        Self::from(u128::from_be_bytes(bytes))
+        Self::from_sum(u128::from_be_bytes(bytes))
     }
-}
 
-impl From<u128> for ContentHash {
-    fn from(sum: u128) -> Self {
+    fn from_sum(sum: u128) -> Self {
         let half = |half: u128| u64::try_from(half & u128::from(u64::MAX)).unwrap_or_default();
         Self(half(sum >> 64), half(sum))
     }
-}
 
-impl From<ContentHash> for u128 {
-    fn from(ContentHash(high, low): ContentHash) -> Self {
-        (Self::from(high) << 64) | Self::from(low)
+    fn sum(self) -> u128 {
+        (u128::from(self.0) << 64) | u128::from(self.1)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::codec;
 use crate::machine::Machine;
 use crate::op::Op;
 use crate::op::applied::{Answer, Reply};
-use crate::op_error::{OpError, RestoreError};
+use crate::op_error::{OpError, RestoreError, refuse_if};
 use crate::rows::{self, LoadError, RowKey};
 use crate::sessions::{Session, SessionKind};
 use crate::shard::{Block, Context, Shard};
@@ -127,38 +127,28 @@ pub enum NamespaceRestore {
 impl Restore {
     /// Number of bytes of the entry's block that belong to this step.
     pub(crate) fn fragment_bytes(&self) -> u64 {
-        match &self.step {
-            RestoreStep::Blocks(entries) => entries.iter().map(|entry| u64::from(entry.fragment_bytes)).sum(),
-            _ => 0,
-        }
+        self.entries().iter().map(|entry| u64::from(entry.fragment_bytes)).sum()
     }
 
     /// The approximate memory of the step, in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let bytes_of = |rows: &[EncodedRow]| {
-            rows.iter().map(|row| size_of::<EncodedRow>() + row.key.len() + row.value.len()).sum::<usize>()
-        };
-        size_of::<Self>()
-            + match &self.step {
-                RestoreStep::Rows(all) => bytes_of(all),
-                RestoreStep::Blocks(entries) => {
-                    entries.iter().map(|entry| size_of::<RestoreEntry>() + bytes_of(&entry.rows)).sum()
-                }
-                RestoreStep::Begin(_) | RestoreStep::End => 0,
-            }
+        let rows: usize = self.rows().map(|row| size_of_val(row) + row.key.len() + row.value.len()).sum();
+        size_of::<Self>() + size_of_val(self.entries()) + rows
     }
 
-    fn row_count(&self) -> usize {
-        match &self.step {
-            RestoreStep::Rows(rows) => rows.len(),
-            RestoreStep::Blocks(entries) => entries.iter().map(|entry| entry.rows.len()).sum(),
-            RestoreStep::Begin(_) | RestoreStep::End => 0,
-        }
+    fn entries(&self) -> &[RestoreEntry] {
+        if let RestoreStep::Blocks(entries) = &self.step { entries } else { &[] }
+    }
+
+    /// All rows of the step, including the rows of its entries.
+    fn rows(&self) -> impl Iterator<Item = &EncodedRow> {
+        let rows: &[EncodedRow] = if let RestoreStep::Rows(rows) = &self.step { rows } else { &[] };
+        rows.iter().chain(self.entries().iter().flat_map(|entry| &entry.rows))
     }
 }
 
 /// The progress of a restore on one shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RestoreProgress {
     pub(crate) token: RestoreToken,
     /// The number of the next step.
@@ -187,17 +177,13 @@ impl Machine {
             (_, Some(progress)) if progress.token != restore.token => {
                 return Err(RestoreError::OtherBackup.into());
             }
-            (_, Some(progress)) if progress.is_failed => {
-                return Err(RestoreError::Inconsistent.into());
-            }
+            (_, Some(progress)) if progress.is_failed => return Err(RestoreError::Inconsistent.into()),
             (_, Some(progress)) if restore.number < progress.next_step => return Ok(progress.answer()),
             (RestoreStep::Begin(header), None) if restore.number == 0 => {
                 self.begin_restore(restore.token, header, ctx)?
             }
             (_, Some(progress)) if restore.number == progress.next_step && !progress.is_complete => {
-                if restore.row_count() > ROWS_MAX {
-                    return Err(RestoreError::StepTooLarge { max: ROWS_MAX }.into());
-                }
+                refuse_if!(restore.rows().count() > ROWS_MAX, RestoreError::StepTooLarge { max: ROWS_MAX });
                 let load_result = match &restore.step {
                     RestoreStep::Begin(_) => return Err(RestoreError::AlreadyBegun.into()),
                     RestoreStep::Rows(rows) => rows.iter().try_for_each(|row| self.restore_row(row, ctx)),
@@ -229,34 +215,20 @@ impl Machine {
         header: &ShardHeader,
         ctx: &mut Context<'_>,
     ) -> Result<(), OpError> {
-        if header.producers > u64::from(ctx.limits.producers_max) {
-            return Err(RestoreError::TooManyProducers.into());
-        }
+        refuse_if!(header.producers > u64::from(ctx.limits.producers_max), RestoreError::TooManyProducers);
         let numbers = [header.now.get(), header.last_topic, header.last_subscription, header.last_binding];
         codec::check_counters(&numbers).map_err(|_| RestoreError::CounterTooLarge)?;
         let last_session_before = self.sessions.last_id;
         let shard = self.require_shard()?;
-        if !shard.topics.is_empty() || !shard.subscriptions.is_empty() {
-            return Err(RestoreError::ShardNotEmpty.into());
-        }
-        if shard.place != header.place {
-            return Err(RestoreError::OtherShard.into());
-        }
+        refuse_if!(!shard.topics.is_empty() || !shard.subscriptions.is_empty(), RestoreError::ShardNotEmpty);
+        refuse_if!(shard.place != header.place, RestoreError::OtherShard);
         (shard.last_topic_id, shard.last_subscription_id) = (header.last_topic, header.last_subscription);
         shard.last_binding = header.last_binding;
-        let hash = ContentHash::default();
         let producers = header.producers;
-        shard.restoring = Some(RestoreProgress {
-            token,
-            next_step: 0,
-            last_session_before,
-            producers,
-            hash,
-            is_complete: false,
-            is_failed: false,
-        });
+        shard.restoring =
+            Some(RestoreProgress { token, last_session_before, producers, ..RestoreProgress::default() });
         self.sessions.last_id = last_session_before.saturating_add(producers);
-        self.advance_time_to(header.now);
+        self.now = self.now.max(header.now);
         ctx.touch(RowKey::Meta);
         Ok(())
     }
@@ -266,9 +238,8 @@ impl Machine {
         let local_key = match key {
             RowKey::Session(number) => self.restore_producer(number, &row.value, ctx.now)?,
             RowKey::ReplyPage(number, first) => {
-                let local_key = RowKey::ReplyPage(self.local_session_id(number)?, first);
-                self.restore_row_verbatim(local_key, &row.value)?;
-                local_key
+                let id = self.local_session_id(number)?;
+                self.restore_row_verbatim(RowKey::ReplyPage(id, first), &row.value)?
             }
             RowKey::Topic(_)
             | RowKey::Binding(..)
@@ -281,26 +252,20 @@ impl Machine {
             | RowKey::Subscription(_)
             | RowKey::MessagePage(..)
             | RowKey::DeadLetters(..)
-            | RowKey::Mark(..) => {
-                self.restore_row_verbatim(key, &row.value)?;
-                key
-            }
+            | RowKey::Mark(..) => self.restore_row_verbatim(key, &row.value)?,
             _ => return Err(unreadable_row(row.key.clone())),
         };
         ctx.touch(local_key);
         self.add_to_hash(&row.key, &row.value)
     }
 
-    /// Loads a row unchanged. The row must not exist yet, and encoding the loaded state must reproduce the same bytes.
-    fn restore_row_verbatim(&mut self, key: RowKey, value: &[u8]) -> Result<(), OpError> {
-        if self.row(key).is_some() {
-            return Err(conflicting_row(key));
-        }
+    /// Loads a row unchanged and returns its key. The row must not exist yet, and encoding the loaded state must
+    /// reproduce the same bytes.
+    fn restore_row_verbatim(&mut self, key: RowKey, value: &[u8]) -> Result<RowKey, OpError> {
+        refuse_if!(self.row(key).is_some(), conflicting_row(key));
         self.load_row(key, value).map_err(|error| load_failed(key, &error))?;
-        match self.row(key) {
-            Some(encoded) if encoded == value => Ok(()),
-            _ => Err(conflicting_row(key)),
-        }
+        refuse_if!(self.row(key).as_deref() != Some(value), conflicting_row(key));
+        Ok(key)
     }
 
     /// Loads a producer under a new session id of this shard, and keeps it from expiring during the restore.
@@ -335,16 +300,12 @@ impl Machine {
         let mut payload_start = fragment.ok_or(RestoreError::FragmentMismatch)?;
         for entry in entries {
             for row in &entry.rows {
-                let key = RowKey::decode(&row.key).ok_or_else(|| unreadable_row(row.key.clone()))?;
-                let RowKey::Block(topic, first) = key else {
+                let Some(RowKey::Block(topic, first)) = RowKey::decode(&row.key) else {
                     return Err(unreadable_row(row.key.clone()));
                 };
-                let hashed_row = self.require_shard()?.restore_block(
-                    (topic, first),
-                    &row.value,
-                    (payload_start, entry),
-                    ctx,
-                )?;
+                let shard = self.require_shard()?;
+                let hashed_row =
+                    shard.restore_block((topic, first), &row.value, (payload_start, entry), ctx)?;
                 self.add_to_hash(&row.key, &hashed_row)?;
             }
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
@@ -394,14 +355,12 @@ impl Op {
 
 impl Shard {
     /// Whether a restore has started on this shard and is not complete.
-    #[must_use]
     pub fn is_restoring(&self) -> bool {
         self.restoring.is_some_and(|restoring| !restoring.is_complete)
     }
 
     /// The hash of the rows that the restore `token` loaded. `None` if that restore is incomplete or did not run on
     /// this shard.
-    #[must_use]
     pub fn restored_hash(&self, token: &RestoreToken) -> Option<ContentHash> {
         self.restoring.filter(|r| r.is_complete && r.token == *token).map(|restoring| restoring.hash)
     }
@@ -421,9 +380,7 @@ impl Shard {
         // byte range of the payload.
         let bytes = if block.origin.is_some() { 0 } else { block.bytes };
         let fits = block.fragment.checked_add(bytes).is_some_and(|end| end <= entry.fragment_bytes);
-        if !fits || entry.fragment_bytes == 0 {
-            return Err(conflicting_row(key));
-        }
+        refuse_if!(!fits || entry.fragment_bytes == 0, conflicting_row(key));
         let hashed_row = hashed_form(&block);
         let fragment = payload_start.saturating_add(block.fragment);
         self.load_block(key, (topic, first), with_location(block, ctx.id.index, fragment, ctx.block_bytes))

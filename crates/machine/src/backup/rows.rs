@@ -6,8 +6,8 @@ use super::entry::with_location;
 use super::{ContentHash, EncodedRow, ShardHeader, SourceEntry};
 use crate::codec::encode_row;
 use crate::machine::Machine;
+use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
-use crate::rows::{self, RowKey};
 use crate::sessions::{Session, SessionKind};
 use crate::shard::{Block, Context};
 use quorate_types::{LogId, Millis, SessionId, TopicId};
@@ -101,7 +101,7 @@ impl ShardBackup {
         let kind = SessionKind::Producer(Box::new(producer.with_first_session(number)));
         let numbered = Session { kind, last_active: Millis::default(), ..session.clone() };
         let key = RowKey::Session(number);
-        self.rows.extend(hash_row(&mut self.hash, key, Some(rows::session::encode(&numbered))));
+        self.rows.extend(hash_row(&mut self.hash, key, Some(encode_row(&numbered))));
         for (first, page) in session.replies.pages() {
             let key = RowKey::ReplyPage(number, *first);
             self.rows.extend(hash_row(&mut self.hash, key, Some(encode_row(page))));

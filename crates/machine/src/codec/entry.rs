@@ -10,7 +10,7 @@
 pub use super::{DecodeError, decode_envelope, decode_reply, encode_envelope, encode_reply};
 
 use crate::op::batch::{Batch, Envelope};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_types::{Millis, Rope};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -21,14 +21,12 @@ const HEADER_BYTES: usize = CHECKSUM_START + 4;
 const OPS_BYTES_MAX: usize = 64 << 20;
 
 /// Encodes a batch.
-#[must_use]
 pub fn encode(batch: &Batch) -> Bytes {
     encode_parts(batch.timestamp, &batch.ops, &[Rope::from(batch.block.clone())])
 }
 
 /// Encodes a batch whose block still consists of separate fragments. This is the first time that the fragments are
 /// copied into one buffer.
-#[must_use]
 pub fn encode_parts(timestamp: Millis, ops: &[Envelope], fragments: &[Rope]) -> Bytes {
     let mut encoded = Vec::with_capacity(64 * ops.len() + 16);
     super::append(&mut encoded, &ops);
@@ -53,42 +51,26 @@ pub fn decode(bytes: Bytes) -> Result<Batch, DecodeError> {
     Ok(Batch { timestamp, ops, block: bytes.slice(ops_end..) })
 }
 
-/// Decodes only the timestamp of an entry.
-///
-/// # Errors
-/// [`DecodeError`] when the header is malformed.
-pub fn timestamp_of(bytes: &Bytes) -> Result<Millis, DecodeError> {
-    header(bytes).map(|(timestamp, _)| timestamp)
-}
-
 /// Returns only the block, which shares the entry's memory. `None` if the header is malformed.
-#[must_use]
 pub fn block_of(bytes: &Bytes) -> Option<Bytes> {
     header(bytes).ok().map(|(_, ops_end)| bytes.slice(ops_end..))
 }
 
 /// Returns a copy of a damaged entry in which the block is marked as lost (see [`crate::block::is_lost`]) and keeps its
 /// length. `None` if the timestamp or the operations are damaged.
-#[must_use]
 pub fn with_lost_block(damaged: &[u8]) -> Option<Bytes> {
     let (timestamp, ops_end) = header(damaged).ok()?;
-    (damaged[CHECKSUM_START..HEADER_BYTES] == checksum(timestamp, &damaged[HEADER_BYTES..ops_end])).then(
-        || {
-            let mut entry = damaged[..ops_end].to_vec();
-            entry.resize(damaged.len(), 0);
-            entry.into()
-        },
-    )
+    if damaged[CHECKSUM_START..HEADER_BYTES] != checksum(timestamp, &damaged[HEADER_BYTES..ops_end]) {
+        return None;
+    }
+    let mut entry = damaged[..ops_end].to_vec();
+    entry.resize(damaged.len(), 0);
+    Some(entry.into())
 }
 
 /// An entry without operations whose block is lost. It replaces an entry that has been applied, and must never be applied itself.
-#[must_use]
 pub fn lost_placeholder() -> Bytes {
-    encode(&Batch {
-        timestamp: Millis::new(0),
-        ops: Vec::new(),
-        block: Bytes::from_static(crate::block::LOST_PREFIX),
-    })
+    encode_parts(Millis::new(0), &[], &[Bytes::from_static(crate::block::LOST_PREFIX).into()])
 }
 
 fn checksum(timestamp: Millis, ops: &[u8]) -> [u8; 4] {
@@ -99,14 +81,11 @@ fn checksum(timestamp: Millis, ops: &[u8]) -> [u8; 4] {
 /// Parses the header. Returns the timestamp, and the byte position at which the operations end and the block begins.
 fn header(bytes: &[u8]) -> Result<(Millis, usize), DecodeError> {
     let truncated = || DecodeError::Malformed("an entry is shorter than its header says".to_owned());
-    let head: &[u8; CHECKSUM_START] = bytes.first_chunk().ok_or_else(truncated)?;
-    let [version, rest @ ..] = head;
-    if *version != VERSION {
-        return Err(DecodeError::Version { found: *version, known: VERSION });
+    let mut head = bytes.get(..CHECKSUM_START).ok_or_else(truncated)?;
+    let (version, timestamp, len) = (head.get_u8(), head.get_u64_le(), head.get_u32_le() as usize);
+    if version != VERSION {
+        return Err(DecodeError::Version { found: version, known: VERSION });
     }
-    let (timestamp, len) = rest.split_at(8);
-    let timestamp = u64::from_le_bytes(timestamp.try_into().map_err(|_| truncated())?);
-    let len = u32::from_le_bytes(len.try_into().map_err(|_| truncated())?) as usize;
     let end = HEADER_BYTES + len;
     if len > OPS_BYTES_MAX || end > bytes.len() {
         return Err(truncated());
@@ -126,7 +105,7 @@ mod tests {
         let ops = vec![Envelope { origin: Origin::Leader, op: Op::Tick }];
         let batch = Batch { timestamp: Millis::new(77), ops, block: Bytes::from_static(b"block") };
         let bytes = encode(&batch);
-        assert_eq!(timestamp_of(&bytes), Ok(Millis::new(77)));
+        assert_eq!(header(&bytes).map(|(timestamp, _)| timestamp), Ok(Millis::new(77)));
         assert_eq!(block_of(&bytes).as_deref(), Some(&b"block"[..]));
         assert_eq!(decode(bytes), Ok(batch));
     }

@@ -89,6 +89,27 @@ pub(crate) fn decode_row<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeE
     }
 }
 
+/// The first bytes of a variant's index, which bincode writes as a `u32`. A key omits them.
+const KEY_PADDING: [u8; 3] = [0; 3];
+
+/// Big-endian numbers of a fixed width, which sort in the same order as their bytes.
+fn key_config() -> impl bincode::config::Config {
+    bincode::config::standard().with_big_endian().with_fixed_int_encoding()
+}
+
+/// Encodes an enum of at most 256 variants as `[variant u8][fields]`.
+pub(crate) fn encode_key<T: Serialize>(key: &T) -> Vec<u8> {
+    let padded = bincode::serde::encode_to_vec(key, key_config()).unwrap_or_default();
+    padded.strip_prefix(&KEY_PADDING).unwrap_or_default().to_vec()
+}
+
+/// Decodes what [`encode_key`] wrote.
+pub(crate) fn decode_key<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let padded = [KEY_PADDING.as_slice(), bytes].concat();
+    let (key, bytes_read) = bincode::serde::decode_from_slice(&padded, key_config()).ok()?;
+    (bytes_read == padded.len()).then_some(key)
+}
+
 /// Checks decoded counters that will be incremented later.
 ///
 /// # Errors

@@ -23,12 +23,8 @@ impl Shard {
     ) -> Reply {
         let scan = self.scan_for(topic, subscription).ok_or(OpError::NoBackfill { subscription, topic })?;
         if (scan.version, scan.from) != (version, from) {
-            return Err(OpError::StaleBackfill {
-                subscription,
-                topic,
-                offset: scan.from,
-                version: scan.version,
-            });
+            let (offset, version) = (scan.from, scan.version);
+            return Err(OpError::StaleBackfill { subscription, topic, offset, version });
         }
         if to <= from || to > scan.to || !are_ordered_within(matches, (from, to)) {
             return Err(Invalid::BackfillMatches { from, to, end: scan.to }.into());

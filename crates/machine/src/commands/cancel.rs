@@ -5,8 +5,8 @@
 
 use crate::message::finished::Outcome;
 use crate::op::applied::{Answer, Reply};
-use crate::op_error::OpError;
-use crate::shard::{Context, DelayedRun, ReadyRun, Shard, Subscription, Topic};
+use crate::op_error::{OpError, refuse_if};
+use crate::shard::{Context, Shard, Subscription, Topic};
 use quorate_types::{SubscriptionId, TopicName, simulation};
 
 impl Shard {
@@ -26,9 +26,7 @@ impl Shard {
         for (id, positions) in matches {
             positions.into_iter().for_each(|position| self.cancel_in_run((id, position), offset, ctx));
         }
-        if subscriptions == 0 {
-            return Err(OpError::NotScheduled { topic: name.clone(), offset });
-        }
+        refuse_if!(subscriptions == 0, OpError::NotScheduled { topic: name.clone(), offset });
         simulation::reached("scheduled message cancelled");
         Ok(Answer::Cancelled { subscriptions })
     }
@@ -42,27 +40,19 @@ impl Shard {
     /// `NOT_READY` if a backfill has not passed the message yet, and so would route it after the cancel.
     pub fn check_backfills_passed(&self, name: &TopicName, offset: u64) -> Result<(), OpError> {
         let topic = self.topic_names.get(name.as_str()).and_then(|id| self.topics.get(&id));
-        let is_backfill_pending = |topic: &&Topic| {
-            offset < topic.next_offset
-                && topic.lowest_backfill_cursor().is_some_and(|cursor| cursor <= offset)
-        };
-        if topic.filter(is_backfill_pending).is_none() {
-            return Ok(());
-        }
-        Err(OpError::BackfillPending { topic: name.clone(), offset })
+        let cursor = topic.filter(|topic| offset < topic.next_offset).and_then(Topic::lowest_backfill_cursor);
+        let is_pending = cursor.is_some_and(|cursor| cursor <= offset);
+        refuse_if!(is_pending, OpError::BackfillPending { topic: name.clone(), offset });
+        Ok(())
     }
 
     /// Removes the message at `offset` from the delayed run at `position`, and keeps the messages before and after it.
     fn cancel_in_run(&mut self, (id, position): (SubscriptionId, u64), offset: u64, ctx: &mut Context<'_>) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-        let Some(DelayedRun { run, due }) = subscription.remove_delayed(position, ctx) else { return };
-        let skipped = offset - run.offset;
-        let rest = [(0, skipped), (skipped + 1, run.count - skipped - 1)];
-        for (from, count) in rest.into_iter().filter(|(_, count)| *count > 0) {
-            let run = ReadyRun { offset: run.offset + from, count, ..run };
-            subscription.put_delayed(position + from, DelayedRun { run, due }, ctx);
-        }
+        let Some(delayed) = subscription.delayed.get(&position) else { return };
+        let skipped = offset - delayed.run.offset;
+        let Some(run) = subscription.take_from_run(position, (skipped, 1), ctx) else { return };
         ctx.touch_subscription(id);
-        self.finish_messages(id, &ReadyRun { offset, count: 1, ..run }, Outcome::Purged, ctx);
+        self.finish_messages(id, &run, Outcome::Purged, ctx);
     }
 }

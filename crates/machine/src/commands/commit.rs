@@ -10,13 +10,12 @@ use super::settle;
 use crate::config::TopicConfig;
 use crate::message::options::KeyHash;
 use crate::op::applied::{Answer, Reply};
-use crate::op::publishes::{PublishView, Publishes};
+use crate::op::publishes::Publishes;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{Commit, CommitSettle, ConsumerToken};
-use crate::op_error::{Invalid, Limit, OpError};
+use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{BacklogProjection, ClaimedKeys, Context, Routing, Shard};
-use quorate_types::simulation;
-use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName, TopicId, TopicName};
+use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One settlement of a commit, with its consumer and subscription resolved.
@@ -45,32 +44,28 @@ enum TargetTopic {
 
 impl Shard {
     /// `fragment` is the byte position of the first publish's fragment in the entry's block; the other fragments follow
-    /// it. It is `None` if the fragment lengths of the batch do not add up to its block.
-    pub(crate) fn commit(&mut self, commit: &Commit, fragment: Option<u32>, ctx: &mut Context<'_>) -> Reply {
-        let mut fragment_start = fragment.ok_or(Invalid::FragmentMismatch)?;
-        if commit.settles.is_empty() && commit.publishes.count() == 0 {
-            return Err(Invalid::EmptyCommit.into());
-        }
+    /// it.
+    pub(crate) fn commit(&mut self, commit: &Commit, mut fragment: u32, ctx: &mut Context<'_>) -> Reply {
+        refuse_if!(commit.settles.is_empty() && commit.publishes.count() == 0, Invalid::EmptyCommit);
         for settle in &commit.settles {
             if let Ok(id) = self.subscription_id(&settle.subscription) {
                 self.revoke_out_of_order_leases(id, ctx);
             }
         }
-        let pending_settlements = match self.resolve_settlements(&commit.settles, ctx) {
+        let pending = match self.resolve_settlements(&commit.settles, ctx) {
             Err(_) if simulation::bug_enabled("a commit with a stale lease still publishes") => Vec::new(),
-            pending_settlements => pending_settlements?,
+            pending => pending?,
         };
         let admitted = self.admit_publishes(commit, ctx)?;
-        self.check_commit_backlogs(&pending_settlements, (&commit.publishes, &admitted), ctx)?;
-        for PendingSettlement { consumer, subscription, settlement, .. } in pending_settlements {
+        self.check_commit_backlogs(&pending, (&commit.publishes, &admitted), ctx)?;
+        for PendingSettlement { consumer, subscription, settlement, .. } in pending {
             let result = self.settle_range(consumer, subscription, settlement, ctx);
             debug_assert_eq!(result.stale, 0, "all leases of the commit were checked beforehand");
             ctx.touch_subscription(subscription);
         }
         let mut appended = Vec::with_capacity(admitted.len());
-        for (publish, AdmittedPublish { target, checked, routing, .. }) in
-            commit.publishes.iter().zip(admitted)
-        {
+        for (publish, admitted) in commit.publishes.iter().zip(admitted) {
+            let AdmittedPublish { target, checked, routing, .. } = admitted;
             let topic = match target {
                 TargetTopic::Existing(id) => id,
                 TargetTopic::New(name) => match self.topic_names.get(name.as_str()) {
@@ -83,10 +78,10 @@ impl Shard {
             appended.push(original.unwrap_or_else(|| {
                 let routing =
                     routing.unwrap_or_else(|| Routing::without_bindings(topic, checked.count.into()));
-                self.store_checked((topic, &routing), &publish, checked, fragment_start, ctx)
+                self.store_checked((topic, &routing), &publish, checked, fragment, ctx)
             }));
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
-            fragment_start = fragment_start.saturating_add(publish.fragment_bytes);
+            fragment = fragment.saturating_add(publish.fragment_bytes);
         }
         simulation::reached("settled and published in one commit");
         Ok(Answer::Committed { appended, log_id: ctx.id })
@@ -98,7 +93,7 @@ impl Shard {
         settles: &'a [CommitSettle],
         ctx: &mut Context<'_>,
     ) -> Result<Vec<PendingSettlement<'a>>, OpError> {
-        let mut pending_settlements = Vec::new();
+        let mut pending = Vec::new();
         for CommitSettle { subscription: name, token, epoch, settlements } in settles {
             let subscription = self.subscription_id(name)?;
             let consumer = self
@@ -108,21 +103,18 @@ impl Shard {
             if *epoch != 0 && identity.is_some_and(|identity| identity.epoch != *epoch) {
                 return Err(OpError::CommitConsumerReattached(name.clone()));
             }
-            pending_settlements.extend(settlements.iter().map(|settlement| PendingSettlement {
-                consumer,
-                subscription,
-                name,
-                settlement,
-            }));
+            for settlement in settlements {
+                pending.push(PendingSettlement { consumer, subscription, name, settlement });
+            }
         }
         let lease_count = |id: ConsumerId| self.consumers.get(&id).map_or(0, |c| c.lease_starts.len() as u64);
-        settle::validate(pending_settlements.iter().map(|e| (e.settlement, lease_count(e.consumer))), ctx)?;
-        for pending in &pending_settlements {
-            let lease_check = self.check_leased(pending.consumer, pending.subscription, pending.settlement);
-            lease_check.map_err(|position| stale_lease(pending, position))?;
+        settle::validate(pending.iter().map(|e| (e.settlement, lease_count(e.consumer))), ctx)?;
+        for one in &pending {
+            let lease_check = self.check_leased(one.consumer, one.subscription, one.settlement);
+            lease_check.map_err(|position| stale_lease(one, position))?;
         }
         // Each range is leased now, but a message that is settled twice would be stale the second time.
-        let mut ranges: Vec<&PendingSettlement<'_>> = pending_settlements.iter().collect();
+        let mut ranges: Vec<&PendingSettlement<'_>> = pending.iter().collect();
         ranges.sort_unstable_by_key(|e| (e.subscription, e.settlement.first));
         for pair in ranges.windows(2) {
             let [previous, next] = pair else { continue };
@@ -131,14 +123,14 @@ impl Shard {
                 return Err(stale_lease(next, next.settlement.first));
             }
         }
-        self.check_key_order(&pending_settlements)?;
-        Ok(pending_settlements)
+        self.check_key_order(&pending)?;
+        Ok(pending)
     }
 
     /// Refuses a commit that requeues a message and then finishes a later message with the same key.
-    fn check_key_order(&self, pending_settlements: &[PendingSettlement<'_>]) -> Result<(), OpError> {
+    fn check_key_order(&self, settlements: &[PendingSettlement<'_>]) -> Result<(), OpError> {
         let mut first_requeued: BTreeMap<(SubscriptionId, KeyHash), u64> = BTreeMap::new();
-        for pending in pending_settlements {
+        for pending in settlements {
             let subscription = self.subscriptions.get(&pending.subscription);
             let Some(subscription) = subscription.filter(|s| s.config.kind.has_sticky_keys()) else {
                 continue;
@@ -150,7 +142,8 @@ impl Shard {
                 let (key, position) = ((subscription.id, lease.label.key), begin.max(first));
                 if first_requeued.get(&key).is_some_and(|requeued| *requeued < position) {
                     if !verdict.requeues_message() {
-                        return Err(out_of_key_order(pending, position));
+                        let subscription = pending.name.clone();
+                        return Err(OpError::CommitOutOfKeyOrder { subscription, position });
                     }
                 } else if verdict == Verdict::Release
                     || (verdict.requeues_message() && !subscription.config.is_last_attempt(attempt))
@@ -166,7 +159,7 @@ impl Shard {
     /// first.
     fn check_commit_backlogs(
         &self,
-        pending_settlements: &[PendingSettlement<'_>],
+        pending: &[PendingSettlement<'_>],
         (publishes, admitted): (&Publishes, &[AdmittedPublish]),
         ctx: &mut Context<'_>,
     ) -> Result<(), OpError> {
@@ -174,18 +167,17 @@ impl Shard {
             return Ok(());
         }
         let (mut projection, mut steps_left) = (BacklogProjection::default(), ctx.steps_left());
-        for PendingSettlement { consumer, subscription, settlement, .. } in pending_settlements {
+        for &PendingSettlement { consumer, subscription, settlement, .. } in pending {
             self.project_settlement(
-                *consumer,
-                *subscription,
+                consumer,
+                subscription,
                 settlement,
                 &mut projection,
                 &mut steps_left,
                 ctx,
             );
         }
-        let to_store = publishes.iter().zip(admitted).filter(|(_, admitted)| !admitted.is_duplicate);
-        let to_store: Vec<(PublishView<'_>, &AdmittedPublish)> = to_store.collect();
+        let to_store: Vec<_> = publishes.iter().zip(admitted).filter(|(_, a)| !a.is_duplicate).collect();
         let routed =
             to_store.iter().filter_map(|(publish, admitted)| Some((publish, admitted.routing.as_ref()?)));
         // Count the steps only on refusal. A commit that is applied counts the steps of its dead letters when it stores
@@ -213,9 +205,7 @@ impl Shard {
     ) -> Result<Vec<AdmittedPublish>, OpError> {
         let (publishes, limits) = (&commit.publishes, ctx.limits);
         let max = limits.publish_messages_max;
-        if publishes.size() > u64::from(max) {
-            return Err(Limit::CommitMessages { max }.into());
-        }
+        refuse_if!(publishes.size() > u64::from(max), Limit::CommitMessages { max });
         let (mut new_topics, mut new_keys) = (BTreeSet::new(), ClaimedKeys::new());
         // The message ids in this commit, for each topic that deduplicates.
         let mut new_ids: BTreeMap<&str, BTreeSet<KeyHash>> = BTreeMap::new();
@@ -252,9 +242,7 @@ impl Shard {
                 Self::check_routable(&publish, routing.as_ref())?;
             }
             if commit.must_store {
-                if is_duplicate {
-                    return Err(OpError::AlreadyPublished(publish.topic.to_owned()));
-                }
+                refuse_if!(is_duplicate, OpError::AlreadyPublished(publish.topic.to_owned()));
                 self.check_stored(&publish, routing.as_ref())?;
             }
             admitted.push(AdmittedPublish { target, checked, is_duplicate, routing });
@@ -266,8 +254,4 @@ impl Shard {
 fn stale_lease(pending: &PendingSettlement<'_>, position: u64) -> OpError {
     simulation::reached("commit refused for a stale lease");
     OpError::StaleLease { subscription: pending.name.clone(), position, attempt: pending.settlement.attempt }
-}
-
-fn out_of_key_order(pending: &PendingSettlement<'_>, position: u64) -> OpError {
-    OpError::CommitOutOfKeyOrder { subscription: pending.name.clone(), position }
 }

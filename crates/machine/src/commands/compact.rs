@@ -1,17 +1,18 @@
-//! Compaction: replaces sparse blocks with copies of the messages that are still needed.
+//! Rewrites the blocks of topics: compacts sparse blocks, and merges small ones.
 //!
 //! A topic's *block* refers to consecutive messages in one log entry, and keeps that entry's payloads on disk. It is
-//! *sparse* if few of its messages are still needed. The leader has read those messages and put the copies into the
+//! *sparse* if few of its messages are still needed. The leader has read the messages and put the copies into the
 //! payload section (also called the block) of the current entry.
 
 use crate::op::applied::{Answer, Reply};
-use crate::op::{CompactedBlock, RetainedRun};
-use crate::op_error::Invalid;
+use crate::op::{CompactedBlock, MergedBlock, RetainedRun};
 use crate::shard::{Context, MessageRange, Shard, byte_share};
 use quorate_types::{SubscriptionId, simulation};
 use std::collections::BTreeMap;
 
 impl Shard {
+    /// Compaction: replaces sparse blocks with copies of the messages that are still needed.
+    ///
     /// `fragment` is the byte position of the first copy in the entry's block; the other copies follow it.
     ///
     /// Each block is handled independently. A block that has changed since the leader read it, or from which other
@@ -19,10 +20,9 @@ impl Shard {
     pub(crate) fn compact(
         &mut self,
         blocks: &[CompactedBlock],
-        fragment: Option<u32>,
+        mut fragment: u32,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let mut fragment_start = fragment.ok_or(Invalid::FragmentMismatch)?;
         for CompactedBlock { topic, first, index, runs, unsettled } in blocks {
             // The leader finds the remaining blocks again in its next search.
             if ctx.budget() == 0 {
@@ -37,7 +37,7 @@ impl Shard {
                 && let Some(state) = self.topics.get_mut(topic)
             {
                 let new_blocks =
-                    state.replace_with_copies((*first, *index), (runs, &unsettled), fragment_start, ctx);
+                    state.replace_with_copies((*first, *index), (runs, &unsettled), fragment, ctx);
                 if new_blocks > 0 {
                     simulation::reached("block compacted");
                     *self.blocks_per_entry.entry(ctx.id.index).or_default() += new_blocks;
@@ -46,9 +46,7 @@ impl Shard {
                 ctx.spend_many(new_blocks);
             }
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
-            fragment_start = runs.iter().fold(fragment_start, |fragment_start, run| {
-                fragment_start.saturating_add(run.fragment_bytes)
-            });
+            fragment = runs.iter().map(|run| run.fragment_bytes).fold(fragment, u32::saturating_add);
         }
         Ok(Answer::Done)
     }
@@ -60,6 +58,34 @@ impl Shard {
                 ctx.touch_subscription(id);
             }
         }
+    }
+
+    /// Merges consecutive small blocks of a topic into one.
+    ///
+    /// `fragment` is the byte position of the first merged block in the entry's block; the others follow it.
+    ///
+    /// Each merge is handled independently, and is skipped if its blocks have changed since the leader read them.
+    pub(crate) fn merge_blocks(
+        &mut self,
+        blocks: &[MergedBlock],
+        mut fragment: u32,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        for MergedBlock { topic, first, parts, fragment_bytes } in blocks {
+            // The leader finds the remaining blocks again in its next search.
+            if ctx.budget() == 0 {
+                break;
+            }
+            ctx.spend_many(u32::try_from(parts.len()).unwrap_or(u32::MAX));
+            if let Some(topic) = self.topics.get_mut(topic)
+                && topic.merge_blocks(*first, parts, (fragment, *fragment_bytes), ctx)
+            {
+                simulation::reached("blocks merged");
+                *self.blocks_per_entry.entry(ctx.id.index).or_default() += 1;
+            }
+            fragment = fragment.saturating_add(*fragment_bytes);
+        }
+        Ok(Answer::Done)
     }
 }
 

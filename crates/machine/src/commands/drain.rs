@@ -2,7 +2,7 @@
 //! one node is drained at a time.
 
 use crate::op::applied::{Answer, Reply};
-use crate::op_error::OpError;
+use crate::op_error::{OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::Context;
 use crate::system::{Drain, System};
@@ -16,16 +16,13 @@ const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 
 impl System {
     pub(crate) fn begin_drain(&mut self, node: NodeId, duration: Duration, ctx: &mut Context<'_>) -> Reply {
-        if !self.nodes.contains_key(&node) {
-            return Err(OpError::NodeNotFound(node));
-        }
+        refuse_if!(!self.nodes.contains_key(&node), OpError::NodeNotFound(node));
         if let Some(other) = self.drain.filter(|drain| drain.node != node && drain.until > ctx.now) {
             let expires_in_s = other.until.get().saturating_sub(ctx.now.get()).div_ceil(1000);
             return Err(OpError::DrainBusy { node: other.node, expires_in_s });
         }
         self.drain = Some(Drain { node, until: ctx.now.after(duration.clamp(DURATION_MIN, DURATION_MAX)) });
-        ctx.touch(RowKey::Drain);
-        Self::notify_placement_changed(&mut ctx.effects);
+        ctx.touch_and_notify(RowKey::Drain);
         Ok(Answer::Done)
     }
 
@@ -38,7 +35,6 @@ impl System {
 
     pub(crate) fn release_drain_slot(&mut self, ctx: &mut Context<'_>) {
         self.drain = None;
-        ctx.touch(RowKey::Drain);
-        Self::notify_placement_changed(&mut ctx.effects);
+        ctx.touch_and_notify(RowKey::Drain);
     }
 }

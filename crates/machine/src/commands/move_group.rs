@@ -2,7 +2,7 @@
 //! voters are on the target nodes.
 
 use crate::op::applied::{Answer, Reply};
-use crate::op_error::{Invalid, OpError};
+use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::Context;
 use crate::system::System;
@@ -24,9 +24,7 @@ impl System {
     ) -> Reply {
         let Some(placement) = self.placements.get(&group) else { return Ok(Answer::Done) };
         let distinct: BTreeSet<&NodeId> = to.iter().collect();
-        if to.is_empty() || distinct.len() != to.len() {
-            return Err(Invalid::MoveTargets(group).into());
-        }
+        refuse_if!(to.is_empty() || distinct.len() != to.len(), Invalid::MoveTargets(group));
         if let Some(unknown) = to.iter().find(|n| !self.nodes.contains_key(n)) {
             return Err(OpError::NodeNotFound(*unknown));
         }
@@ -44,8 +42,7 @@ impl System {
             placement.nodes.dedup();
             ctx.touch(RowKey::Placement(group));
         }
-        ctx.touch(RowKey::GroupMove(group));
-        Self::notify_placement_changed(&mut ctx.effects);
+        ctx.touch_and_notify(RowKey::GroupMove(group));
         Ok(Answer::Done)
     }
 
@@ -57,13 +54,12 @@ impl System {
             return Ok(Answer::Done);
         }
         self.moves.remove(&group);
-        ctx.touch(RowKey::GroupMove(group));
+        ctx.touch_and_notify(RowKey::GroupMove(group));
         if let Some(placement) = self.placements.get_mut(&group) {
             placement.nodes = to.to_vec();
             placement.initial_voters.clear();
             ctx.touch(RowKey::Placement(group));
         }
-        Self::notify_placement_changed(&mut ctx.effects);
         Ok(Answer::Done)
     }
 }

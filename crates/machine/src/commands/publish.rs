@@ -1,4 +1,4 @@
-//! The publish operation, which appends messages to a topic and routes them to subscriptions.
+//! The publish operations, which append messages to topics and route them to subscriptions.
 //!
 //! A publish is checked first (limits, duplicate message id, routing, backlog limits) and is then stored completely or
 //! not at all. A range of messages is written `(start, count)`, relative to the first message of the publish.
@@ -12,28 +12,20 @@ use crate::config::TopicConfig;
 use crate::message::options::{KeyHash, MessageOptions};
 use crate::op::Publish;
 use crate::op::applied::{Answer, Appended, Discarded, Reply};
-use crate::op::publishes::{PublishView, RunView, Runs};
-use crate::op_error::{Invalid, Limit, OpError};
+use crate::op::publishes::{PublishView, Publishes, RunView, Runs};
+use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::{
     BacklogProjection, Block, ClaimedKeys, Context, MessageIdRecord, MessageRange, NumberedRuns, ReadyRun,
     Route, Routing, Shard, Subscription, Topic, difference, union,
 };
-use quorate_types::simulation;
-use quorate_types::{SubscriptionId, TopicId};
+use quorate_types::{SubscriptionId, TopicId, simulation};
 use std::borrow::Cow;
 use std::time::Duration;
 
 impl Shard {
-    /// `fragment` is the byte position of the publish's fragment in the entry's block. It is `None` if the fragment
-    /// lengths of the batch do not add up to its block.
-    pub(crate) fn publish(
-        &mut self,
-        publish: &Publish,
-        fragment: Option<u32>,
-        ctx: &mut Context<'_>,
-    ) -> Reply {
-        let fragment = fragment.ok_or(Invalid::FragmentMismatch)?;
+    /// `fragment` is the byte position of the publish's fragment in the entry's block.
+    pub(crate) fn publish(&mut self, publish: &Publish, fragment: u32, ctx: &mut Context<'_>) -> Reply {
         let Appended { first_offset, count, routed, duplicate_of, discarded } =
             self.append(&publish.view(), fragment, ctx)?;
         let (log_id, duplicate) = (duplicate_of.unwrap_or(ctx.id), duplicate_of.is_some());
@@ -41,7 +33,7 @@ impl Shard {
     }
 
     /// Checks and stores one publish. `fragment` is the byte position of its fragment in the entry's block.
-    pub(super) fn append(
+    fn append(
         &mut self,
         publish: &PublishView<'_>,
         fragment: u32,
@@ -59,11 +51,8 @@ impl Shard {
         }
         self.check_backlogs(routing.iter().map(|routing| (publish, routing)), &BacklogProjection::default())?;
         self.check_key_limits(publish.runs, routing.as_ref(), &mut ClaimedKeys::new(), ctx.limits)?;
-        let id = self.get_or_create_topic(
-            publish.topic,
-            publish.create_topic.then_some(&TopicConfig::default()),
-            ctx,
-        )?;
+        let default = TopicConfig::default();
+        let id = self.get_or_create_topic(publish.topic, publish.create_topic.then_some(&default), ctx)?;
         let routing = routing.unwrap_or_else(|| Routing::without_bindings(id, checked.count.into()));
         Ok(self.store_checked((id, &routing), publish, checked, fragment, ctx))
     }
@@ -120,9 +109,7 @@ impl Shard {
         let Some((message_id, state, window)) = self.deduplication_window(topic, message_id) else {
             return Ok(None);
         };
-        if count > 1 {
-            return Err(Invalid::MessageIdInBatch { topic: topic.to_owned(), count }.into());
-        }
+        refuse_if!(count > 1, Invalid::MessageIdInBatch { topic: topic.to_owned(), count });
         let record = state.message_ids.find(message_id, window, ctx.now);
         Ok(record
             .filter(|_| !simulation::bug_enabled("a duplicate message ID is not detected"))
@@ -212,9 +199,8 @@ impl Shard {
         if !topic.backfills.is_empty() {
             self.wake_backfills(id, first_offset);
         }
-        let routed = routes.chunk_by(|a, b| a.0 == b.0).count();
+        let routed = u32::try_from(routes.chunk_by(|a, b| a.0 == b.0).count()).unwrap_or(u32::MAX);
         self.route_to_subscriptions((id, first_offset), &routes, runs, ttl, ctx);
-        let routed = u32::try_from(routed).unwrap_or(u32::MAX);
         Appended { first_offset, count, routed, duplicate_of: None, discarded: discarded_ranges(&discarded) }
     }
 
@@ -265,6 +251,31 @@ impl Shard {
             }
         }
     }
+
+    /// Applies the publishes of one publisher to several topics, in order.
+    ///
+    /// `fragment` is the byte position of the first publish's fragment in the entry's block; the other fragments follow
+    /// it.
+    ///
+    /// The initial checks refuse the entire operation. After them, each publish succeeds or fails independently.
+    pub(crate) fn publish_each(
+        &mut self,
+        publishes: &Publishes,
+        mut fragment: u32,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let (topics, max) = (publishes.count(), ctx.limits.publish_messages_max);
+        refuse_if!(topics == 0, Invalid::NoTopics);
+        refuse_if!(publishes.size() > u64::from(max), Limit::PublishEachMessages { topics, max });
+        let mut outcomes = Vec::with_capacity(usize::try_from(publishes.count()).unwrap_or(0));
+        for publish in publishes.iter() {
+            outcomes.push(self.append(&publish, fragment, ctx));
+            // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
+            fragment = fragment.saturating_add(publish.fragment_bytes);
+        }
+        simulation::reached("publish to several topics");
+        Ok(Answer::PublishedEach { outcomes, log_id: ctx.id })
+    }
 }
 
 /// A summary of a publish that has passed [`validate`].
@@ -289,9 +300,7 @@ pub(super) fn validate(publish: &PublishView<'_>, ctx: &Context<'_>) -> Result<V
         has_timing |= options.has_timing();
         options.check(ctx.now).map_err(|problem| Invalid::Message { topic: topic.to_owned(), problem })?;
     }
-    if messages == Some(0) || shortest_run == 0 {
-        return Err(Invalid::NoMessages(topic.to_owned()).into());
-    }
+    refuse_if!(messages == Some(0) || shortest_run == 0, Invalid::NoMessages(topic.to_owned()));
     let max = limits.publish_messages_max;
     let Some(count) = messages.filter(|count| *count <= max) else {
         return Err(Limit::PublishMessages { topic: topic.to_owned(), max }.into());

@@ -4,7 +4,7 @@ use crate::machine::Machine;
 use crate::op::Op;
 use crate::op::applied::{Answer, Reply};
 use crate::op::batch::Batch;
-use crate::op_error::Invalid;
+use crate::op_error::{Invalid, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::Context;
 use quorate_types::simulation;
@@ -43,12 +43,10 @@ impl Machine {
     /// Succeeds without effect if the group already has this version or a higher one: two leaders may have proposed the
     /// same version.
     pub(crate) fn raise_version(&mut self, to: u32, ctx: &mut Context<'_>) -> Reply {
-        if to > Self::VERSION {
-            return Err(Invalid::UnknownVersion { version: to, newest: Self::VERSION }.into());
-        }
+        refuse_if!(to > Self::VERSION, Invalid::UnknownVersion { version: to, newest: Self::VERSION });
         if to > self.version() {
             simulation::reached("state machine version raised");
-            self.set_version(to);
+            self.version = to;
             ctx.touch(RowKey::Meta);
         }
         Ok(Answer::Done)

@@ -3,7 +3,7 @@
 
 use crate::backup::{NamespaceRestore, RestoreToken};
 use crate::op::applied::{Answer, Reply};
-use crate::op_error::{Invalid, OpError};
+use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::Context;
 use crate::system::System;
@@ -58,9 +58,7 @@ impl System {
         match self.restoring.get(&id) {
             Some(current_token) if current_token == token => {
                 self.restoring.remove(&id);
-                ctx.touch(RowKey::RestoredNamespace(id));
-                // Notify the tasks that wait for changes to namespaces.
-                Self::notify_placement_changed(&mut ctx.effects);
+                ctx.touch_and_notify(RowKey::RestoredNamespace(id));
                 simulation::reached("restored namespace opened");
                 Ok(Answer::Done)
             }
@@ -83,17 +81,15 @@ impl System {
             }
             return Ok(Answer::Done);
         }
-        match self.namespaces.contains_key(&id) {
-            true => Err(OpError::RestoreComplete),
-            false => Ok(Answer::Done),
-        }
+        refuse_if!(self.namespaces.contains_key(&id), OpError::RestoreComplete);
+        Ok(Answer::Done)
     }
 
     /// Refuses an operation on a namespace that is being restored.
     pub(crate) fn check_not_restoring(&self, name: &NamespaceName) -> Result<(), OpError> {
-        match self.names.get(name).is_some_and(|id| self.restoring.contains_key(id)) {
-            true => Err(OpError::NamespaceRestoring),
-            false => Ok(()),
+        if self.names.get(name).is_some_and(|id| self.is_restoring(*id)) {
+            return Err(OpError::NamespaceRestoring);
         }
+        Ok(())
     }
 }

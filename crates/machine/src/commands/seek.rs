@@ -1,26 +1,25 @@
-//! Moves a subscription to another point in its topics: an offset, a time or a mark.
+//! Seeks, and the marks to which a subscription can seek.
 //!
 //! A seek purges the subscription's queue and starts a *backfill*, which routes the stored messages of each topic from
 //! the new start on.
 
-use super::bind::start_offset;
-use super::mark_not_found;
+use super::bindings::start_offset;
 use crate::op::applied::{Answer, Reply};
 use crate::op::{SeekTo, Start};
-use crate::op_error::{Invalid, OpError};
+use crate::op_error::{Invalid, Limit, OpError, refuse_if};
+use crate::rows::RowKey;
 use crate::shard::{Context, Mark, Shard, Subscription, Topic};
-use quorate_types::simulation;
-use quorate_types::{SubscriptionName, TopicId};
+use quorate_types::{MarkName, SubscriptionName, TopicId, simulation};
 
 impl Shard {
+    /// Moves a subscription to another point in its topics: an offset, a time or a mark.
+    ///
     /// Starts the backfill of each topic before the queue is purged. The backfill retains the messages from the new
     /// start on, so currently unsettled messages after that start are delivered again.
     pub(crate) fn seek(&mut self, name: &SubscriptionName, to: &SeekTo, ctx: &mut Context<'_>) -> Reply {
         let id = self.subscription_id(name)?;
-        let starts = match self.subscriptions.get(&id) {
-            Some(subscription) => self.seek_offsets(subscription, to)?,
-            None => return Ok(Answer::Done),
-        };
+        let Some(subscription) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
+        let starts = self.seek_offsets(subscription, to)?;
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
         let messages = subscription.backlog();
         if messages > 0 {
@@ -54,10 +53,49 @@ impl Shard {
             }
         }
     }
+
+    /// Saves a mark: the offsets of a subscription's oldest unsettled messages, under a name that a later seek can use.
+    pub(crate) fn mark(
+        &mut self,
+        subscription: &SubscriptionName,
+        name: &MarkName,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let id = self.subscription_id(subscription)?;
+        let Some(state) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
+        let (existing, max) = (state.marks.get(name), ctx.limits.marks_max);
+        let is_full = existing.is_none() && state.marks.len() >= max as usize;
+        refuse_if!(is_full, Limit::Marks { subscription: subscription.clone(), max });
+        let number = existing.map_or_else(|| state.free_mark_number(), |mark| mark.number);
+        let (at, offsets) = (ctx.now, self.oldest_offsets(state, ctx));
+        if let Some(state) = self.subscriptions.get_mut(&id) {
+            state.marks.insert(name.clone(), Mark { number, at, offsets });
+            ctx.touch(RowKey::Mark(id, number));
+        }
+        Ok(Answer::Done)
+    }
+
+    /// Deletes a mark: a named set of offsets to which a subscription can seek.
+    pub(crate) fn delete_mark(
+        &mut self,
+        subscription: &SubscriptionName,
+        name: &MarkName,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let id = self.subscription_id(subscription)?;
+        let Some(state) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
+        let mark = state.marks.remove(name).ok_or_else(|| mark_not_found(subscription, name))?;
+        ctx.touch(RowKey::Mark(id, mark.number));
+        Ok(Answer::Done)
+    }
 }
 
 /// The start offset of a topic for a seek to a mark. A topic that is not in the mark starts with its next message.
 fn offset_from_mark(topic: &Topic, mark: &Mark) -> u64 {
     let offset = mark.offset(topic.id).unwrap_or(topic.next_offset);
     offset.max(topic.first_offset())
+}
+
+fn mark_not_found(subscription: &SubscriptionName, mark: &MarkName) -> OpError {
+    OpError::MarkNotFound { subscription: subscription.clone(), mark: mark.clone() }
 }

@@ -11,9 +11,10 @@ use crate::message::provenance::DeathReason;
 use crate::op::applied::{Answer, Reply, SettleResult};
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op_error::{Invalid, Limit, OpError};
-use crate::shard::{Context, Lease, LeaseEndReason, LeasePart, STEPS_PER_LEASE, Shard, Subscription};
-use quorate_types::simulation;
-use quorate_types::{ConsumerId, Millis, SubscriptionId};
+use crate::shard::{
+    Context, Lease, LeaseEndReason, LeasePart, QueuedRun, STEPS_PER_LEASE, Shard, Subscription,
+};
+use quorate_types::{ConsumerId, Millis, SubscriptionId, simulation};
 use std::ops::Bound::{Excluded, Included};
 use std::time::Duration;
 
@@ -60,7 +61,7 @@ impl Shard {
         let requested = (settlement.last - settlement.first).saturating_add(1);
         let mut settled = 0;
         for position in self.candidate_leases(consumer_id, settlement.first, settlement.last) {
-            settled += self.settle_lease(consumer_id, subscription_id, position, settlement, ctx);
+            settled += self.settle_lease(subscription_id, position, settlement, ctx);
         }
         SettleResult { settled, stale: requested - settled }
     }
@@ -100,11 +101,8 @@ impl Shard {
     pub(crate) fn candidate_leases(&self, consumer_id: ConsumerId, first: u64, last: u64) -> Vec<u64> {
         let Some(consumer) = self.consumers.get(&consumer_id) else { return Vec::new() };
         let preceding = consumer.lease_starts.range(..=first).next_back();
-        preceding
-            .into_iter()
-            .chain(consumer.lease_starts.range((Excluded(first), Included(last))))
-            .copied()
-            .collect()
+        let following = consumer.lease_starts.range((Excluded(first), Included(last)));
+        preceding.into_iter().chain(following).copied().collect()
     }
 
     /// Settles the part of one lease that lies in the settlement's range, and returns the number of messages settled.
@@ -113,7 +111,6 @@ impl Shard {
     /// seek moved the subscription.
     fn settle_lease(
         &mut self,
-        consumer_id: ConsumerId,
         subscription_id: SubscriptionId,
         position: u64,
         settlement: &Settlement,
@@ -157,12 +154,7 @@ impl Shard {
             // The consumer keeps the messages, so it gets no credit back.
             Verdict::Extend => return self.extend_lease(subscription_id, &part, ctx),
         }
-        self.restore_credit(
-            (subscription_id, consumer_id),
-            part.removed_start,
-            part.added_start,
-            lease.count,
-        );
+        self.restore_credit(subscription_id, &part);
         lease.count
     }
 
@@ -170,7 +162,7 @@ impl Shard {
     fn extend_lease(&mut self, id: SubscriptionId, part: &LeasePart, ctx: &mut Context<'_>) -> u64 {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return 0 };
         let lease = Lease { deadline: ctx.now.after(subscription.config.lease_timeout), ..part.lease };
-        subscription.put_lease(part.position, lease, ctx);
+        subscription.put(part.position, QueuedRun::Leased(lease), ctx);
         if let Some(consumer) = self.consumers.get_mut(&lease.consumer) {
             consumer.lease_starts.insert(part.position);
             consumer.lease_starts.extend(part.added_start);

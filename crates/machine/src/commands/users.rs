@@ -1,12 +1,12 @@
-//! Creates, changes and deletes users.
+//! Creates, changes and deletes users and roles.
 
 use crate::op::applied::{Answer, Reply};
-use crate::op_error::{Invalid, Limit, OpError};
+use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::Context;
 use crate::system::System;
-use crate::system::users::{PasswordHash, UserChange, UserRecord};
-use quorate_types::{RoleName, UserName};
+use crate::system::users::{PasswordHash, RoleRecord, UserChange, UserRecord};
+use quorate_types::{Permission, RoleName, UserName};
 
 /// The most users in a cluster. Every node holds two copies of all users in memory.
 const USERS_MAX: usize = 10_000;
@@ -14,6 +14,12 @@ const USERS_MAX: usize = 10_000;
 const ROLES_OF_USER_MAX: usize = 32;
 /// The maximum length of a password hash. A typical hash with its parameters has about 100 bytes.
 const HASH_BYTES_MAX: usize = 512;
+
+/// The most roles in a cluster: enough for one per team and application.
+const ROLES_MAX: usize = 1_000;
+/// The most grants in a role. They are searched whenever a connection first uses a topic, and a role must fit in one
+/// row.
+const GRANTS_MAX: usize = 100;
 
 impl System {
     /// With `only_if_first`, the user is created only if there are no users yet. This lets the operator who starts a
@@ -24,17 +30,14 @@ impl System {
         only_if_first: bool,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let existing = self.access.users.get(&user.name).map(|existing| existing.name.clone());
-        let any_user = || self.access.users.keys().next().cloned().filter(|_| only_if_first);
-        if let Some(existing) = existing.or_else(any_user) {
-            return Err(OpError::UserExists(existing));
+        let any_user = || self.users.records().next().filter(|_| only_if_first);
+        if let Some(existing) = self.users.get(&user.name).or_else(any_user) {
+            return Err(OpError::UserExists(existing.name.clone()));
         }
-        if self.access.users.len() >= USERS_MAX {
-            return Err(Limit::Users { max: USERS_MAX }.into());
-        }
+        refuse_if!(self.users.records().len() >= USERS_MAX, Limit::Users { max: USERS_MAX });
         check_hash(user.password.as_ref())?;
         self.check_roles(&user.roles)?;
-        self.put_user(user.clone(), ctx);
+        ctx.touch_and_notify(RowKey::User(self.users.put(user.name.clone(), user.clone())));
         Ok(Answer::Done)
     }
 
@@ -44,7 +47,7 @@ impl System {
         change: &UserChange,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        let Some(mut user) = self.access.users.get(name).cloned() else { return Err(user_not_found(name)) };
+        let mut user = self.users.get(name).ok_or_else(|| OpError::UserNotFound(name.clone()))?.clone();
         if let Some(password) = &change.password {
             check_hash(password.as_ref())?;
             user.password.clone_from(password);
@@ -53,49 +56,51 @@ impl System {
             self.check_roles(roles)?;
             user.roles.clone_from(roles);
         }
-        self.put_user(user, ctx);
+        ctx.touch_and_notify(RowKey::User(self.users.put(user.name.clone(), user)));
         Ok(Answer::Done)
     }
 
     pub(crate) fn delete_user(&mut self, name: &UserName, ctx: &mut Context<'_>) -> Reply {
-        if self.access.users.remove(name).is_none() {
-            return Err(user_not_found(name));
-        }
-        if let Some(number) = self.access.user_rows.remove(name) {
-            ctx.touch(RowKey::User(number));
-        }
-        Self::notify_placement_changed(&mut ctx.effects);
+        let number = self.users.remove(name).ok_or_else(|| OpError::UserNotFound(name.clone()))?;
+        ctx.touch_and_notify(RowKey::User(number));
         Ok(Answer::Done)
     }
 
-    fn put_user(&mut self, user: UserRecord, ctx: &mut Context<'_>) {
-        ctx.touch(RowKey::User(self.access.user_rows.get_or_assign(&user.name)));
-        self.access.users.insert(user.name.clone(), user);
-        Self::notify_placement_changed(&mut ctx.effects);
+    fn check_roles(&self, roles: &[RoleName]) -> Result<(), OpError> {
+        refuse_if!(roles.len() > ROLES_OF_USER_MAX, Limit::RolesOfUser { max: ROLES_OF_USER_MAX });
+        for role in roles.iter().filter(|role| role.as_str() != RoleName::ADMIN) {
+            refuse_if!(self.roles.get(role).is_none(), OpError::RoleNotFound(role.clone()));
+        }
+        Ok(())
     }
 
-    fn check_roles(&self, roles: &[RoleName]) -> Result<(), OpError> {
-        if roles.len() > ROLES_OF_USER_MAX {
-            return Err(Limit::RolesOfUser { max: ROLES_OF_USER_MAX }.into());
+    /// Creates a role, or replaces its grants. The change applies immediately to all users with the role.
+    pub(crate) fn put_role(&mut self, role: &RoleRecord, ctx: &mut Context<'_>) -> Reply {
+        refuse_if!(role.name.as_str() == RoleName::ADMIN, Invalid::AdminRoleChanged);
+        refuse_if!(role.grants.len() > GRANTS_MAX, Limit::GrantsOfRole { max: GRANTS_MAX });
+        let is_invalid =
+            |permissions: &[Permission]| permissions.is_empty() || permissions.len() > Permission::ALL.len();
+        refuse_if!(role.grants.iter().any(|grant| is_invalid(&grant.permissions)), Invalid::GrantPermissions);
+        if self.roles.get(&role.name).is_none() && self.roles.records().len() >= ROLES_MAX {
+            return Err(Limit::Roles { max: ROLES_MAX }.into());
         }
-        let exists =
-            |role: &RoleName| role.as_str() == RoleName::ADMIN || self.access.roles.contains_key(role);
-        match roles.iter().find(|role| !exists(role)) {
-            Some(role) => Err(OpError::RoleNotFound(role.clone())),
-            None => Ok(()),
+        ctx.touch_and_notify(RowKey::Role(self.roles.put(role.name.clone(), role.clone())));
+        Ok(Answer::Done)
+    }
+
+    pub(crate) fn delete_role(&mut self, name: &RoleName, ctx: &mut Context<'_>) -> Reply {
+        refuse_if!(name.as_str() == RoleName::ADMIN, OpError::AdminRoleDeleted);
+        if let Some(user) = self.users.records().find(|user| user.roles.contains(name)) {
+            return Err(OpError::RoleInUse { role: name.clone(), user: user.name.clone() });
         }
+        let number = self.roles.remove(name).ok_or_else(|| OpError::RoleNotFound(name.clone()))?;
+        ctx.touch_and_notify(RowKey::Role(number));
+        Ok(Answer::Done)
     }
 }
 
 fn check_hash(password: Option<&PasswordHash>) -> Result<(), OpError> {
-    match password {
-        Some(PasswordHash(hash)) if hash.len() > HASH_BYTES_MAX || !hash.starts_with("$argon2id$") => {
-            Err(Invalid::PasswordHash.into())
-        }
-        _ => Ok(()),
-    }
-}
-
-fn user_not_found(name: &UserName) -> OpError {
-    OpError::UserNotFound(name.clone())
+    let Some(PasswordHash(hash)) = password else { return Ok(()) };
+    refuse_if!(hash.len() > HASH_BYTES_MAX || !hash.starts_with("$argon2id$"), Invalid::PasswordHash);
+    Ok(())
 }

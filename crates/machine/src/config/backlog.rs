@@ -1,6 +1,6 @@
 //! Limits on the backlog of a subscription: its unsettled messages, whether ready, leased or delayed.
 
-use crate::op_error::InvalidSetting;
+use crate::op_error::{InvalidSetting, refuse_if};
 use serde::{Deserialize, Serialize};
 
 /// The backlog limit of a subscription. The default sets no limit.
@@ -32,7 +32,6 @@ pub enum WhenFull {
 
 impl BacklogLimit {
     /// Whether a limit on messages or bytes is set.
-    #[must_use]
     pub fn is_set(&self) -> bool {
         self.messages_max.is_some() || self.bytes_max.is_some()
     }
@@ -62,9 +61,7 @@ impl BacklogLimit {
 
     /// Checks that the settings are consistent.
     pub(crate) fn check(&self, retains_dead_letters: bool) -> Result<(), InvalidSetting> {
-        if self.messages_max == Some(0) || self.bytes_max == Some(0) {
-            return Err(InvalidSetting::ZeroBacklog);
-        }
+        refuse_if!(self.messages_max == Some(0) || self.bytes_max == Some(0), InvalidSetting::ZeroBacklog);
         if self.when_full != WhenFull::RejectPublish && !self.is_set() {
             return Err(InvalidSetting::WhenFullWithoutLimit);
         }

@@ -1,6 +1,6 @@
 //! Backoff policies: how long a message waits for redelivery after a failed attempt.
 
-use crate::op_error::InvalidSetting;
+use crate::op_error::{InvalidSetting, refuse_if};
 use quorate_types::Limits;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -74,15 +74,9 @@ impl Backoff {
         };
         let [first_ms, cap_ms, max_ms] =
             [first, max, Self::DELAY_MAX].map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
-        if first_ms == 0 {
-            return Err(InvalidSetting::ZeroBackoff);
-        }
-        if max < first {
-            return Err(InvalidSetting::BackoffCapTooLow { cap_ms, first_ms });
-        }
-        if max > Self::DELAY_MAX {
-            return Err(InvalidSetting::BackoffTooLong { cap_ms, max_ms });
-        }
+        refuse_if!(first_ms == 0, InvalidSetting::ZeroBackoff);
+        refuse_if!(max < first, InvalidSetting::BackoffCapTooLow { cap_ms, first_ms });
+        refuse_if!(max > Self::DELAY_MAX, InvalidSetting::BackoffTooLong { cap_ms, max_ms });
         Ok(())
     }
 }

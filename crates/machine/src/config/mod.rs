@@ -4,7 +4,7 @@ pub(crate) mod backlog;
 pub(crate) mod backoff;
 pub(crate) mod settings;
 
-use crate::op_error::InvalidSetting;
+use crate::op_error::{InvalidSetting, refuse_if};
 use backlog::{BacklogLimit, WhenFull};
 use backoff::Backoff;
 use quorate_types::TopicName;
@@ -123,12 +123,8 @@ impl Default for DeadLetterLimits {
 impl DeadLetterLimits {
     /// Checks that the limits are valid.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
-        if self.age < Duration::from_millis(1) {
-            return Err(InvalidSetting::ZeroDeadLetterAge);
-        }
-        if self.bytes_max == 0 {
-            return Err(InvalidSetting::ZeroDeadLetterBytes);
-        }
+        refuse_if!(self.age < Duration::from_millis(1), InvalidSetting::ZeroDeadLetterAge);
+        refuse_if!(self.bytes_max == 0, InvalidSetting::ZeroDeadLetterBytes);
         Ok(())
     }
 }
@@ -165,7 +161,6 @@ impl SubscriptionConfig {
 
     /// Whether routing needs the priority or the key of a message, and not only its subject. Once a message is stored,
     /// these can only be read from its block.
-    #[must_use]
     pub(crate) fn routes_by_options(&self) -> bool {
         self.priorities || self.kind.has_sticky_keys()
     }

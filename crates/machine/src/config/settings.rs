@@ -11,122 +11,83 @@ use quorate_types::TopicName;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A new value for one setting of a topic.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TopicSetting {
+/// Defines an enum with one variant for each changeable field of a configuration.
+macro_rules! settings {
+    (
+        $(#[$meta:meta])* $setting:ident for $config:ident:
+        $($(#[$variant_meta:meta])* $variant:ident($value:ty) => $($field:ident).+,)*
+    ) => {
+        $(#[$meta])*
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        pub enum $setting {
+            $($(#[$variant_meta])* $variant($value),)*
+        }
+
+        impl $config {
+            /// Lists every changeable setting with its value in this configuration.
+            #[must_use]
+            pub fn into_settings(self) -> Vec<$setting> {
+                vec![$($setting::$variant(self.$($field).+),)*]
+            }
+
+            /// A copy in which the given settings are replaced.
+            pub fn with(&self, settings: &[$setting]) -> Self {
+                let mut config = self.clone();
+                for setting in settings {
+                    match setting.clone() {
+                        $($setting::$variant(value) => config.$($field).+ = value,)*
+                    }
+                }
+                config
+            }
+        }
+    };
+}
+
+settings! {
+    /// A new value for one setting of a topic.
+    TopicSetting for TopicConfig:
+
     /// Sets [`TopicConfig::retention_age`].
-    RetentionAge(Option<Duration>),
+    RetentionAge(Option<Duration>) => retention_age,
     /// Sets [`TopicConfig::retention_bytes`].
-    RetentionBytes(Option<u64>),
+    RetentionBytes(Option<u64>) => retention_bytes,
     /// Sets [`TopicConfig::ttl`].
-    Ttl(Option<Duration>),
+    Ttl(Option<Duration>) => ttl,
     /// Sets [`TopicConfig::alternate_topic`].
-    AlternateTopic(Option<TopicName>),
+    AlternateTopic(Option<TopicName>) => alternate_topic,
     /// Sets [`TopicConfig::compacted`].
-    Compacted(bool),
+    Compacted(bool) => compacted,
     /// Sets [`TopicConfig::message_id_window`].
-    MessageIdWindow(Option<Duration>),
+    MessageIdWindow(Option<Duration>) => message_id_window,
 }
 
-impl TopicConfig {
-    /// Lists every changeable setting with its value in this configuration.
-    #[must_use]
-    pub fn into_settings(self) -> Vec<TopicSetting> {
-        vec![
-            TopicSetting::RetentionAge(self.retention_age),
-            TopicSetting::RetentionBytes(self.retention_bytes),
-            TopicSetting::Ttl(self.ttl),
-            TopicSetting::AlternateTopic(self.alternate_topic),
-            TopicSetting::Compacted(self.compacted),
-            TopicSetting::MessageIdWindow(self.message_id_window),
-        ]
-    }
+settings! {
+    /// A new value for one setting of a subscription.
+    SubscriptionSetting for SubscriptionConfig:
 
-    /// A copy in which the given settings are replaced.
-    #[must_use]
-    pub fn with(&self, settings: &[TopicSetting]) -> Self {
-        let mut config = self.clone();
-        for setting in settings {
-            match setting.clone() {
-                TopicSetting::RetentionAge(value) => config.retention_age = value,
-                TopicSetting::RetentionBytes(value) => config.retention_bytes = value,
-                TopicSetting::Ttl(value) => config.ttl = value,
-                TopicSetting::AlternateTopic(value) => config.alternate_topic = value,
-                TopicSetting::Compacted(value) => config.compacted = value,
-                TopicSetting::MessageIdWindow(value) => config.message_id_window = value,
-            }
-        }
-        config
-    }
-}
-
-/// A new value for one setting of a subscription.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SubscriptionSetting {
     /// Sets [`SubscriptionConfig::lease_timeout`].
-    LeaseTimeout(Duration),
+    LeaseTimeout(Duration) => lease_timeout,
     /// Sets [`SubscriptionConfig::max_attempts`].
-    MaxAttempts(Option<u32>),
+    MaxAttempts(Option<u32>) => max_attempts,
     /// Sets [`SubscriptionConfig::backoff`].
-    Backoff(Backoff),
+    Backoff(Backoff) => backoff,
     /// Sets [`SubscriptionConfig::dead_letter_topic`].
-    DeadLetterTopic(Option<TopicName>),
+    DeadLetterTopic(Option<TopicName>) => dead_letter_topic,
     /// Sets [`SubscriptionConfig::dead_letter_expired`].
-    DeadLetterExpired(bool),
+    DeadLetterExpired(bool) => dead_letter_expired,
     /// Sets [`crate::DeadLetterLimits::age`].
-    DeadLetterAge(Duration),
+    DeadLetterAge(Duration) => dead_letters.age,
     /// Sets [`crate::DeadLetterLimits::messages_max`].
-    DeadLetterMessagesMax(u64),
+    DeadLetterMessagesMax(u64) => dead_letters.messages_max,
     /// Sets [`crate::DeadLetterLimits::bytes_max`].
-    DeadLetterBytesMax(u64),
+    DeadLetterBytesMax(u64) => dead_letters.bytes_max,
     /// Sets [`crate::BacklogLimit::messages_max`].
-    BacklogMessagesMax(Option<u64>),
+    BacklogMessagesMax(Option<u64>) => backlog.messages_max,
     /// Sets [`crate::BacklogLimit::bytes_max`].
-    BacklogBytesMax(Option<u64>),
+    BacklogBytesMax(Option<u64>) => backlog.bytes_max,
     /// Sets [`crate::BacklogLimit::when_full`].
-    WhenFull(WhenFull),
-}
-
-impl SubscriptionConfig {
-    /// Lists every changeable setting with its value in this configuration.
-    #[must_use]
-    pub fn into_settings(self) -> Vec<SubscriptionSetting> {
-        vec![
-            SubscriptionSetting::LeaseTimeout(self.lease_timeout),
-            SubscriptionSetting::MaxAttempts(self.max_attempts),
-            SubscriptionSetting::Backoff(self.backoff),
-            SubscriptionSetting::DeadLetterTopic(self.dead_letter_topic),
-            SubscriptionSetting::DeadLetterExpired(self.dead_letter_expired),
-            SubscriptionSetting::DeadLetterAge(self.dead_letters.age),
-            SubscriptionSetting::DeadLetterMessagesMax(self.dead_letters.messages_max),
-            SubscriptionSetting::DeadLetterBytesMax(self.dead_letters.bytes_max),
-            SubscriptionSetting::BacklogMessagesMax(self.backlog.messages_max),
-            SubscriptionSetting::BacklogBytesMax(self.backlog.bytes_max),
-            SubscriptionSetting::WhenFull(self.backlog.when_full),
-        ]
-    }
-
-    /// A copy in which the given settings are replaced.
-    #[must_use]
-    pub fn with(&self, settings: &[SubscriptionSetting]) -> Self {
-        let mut config = self.clone();
-        for setting in settings {
-            match setting.clone() {
-                SubscriptionSetting::LeaseTimeout(value) => config.lease_timeout = value,
-                SubscriptionSetting::MaxAttempts(value) => config.max_attempts = value,
-                SubscriptionSetting::Backoff(value) => config.backoff = value,
-                SubscriptionSetting::DeadLetterTopic(value) => config.dead_letter_topic = value,
-                SubscriptionSetting::DeadLetterExpired(value) => config.dead_letter_expired = value,
-                SubscriptionSetting::DeadLetterAge(value) => config.dead_letters.age = value,
-                SubscriptionSetting::DeadLetterMessagesMax(value) => config.dead_letters.messages_max = value,
-                SubscriptionSetting::DeadLetterBytesMax(value) => config.dead_letters.bytes_max = value,
-                SubscriptionSetting::BacklogMessagesMax(value) => config.backlog.messages_max = value,
-                SubscriptionSetting::BacklogBytesMax(value) => config.backlog.bytes_max = value,
-                SubscriptionSetting::WhenFull(value) => config.backlog.when_full = value,
-            }
-        }
-        config
-    }
+    WhenFull(WhenFull) => backlog.when_full,
 }
 
 /// How a change of settings treats messages that the new settings no longer retain.

@@ -40,8 +40,7 @@ fn fuzz_entry() {
         let mut bytes = source.bytes(60);
         bytes.insert(0, 2);
         let bytes = Bytes::from(bytes);
-        let (timestamp, block) = (entry::timestamp_of(&bytes), entry::block_of(&bytes));
-        assert_eq!(timestamp.is_ok(), block.is_some());
+        assert!(entry::block_of(&bytes).is_none_or(|block| bytes.ends_with(&block)));
         assert!(entry::with_lost_block(&bytes).is_none_or(|kept| kept.len() == bytes.len()));
     });
 }

@@ -3,8 +3,8 @@
 //! `golden.txt` holds the encoded bytes of one example per format. A test fails when a change alters these bytes,
 //! because a node could then no longer read its own disk, or log entries from nodes that run another version.
 //!
-//! Add a new enum variant at the end, because variants are encoded by their position. Give a new kind of row a new
-//! number. Neither compiles until it is listed in `variants.rs`. It also needs an example in this folder and a line in
+//! Add a new enum variant at the end, because variants are encoded by their position. That includes a new kind of row.
+//! It does not compile until it is listed in `variants.rs`. It also needs an example in this folder and a line in
 //! `golden.txt`, which this command writes:
 //!
 //! ```sh

@@ -4,6 +4,7 @@ use super::Example;
 use super::values::{
     consumer, label, namespace, node_record, selector, subscription, subscription_config, topic, topic_config,
 };
+use crate::codec::encode_row;
 use crate::config::{SubscriptionConfig, TopicConfig};
 use crate::message::counters::MessageCounters;
 use crate::message::options::{KeyHash, Label};
@@ -71,11 +72,11 @@ fn group_rows() -> Vec<Example> {
     let page = ReplyPage { count: 2, bytes: vec![2, 0, 0, 1, 0] };
     let expired: BTreeSet<SessionId> = [1, 300, u64::MAX].map(SessionId::new).into();
     let mut all = Vec::new();
-    all.extend(Example::row((RowKey::Meta, ""), meta.clone(), rows::meta::encode(&meta), rows::meta::decode));
+    all.extend(Example::row((RowKey::Meta, ""), meta.clone(), encode_row(&meta), rows::meta::decode));
     all.extend(Example::plain_row((RowKey::Limits, ""), limits));
     for (name, kind) in session_kinds {
         let (key, session) = (RowKey::Session(SessionId::new(300)), session(kind));
-        let bytes = rows::session::encode(&session);
+        let bytes = encode_row(&session);
         all.extend(Example::row((key, name), session, bytes, rows::session::decode));
     }
     let key = RowKey::ReplyPage(SessionId::new(300), 70_000);

@@ -1,12 +1,12 @@
 //! Dispatches each operation to its implementation in `commands/`, after checking its origin and the kind of group.
 
-use super::{GroupState, Machine};
+use super::Machine;
 use crate::op::Op;
 use crate::op::applied::Reply;
-use crate::op_error::{Invalid, OpError};
+use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::shard::{Context, Shard};
 use crate::system::System;
-use quorate_types::{ConsumerId, GroupId, NodeId, SessionId};
+use quorate_types::{ConsumerId, NodeId, SessionId};
 
 impl Machine {
     /// Executes an operation that has passed the sequence number check.
@@ -53,195 +53,135 @@ impl Machine {
             Op::PutQuota { target, quota } => self.require_system()?.put_quota(target, *quota, ctx),
             Op::DeleteQuota { target } => self.require_system()?.delete_quota(target, ctx),
             Op::Attach { consumer, subscription, credit, priority, identity } => {
-                let node = self.require_consumer_session(*consumer, origin)?;
-                self.require_shard()?.attach(
-                    (*consumer, node),
-                    subscription,
-                    (*credit, *priority),
-                    *identity,
-                    ctx,
-                )
+                let attached = (*consumer, self.node_of_consumer(*consumer, origin)?);
+                self.require_shard()?.attach(attached, subscription, (*credit, *priority), *identity, ctx)
             }
             Op::Detach { consumer, written } => {
-                self.require_consumer_session(*consumer, origin)?;
-                self.require_shard()?.detach_consumer(*consumer, *written, ctx)
+                self.shard_for_consumer(*consumer, origin)?.detach_consumer(*consumer, *written, ctx)
             }
             Op::SetCredit { consumer, credit } => {
-                self.require_consumer_session(*consumer, origin)?;
-                self.require_shard()?.set_credit(*consumer, *credit, ctx)
+                self.shard_for_consumer(*consumer, origin)?.set_credit(*consumer, *credit, ctx)
             }
             Op::Settle { consumer, settlements } => {
-                self.require_consumer_session(*consumer, origin)?;
-                self.require_shard()?.settle(*consumer, settlements, ctx)
+                self.shard_for_consumer(*consumer, origin)?.settle(*consumer, settlements, ctx)
             }
             Op::Backfill { topic, subscription, version, from, to, matches } => self
                 .require_shard()?
                 .backfill_matches((*topic, *subscription), *version, (*from, *to), matches, ctx),
             Op::Restore(restore) => self.restore(restore, fragment, ctx),
             Op::RestoreNamespace(restore) => self.require_system()?.restore_namespace(restore, ctx),
-            Op::Compact { blocks } => self.require_shard()?.compact(blocks, fragment, ctx),
-            Op::MergeBlocks { blocks } => self.require_shard()?.merge_blocks(blocks, fragment, ctx),
+            Op::Compact { blocks } => self.require_shard()?.compact(blocks, payloads(fragment)?, ctx),
+            Op::MergeBlocks { blocks } => {
+                self.require_shard()?.merge_blocks(blocks, payloads(fragment)?, ctx)
+            }
             Op::Publish(publish) => {
-                require_session(origin)?;
-                self.require_shard()?.publish(publish, fragment, ctx)
+                self.shard_for_session(origin)?.publish(publish, payloads(fragment)?, ctx)
             }
             Op::PublishEach(publishes) => {
-                require_session(origin)?;
-                self.require_shard()?.publish_each(publishes, fragment, ctx)
+                self.shard_for_session(origin)?.publish_each(publishes, payloads(fragment)?, ctx)
             }
-            Op::Commit(commit) => {
-                require_session(origin)?;
-                self.require_shard()?.commit(commit, fragment, ctx)
-            }
-            Op::Purge { subscription } => {
-                require_session(origin)?;
-                self.require_shard()?.purge(subscription, ctx)
-            }
-            Op::Cancel { topic, offset } => {
-                require_session(origin)?;
-                self.require_shard()?.cancel(topic, *offset, ctx)
-            }
-            Op::Seek { subscription, to } => {
-                require_session(origin)?;
-                self.require_shard()?.seek(subscription, to, ctx)
-            }
-            Op::Mark { subscription, mark } => {
-                require_session(origin)?;
-                self.require_shard()?.mark(subscription, mark, ctx)
-            }
+            Op::Commit(commit) => self.shard_for_session(origin)?.commit(commit, payloads(fragment)?, ctx),
+            Op::Purge { subscription } => self.shard_for_session(origin)?.purge(subscription, ctx),
+            Op::Cancel { topic, offset } => self.shard_for_session(origin)?.cancel(topic, *offset, ctx),
+            Op::Seek { subscription, to } => self.shard_for_session(origin)?.seek(subscription, to, ctx),
+            Op::Mark { subscription, mark } => self.shard_for_session(origin)?.mark(subscription, mark, ctx),
             Op::DeleteMark { subscription, mark } => {
-                require_session(origin)?;
-                self.require_shard()?.delete_mark(subscription, mark, ctx)
+                self.shard_for_session(origin)?.delete_mark(subscription, mark, ctx)
             }
             Op::Redrive { subscription, numbers } => {
-                require_session(origin)?;
-                self.require_shard()?.redrive(subscription, numbers, ctx)
+                self.shard_for_session(origin)?.redrive(subscription, numbers, ctx)
             }
             Op::RedriveToOrigin { subscription, positions } => {
-                require_session(origin)?;
-                self.require_shard()?.redrive_to_origin(subscription, positions, ctx)
+                self.shard_for_session(origin)?.redrive_to_origin(subscription, positions, ctx)
             }
             Op::Discard { subscription, numbers } => {
-                require_session(origin)?;
-                self.require_shard()?.discard(subscription, numbers, ctx)
+                self.shard_for_session(origin)?.discard(subscription, numbers, ctx)
             }
-            Op::JoinNode { .. }
-            | Op::RemoveNode { .. }
-            | Op::ForgetNode { .. }
-            | Op::MoveGroup { .. }
-            | Op::GroupMoved { .. }
-            | Op::BeginDrain { .. }
-            | Op::EndDrain { .. } => self.execute_membership_op(op, origin, ctx),
-            Op::CreateTopic { .. }
-            | Op::ConfigureTopic { .. }
-            | Op::DeleteTopic { .. }
-            | Op::CreateSubscription { .. }
-            | Op::ConfigureSubscription { .. }
-            | Op::DeleteSubscription { .. }
-            | Op::Bind { .. }
-            | Op::Unbind { .. }
-            | Op::BindTopic { .. }
-            | Op::UnbindTopic { .. }
-            | Op::CloseShard { .. }
-            | Op::OpenShard { .. } => self.execute_metadata_op(op, ctx),
-        }
-    }
-
-    fn execute_membership_op(&mut self, op: &Op, origin: Option<SessionId>, ctx: &mut Context<'_>) -> Reply {
-        let system = self.require_system()?;
-        match op {
-            Op::JoinNode { node, zone, allow_new } => system.join_node(node, zone, *allow_new, ctx),
-            Op::RemoveNode { node } => system.remove_node(*node, ctx),
-            Op::ForgetNode { node } => {
-                require_leader(origin)?;
-                system.forget_node(*node, ctx)
+            Op::JoinNode { node, zone, allow_new } => {
+                self.require_system()?.join_node(node, zone, *allow_new, ctx)
             }
+            Op::RemoveNode { node } => self.require_system()?.remove_node(*node, ctx),
+            Op::ForgetNode { node } => self.system_for_leader(origin)?.forget_node(*node, ctx),
             Op::MoveGroup { group, from, to } => {
-                require_leader(origin)?;
-                system.move_group(*group, from, to, ctx)
+                self.system_for_leader(origin)?.move_group(*group, from, to, ctx)
             }
-            Op::GroupMoved { group, to } => system.group_moved(*group, to, ctx),
-            Op::BeginDrain { node, duration } => system.begin_drain(*node, *duration, ctx),
-            Op::EndDrain { node } => system.end_drain(*node, ctx),
-            _ => Err(Invalid::UnhandledOperation.into()),
-        }
-    }
-
-    fn execute_metadata_op(&mut self, op: &Op, ctx: &mut Context<'_>) -> Reply {
-        let shard = self.require_shard()?;
-        match op {
-            Op::CreateTopic { topic, config } => shard.create_topic(topic, config, ctx),
+            Op::GroupMoved { group, to } => self.require_system()?.group_moved(*group, to, ctx),
+            Op::BeginDrain { node, duration } => self.require_system()?.begin_drain(*node, *duration, ctx),
+            Op::EndDrain { node } => self.require_system()?.end_drain(*node, ctx),
+            Op::CreateTopic { topic, config } => self.require_shard()?.create_topic(topic, config, ctx),
             Op::ConfigureTopic { topic, settings, mode } => {
-                shard.configure_topic(topic, settings, *mode, ctx)
+                self.require_shard()?.configure_topic(topic, settings, *mode, ctx)
             }
             Op::ConfigureSubscription { subscription, settings, mode } => {
-                shard.configure_subscription(subscription, settings, *mode, ctx)
+                self.require_shard()?.configure_subscription(subscription, settings, *mode, ctx)
             }
-            Op::DeleteTopic { topic } => shard.delete_topic(topic, ctx),
+            Op::DeleteTopic { topic } => self.require_shard()?.delete_topic(topic, ctx),
             Op::CreateSubscription { subscription, config, create_topic } => {
-                shard.create_subscription(subscription, config, *create_topic, ctx)
+                self.require_shard()?.create_subscription(subscription, config, *create_topic, ctx)
             }
-            Op::DeleteSubscription { subscription } => shard.delete_subscription(subscription, ctx),
+            Op::DeleteSubscription { subscription } => {
+                self.require_shard()?.delete_subscription(subscription, ctx)
+            }
             Op::Bind { topic, subscription, selectors, start, create_topic } => {
-                shard.bind((topic, subscription), selectors, *start, *create_topic, ctx)
+                self.require_shard()?.bind((topic, subscription), selectors, *start, *create_topic, ctx)
             }
-            Op::Unbind { topic, subscription, selector } => shard.unbind(topic, subscription, selector, ctx),
-            Op::BindTopic { from, to, filters } => shard.bind_topic(from, to, filters, ctx),
-            Op::UnbindTopic { from, to, filter } => shard.unbind_topic(from, to, filter, ctx),
-            Op::CloseShard { revision } => shard.close(*revision, ctx),
-            Op::OpenShard { revision, place } => shard.open(*revision, *place, ctx),
-            _ => Err(Invalid::UnhandledOperation.into()),
+            Op::Unbind { topic, subscription, selector } => {
+                self.require_shard()?.unbind(topic, subscription, selector, ctx)
+            }
+            Op::BindTopic { from, to, filters } => self.require_shard()?.bind_topic(from, to, filters, ctx),
+            Op::UnbindTopic { from, to, filter } => self.require_shard()?.unbind_topic(from, to, filter, ctx),
+            Op::CloseShard { revision } => self.require_shard()?.close(*revision, ctx),
+            Op::OpenShard { revision, place } => self.require_shard()?.open(*revision, *place, ctx),
         }
     }
 
     pub(crate) fn require_shard(&mut self) -> Result<&mut Shard, OpError> {
-        let group = self.group;
-        match &mut self.state {
-            GroupState::Shard(shard) => Ok(shard),
-            GroupState::System(_) => Err(wrong_group(group)),
-        }
+        Ok(self.shard_mut().ok_or(Invalid::NeedsShard)?)
     }
 
     fn require_system(&mut self) -> Result<&mut System, OpError> {
         let group = self.group;
-        match &mut self.state {
-            GroupState::System(system) => Ok(system),
-            GroupState::Shard(_) => Err(wrong_group(group)),
-        }
+        Ok(self.system_mut().ok_or(Invalid::NeedsSystemGroup(group))?)
+    }
+
+    /// The state of the system group, for an operation that only the leader may propose.
+    fn system_for_leader(&mut self, origin: Option<SessionId>) -> Result<&mut System, OpError> {
+        let system = self.require_system()?;
+        require_leader(origin)?;
+        Ok(system)
+    }
+
+    /// The shard, for an operation that is not idempotent, and so needs a session and a sequence number.
+    fn shard_for_session(&mut self, origin: Option<SessionId>) -> Result<&mut Shard, OpError> {
+        refuse_if!(origin.is_none(), Invalid::NeedsSession);
+        self.require_shard()
+    }
+
+    /// The shard, for an operation that only the session of the consumer's node may send.
+    fn shard_for_consumer(
+        &mut self,
+        id: ConsumerId,
+        origin: Option<SessionId>,
+    ) -> Result<&mut Shard, OpError> {
+        self.node_of_consumer(id, origin)?;
+        self.require_shard()
     }
 
     /// Checks that `origin` is the node session through which the consumer is attached, and returns that node. No other
     /// session may act for the consumer.
-    fn require_consumer_session(
-        &self,
-        consumer: ConsumerId,
-        origin: Option<SessionId>,
-    ) -> Result<NodeId, OpError> {
-        let node = self.sessions.node(consumer.session).filter(|_| origin == Some(consumer.session));
-        node.ok_or(OpError::ConsumerOfOtherSession(consumer))
-    }
-}
-
-/// Refuses an operation without a session. For operations that are not idempotent, and so need a sequence number.
-fn require_session(origin: Option<SessionId>) -> Result<(), OpError> {
-    match origin {
-        Some(_) => Ok(()),
-        None => Err(Invalid::NeedsSession.into()),
+    fn node_of_consumer(&self, id: ConsumerId, origin: Option<SessionId>) -> Result<NodeId, OpError> {
+        let node = self.sessions.node(id.session).filter(|_| origin == Some(id.session));
+        node.ok_or(OpError::ConsumerOfOtherSession(id))
     }
 }
 
 /// Refuses an operation that was not proposed by the group's leader itself.
 fn require_leader(origin: Option<SessionId>) -> Result<(), OpError> {
-    match origin {
-        None => Ok(()),
-        Some(_) => Err(Invalid::NeedsLeader.into()),
-    }
+    refuse_if!(origin.is_some(), Invalid::NeedsLeader);
+    Ok(())
 }
 
-fn wrong_group(group: GroupId) -> OpError {
-    OpError::Invalid(if group == GroupId::SYSTEM {
-        Invalid::NeedsShard
-    } else {
-        Invalid::NeedsSystemGroup(group)
-    })
+/// The position of an operation's payloads. Refuses the operation if the lengths in its batch do not add up.
+fn payloads(fragment: Option<u32>) -> Result<u32, Invalid> {
+    fragment.ok_or(Invalid::FragmentMismatch)
 }

@@ -6,14 +6,13 @@ use crate::codec::encode_row;
 use crate::commands::UnsupportedVersion;
 use crate::rows::dirty::DirtyRows;
 use crate::rows::{self, LoadError, RowKey, meta::Meta};
+use crate::sessions::producers::Producers;
 use crate::sessions::reply_cache::ReplyPage;
-use quorate_types::simulation;
-use quorate_types::{GroupId, SessionId};
+use quorate_types::{GroupId, SessionId, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Machine {
     /// How many rows changed since the last call of [`Self::take_changes`].
-    #[must_use]
     pub fn changed_row_count(&self) -> usize {
         self.dirty.len()
     }
@@ -29,7 +28,6 @@ impl Machine {
     }
 
     /// Returns all rows, in key order.
-    #[must_use]
     pub fn image(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
         self.keys().into_iter().filter_map(|key| Some((key.encode(), self.row(key)?))).collect()
     }
@@ -51,24 +49,21 @@ impl Machine {
                 None => unknown_key = Some(bytes),
             }
         }
-        for (key, value) in &sorted {
+        // Report an unknown key only after the first row (`Meta`) is loaded. If the state has a newer version, unknown
+        // rows are expected and the version is the more useful error.
+        let rows_to_load = if unknown_key.is_some() { 1 } else { sorted.len() };
+        for (key, value) in sorted.iter().take(rows_to_load) {
             machine.load_row(*key, value)?;
-            // Report an unknown key only after the first row (`Meta`) is loaded. If the state has a newer version,
-            // unknown rows are expected and the version is the more useful error.
-            if let Some(unknown_key) = unknown_key.take() {
-                return Err(LoadError::Key(unknown_key));
-            }
         }
         if let Some(unknown_key) = unknown_key {
             return Err(LoadError::Key(unknown_key));
         }
-        let sessions = &machine.sessions;
-        if let GroupState::Shard(shard) = &mut machine.state {
-            // A shard that is being restored does not have all of its rows yet. The last step of the restore calls
-            // `finish_loading`.
-            if !shard.is_restoring() {
-                shard.finish_loading(|session| sessions.node(session).is_some())?;
-            }
+        // A shard that is being restored does not have all of its rows yet. The last step of the restore calls
+        // `finish_loading`.
+        if let GroupState::Shard(shard) = &mut machine.state
+            && !shard.is_restoring()
+        {
+            shard.finish_loading(|session| machine.sessions.node(session).is_some())?;
         }
         // Without rows the state machine is new, and its first checkpoint must write the initial rows.
         if !sorted.is_empty() {
@@ -85,32 +80,26 @@ impl Machine {
         keys.extend([RowKey::Meta, RowKey::Limits]);
         for (id, session) in self.sessions.iter() {
             keys.insert(RowKey::Session(*id));
-            let rows_id = session.reply_rows_id(*id);
-            keys.extend(session.replies.pages().keys().map(|page| RowKey::ReplyPage(rows_id, *page)));
+            keys.extend(session.reply_row_keys(*id));
         }
         let producers = &self.sessions.producers;
-        keys.extend((!producers.expired().is_empty()).then_some(RowKey::ExpiredProducers));
-        keys.extend((!producers.fenced().is_empty()).then_some(RowKey::FencedProducers));
+        keys.extend((!producers.expired.is_empty()).then_some(RowKey::ExpiredProducers));
+        keys.extend((!producers.fenced.is_empty()).then_some(RowKey::FencedProducers));
         keys
     }
 
     pub(crate) fn row(&self, key: RowKey) -> Option<Vec<u8>> {
+        let Producers { expired, fenced, .. } = &self.sessions.producers;
         match (key, &self.state) {
-            (RowKey::Meta, _) => Some(rows::meta::encode(&self.meta())),
+            (RowKey::Meta, _) => Some(encode_row(&self.meta())),
             (RowKey::Limits, _) => Some(encode_row(&self.limits)),
-            (RowKey::Session(id), _) => self.sessions.get(id).map(rows::session::encode),
+            (RowKey::Session(id), _) => self.sessions.get(id).map(encode_row),
             (RowKey::ReplyPage(id, page), _) => {
                 let session_id = self.sessions.producers.by_first_session(id).unwrap_or(id);
                 self.sessions.get(session_id)?.replies.pages().get(&page).map(encode_row)
             }
-            (RowKey::ExpiredProducers, _) => {
-                let expired = self.sessions.producers.expired();
-                (!expired.is_empty()).then(|| encode_row(expired))
-            }
-            (RowKey::FencedProducers, _) => {
-                let fenced = self.sessions.producers.fenced();
-                (!fenced.is_empty()).then(|| encode_row(fenced))
-            }
+            (RowKey::ExpiredProducers, _) => (!expired.is_empty()).then(|| encode_row(expired)),
+            (RowKey::FencedProducers, _) => (!fenced.is_empty()).then(|| encode_row(fenced)),
             (_, GroupState::Shard(shard)) => shard.row(key),
             (_, GroupState::System(system)) => system.row(key),
         }
@@ -154,13 +143,9 @@ impl Machine {
                 }
                 self.sessions.insert(id, session);
             }
-            RowKey::ExpiredProducers => {
-                self.sessions.producers.load_expired(rows::decode(key, bytes)?);
-            }
-            RowKey::FencedProducers => {
-                self.sessions.producers.load_fenced(rows::decode(key, bytes)?);
-            }
-            RowKey::ReplyPage(id, first) => self.load_reply_page(key, id, first, bytes)?,
+            RowKey::ExpiredProducers => self.sessions.producers.expired = rows::decode(key, bytes)?,
+            RowKey::FencedProducers => self.sessions.producers.fenced = rows::decode(key, bytes)?,
+            RowKey::ReplyPage(id, first) => self.load_reply_page(id, first, rows::decode(key, bytes)?)?,
             _ => match &mut self.state {
                 GroupState::Shard(shard) => shard.load_row(key, bytes)?,
                 GroupState::System(system) => system.load_row(key, bytes)?,
@@ -189,14 +174,8 @@ impl Machine {
         Ok(())
     }
 
-    fn load_reply_page(
-        &mut self,
-        key: RowKey,
-        id: SessionId,
-        first: u64,
-        bytes: &[u8],
-    ) -> Result<(), LoadError> {
-        let page: ReplyPage = rows::decode(key, bytes)?;
+    fn load_reply_page(&mut self, id: SessionId, first: u64, page: ReplyPage) -> Result<(), LoadError> {
+        let key = RowKey::ReplyPage(id, first);
         let session_id = self.sessions.producers.by_first_session(id).unwrap_or(id);
         let session = self.sessions.get(session_id).ok_or_else(|| LoadError::dangling(key))?;
         if simulation::bug_enabled("a snapshot loses session sequence numbers") {
@@ -218,7 +197,7 @@ mod tests {
     #[test]
     fn newer_version_is_reported_before_unknown_rows() {
         let load = |version| {
-            let meta = rows::meta::encode(&Meta { version, ..Meta::default() });
+            let meta = encode_row(&Meta { version, ..Meta::default() });
             Machine::load(GroupId::SYSTEM, [(vec![255], vec![]), (RowKey::Meta.encode(), meta)]).err()
         };
         let (needed, known) = (Machine::VERSION + 1, Machine::VERSION);

@@ -13,27 +13,16 @@ use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
 use crate::sessions::producers::ProducerView;
 use crate::sessions::reply_cache::EncodedReply;
-use crate::sessions::{Admission, Sessions};
+use crate::sessions::{Admission, NodeSession, Sessions};
 use crate::shard::{Context, Shard, Violation};
 use crate::system::System;
 use hash_chain::AppliedBatch;
-use quorate_types::{BootId, GroupId, Limits, LogId, Millis, NodeId, ProducerName, SessionId, simulation};
+use quorate_types::{GroupId, Limits, LogId, Millis, ProducerName, SessionId, simulation};
 
 mod dispatch;
 mod hash_chain;
 mod load;
 mod steps;
-
-/// The session that a node has with the group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NodeSession {
-    /// The id of the session.
-    pub session: SessionId,
-    /// The node that owns the session.
-    pub node: NodeId,
-    /// The boot (process start) of the node that opened the session.
-    pub boot: BootId,
-}
 
 /// The part of the state that depends on the kind of group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,10 +36,10 @@ enum GroupState {
 pub struct Machine {
     group: GroupId,
     applied: Option<LogId>,
-    now: Millis,
+    pub(crate) now: Millis,
     hash: u64,
     /// See [`Self::version`].
-    version: u32,
+    pub(crate) version: u32,
     pub(crate) sessions: Sessions,
     state: GroupState,
     limits: Limits,
@@ -70,14 +59,12 @@ impl Machine {
     pub const VERSION_FIRST: u32 = 1;
 
     /// Creates the state before the first log entry, with the default limits.
-    #[must_use]
     pub fn new(group: GroupId) -> Self {
         Self::with_limits(group, Limits::default())
     }
 
     /// Creates the state before the first log entry, with the given limits. The limits are replicated state: all
     /// replicas of a group must start with the same values.
-    #[must_use]
     pub fn with_limits(group: GroupId, limits: Limits) -> Self {
         let state = if group == GroupId::SYSTEM {
             GroupState::System(Box::default())
@@ -133,52 +120,36 @@ impl Machine {
     }
 
     /// The Raft group that this state belongs to.
-    #[must_use]
     pub fn group(&self) -> GroupId {
         self.group
     }
 
     /// The id of the last applied log entry.
-    #[must_use]
     pub fn applied(&self) -> Option<LogId> {
         self.applied
     }
 
     /// Log time: the highest timestamp of the batches applied so far.
-    #[must_use]
     pub fn now(&self) -> Millis {
         self.now
     }
 
     /// The hash chain over all applied entries. It is equal on replicas that have applied the same entries.
-    #[must_use]
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
     /// The version of the state machine that the group has agreed on.
-    #[must_use]
     pub fn version(&self) -> u32 {
         self.version
     }
 
-    /// Advances log time to `check_min`, unless it is already later.
-    pub(crate) fn advance_time_to(&mut self, at_least: Millis) {
-        self.now = self.now.max(at_least);
-    }
-
-    pub(crate) fn set_version(&mut self, version: u32) {
-        self.version = version;
-    }
-
     /// The limits that this group enforces.
-    #[must_use]
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
 
     /// The log time at which a tick next has work to do. Equal to [`Self::now`] if work is due already.
-    #[must_use]
     pub fn next_due(&self) -> Option<Millis> {
         let state_due =
             self.shard().map_or_else(|| self.system().and_then(System::next_due), Shard::next_due);
@@ -186,13 +157,11 @@ impl Machine {
     }
 
     /// Indexes of the log entries whose blocks are still needed, in ascending order.
-    #[must_use]
     pub fn live_blocks(&self) -> Vec<u64> {
         self.shard().map(Shard::live_blocks).unwrap_or_default()
     }
 
     /// The state of the shard; `None` for the system group.
-    #[must_use]
     pub fn shard(&self) -> Option<&Shard> {
         match &self.state {
             GroupState::Shard(shard) => Some(shard),
@@ -208,7 +177,6 @@ impl Machine {
     }
 
     /// The state of the system group; `None` for a shard.
-    #[must_use]
     pub fn system(&self) -> Option<&System> {
         match &self.state {
             GroupState::System(system) => Some(system),
@@ -224,15 +192,12 @@ impl Machine {
     }
 
     /// The sessions of all nodes, ordered by node id.
-    #[must_use]
     pub fn node_sessions(&self) -> Vec<NodeSession> {
-        let sessions = self.sessions.node_sessions();
-        sessions.map(|(node, session, boot)| NodeSession { session, node, boot }).collect()
+        self.sessions.node_sessions().collect()
     }
 
     /// The id of the most recently opened session of any kind. Ids increase and are never reused, so the meaning of a
     /// lower id never changes.
-    #[must_use]
     pub fn last_session(&self) -> SessionId {
         SessionId::new(self.sessions.last_id)
     }
@@ -243,7 +208,6 @@ impl Machine {
     }
 
     /// Looks up a producer by name.
-    #[must_use]
     pub fn producer(&self, name: &ProducerName) -> Option<ProducerView> {
         self.sessions.producers.by_name(name).and_then(|id| self.view_producer(id))
     }
@@ -263,7 +227,6 @@ impl Machine {
 
     /// Checks all invariants by scanning the entire state, and returns the violations. Intended for tests and
     /// diagnosis.
-    #[must_use]
     pub fn check(&self) -> Vec<Violation> {
         let producers = self.sessions.inconsistent_producers();
         let producers =
@@ -273,7 +236,6 @@ impl Machine {
 
     /// Checks only the invariants that are cheap to check, and returns the violations. [`Self::check`] checks all
     /// invariants.
-    #[must_use]
     pub fn violations(&self) -> Vec<Violation> {
         self.shard().map(Shard::violations).unwrap_or_default()
     }

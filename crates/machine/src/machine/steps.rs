@@ -28,7 +28,6 @@ impl Machine {
     /// least one. The leader uses it to size log entries, so that no entry keeps a replica busy for long.
     ///
     /// The messages are routed to refine the estimate only if the upper bound exceeds `steps_max`.
-    #[must_use]
     pub fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
         let count = |estimate| {
             let mut steps_left = steps_max;
@@ -43,7 +42,6 @@ impl Machine {
 
     /// The approximate number of steps that an operation takes if it is applied now, capped at the limit for one
     /// operation.
-    #[must_use]
     pub fn steps_of(&self, op: &Op) -> u64 {
         self.estimate(op, Estimate::Routed, self.limits.steps_max.into())
     }
@@ -63,10 +61,8 @@ impl Machine {
             }
             Op::Commit(commit) => {
                 for CommitSettle { subscription, token, settlements, .. } in &commit.settles {
-                    let holder = shard
-                        .subscription_names
-                        .get(subscription)
-                        .and_then(|id| shard.consumer_by_token(*id, token));
+                    let subscription = shard.subscription_names.get(subscription);
+                    let holder = subscription.and_then(|id| shard.consumer_by_token(*id, token));
                     let Some(consumer) = holder else { continue };
                     add(&|remaining| shard.steps_of_settle(consumer, settlements, estimate, remaining));
                 }

@@ -32,7 +32,6 @@ pub struct MessageCounters {
 
 impl MessageCounters {
     /// Whether the counts of all states add up to `routed`.
-    #[must_use]
     pub fn is_conserved(&self) -> bool {
         let states = [
             self.ready,

@@ -26,13 +26,11 @@ impl History {
     pub const RUNS_MAX: usize = 10_000;
 
     /// Creates an empty history that starts at log time `since`.
-    #[must_use]
     pub fn new(since: Millis) -> Self {
         Self { runs: VecDeque::new(), since }
     }
 
     /// The log time after which the history is complete.
-    #[must_use]
     pub fn since(&self) -> Millis {
         self.since
     }
@@ -54,7 +52,6 @@ impl History {
 
     /// The recorded outcomes of one message in all subscriptions, oldest first. A subscription occurs several times if
     /// the message was routed to it again.
-    #[must_use]
     pub fn outcomes_of(&self, topic: TopicId, offset: u64) -> Vec<FinishedRun> {
         self.runs.iter().filter(|run| run.topic == topic).filter_map(|run| run.message_at(offset)).collect()
     }

@@ -3,7 +3,7 @@
 //! Options are stored once per *run*: consecutive messages that share them.
 
 use crate::op_error::InvalidMessage;
-use bytes::BufMut;
+use bytes::{Buf, BufMut};
 use quorate_types::Millis;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -59,7 +59,6 @@ impl KeyHash {
     pub const NONE: Self = Self(0, 0);
 
     /// Hashes a key. The empty key yields [`Self::NONE`].
-    #[must_use]
     pub fn of(key: &[u8]) -> Self {
         if key.is_empty() {
             return Self::NONE;
@@ -99,13 +98,11 @@ impl MessageOptions {
     pub const DELAY_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
     /// Whether no option is set.
-    #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
     /// Whether a time to live, a delivery time or a delay is set. Routing has to take these into account.
-    #[must_use]
     pub fn has_timing(&self) -> bool {
         self.ttl_ms > 0 || self.deliver_at > Millis::default() || self.delay_ms > 0
     }
@@ -166,39 +163,20 @@ impl MessageOptions {
 
     /// Decodes what [`Self::append`] wrote and advances `bytes` past it. Returns `None` if the bytes are malformed.
     pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let flag_bits = take_byte(bytes)?;
+        let flag_bits = bytes.try_get_u8().ok()?;
         if flag_bits == 0 {
             return Some(Self::default());
         }
-        let mut number = |flag| if flag_bits & flag > 0 { take_u64(bytes) } else { Some(0) };
+        let mut number = |flag| if flag_bits & flag > 0 { bytes.try_get_u64_le().ok() } else { Some(0) };
         let key = KeyHash(number(KEY)?, number(KEY)?);
         let message_id = KeyHash(number(MESSAGE_ID)?, number(MESSAGE_ID)?);
-        let priority = if flag_bits & PRIORITY > 0 { take_byte(bytes)? } else { 0 };
-        let mut number = |flag| if flag_bits & flag > 0 { take_u64(bytes) } else { Some(0) };
+        let priority = if flag_bits & PRIORITY > 0 { bytes.try_get_u8().ok()? } else { 0 };
+        let mut number = |flag| if flag_bits & flag > 0 { bytes.try_get_u64_le().ok() } else { Some(0) };
         let (ttl_ms, deliver_at, delay_ms) = (number(TTL)?, Millis::new(number(DELIVER_AT)?), number(DELAY)?);
         let tombstone = flag_bits & TOMBSTONE > 0;
-        (flag_bits < 2 * TOMBSTONE).then_some(Self {
-            tombstone,
-            key,
-            message_id,
-            priority,
-            ttl_ms,
-            deliver_at,
-            delay_ms,
-        })
+        let options = Self { key, message_id, tombstone, priority, ttl_ms, deliver_at, delay_ms };
+        (flag_bits < 2 * TOMBSTONE).then_some(options)
     }
-}
-
-fn take_byte(bytes: &mut &[u8]) -> Option<u8> {
-    let (byte, rest) = bytes.split_first()?;
-    *bytes = rest;
-    Some(*byte)
-}
-
-fn take_u64(bytes: &mut &[u8]) -> Option<u64> {
-    let (number, rest) = bytes.split_first_chunk()?;
-    *bytes = rest;
-    Some(u64::from_le_bytes(*number))
 }
 
 #[cfg(test)]

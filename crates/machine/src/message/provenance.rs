@@ -41,7 +41,6 @@ impl Provenance {
     pub const DEATHS_MAX: usize = 64;
 
     /// The newest death; `None` for forwarded messages.
-    #[must_use]
     pub fn death(&self) -> Option<&Death> {
         self.deaths.first()
     }

@@ -485,7 +485,6 @@ pub enum Op {
 
 impl Op {
     /// Whether the operation opens or closes a node, client or producer session, and therefore has no sequence number.
-    #[must_use]
     pub fn opens_or_closes_session(&self) -> bool {
         matches!(
             self,
@@ -508,7 +507,6 @@ impl Op {
     }
 
     /// Number of bytes of the entry's block that belong to this operation.
-    #[must_use]
     pub fn fragment_bytes(&self) -> u64 {
         match self {
             Self::Publish(publish) => u64::from(publish.fragment_bytes),
@@ -525,39 +523,29 @@ impl Op {
 
     /// The approximate heap memory of the operation, in bytes. Used to limit the size of operation queues and log
     /// entries.
-    #[must_use]
     pub fn heap_bytes(&self) -> usize {
         match self {
-            Self::Settle { settlements, .. } => settlements.len() * size_of::<Settlement>(),
+            Self::Settle { settlements, .. } => size_of_val(settlements.as_slice()),
             Self::Publish(publish) => {
                 let run = |run: &PublishRun| size_of::<PublishRun>() + run.subject.as_str().len();
                 publish.runs.iter().map(run).sum()
             }
             Self::PublishEach(publishes) => publishes.bytes(),
             Self::Commit(commit) => {
-                let settle = |settle: &CommitSettle| {
-                    size_of::<CommitSettle>()
-                        + settle.subscription.as_str().len()
-                        + settle.settlements.len() * size_of::<Settlement>()
+                let settle = |s: &CommitSettle| {
+                    size_of_val(s) + s.subscription.as_str().len() + size_of_val(&s.settlements[..])
                 };
-                size_of::<Commit>()
-                    + commit.settles.iter().map(settle).sum::<usize>()
-                    + commit.publishes.bytes()
+                let settles: usize = commit.settles.iter().map(settle).sum();
+                size_of::<Commit>() + settles + commit.publishes.bytes()
             }
             Self::Restore(restore) => restore.heap_bytes(),
-            Self::Backfill { matches, .. } => matches.len() * size_of::<Match>(),
+            Self::Backfill { matches, .. } => size_of_val(matches.as_slice()),
             Self::Compact { blocks } => {
-                let block = |b: &CompactedBlock| {
-                    size_of::<CompactedBlock>()
-                        + b.runs.len() * size_of::<RetainedRun>()
-                        + b.unsettled.len() * size_of::<RunRef>()
-                };
-                blocks.iter().map(block).sum()
+                let lists = |b: &CompactedBlock| size_of_val(&b.runs[..]) + size_of_val(&b.unsettled[..]);
+                blocks.iter().map(|block| size_of_val(block) + lists(block)).sum()
             }
             Self::MergeBlocks { blocks } => {
-                let block =
-                    |b: &MergedBlock| size_of::<MergedBlock>() + b.parts.len() * size_of::<MergeSource>();
-                blocks.iter().map(block).sum()
+                blocks.iter().map(|b| size_of_val(b) + size_of_val(&b.parts[..])).sum()
             }
             // The other operations are rare, but some contain long lists or strings, so their encoded length is used.
             _ => codec::encoded_len(self),

@@ -18,7 +18,6 @@ pub struct NodeRecord {
 
 impl NodeRecord {
     /// The node as a Raft voter, in its current incarnation.
-    #[must_use]
     pub fn voter(&self) -> Voter {
         Voter { node: self.node, incarnation: self.incarnation }
     }

@@ -69,13 +69,11 @@ pub struct CommitSettle {
 
 impl Publish {
     /// Number of messages in the publish.
-    #[must_use]
     pub fn count(&self) -> u64 {
         self.runs.iter().map(|r| u64::from(r.count)).sum()
     }
 
     /// A borrowed view of the publish, which is the form that `apply` works with.
-    #[must_use]
     pub fn view(&self) -> PublishView<'_> {
         PublishView {
             topic: self.topic.as_str(),

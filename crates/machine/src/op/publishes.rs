@@ -92,7 +92,6 @@ pub enum Runs<'a> {
 
 impl Publishes {
     /// Encodes publishes.
-    #[must_use]
     pub fn new<'a>(publishes: impl IntoIterator<Item = &'a Publish>) -> Self {
         let mut builder = PublishesBuilder::default();
         publishes.into_iter().for_each(|publish| builder.push(&publish.view()));
@@ -107,19 +106,16 @@ impl Publishes {
     }
 
     /// Number of publishes.
-    #[must_use]
     pub fn count(&self) -> u64 {
         self.count
     }
 
     /// Total number of messages.
-    #[must_use]
     pub fn messages(&self) -> u64 {
         self.messages
     }
 
     /// Total length of the publishes' fragments in the block, in bytes.
-    #[must_use]
     pub fn fragment_bytes(&self) -> u64 {
         self.fragment_bytes
     }
@@ -131,7 +127,6 @@ impl Publishes {
     }
 
     /// Size of the encoding, in bytes.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
@@ -215,7 +210,8 @@ impl TryFrom<Bytes> for Publishes {
             let publish = next_publish(&mut rest).ok_or(MalformedPublishes)?;
             let mut runs = publish.runs;
             runs.by_ref().for_each(drop);
-            if !runs.is_at_end() {
+            // Iteration stops before the end at a malformed run.
+            if !matches!(runs, Runs::Encoded([])) {
                 return Err(MalformedPublishes);
             }
             totals.add_to_totals(&publish);
@@ -238,7 +234,6 @@ impl fmt::Debug for Publishes {
 
 impl PublishView<'_> {
     /// Number of messages in the publish.
-    #[must_use]
     pub fn count(&self) -> u64 {
         self.runs.counts().map(u64::from).sum()
     }
@@ -248,27 +243,10 @@ impl<'a> Runs<'a> {
     /// Iterates over the number of messages in each run.
     pub fn counts(mut self) -> impl Iterator<Item = u32> + use<'a> {
         std::iter::from_fn(move || match &mut self {
-            Self::Plain(runs) => {
-                let (run, rest) = runs.split_first()?;
-                *runs = rest;
-                Some(run.count)
-            }
+            Self::Plain(runs) => runs.split_off_first().map(|run| run.count),
             Self::Encoded(bytes) => next_run(bytes).map(|(_, count, _)| count),
-            Self::Listed(runs) => {
-                let (run, rest) = runs.split_first()?;
-                *runs = rest;
-                Some(run.count)
-            }
+            Self::Listed(runs) => runs.split_off_first().map(|run| run.count),
         })
-    }
-
-    /// Whether all runs have been consumed. False if iteration stopped at a malformed run.
-    fn is_at_end(&self) -> bool {
-        match self {
-            Self::Plain(runs) => runs.is_empty(),
-            Self::Encoded(bytes) => bytes.is_empty(),
-            Self::Listed(runs) => runs.is_empty(),
-        }
     }
 }
 
@@ -278,23 +256,18 @@ impl<'a> Iterator for Runs<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         match self {
             Self::Plain(runs) => {
-                let (run, rest) = runs.split_first()?;
-                *runs = rest;
+                let run = runs.split_off_first()?;
                 Some(RunView { subject: run.subject.as_str(), count: run.count, options: run.options })
             }
             Self::Encoded(bytes) => {
                 let mut rest = *bytes;
                 let (subject, count, options) = next_run(&mut rest)?;
                 let subject = std::str::from_utf8(subject).ok()?;
-                // Advance only on success, so that `is_at_end` can detect a malformed run.
+                // Advance only on success, so that `Publishes::try_from` can detect a malformed run.
                 *bytes = rest;
                 Some(RunView { subject, count, options })
             }
-            Self::Listed(runs) => {
-                let (run, rest) = runs.split_first()?;
-                *runs = rest;
-                Some(*run)
-            }
+            Self::Listed(runs) => runs.split_off_first().copied(),
         }
     }
 }

@@ -18,6 +18,7 @@ pub enum Invalid {
     NeedsSession,
     #[error("only the leader of the group may propose this operation")]
     NeedsLeader,
+    // Never returned. It keeps the positions of the later variants.
     #[error("the state machine has no handler for this operation")]
     UnhandledOperation,
     #[error("version {version} of the state machine is unknown: the newest version is {newest}")]

@@ -20,6 +20,16 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use thiserror::Error;
 
+/// Returns `error` from the enclosing function if `condition` is true. Like `?`, it converts the error with `From`.
+macro_rules! refuse_if {
+    ($condition:expr, $error:expr) => {
+        if $condition {
+            return Err($error.into());
+        }
+    };
+}
+pub(crate) use refuse_if;
+
 /// Why the state machine refused an operation. It is the same on every replica.
 ///
 /// A node converts it into a [`Refusal`], which has the reason code and the message that a client sees.
@@ -32,7 +42,7 @@ pub enum OpError {
     #[error(transparent)]
     WrongShard(#[from] WrongShard),
     #[error("the namespace cannot be restored: {0}; delete the namespace before you try again")]
-    Restore(RestoreError),
+    Restore(#[from] RestoreError),
 
     // Sessions and producers.
     #[error("session {0} has expired or was never opened: open a new session")]
@@ -297,7 +307,6 @@ pub enum Entity {
 
 impl OpError {
     /// Returns the stable reason code that clients see.
-    #[must_use]
     pub fn reason(&self) -> Reason {
         match self {
             Self::Invalid(_) | Self::Restore(_) => Reason::InvalidArgument,
@@ -364,12 +373,6 @@ impl OpError {
             Self::RoleNotFound(_) => Reason::RoleNotFound,
             Self::RoleInUse { .. } | Self::AdminRoleDeleted => Reason::RoleInUse,
         }
-    }
-}
-
-impl From<RestoreError> for OpError {
-    fn from(error: RestoreError) -> Self {
-        Self::Restore(error)
     }
 }
 

@@ -4,6 +4,7 @@
 use crate::codec::{DecodeError, decode_row, encode_row};
 use crate::shard::{DelayedRun, Lease, ReadyRun, Subscription};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Positions per page. In the worst case each is a separate lease of up to 90 bytes, so the row stays within 64 KiB.
 pub(crate) const POSITIONS_PER_PAGE: u64 = 512;
@@ -19,22 +20,18 @@ pub(crate) struct Page {
 /// Encodes the page with this number; `None` if no run begins in it.
 pub(crate) fn encode(subscription: &Subscription, page: u64) -> Option<Vec<u8>> {
     let from = page.checked_mul(POSITIONS_PER_PAGE)?;
-    let range = from..=from.saturating_add(POSITIONS_PER_PAGE - 1);
-    let relative = |position: &u64| u16::try_from(position - from).ok();
     let row = Page {
-        ready: subscription
-            .ready
-            .range(range.clone())
-            .filter_map(|(p, r)| Some((relative(p)?, *r)))
-            .collect(),
-        leases: subscription
-            .leases
-            .range(range.clone())
-            .filter_map(|(p, l)| Some((relative(p)?, *l)))
-            .collect(),
-        delayed: subscription.delayed.range(range).filter_map(|(p, d)| Some((relative(p)?, *d))).collect(),
+        ready: runs_of_page(&subscription.ready, from),
+        leases: runs_of_page(&subscription.leases, from),
+        delayed: runs_of_page(&subscription.delayed, from),
     };
-    (!row.ready.is_empty() || !row.leases.is_empty() || !row.delayed.is_empty()).then(|| encode_row(&row))
+    (row != Page::default()).then(|| encode_row(&row))
+}
+
+/// The runs that begin in the page whose first position is `from`.
+fn runs_of_page<T: Copy>(runs: &BTreeMap<u64, T>, from: u64) -> Vec<(u16, T)> {
+    let runs = runs.range(from..=from.saturating_add(POSITIONS_PER_PAGE - 1));
+    runs.filter_map(|(position, run)| Some((u16::try_from(position - from).ok()?, *run))).collect()
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Page, DecodeError> {

@@ -1,6 +1,6 @@
 //! The row with a group's log time, hash chain, last applied log id, version and id counters.
 
-use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
+use crate::codec::{DecodeError, check_counters, decode_row};
 use quorate_types::{LogId, Millis};
 use serde::{Deserialize, Serialize};
 
@@ -22,10 +22,6 @@ pub(crate) struct Meta {
     pub(crate) last_group: u64,
 }
 
-pub(crate) fn encode(meta: &Meta) -> Vec<u8> {
-    encode_row(meta)
-}
-
 pub(crate) fn decode(bytes: &[u8]) -> Result<Meta, DecodeError> {
     let meta: Meta = decode_row(bytes)?;
     check_counters(&[meta.first_position])?;
@@ -35,12 +31,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Meta, DecodeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::encode_row;
 
     #[test]
     fn round_trip() {
         let applied = Some(LogId { term: 2, index: 300 });
         let meta =
             Meta { applied, now: Millis::new(1 << 41), hash: u64::MAX, last_topic: 7, ..Meta::default() };
-        assert_eq!(decode(&encode(&meta)), Ok(meta));
+        assert_eq!(decode(&encode_row(&meta)), Ok(meta));
     }
 }

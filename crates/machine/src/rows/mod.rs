@@ -20,11 +20,12 @@ pub(crate) mod superseded;
 pub(crate) mod timestamps;
 pub(crate) mod topic;
 
-use crate::codec::{DecodeError, decode_row};
+use crate::codec::{DecodeError, decode_key, decode_row, encode_key};
 use crate::commands::UnsupportedVersion;
 use crate::shard::Block;
 use quorate_types::{ConsumerId, GroupId, NamespaceId, NodeId, SessionId, SubscriptionId, TopicId};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// An error for rows from which no valid state can be loaded.
@@ -66,8 +67,8 @@ impl LoadError {
     }
 }
 
-/// The key of a row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// The key of a row. Its kind is encoded as the position of its variant, so add new variants at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum RowKey {
     /// Log time, the hash chain, the last applied log id, and the id counters.
     Meta,
@@ -146,7 +147,6 @@ pub(crate) fn decode<T: DeserializeOwned>(key: RowKey, bytes: &[u8]) -> Result<T
 }
 
 /// The index of the log entry whose block a row refers to; `None` if the row refers to no block.
-#[must_use]
 pub fn entry_of_block(key: &[u8], value: &[u8]) -> Option<u64> {
     match RowKey::decode(key)? {
         RowKey::Block(..) => decode_row::<Block>(value).ok().map(|block| block.index),
@@ -157,87 +157,12 @@ pub fn entry_of_block(key: &[u8], value: &[u8]) -> Option<u64> {
 impl RowKey {
     /// Encodes the key. Encoded keys sort in the same order as the keys.
     pub(crate) fn encode(self) -> Vec<u8> {
-        let (kind, ids): (u8, [Option<u64>; 3]) = match self {
-            Self::Meta => (0, [None; 3]),
-            Self::Limits => (1, [None; 3]),
-            Self::Session(s) => (2, [Some(s.get()), None, None]),
-            Self::ReplyPage(s, first) => (3, [Some(s.get()), Some(first), None]),
-            Self::Topic(t) => (4, [Some(t.get()), None, None]),
-            Self::Binding(t, s, number) => (5, [Some(t.get()), Some(s.get()), Some(number)]),
-            Self::Block(t, offset) => (6, [Some(t.get()), Some(offset), None]),
-            Self::Subscription(s) => (7, [Some(s.get()), None, None]),
-            Self::MessagePage(s, page) => (8, [Some(s.get()), Some(page), None]),
-            Self::Consumer(c) => (9, [Some(c.session.get()), Some(c.number), None]),
-            Self::Node(n) => (10, [Some(n.get()), None, None]),
-            Self::Namespace(n) => (11, [Some(n.get()), None, None]),
-            Self::Placement(g) => (12, [Some(g.get()), None, None]),
-            Self::Backfill(t, s) => (13, [Some(t.get()), Some(s.get()), None]),
-            Self::ShardStatus => (14, [None; 3]),
-            Self::Mark(s, number) => (15, [Some(s.get()), Some(number), None]),
-            Self::ExpiredProducers => (16, [None; 3]),
-            Self::TopicBinding(from, to, number) => (17, [Some(from.get()), Some(to.get()), Some(number)]),
-            Self::MessageIds(t, page) => (18, [Some(t.get()), Some(page), None]),
-            Self::KeyIndex(t, page) => (19, [Some(t.get()), Some(page), None]),
-            Self::Timestamps(t, offset) => (20, [Some(t.get()), Some(offset), None]),
-            Self::Restore => (21, [None; 3]),
-            Self::RestoredNamespace(n) => (22, [Some(n.get()), None, None]),
-            Self::User(number) => (23, [Some(number), None, None]),
-            Self::Role(number) => (24, [Some(number), None, None]),
-            Self::Quota(number) => (25, [Some(number), None, None]),
-            Self::NodeStatus(n) => (26, [Some(n.get()), None, None]),
-            Self::GroupMove(g) => (27, [Some(g.get()), None, None]),
-            Self::RemovedNode(n) => (28, [Some(n.get()), None, None]),
-            Self::Drain => (29, [None; 3]),
-            Self::FencedProducers => (30, [None; 3]),
-            Self::Superseded(t, offset) => (31, [Some(t.get()), Some(offset), None]),
-            Self::DeadLetters(s, page) => (32, [Some(s.get()), Some(page), None]),
-        };
-        let mut key = vec![kind];
-        ids.into_iter().flatten().for_each(|id| key.extend_from_slice(&id.to_be_bytes()));
-        key
+        encode_key(&self)
     }
 
     /// Decodes what [`Self::encode`] wrote.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (kind, ids) = bytes.split_first()?;
-        let ids: Vec<u64> =
-            ids.chunks(8).map(|c| c.try_into().ok().map(u64::from_be_bytes)).collect::<Option<_>>()?;
-        Some(match (kind, ids.as_slice()) {
-            (0, []) => Self::Meta,
-            (1, []) => Self::Limits,
-            (2, [s]) => Self::Session(SessionId::new(*s)),
-            (3, [s, first]) => Self::ReplyPage(SessionId::new(*s), *first),
-            (4, [t]) => Self::Topic(TopicId::new(*t)),
-            (5, [t, s, number]) => Self::Binding(TopicId::new(*t), SubscriptionId::new(*s), *number),
-            (6, [t, offset]) => Self::Block(TopicId::new(*t), *offset),
-            (7, [s]) => Self::Subscription(SubscriptionId::new(*s)),
-            (8, [s, page]) => Self::MessagePage(SubscriptionId::new(*s), *page),
-            (9, [s, number]) => Self::Consumer(ConsumerId { session: SessionId::new(*s), number: *number }),
-            (10, [n]) => Self::Node(NodeId::new(*n)),
-            (11, [n]) => Self::Namespace(NamespaceId::new(*n)),
-            (12, [g]) => Self::Placement(GroupId::new(*g)),
-            (13, [t, s]) => Self::Backfill(TopicId::new(*t), SubscriptionId::new(*s)),
-            (14, []) => Self::ShardStatus,
-            (15, [s, number]) => Self::Mark(SubscriptionId::new(*s), *number),
-            (16, []) => Self::ExpiredProducers,
-            (17, [from, to, number]) => Self::TopicBinding(TopicId::new(*from), TopicId::new(*to), *number),
-            (18, [t, page]) => Self::MessageIds(TopicId::new(*t), *page),
-            (19, [t, page]) => Self::KeyIndex(TopicId::new(*t), *page),
-            (20, [t, offset]) => Self::Timestamps(TopicId::new(*t), *offset),
-            (21, []) => Self::Restore,
-            (22, [n]) => Self::RestoredNamespace(NamespaceId::new(*n)),
-            (23, [number]) => Self::User(*number),
-            (24, [number]) => Self::Role(*number),
-            (25, [number]) => Self::Quota(*number),
-            (26, [n]) => Self::NodeStatus(NodeId::new(*n)),
-            (27, [g]) => Self::GroupMove(GroupId::new(*g)),
-            (28, [n]) => Self::RemovedNode(NodeId::new(*n)),
-            (29, []) => Self::Drain,
-            (30, []) => Self::FencedProducers,
-            (31, [t, offset]) => Self::Superseded(TopicId::new(*t), *offset),
-            (32, [s, page]) => Self::DeadLetters(SubscriptionId::new(*s), *page),
-            _ => return None,
-        })
+        decode_key(bytes)
     }
 }
 
@@ -293,5 +218,14 @@ mod tests {
         assert_eq!(RowKey::decode(&[]), None);
         assert_eq!(RowKey::decode(&[4, 1]), None);
         assert_eq!(RowKey::decode(&[99]), None);
+    }
+
+    #[test]
+    fn key_of_the_wrong_length_is_refused() {
+        let bytes = RowKey::Block(TopicId::new(1), 256).encode();
+        assert_eq!(bytes, [6, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 1, 0]);
+        assert!((0..bytes.len()).all(|len| RowKey::decode(&bytes[..len]).is_none()));
+        assert_eq!(RowKey::decode(&[bytes.as_slice(), &[0; 8]].concat()), None);
+        assert_eq!(RowKey::decode(&[0, 0]), None);
     }
 }

@@ -1,39 +1,23 @@
 //! One row per session. The reply cache is stored in separate rows, so that only the pages that change are rewritten.
 
-use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
-use crate::sessions::reply_cache::ReplyCache;
-use crate::sessions::{Session, SessionKind};
-use quorate_types::Millis;
-use serde::{Deserialize, Serialize};
-
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct SessionRow {
-    kind: SessionKind,
-    last_sequence: u64,
-    last_active: Millis,
-}
-
-pub(crate) fn encode(session: &Session) -> Vec<u8> {
-    encode_row(&SessionRow {
-        kind: session.kind.clone(),
-        last_sequence: session.last_sequence,
-        last_active: session.last_active,
-    })
-}
+use crate::codec::{DecodeError, check_counters, decode_row};
+use crate::sessions::Session;
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Session, DecodeError> {
-    let SessionRow { kind, last_sequence, last_active } = decode_row(bytes)?;
-    let epoch = if let SessionKind::Producer(producer) = &kind { producer.epoch } else { 0 };
-    check_counters(&[last_sequence, epoch])?;
-    Ok(Session { kind, last_sequence, last_active, replies: ReplyCache::default() })
+    let session: Session = decode_row(bytes)?;
+    check_counters(&[session.last_sequence, session.producer().map_or(0, |producer| producer.epoch)])?;
+    Ok(session)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::encode_row;
     use crate::message::options::KeyHash;
+    use crate::sessions::SessionKind;
     use crate::sessions::producers::Producer;
-    use quorate_types::{BootId, NodeId, ProducerName, SessionId};
+    use crate::sessions::reply_cache::ReplyCache;
+    use quorate_types::{BootId, Millis, NodeId, ProducerName, SessionId};
     use std::time::Duration;
 
     #[test]
@@ -57,7 +41,7 @@ mod tests {
                 last_active: Millis::new(5),
                 replies: ReplyCache::default(),
             };
-            assert_eq!(decode(&encode(&session)), Ok(session));
+            assert_eq!(decode(&encode_row(&session)), Ok(session));
         }
     }
 }

@@ -14,8 +14,7 @@ use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
 use crate::timer_queue::TimerQueue;
 use producers::{FencedSession, Producer, Producers};
-use quorate_types::simulation;
-use quorate_types::{BootId, Limits, Millis, NodeId, ProducerName, SessionId};
+use quorate_types::{BootId, Limits, Millis, NodeId, ProducerName, SessionId, simulation};
 use reply_cache::{EncodedReply, ReplyCache, ReplyPage};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -38,13 +37,15 @@ pub(crate) enum SessionKind {
 }
 
 /// The state of one open session.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Session {
     pub(crate) kind: SessionKind,
     /// The last sequence number that was accepted.
     pub(crate) last_sequence: u64,
     /// The log time of the last activity.
     pub(crate) last_active: Millis,
+    /// Stored in rows of its own.
+    #[serde(skip)]
     pub(crate) replies: ReplyCache,
 }
 
@@ -76,9 +77,25 @@ impl Session {
     }
 
     /// The session id in the row keys of this session's reply cache. `id` is this session's own id.
-    pub(crate) fn reply_rows_id(&self, id: SessionId) -> SessionId {
+    fn reply_rows_id(&self, id: SessionId) -> SessionId {
         self.producer().map_or(id, |producer| producer.first_session)
     }
+
+    /// The row keys of this session's reply cache. `id` is this session's own id.
+    pub(crate) fn reply_row_keys(&self, id: SessionId) -> impl Iterator<Item = RowKey> {
+        self.replies.pages().keys().map(move |page| RowKey::ReplyPage(self.reply_rows_id(id), *page))
+    }
+}
+
+/// The session that a node has with the group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeSession {
+    /// The id of the session.
+    pub session: SessionId,
+    /// The node that owns the session.
+    pub node: NodeId,
+    /// The boot (process start) of the node that opened the session.
+    pub boot: BootId,
 }
 
 /// The result of checking the sequence number of an operation.
@@ -117,9 +134,14 @@ pub(crate) struct Sessions {
 
 impl Sessions {
     pub(crate) fn open(&mut self, kind: SessionKind, now: Millis, dirty: &mut DirtyRows) -> SessionId {
+        self.add(Session { kind, last_sequence: 0, last_active: now, replies: ReplyCache::default() }, dirty)
+    }
+
+    /// Inserts a session under the next id.
+    fn add(&mut self, session: Session, dirty: &mut DirtyRows) -> SessionId {
         let id = self.next_id();
         self.last_id = id.get();
-        self.insert(id, Session { kind, last_sequence: 0, last_active: now, replies: ReplyCache::default() });
+        self.insert(id, session);
         dirty.insert(RowKey::Session(id));
         id
     }
@@ -133,18 +155,15 @@ impl Sessions {
     pub(crate) fn take_over(
         &mut self,
         former: SessionId,
-        kind: SessionKind,
+        producer: Producer,
         now: Millis,
         dirty: &mut DirtyRows,
     ) -> SessionId {
-        let old = self.take(former);
+        let Some(session) = self.take(former) else { return former };
         dirty.insert(RowKey::Session(former));
-        self.record_fenced(old.as_ref(), dirty);
-        let id = self.open(kind, now, dirty);
-        if let Some((old, session)) = old.and_then(|old| Some((old, self.take(id)?))) {
-            self.insert(id, Session { last_sequence: old.last_sequence, replies: old.replies, ..session });
-        }
-        id
+        self.record_fenced(&session, dirty);
+        let kind = SessionKind::Producer(Box::new(producer));
+        self.add(Session { kind, last_active: now, ..session }, dirty)
     }
 
     /// Restarts the idle timeout of a session, as an operation would.
@@ -197,10 +216,8 @@ impl Sessions {
 
     /// Records the previous session of a producer whose current session ends. No producer refers to that session any
     /// more, but operations in it must still be refused as fenced.
-    fn record_fenced(&mut self, session: Option<&Session>, dirty: &mut DirtyRows) {
-        let producer = session.and_then(Session::producer);
-        if let Some((first_session, (former, instance))) =
-            producer.and_then(|p| Some((p.first_session, p.previous?)))
+    fn record_fenced(&mut self, session: &Session, dirty: &mut DirtyRows) {
+        if let Some(&Producer { first_session, previous: Some((former, instance)), .. }) = session.producer()
         {
             self.producers.record_fenced(former, FencedSession { first_session, instance });
             dirty.insert(RowKey::FencedProducers);
@@ -213,12 +230,10 @@ impl Sessions {
         if session.producer().is_some() {
             self.producers.record_expired(id);
             dirty.insert(RowKey::ExpiredProducers);
-            self.record_fenced(Some(&session), dirty);
+            self.record_fenced(&session, dirty);
         }
         dirty.insert(RowKey::Session(id));
-        dirty.extend(
-            session.replies.pages().keys().map(|page| RowKey::ReplyPage(session.reply_rows_id(id), *page)),
-        );
+        dirty.extend(session.reply_row_keys(id));
         true
     }
 
@@ -287,14 +302,9 @@ impl Sessions {
         session.last_active = now;
         dirty.insert(RowKey::Session(id));
         let (rows_id, old_bytes) = (session.reply_rows_id(id), session.replies.bytes());
-        session.replies.push(
-            session.last_sequence,
-            reply,
-            (limits.reply_cache_entries_max, share_bytes),
-            |page| {
-                dirty.insert(RowKey::ReplyPage(rows_id, page));
-            },
-        );
+        let cache_limits = (limits.reply_cache_entries_max, share_bytes);
+        let touch = |page| dirty.insert(RowKey::ReplyPage(rows_id, page));
+        session.replies.push(session.last_sequence, reply, cache_limits, touch);
         if let Some(usage) = usage {
             usage.reply_bytes = usage.reply_bytes - old_bytes + session.replies.bytes();
             self.reply_bytes = self.reply_bytes - old_bytes + session.replies.bytes();
@@ -333,25 +343,25 @@ impl Sessions {
         let producers = self.open.iter().filter_map(|(id, session)| Some((*id, session.producer()?)));
         let unindexed =
             producers.filter(|&(id, producer)| !self.producers.is_indexed(id, producer)).map(|(id, _)| id);
-        let recorded = self.producers.sessions().chain(self.producers.expired().iter().copied());
+        let recorded = self.producers.sessions().chain(self.producers.expired.iter().copied());
         let mismatched = recorded.filter(|id| {
             let is_open = self.open.get(id).is_some_and(|session| session.producer().is_some());
-            is_open == self.producers.expired().contains(id)
+            is_open == self.producers.expired.contains(id)
         });
-        let fenced_but_open = self.producers.fenced().keys().copied().filter(|id| self.open.contains_key(id));
+        let fenced_but_open = self.producers.fenced.keys().copied().filter(|id| self.open.contains_key(id));
         unindexed.chain(mismatched).chain(fenced_but_open)
     }
 
     /// The sessions of all nodes, ordered by node id.
-    pub(crate) fn node_sessions(&self) -> impl Iterator<Item = (NodeId, SessionId, BootId)> {
-        self.nodes.keys().filter_map(|node| self.node_session(*node).map(|(id, boot)| (*node, id, boot)))
+    pub(crate) fn node_sessions(&self) -> impl Iterator<Item = NodeSession> {
+        self.nodes.keys().filter_map(|node| self.node_session(*node))
     }
 
-    /// The session of a node, and the boot that opened it.
-    pub(crate) fn node_session(&self, node: NodeId) -> Option<(SessionId, BootId)> {
-        let id = *self.nodes.get(&node)?;
-        match self.open.get(&id)?.kind {
-            SessionKind::Node { boot, .. } => Some((id, boot)),
+    /// The session of a node.
+    pub(crate) fn node_session(&self, node: NodeId) -> Option<NodeSession> {
+        let session = *self.nodes.get(&node)?;
+        match self.open.get(&session)?.kind {
+            SessionKind::Node { boot, .. } => Some(NodeSession { session, node, boot }),
             SessionKind::Client { .. } | SessionKind::Producer(_) => None,
         }
     }

@@ -78,9 +78,9 @@ pub(crate) struct Producers {
     /// Current sessions by the producer's previous session. Derived.
     by_previous_session: BTreeMap<SessionId, SessionId>,
     /// The last session of each expired producer. Only the highest ids are retained.
-    expired: BTreeSet<SessionId>,
+    pub(crate) expired: BTreeSet<SessionId>,
     /// Fenced sessions that are no longer the previous session of a producer. Only the highest ids are retained.
-    fenced: BTreeMap<SessionId, FencedSession>,
+    pub(crate) fenced: BTreeMap<SessionId, FencedSession>,
 }
 
 impl Producers {
@@ -151,24 +151,6 @@ impl Producers {
             || self.fenced.values().any(|other| *other == fenced)
     }
 
-    pub(crate) fn expired(&self) -> &BTreeSet<SessionId> {
-        &self.expired
-    }
-
-    /// Restores the expired sessions from their row.
-    pub(crate) fn load_expired(&mut self, expired: BTreeSet<SessionId>) {
-        self.expired = expired;
-    }
-
-    pub(crate) fn fenced(&self) -> &BTreeMap<SessionId, FencedSession> {
-        &self.fenced
-    }
-
-    /// Restores the fenced sessions from their row.
-    pub(crate) fn load_fenced(&mut self, fenced: BTreeMap<SessionId, FencedSession>) {
-        self.fenced = fenced;
-    }
-
     /// The refusal for an operation in session `id`, if that is a fenced or expired session of a producer.
     pub(crate) fn refusal(&self, id: SessionId) -> Option<OpError> {
         if let Some(newest) = self.by_previous_session(id) {
@@ -190,7 +172,7 @@ mod tests {
     fn only_the_newest_expired_sessions_are_remembered() {
         let mut producers = Producers::default();
         (1..=FORMER_SESSIONS_MAX as u64 + 5).for_each(|id| producers.record_expired(SessionId::new(id)));
-        assert_eq!(producers.expired().len(), FORMER_SESSIONS_MAX);
+        assert_eq!(producers.expired.len(), FORMER_SESSIONS_MAX);
         let reason = |id| producers.refusal(SessionId::new(id)).map(|refusal| refusal.reason());
         assert_eq!((reason(5), reason(6)), (None, Some(Reason::ProducerExpired)));
     }
@@ -201,7 +183,7 @@ mod tests {
         let fenced = FencedSession { first_session: SessionId::new(1), instance: None };
         (1..=FORMER_SESSIONS_MAX as u64 + 5)
             .for_each(|id| producers.record_fenced(SessionId::new(id), fenced));
-        assert_eq!(producers.fenced().len(), FORMER_SESSIONS_MAX);
+        assert_eq!(producers.fenced.len(), FORMER_SESSIONS_MAX);
         let reason = |id| producers.refusal(SessionId::new(id)).map(|refusal| refusal.reason());
         assert_eq!((reason(5), reason(6)), (None, Some(Reason::ProducerFenced)));
     }

@@ -1,9 +1,9 @@
 //! Invariants of a shard that must hold after every log entry. A violation is a bug. Tests and the simulator check
 //! all of them; a running node checks only that the message counters add up ([`super::ShardStats`]).
 
-use super::subscription::Run;
-use super::{BacklogLimitCounts, Block, Consumer, DeadLetters, Shard, Subscription, Topic};
+use super::{BacklogLimitCounts, Block, Consumer, DeadLetters, ReadyRun, Shard, Subscription, Topic};
 use crate::config::SubscriptionKind;
+use crate::message::counters::MessageCounters;
 use quorate_types::{ConsumerId, Millis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -29,7 +29,6 @@ impl Shard {
     /// limit, a closed shard is empty, and single-consumer subscriptions have one active consumer.
     ///
     /// A backlog is also reported while ticks are still evicting what exceeded the eviction budget of an entry.
-    #[must_use]
     pub fn violations(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
         // A restore loads the counters before the messages that they count.
@@ -60,7 +59,6 @@ impl Shard {
     }
 
     /// Checks all invariants at log time `now` by walking the whole state. Intended for tests and diagnostics.
-    #[must_use]
     pub fn check(&self, now: Millis) -> Vec<Violation> {
         if self.is_restoring() {
             return Vec::new();
@@ -70,7 +68,6 @@ impl Shard {
             let mut report =
                 |problem: &str| violations.push(Violation::in_subscription(subscription, problem));
             check_runs(subscription, &mut report);
-            check_indexes(subscription, &mut report);
             self.check_consumers(subscription, &mut report);
             self.check_backlog_bytes(subscription, &mut report);
             if let Some(topic) = subscription.missing_dead_letter_topic(&self.topic_names) {
@@ -82,16 +79,13 @@ impl Shard {
             }
         }
         for topic in self.topics.values() {
-            self.check_topic(topic, &mut |problem| {
-                violations.push(Violation::in_topic(&topic.name, problem))
-            });
+            let mut report = |problem: &str| violations.push(Violation::in_topic(&topic.name, problem));
+            self.check_topic(topic, &mut report);
         }
+        let misplaced = "is on the wrong shard, or forwards to a topic that is not on every shard";
         for (topic, problem) in [
             (self.missing_alternate(), "its alternate topic does not exist"),
-            (
-                self.find_misplaced_topic(),
-                "is on the wrong shard, or forwards to a topic that is not on every shard",
-            ),
+            (self.find_misplaced_topic(), misplaced),
             (self.find_invalid_forwarding(), "forwards messages in a loop or to a topic that does not exist"),
         ] {
             violations.extend(topic.map(|topic| Violation::in_topic(topic, problem)));
@@ -142,12 +136,8 @@ impl Shard {
     }
 
     fn check_backlog_bytes(&self, subscription: &Subscription, report: &mut impl FnMut(&str)) {
-        let tracks_bytes = subscription.tracks_bytes();
-        let bytes_of = |run: &Run| {
-            let topic = self.topics.get(&run.topic).filter(|_| tracks_bytes);
-            topic.map_or(0, |topic| topic.bytes_in_range(run.offset, run.count, u32::MAX))
-        };
-        let bytes: u64 = subscription.runs().map(|run| bytes_of(&run)).sum();
+        let counted = subscription.runs().filter(|_| subscription.tracks_bytes());
+        let bytes: u64 = counted.map(|run| self.message_bytes(run.topic, run.offset, run.count)).sum();
         let recorded = subscription.backlog_bytes;
         if bytes != recorded {
             report(&format!("{bytes} bytes are unsettled, but the subscription records {recorded}"));
@@ -156,9 +146,8 @@ impl Shard {
 
     fn check_topic(&self, topic: &Topic, report: &mut impl FnMut(&str)) {
         for (&offset, block) in &topic.blocks {
-            let timestamps = block.timestamps.as_ref();
-            if timestamps
-                .is_some_and(|t| !t.matches_block(block.count, block.timestamp) || block.newest_count > 0)
+            if let Some(timestamps) = &block.timestamps
+                && (!timestamps.matches_block(block.count, block.timestamp) || block.newest_count > 0)
             {
                 report(&format!("the timestamps of the block at offset {offset} do not match its messages"));
             }
@@ -223,19 +212,13 @@ impl Shard {
     /// Counts the unsettled messages and dead letters among `count` offsets from `first` on, once for each
     /// subscription.
     fn count_unsettled(&self, topic: &Topic, first: u64, count: u64) -> u64 {
+        let runs = self.subscriptions.values().flat_map(|s| {
+            let queued = s.runs_by_state().map(|(_, queued)| queued.messages());
+            queued.chain(s.dead_letters.runs().map(|(_, dead_run)| dead_run.run))
+        });
         let end = first + count;
-        let overlap = |offset: u64, count: u64| end.min(offset + count).saturating_sub(offset.max(first));
-        let in_subscription = |s: &Subscription| {
-            let ready = s.ready.values().filter(|r| r.topic == topic.id).map(|r| overlap(r.offset, r.count));
-            let leased =
-                s.leases.values().filter(|l| l.topic == topic.id).map(|l| overlap(l.offset, l.count));
-            let delayed = s.delayed.values().map(|d| d.run).filter(|r| r.topic == topic.id);
-            let delayed = delayed.map(|r| overlap(r.offset, r.count));
-            let dead = s.dead_letters.runs().map(|(_, d)| d.run).filter(|r| r.topic == topic.id);
-            let dead = dead.map(|r| overlap(r.offset, r.count));
-            ready.chain(leased).chain(delayed).chain(dead).sum::<u64>()
-        };
-        self.subscriptions.values().map(in_subscription).sum()
+        let overlap = |run: ReadyRun| end.min(run.offset + run.count).saturating_sub(run.offset.max(first));
+        runs.filter(|run| run.topic == topic.id).map(overlap).sum()
     }
 }
 
@@ -245,10 +228,8 @@ fn key_index_is_consistent(topic: &Topic) -> bool {
         topic.key_index.range(*first, first + u64::from(block.count)).count() as u64
             == u64::from(block.newest_count)
     };
-    let (key_count, bytes) = topic
-        .blocks
-        .values()
-        .fold((0, 0), |(n, bytes), block| (n + u64::from(block.newest_count), bytes + block.newest_bytes()));
+    let key_count: u64 = topic.blocks.values().map(|block| u64::from(block.newest_count)).sum();
+    let bytes: u64 = topic.blocks.values().map(Block::newest_bytes).sum();
     let settled = topic.blocks.iter().filter(|(_, block)| block.unsettled == 0 && block.newest_count == 0);
     topic.key_index.is_consistent()
         && topic.blocks.iter().all(count_matches)
@@ -257,48 +238,29 @@ fn key_index_is_consistent(topic: &Topic) -> bool {
         && topic.superseded.blocks().all(|first| topic.blocks.contains_key(&first))
 }
 
-/// Checks that the subscription's indexes equal those rebuilt from its runs, leases and dead letters.
-fn check_indexes(subscription: &Subscription, report: &mut impl FnMut(&str)) {
-    let Subscription { id, name, config, .. } = subscription;
-    let mut rebuilt = Subscription::new(*id, name.clone(), config.clone());
-    subscription.ready.iter().for_each(|(position, run)| rebuilt.insert_run(*position, *run));
-    subscription.leases.iter().for_each(|(position, lease)| rebuilt.insert_lease(*position, *lease));
-    subscription.delayed.iter().for_each(|(position, delayed)| rebuilt.insert_delayed(*position, *delayed));
-    rebuilt.dead_letters = DeadLetters::with_next_number(subscription.dead_letters.next_number);
-    subscription
-        .dead_letters
-        .runs()
-        .for_each(|(number, dead_run)| rebuilt.dead_letters.insert(number, *dead_run));
-    let derived = |s: &Subscription| {
-        let queue = (s.by_priority.clone(), s.backing_off.clone(), s.keys.clone());
-        let times = (s.expiry_times.clone(), s.lease_deadlines.clone(), s.delay_times.clone());
-        (queue, times, s.scheduled.clone(), s.dead_letters.clone())
-    };
-    if derived(subscription) != derived(&rebuilt) {
-        report("an index does not match its messages");
-    }
-}
-
-/// Checks that the runs add up to the counters, do not overlap, and end no later than the next position.
+/// Checks that the runs add up to the counters, do not overlap, and end no later than the next position, and that the
+/// indexes equal those rebuilt from the runs.
 fn check_runs(subscription: &Subscription, report: &mut impl FnMut(&str)) {
-    let ready: u64 = subscription.ready.values().map(|r| r.count).sum();
-    let leased: u64 = subscription.leases.values().map(|l| l.count).sum();
-    let delayed: u64 = subscription.delayed.values().map(|d| d.run.count).sum();
-    let counters = subscription.counters;
-    let dead: u64 = subscription.dead_letters.runs().map(|(_, dead_run)| dead_run.run.count).sum();
+    let Subscription { id, name, config, counters, dead_letters, .. } = subscription;
+    let mut rebuilt = Subscription::new(*id, name.clone(), config.clone());
+    subscription.runs_by_state().for_each(|(position, queued)| rebuilt.insert(position, queued));
+    rebuilt.dead_letters = DeadLetters::with_next_number(dead_letters.next_number);
+    dead_letters.runs().for_each(|(number, dead_run)| rebuilt.dead_letters.insert(number, *dead_run));
+    let MessageCounters { ready, leased, delayed, .. } = rebuilt.counters;
+    let dead: u64 = dead_letters.runs().map(|(_, dead_run)| dead_run.run.count).sum();
     if (ready, leased, delayed, dead) != (counters.ready, counters.leased, counters.delayed, counters.dead) {
         report(&format!(
             "found {ready} ready, {leased} leased, {delayed} delayed and {dead} dead-lettered messages, but the counters are {counters:?}"
         ));
     }
-    let runs = subscription.ready.iter().map(|(position, r)| (*position, r.count));
-    let leases = subscription.leases.iter().map(|(p, l)| (*p, l.count));
-    let delays = subscription.delayed.iter().map(|(p, d)| (*p, d.run.count));
-    let mut ranges: Vec<(u64, u64)> = runs.chain(leases).chain(delays).collect();
+    let mut ranges: Vec<_> = subscription.runs_by_state().map(|(p, run)| (p, run.messages().count)).collect();
     ranges.sort_unstable();
     let ends = ranges.iter().map(|(position, count)| position + count);
     let next = ranges.iter().map(|(position, _)| *position).skip(1).chain([subscription.next_position]);
     for (_, position) in ends.zip(next).filter(|(end, next)| end > next) {
         report(&format!("position {position} is in two runs, or was never routed"));
+    }
+    if subscription.indexes != rebuilt.indexes || *dead_letters != rebuilt.dead_letters {
+        report("an index does not match its messages");
     }
 }

@@ -25,16 +25,12 @@ pub(crate) struct Closing {
 
 impl Shard {
     /// Whether the shard refuses new topics and subscriptions because its namespace is being deleted.
-    #[must_use]
     pub fn is_closed(&self) -> bool {
         self.closing.is_closed
     }
 
     /// Refuses to create a topic or subscription if the shard is closed.
     pub(crate) fn check_open(&self, entity: Entity) -> Result<(), OpError> {
-        if self.closing.is_closed {
-            return Err(OpError::NamespaceClosed(entity));
-        }
-        Ok(())
+        if self.is_closed() { Err(OpError::NamespaceClosed(entity)) } else { Ok(()) }
     }
 }

@@ -42,15 +42,15 @@ pub(crate) struct Context<'a> {
     /// Indexes of log entries that lost a block, once for each block.
     pub(crate) entries_with_removed_blocks: Vec<u64>,
     /// Transitions that this entry may still make.
-    budget: u32,
+    budget: Budget,
     /// How many more times this entry may write to a dead-letter topic for a subscription that overflows again in the
     /// same entry.
-    overflow_budget: u32,
+    pub(crate) overflow_budget: Budget,
     /// Blocks that this entry may still evict from full backlogs: as much work as one operation may cause.
-    eviction_budget: u32,
+    pub(crate) eviction_budget: Budget,
     /// Runs that this entry may still visit to compute marks. When it runs out, a mark gets the oldest retained offset
     /// of each remaining topic.
-    mark_budget: u32,
+    pub(crate) mark_budget: Budget,
     /// Steps of work that the operations of this entry have taken ([`Limits::steps_max`]).
     steps: u64,
     /// The value of `steps` when the current operation began.
@@ -61,7 +61,8 @@ pub(crate) struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub(crate) fn new(id: LogId, now: Millis, limits: &'a Limits, dirty: &'a mut DirtyRows) -> Self {
-        let budget = limits.transitions_max.max(TRANSITIONS_MIN);
+        let budget = Budget(limits.transitions_max.max(TRANSITIONS_MIN));
+        let evictions = u64::from(limits.steps_max) / STEPS_PER_LEASE;
         Self {
             id,
             now,
@@ -78,9 +79,7 @@ impl<'a> Context<'a> {
             entries_with_removed_blocks: Vec::new(),
             budget,
             overflow_budget: budget,
-            eviction_budget: u32::try_from(u64::from(limits.steps_max) / STEPS_PER_LEASE)
-                .unwrap_or(u32::MAX)
-                .max(1),
+            eviction_budget: Budget(u32::try_from(evictions).unwrap_or(u32::MAX).max(1)),
             mark_budget: budget,
             steps: 0,
             steps_before: 0,
@@ -107,31 +106,16 @@ impl<'a> Context<'a> {
 
     /// The number of transitions that this entry may still make.
     pub(crate) fn budget(&self) -> u32 {
-        self.budget
+        self.budget.0
     }
 
     /// Uses one transition. Returns `false` if the budget is exhausted.
     pub(crate) fn spend(&mut self) -> bool {
-        try_decrement(&mut self.budget)
-    }
-
-    /// Uses one unit of the overflow dead-letter budget. Returns `false` if it is exhausted.
-    pub(crate) fn spend_overflow(&mut self) -> bool {
-        try_decrement(&mut self.overflow_budget)
-    }
-
-    /// Uses one unit of the eviction budget. Returns `false` if it is exhausted.
-    pub(crate) fn spend_eviction(&mut self) -> bool {
-        try_decrement(&mut self.eviction_budget)
-    }
-
-    /// Uses one unit of the budget for computing marks. Returns `false` if it is exhausted.
-    pub(crate) fn spend_mark_visit(&mut self) -> bool {
-        try_decrement(&mut self.mark_budget)
+        self.budget.spend()
     }
 
     pub(crate) fn spend_many(&mut self, transitions: u32) {
-        self.budget = self.budget.saturating_sub(transitions);
+        self.budget.0 = self.budget.0.saturating_sub(transitions);
     }
 
     /// Starts counting steps for a new operation. Returns `false` if earlier operations have used up the entry's steps.
@@ -186,11 +170,17 @@ impl<'a> Context<'a> {
     }
 }
 
-/// Decrements a budget. Returns `false` if it was already zero.
-fn try_decrement(remaining: &mut u32) -> bool {
-    let is_available = *remaining > 0;
-    *remaining = remaining.saturating_sub(1);
-    is_available
+/// The units of one kind of work that an entry may still do.
+#[derive(Clone, Copy)]
+pub(crate) struct Budget(u32);
+
+impl Budget {
+    /// Uses one unit. Returns `false` if the budget is exhausted.
+    pub(crate) fn spend(&mut self) -> bool {
+        let is_available = self.0 > 0;
+        self.0 = self.0.saturating_sub(1);
+        is_available
+    }
 }
 
 impl LeaseRun {

@@ -3,8 +3,9 @@
 //! or numbers.
 
 use super::timers::TimerTask;
-use super::{Binding, Block, Closing, Consumer, Shard, Subscription};
+use super::{Binding, Block, Closing, Consumer, QueuedRun, ReadyRun, Shard};
 use crate::codec::encode_row;
+use crate::op_error::refuse_if;
 use crate::rows::binding::BindingRow;
 use crate::rows::{
     self, LoadError, RowKey, dead_letters::NUMBERS_PER_PAGE, message_page::POSITIONS_PER_PAGE,
@@ -43,14 +44,13 @@ impl Shard {
             RowKey::Consumer(id) => self.consumers.get(&id).map(rows::consumer::encode),
             RowKey::Mark(id, number) => {
                 let mut marks = self.subscriptions.get(&id)?.marks.iter();
-                marks
-                    .find(|(_, mark)| mark.number == number)
-                    .map(|(name, mark)| rows::mark::encode(name, mark))
+                let (name, mark) = marks.find(|(_, mark)| mark.number == number)?;
+                Some(rows::mark::encode(name, mark))
             }
             RowKey::Restore => self.restoring.as_ref().map(encode_row),
-            RowKey::ShardStatus => Some(&self.closing)
-                .filter(|c| **c != Closing::default())
-                .map(|c| encode_row(&(c, self.place))),
+            RowKey::ShardStatus if self.closing != Closing::default() => {
+                Some(encode_row(&(self.closing, self.place)))
+            }
             _ => None,
         }
     }
@@ -75,13 +75,10 @@ impl Shard {
         }
         for subscription in self.subscriptions.values() {
             keys.insert(RowKey::Subscription(subscription.id));
-            let positions = subscription.ready.keys().chain(subscription.leases.keys());
-            let positions = positions.chain(subscription.delayed.keys());
-            keys.extend(positions.map(|p| subscription.page_key(*p)));
+            keys.extend(subscription.runs_by_state().map(|(position, _)| subscription.page_key(position)));
             keys.extend(subscription.marks.values().map(|mark| RowKey::Mark(subscription.id, mark.number)));
-            keys.extend(
-                subscription.dead_letters.runs().map(|(number, _)| subscription.dead_letter_page_key(number)),
-            );
+            let dead = subscription.dead_letters.runs();
+            keys.extend(dead.map(|(number, _)| subscription.dead_letter_page_key(number)));
         }
         keys.extend(self.consumers.values().map(Consumer::row_key));
         keys.extend((self.closing != Closing::default()).then_some(RowKey::ShardStatus));
@@ -93,6 +90,7 @@ impl Shard {
     /// subscription.
     pub(crate) fn load_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
         let invalid_row = |source| LoadError::value(key, source);
+        let dangling = || LoadError::dangling(key);
         match key {
             RowKey::Topic(id) => {
                 let topic = rows::topic::decode(id, bytes).map_err(invalid_row)?;
@@ -105,21 +103,16 @@ impl Shard {
             }
             RowKey::Binding(topic, subscription, number) => {
                 let BindingRow { selector, from } = rows::binding::decode(bytes).map_err(invalid_row)?;
-                let topic = self.topics.get_mut(&topic).ok_or_else(|| LoadError::dangling(key))?;
+                let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
                 topic.bind(subscription, selector, Binding { number, from });
             }
             RowKey::TopicBinding(from, to, number) => {
                 let filter = rows::decode(key, bytes)?;
                 let exists = |id| self.topics.get(&id).is_some_and(|topic| !topic.is_deleting());
-                if !exists(from) || !exists(to) {
-                    return Err(LoadError::dangling(key));
-                }
-                let topic = self.topics.get_mut(&from).ok_or_else(|| LoadError::dangling(key))?;
-                topic.bind_topic(to, filter, number);
+                refuse_if!(!exists(from) || !exists(to), dangling());
+                self.topics.get_mut(&from).ok_or_else(dangling)?.bind_topic(to, filter, number);
             }
-            RowKey::Block(..) | RowKey::Timestamps(..) | RowKey::Superseded(..) => {
-                self.load_block_row(key, bytes)?
-            }
+            RowKey::Block(topic, first) => self.load_block(key, (topic, first), rows::decode(key, bytes)?)?,
             RowKey::Subscription(id) => {
                 let subscription = rows::subscription::decode(id, bytes).map_err(invalid_row)?;
                 if !subscription.deleting {
@@ -127,62 +120,59 @@ impl Shard {
                 }
                 self.subscriptions.insert(id, subscription);
             }
-            RowKey::MessagePage(id, page) => self.load_message_page(key, id, page, bytes)?,
-            RowKey::DeadLetters(id, page) => self.load_dead_letters(key, (id, page), bytes)?,
+            RowKey::MessagePage(id, page) => self.load_message_page(id, page, bytes)?,
+            RowKey::DeadLetters(id, page) => self.load_dead_letters(id, page, bytes)?,
             RowKey::Consumer(id) => {
                 let consumer = rows::consumer::decode(id, bytes).map_err(invalid_row)?;
-                if !self.subscriptions.contains_key(&consumer.subscription) {
-                    return Err(LoadError::dangling(key));
-                }
+                refuse_if!(!self.subscriptions.contains_key(&consumer.subscription), dangling());
                 self.consumers.insert(id, consumer);
             }
             RowKey::Backfill(topic, subscription) => {
                 let backfill = rows::decode(key, bytes)?;
-                let topic = self.topics.get_mut(&topic).ok_or_else(|| LoadError::dangling(key))?;
-                if topic.is_deleting() || !topic.bindings.contains_key(&subscription) {
-                    return Err(LoadError::dangling(key));
-                }
+                let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
+                refuse_if!(topic.is_deleting() || !topic.bindings.contains_key(&subscription), dangling());
                 topic.backfills.insert(subscription, backfill);
             }
             RowKey::Mark(id, number) => {
                 let (name, mark) = rows::mark::decode(number, bytes).map_err(invalid_row)?;
                 let subscription = self.subscriptions.get_mut(&id).filter(|s| !s.deleting);
-                let marks = &mut subscription.ok_or_else(|| LoadError::dangling(key))?.marks;
-                if marks.insert(name, mark).is_some() {
-                    return Err(LoadError::contradiction(key));
-                }
+                let marks = &mut subscription.ok_or_else(dangling)?.marks;
+                refuse_if!(marks.insert(name, mark).is_some(), LoadError::contradiction(key));
             }
-            RowKey::KeyIndex(..) | RowKey::MessageIds(..) => self.load_index_page(key, bytes)?,
             RowKey::ShardStatus => (self.closing, self.place) = rows::decode(key, bytes)?,
             RowKey::Restore => self.restoring = Some(rows::decode(key, bytes)?),
-            _ => return Err(LoadError::Key(key.encode())),
+            _ => self.load_topic_detail(key, bytes)?,
         }
         Ok(())
     }
 
-    /// Loads a block, its timestamps, or the offset since which it has superseded messages.
-    fn load_block_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
+    /// Loads a row that adds to a topic's blocks or indexes: the timestamps of a block, the offset since which it has
+    /// superseded messages, or a page of keys or message IDs. Refuses all other rows.
+    fn load_topic_detail(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
         let invalid_row = |source| LoadError::value(key, source);
-        match key {
-            RowKey::Block(topic, first) => self.load_block(key, (topic, first), rows::decode(key, bytes)?),
+        let dangling = || LoadError::dangling(key);
+        let is_valid = match key {
             RowKey::Timestamps(topic, first) => {
                 let timestamps = rows::timestamps::decode(bytes).map_err(invalid_row)?;
-                let topic = self.topics.get_mut(&topic).ok_or_else(|| LoadError::dangling(key))?;
-                let block = topic.blocks.get_mut(&first).ok_or_else(|| LoadError::dangling(key))?;
-                if block.set_timestamps(timestamps) { Ok(()) } else { Err(LoadError::contradiction(key)) }
+                let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
+                topic.blocks.get_mut(&first).ok_or_else(dangling)?.set_timestamps(timestamps)
             }
             RowKey::Superseded(topic, first) => {
                 let since = rows::superseded::decode(bytes).map_err(invalid_row)?;
                 let topic = self.topics.get_mut(&topic).filter(|topic| topic.blocks.contains_key(&first));
-                let topic = topic.ok_or_else(|| LoadError::dangling(key))?;
-                if topic.superseded.insert(first, since) {
-                    Ok(())
-                } else {
-                    Err(LoadError::contradiction(key))
-                }
+                topic.ok_or_else(dangling)?.superseded.insert(first, since)
             }
-            _ => Ok(()),
-        }
+            RowKey::KeyIndex(topic, page) => {
+                let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
+                topic.load_key_index_page(page, rows::key_index::decode(bytes).map_err(invalid_row)?)
+            }
+            RowKey::MessageIds(topic, page) => {
+                let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
+                topic.message_ids.load(page, rows::message_ids::decode(bytes).map_err(invalid_row)?)
+            }
+            _ => return Err(LoadError::Key(key.encode())),
+        };
+        if is_valid { Ok(()) } else { Err(LoadError::contradiction(key)) }
     }
 
     /// Loads a block. A restore may supply the blocks of a topic in any order.
@@ -197,98 +187,45 @@ impl Shard {
             topic.blocks.range(..=first).next_back().map_or(0, |(first, b)| first + u64::from(b.count));
         let next_start = topic.blocks.range(first..).next().map_or(topic.next_offset, |(first, _)| *first);
         let end = first.checked_add(u64::from(block.count)).filter(|end| *end <= next_start);
-        let is_duplicate = topic.blocks.contains_key(&first);
-        if is_duplicate || first < previous_end || end.is_none() || block.bytes_before > topic.appended_bytes
-        {
-            return Err(LoadError::contradiction(key));
-        }
-        topic.bytes += u64::from(block.bytes);
-        topic.messages += u64::from(block.count);
-        if block.unsettled == 0 {
-            topic.settled_blocks.insert(first);
-        }
+        let overlaps = topic.blocks.contains_key(&first) || first < previous_end || end.is_none();
+        refuse_if!(overlaps || block.bytes_before > topic.appended_bytes, LoadError::contradiction(key));
         *self.blocks_per_entry.entry(block.index).or_default() += 1;
-        topic.blocks.insert(first, block);
+        topic.insert_block(first, block);
         Ok(())
     }
 
-    fn load_index_page(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
-        let invalid_row = |source| LoadError::value(key, source);
-        let (RowKey::KeyIndex(id, page) | RowKey::MessageIds(id, page)) = key else { return Ok(()) };
-        let topic = self.topics.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
-        let is_valid = match key {
-            RowKey::KeyIndex(..) => {
-                topic.load_key_index_page(page, rows::key_index::decode(bytes).map_err(invalid_row)?)
-            }
-            _ => topic.message_ids.load(page, rows::message_ids::decode(bytes).map_err(invalid_row)?),
-        };
-        if is_valid { Ok(()) } else { Err(LoadError::contradiction(key)) }
-    }
-
-    fn load_message_page(
-        &mut self,
-        key: RowKey,
-        id: SubscriptionId,
-        page: u64,
-        bytes: &[u8],
-    ) -> Result<(), LoadError> {
+    fn load_message_page(&mut self, id: SubscriptionId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
+        let key = RowKey::MessagePage(id, page);
         let page_start = page.checked_mul(POSITIONS_PER_PAGE).ok_or_else(|| LoadError::contradiction(key))?;
         let page = rows::message_page::decode(bytes).map_err(|source| LoadError::value(key, source))?;
         let subscription = self.subscriptions.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
-        let fits = |subscription: &Subscription, position: u64, offset: u64, count: u64| {
-            position.checked_add(count).is_some_and(|end| end <= subscription.next_position)
-                && offset.checked_add(count).is_some()
-                && count > 0
-        };
-        for (index_in_page, run) in page.ready {
+        let ready = page.ready.into_iter().map(|(index, run)| (index, QueuedRun::Ready(run)));
+        let leased = page.leases.into_iter().map(|(index, lease)| (index, QueuedRun::Leased(lease)));
+        let delayed = page.delayed.into_iter().map(|(index, run)| (index, QueuedRun::Delayed(run)));
+        for (index_in_page, queued) in ready.chain(leased).chain(delayed) {
             let position = page_start.saturating_add(u64::from(index_in_page));
-            let exists = subscription.ready.contains_key(&position);
-            if exists || !fits(subscription, position, run.offset, run.count) {
-                return Err(LoadError::contradiction(key));
-            }
-            subscription.counters.ready = subscription.counters.ready.saturating_add(run.count);
-            subscription.insert_run(position, run);
-        }
-        for (index_in_page, lease) in page.leases {
-            let position = page_start.saturating_add(u64::from(index_in_page));
-            let exists = subscription.leases.contains_key(&position);
-            if exists || !fits(subscription, position, lease.offset, lease.count) {
-                return Err(LoadError::contradiction(key));
-            }
-            subscription.counters.leased = subscription.counters.leased.saturating_add(lease.count);
-            subscription.insert_lease(position, lease);
-        }
-        for (index_in_page, delayed) in page.delayed {
-            let position = page_start.saturating_add(u64::from(index_in_page));
-            let exists = subscription.delayed.contains_key(&position);
-            if exists || !fits(subscription, position, delayed.run.offset, delayed.run.count) {
-                return Err(LoadError::contradiction(key));
-            }
-            subscription.counters.delayed = subscription.counters.delayed.saturating_add(delayed.run.count);
-            subscription.insert_delayed(position, delayed);
+            let exists = match queued {
+                QueuedRun::Ready(_) => subscription.ready.contains_key(&position),
+                QueuedRun::Leased(_) => subscription.leases.contains_key(&position),
+                QueuedRun::Delayed(_) => subscription.delayed.contains_key(&position),
+            };
+            let is_valid = !exists && fits(position, queued.messages(), subscription.next_position);
+            refuse_if!(!is_valid, LoadError::contradiction(key));
+            subscription.insert(position, queued);
         }
         Ok(())
     }
 
-    fn load_dead_letters(
-        &mut self,
-        key: RowKey,
-        (id, page): (SubscriptionId, u64),
-        bytes: &[u8],
-    ) -> Result<(), LoadError> {
+    fn load_dead_letters(&mut self, id: SubscriptionId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
+        let key = RowKey::DeadLetters(id, page);
         let page_start = page.checked_mul(NUMBERS_PER_PAGE).ok_or_else(|| LoadError::contradiction(key))?;
         let page = rows::dead_letters::decode(bytes).map_err(|source| LoadError::value(key, source))?;
         let subscription = self.subscriptions.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
         for (index_in_page, dead_run) in page {
             let (number, count) = (page_start.saturating_add(u64::from(index_in_page)), dead_run.run.count);
-            let is_free = subscription
-                .dead_letters
-                .next_in(number, number.saturating_add(count.saturating_sub(1)))
-                .is_none();
-            let end = number.checked_add(count).filter(|end| *end <= subscription.dead_letters.next_number);
-            if !is_free || end.is_none() || dead_run.run.offset.checked_add(count).is_none() || count == 0 {
-                return Err(LoadError::contradiction(key));
-            }
+            let is_valid = fits(number, dead_run.run, subscription.dead_letters.next_number)
+                && subscription.dead_letters.next_in(number, number + (count - 1)).is_none();
+            refuse_if!(!is_valid, LoadError::contradiction(key));
             subscription.counters.dead = subscription.counters.dead.saturating_add(count);
             subscription.dead_letters.insert(number, dead_run);
         }
@@ -298,25 +235,23 @@ impl Shard {
     /// Validates the loaded rows and rebuilds the derived state that depends on several kinds of rows. `is_open` tells
     /// whether a session is open.
     pub(crate) fn finish_loading(&mut self, is_open: impl Fn(SessionId) -> bool) -> Result<(), LoadError> {
-        if self.is_closed() && !(self.topics.is_empty() && self.subscriptions.is_empty()) {
-            return Err(LoadError::contradiction(RowKey::ShardStatus));
-        }
-        let incomplete = self.topics.values().find(|topic| !topic.message_ids.is_complete());
-        if let Some(topic) = incomplete {
+        let is_empty = self.topics.is_empty() && self.subscriptions.is_empty();
+        refuse_if!(self.is_closed() && !is_empty, LoadError::contradiction(RowKey::ShardStatus));
+        if let Some(topic) = self.topics.values().find(|topic| !topic.message_ids.is_complete()) {
             return Err(LoadError::contradiction(RowKey::Topic(topic.id)));
         }
         self.link_bindings()?;
-        self.check_forwarding_targets()?;
+        if let Some(topic) = self.missing_alternate().or_else(|| self.find_invalid_forwarding()) {
+            return Err(LoadError::contradiction(RowKey::Topic(topic)));
+        }
         for subscription in self.subscriptions.values_mut() {
             if !subscription.deleting {
                 self.backlog_limits.add(&subscription.config);
             }
-            if !subscription.counters.is_conserved() {
-                return Err(LoadError::contradiction(RowKey::Subscription(subscription.id)));
-            }
-            if subscription.missing_dead_letter_topic(&self.topic_names).is_some() {
-                return Err(LoadError::dangling(RowKey::Subscription(subscription.id)));
-            }
+            let key = RowKey::Subscription(subscription.id);
+            refuse_if!(!subscription.counters.is_conserved(), LoadError::contradiction(key));
+            let missing_topic = subscription.missing_dead_letter_topic(&self.topic_names);
+            refuse_if!(missing_topic.is_some(), LoadError::dangling(key));
             for (position, lease) in &subscription.leases {
                 match self.consumers.get_mut(&lease.consumer) {
                     Some(holder) if holder.subscription == subscription.id => {
@@ -328,16 +263,7 @@ impl Shard {
                 }
             }
         }
-        self.link_identities()?;
-        for consumer in self.consumers.values() {
-            if !is_open(consumer.id.session) {
-                self.ending_sessions.insert(consumer.id.session);
-                continue;
-            }
-            if let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) {
-                subscription.add_consumer(consumer);
-            }
-        }
+        self.link_consumers(is_open)?;
         self.compaction = self.rebuild_compaction_index();
         self.schedule_all();
         Ok(())
@@ -350,9 +276,8 @@ impl Shard {
                 return Err(LoadError::dangling(RowKey::Backfill(topic.id, id)));
             }
             for (id, filters) in &topic.bindings {
-                let subscription = self.subscriptions.get_mut(id);
-                let subscription =
-                    subscription.ok_or_else(|| LoadError::dangling(RowKey::Topic(topic.id)))?;
+                let dangling = || LoadError::dangling(RowKey::Topic(topic.id));
+                let subscription = self.subscriptions.get_mut(id).ok_or_else(dangling)?;
                 subscription.topics.insert(topic.id);
                 subscription.binding_count += u32::try_from(filters.len()).unwrap_or(u32::MAX);
             }
@@ -360,19 +285,18 @@ impl Shard {
         Ok(())
     }
 
-    /// Checks that no topic forwards in a loop or to a topic that does not exist.
-    fn check_forwarding_targets(&self) -> Result<(), LoadError> {
-        let invalid_topic = self.missing_alternate().or_else(|| self.find_invalid_forwarding());
-        invalid_topic.map_or(Ok(()), |topic| Err(LoadError::contradiction(RowKey::Topic(topic))))
-    }
-
-    /// Rebuilds each subscription's index of consumers by identity token.
-    fn link_identities(&mut self) -> Result<(), LoadError> {
+    /// Records the consumers and their identity tokens in their subscriptions, and finds the ended sessions.
+    fn link_consumers(&mut self, is_open: impl Fn(SessionId) -> bool) -> Result<(), LoadError> {
         for consumer in self.consumers.values() {
-            let subscription = self.subscriptions.get_mut(&consumer.subscription);
-            let (Some(subscription), Some(identity)) = (subscription, consumer.identity) else { continue };
-            if subscription.identities.insert(identity.token, consumer.id).is_some() {
-                return Err(LoadError::contradiction(consumer.row_key()));
+            // `load_row` has checked that the subscription exists.
+            let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) else { continue };
+            let previous =
+                consumer.identity.and_then(|i| subscription.identities.insert(i.token, consumer.id));
+            refuse_if!(previous.is_some(), LoadError::contradiction(consumer.row_key()));
+            if is_open(consumer.id.session) {
+                subscription.add_consumer(consumer);
+            } else {
+                self.ending_sessions.insert(consumer.id.session);
             }
         }
         Ok(())
@@ -389,4 +313,10 @@ impl Shard {
             self.topics.values().flat_map(|t| t.backfills.keys().map(|s| TimerTask::Backfill(t.id, *s)));
         backfills.collect::<Vec<_>>().into_iter().for_each(|task| self.schedule(task));
     }
+}
+
+/// Whether a loaded run that starts at the position or number `first` is not empty and ends no later than `next`.
+fn fits(first: u64, run: ReadyRun, next: u64) -> bool {
+    let end = first.checked_add(run.count);
+    run.count > 0 && end.is_some_and(|end| end <= next) && run.offset.checked_add(run.count).is_some()
 }

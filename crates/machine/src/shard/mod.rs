@@ -19,6 +19,7 @@ mod load;
 mod placement;
 mod query;
 mod routing;
+mod sets;
 mod subscription;
 mod timers;
 mod topic;
@@ -33,7 +34,7 @@ pub use compaction::merge_blocks::SmallBlocks;
 pub use compaction::sparse::SparseSearch;
 pub(crate) use context::Context;
 pub(crate) use delivery::consumer::{Consumer, Holding};
-pub(crate) use delivery::requeue::{LeaseEndReason, to_ready_run};
+pub(crate) use delivery::requeue::LeaseEndReason;
 pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState};
 pub use query::stats::{ShardStats, SubscriptionStats, TopicStats};
 pub use query::trace::TraceRoute;
@@ -47,13 +48,14 @@ pub(crate) use routing::backfill::Backfill;
 pub use routing::backfill::Scan;
 pub(crate) use routing::range_set::{MessageRange, NumberedRuns, difference, union};
 pub(crate) use routing::{Route, Routing, STEPS_PER_LEASE, STEPS_PER_ROUTE, TopicRouting};
+pub(crate) use subscription::Subscription;
 pub(crate) use subscription::backlog::{BacklogLimitCounts, byte_share};
 pub use subscription::dead_letter_store::DeadLettersView;
 pub(crate) use subscription::dead_letter_store::{DeadLetters, DeadRun};
-pub(crate) use subscription::delayed::DelayedRun;
 pub(crate) use subscription::finish::RemovedRun;
 pub(crate) use subscription::mark::Mark;
-pub(crate) use subscription::{Lease, LeasePart, ReadyRun, Subscription};
+pub(crate) use subscription::queue::LeasePart;
+pub(crate) use subscription::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 pub(crate) use topic::message_ids::{MessageIdRecord, MessageIds};
 #[cfg(test)]
 pub(crate) use topic::origin::Origin;
@@ -65,6 +67,7 @@ use crate::op::applied::Effect;
 use crate::timer_queue::TimerQueue;
 use quorate_types::{ConsumerId, SessionId, ShardPlace, SubscriptionId, SubscriptionName, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use timers::TimerTask;
 use topic::names::TopicNames;
 
@@ -117,6 +120,21 @@ impl Shard {
         self.subscription_names.get(name).copied().ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))
     }
 
+    /// The topic with this name, unless it does not exist or was deleted.
+    pub(crate) fn find_topic(&self, name: &str) -> Option<&Topic> {
+        self.topics.get(&self.topic_names.get(name)?)
+    }
+
+    /// The topics that are not deleted.
+    fn live_topics(&self) -> impl Iterator<Item = &Topic> {
+        self.topics.values().filter(|topic| !topic.is_deleting())
+    }
+
+    /// Bytes of the `count` messages of a topic starting at `offset`.
+    fn message_bytes(&self, topic: TopicId, offset: u64, count: u64) -> u64 {
+        self.topics.get(&topic).map_or(0, |topic| topic.bytes_in_range(offset, count, u32::MAX))
+    }
+
     pub(crate) fn is_deleting(&self, topic: TopicId) -> bool {
         self.deleting_topics.contains(&topic)
     }
@@ -124,17 +142,16 @@ impl Shard {
     /// Starts removing a deleted topic's messages from all subscriptions. Ticks finish the work that exceeds the
     /// entry's budget.
     pub(crate) fn start_topic_deletion(&mut self, id: TopicId, ctx: &mut Context<'_>) {
-        if let Some(topic) = self.topics.get_mut(&id) {
-            topic.sweep = Some(SweepCursor::BEGIN);
-            topic.message_ids.invalidate_all();
-            let backfilling: Vec<SubscriptionId> = topic.backfills.keys().copied().collect();
-            self.deleting_topics.insert(id);
-            ctx.touch_topic(id);
-            backfilling.into_iter().for_each(|subscription| self.end_backfill((id, subscription), ctx));
-            self.run_task(TimerTask::Sweep(id), ctx);
-            self.run_task(TimerTask::ExpireMessageIds(id), ctx);
-            self.run_task(TimerTask::ExpireKeys(id), ctx);
-        }
+        let Some(topic) = self.topics.get_mut(&id) else { return };
+        topic.sweep = Some(SweepCursor::BEGIN);
+        topic.message_ids.invalidate_all();
+        let backfilling: Vec<SubscriptionId> = topic.backfills.keys().copied().collect();
+        self.deleting_topics.insert(id);
+        ctx.touch_topic(id);
+        backfilling.into_iter().for_each(|subscription| self.end_backfill((id, subscription), ctx));
+        self.run_task(TimerTask::Sweep(id), ctx);
+        self.run_task(TimerTask::ExpireMessageIds(id), ctx);
+        self.run_task(TimerTask::ExpireKeys(id), ctx);
     }
 
     /// Starts dropping the messages of a purged or deleted subscription. Ticks finish the work that exceeds the entry's
@@ -152,10 +169,7 @@ impl Shard {
         refusal: &OpError,
         ctx: &mut Context<'_>,
     ) {
-        for (id, consumer) in self.consumers.range(ConsumerId { session, number: 0 }..) {
-            if id.session != session {
-                break;
-            }
+        for (id, consumer) in self.consumers.range(consumer_ids(session)) {
             if let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) {
                 subscription.remove_consumer(consumer);
                 // Another consumer may now be granted the ready messages.
@@ -175,14 +189,9 @@ impl Shard {
     /// their rows must not outlive the subscription's row.
     pub(crate) fn remove_closed_consumers(&mut self, subscription: SubscriptionId, ctx: &mut Context<'_>) {
         for session in self.ending_sessions.clone() {
-            let range = ConsumerId { session, number: 0 }..=ConsumerId { session, number: u64::MAX };
-            let consumers = self.consumers.range(range);
-            let closed = consumers.filter(|(_, c)| c.subscription == subscription).map(|(id, _)| *id);
-            for id in closed.collect::<Vec<_>>() {
-                if let Some(consumer) = self.consumers.remove(&id) {
-                    ctx.touch(consumer.row_key());
-                }
-            }
+            let closed =
+                self.consumers.extract_if(consumer_ids(session), |_, c| c.subscription == subscription);
+            closed.for_each(|(_, consumer)| ctx.touch(consumer.row_key()));
             self.forget_session_if_empty(session);
         }
     }
@@ -190,8 +199,8 @@ impl Shard {
     /// Removes a session from `ending_sessions` once it has no consumers. A replica that loads a snapshot derives that
     /// set from the consumers, and all replicas must agree.
     pub(crate) fn forget_session_if_empty(&mut self, session: SessionId) {
-        let range = ConsumerId { session, number: 0 }..=ConsumerId { session, number: u64::MAX };
-        if self.consumers.range(range).next().is_none() && self.ending_sessions.remove(&session) {
+        let is_empty = self.consumers.range(consumer_ids(session)).next().is_none();
+        if is_empty && self.ending_sessions.remove(&session) {
             self.schedule(TimerTask::RequeueSessionLeases(session));
         }
     }
@@ -247,4 +256,9 @@ impl Shard {
     pub(crate) fn live_blocks(&self) -> Vec<u64> {
         self.blocks_per_entry.keys().copied().collect()
     }
+}
+
+/// The IDs that the consumers of a session can have.
+fn consumer_ids(session: SessionId) -> RangeInclusive<ConsumerId> {
+    ConsumerId { session, number: 0 }..=ConsumerId { session, number: u64::MAX }
 }

@@ -13,30 +13,24 @@ use quorate_types::{ShardPlace, SubscriptionName, TopicId, TopicName};
 
 impl Shard {
     /// This shard's number and the number of shards in its namespace.
-    #[must_use]
     pub fn place(&self) -> ShardPlace {
         self.place
     }
 
     /// Whether a topic is spread by key over all shards of the namespace. `None` if the topic does not exist on this
     /// shard.
-    #[must_use]
     pub fn is_spread(&self, name: &TopicName) -> Option<bool> {
-        let topic = self.topics.get(&self.topic_names.get(name.as_str())?)?;
-        Some(topic.config.spread_by_key)
+        Some(self.find_topic(name.as_str())?.config.spread_by_key)
     }
 
     /// Sets the shard's number and the shard count. They never change, so a refusal indicates a mistake by the caller.
     pub(crate) fn set_place(&mut self, place: ShardPlace) -> Result<(), OpError> {
         let old_place = std::mem::replace(&mut self.place, place);
-        match self.find_misplaced_topic().and_then(|id| self.topics.get(&id)) {
-            None => Ok(()),
-            Some(topic) => {
-                let topic = topic.name.clone();
-                self.place = old_place;
-                Err(WrongShard::ExistingTopic { topic, shard: place.shard }.into())
-            }
-        }
+        let Some(topic) = self.find_misplaced_topic().and_then(|id| self.topic_name(id)).cloned() else {
+            return Ok(());
+        };
+        self.place = old_place;
+        Err(WrongShard::ExistingTopic { topic, shard: place.shard }.into())
     }
 
     /// Checks that a new topic belongs on this shard.
@@ -54,22 +48,15 @@ impl Shard {
         if !shards.is_sharded() {
             return Ok(());
         }
-        let topic = self.topic_names.get(publish.topic).and_then(|id| self.topics.get(&id));
-        let Some(topic) = topic else {
+        let Some(topic) = self.find_topic(publish.topic) else {
             let is_home = self.place.is_home_of(publish.topic);
             return if is_home { Ok(()) } else { Err(self.wrong_shard(publish.topic)) };
         };
         let keys = publish.runs.into_iter().map(|run| run.options.key).filter(|key| key.is_some());
         let keys = keys.filter(|_| topic.config.spread_by_key);
-        match keys.map(|key| shards.shard_for_hash(key.low())).find(|shard| *shard != this_shard) {
-            None => Ok(()),
-            Some(shard) => Err(WrongShard::Key {
-                topic: topic.name.clone(),
-                shard: this_shard,
-                home: shard,
-                shards: shards.count(),
-            }),
-        }
+        let mut homes = keys.map(|key| shards.shard_for_hash(key.low()));
+        let Some(home) = homes.find(|home| *home != this_shard) else { return Ok(()) };
+        Err(WrongShard::Key { topic: topic.name.clone(), shard: this_shard, home, shards: shards.count() })
     }
 
     /// Checks that the topic `to` exists on every shard on which the existing or new topic `from` does.
@@ -78,13 +65,7 @@ impl Shard {
         (from, config): (&TopicName, &TopicConfig),
         to: TopicId,
     ) -> Result<(), OpError> {
-        let is_single_shard = |to: &&Topic| config.spread_by_key && !to.config.spread_by_key;
-        match self.topics.get(&to).filter(is_single_shard).filter(|_| self.place.shards.is_sharded()) {
-            None => Ok(()),
-            Some(to) => {
-                Err(OpError::TargetNotSpread { from: Entity::Topic(from.clone()), to: to.name.clone() })
-            }
-        }
+        if config.spread_by_key { self.check_on_every_shard(to, Entity::Topic(from.clone())) } else { Ok(()) }
     }
 
     /// Looks up an alternate, forwarding or dead-letter target on this shard. `from` is the sender, for the error.
@@ -101,13 +82,14 @@ impl Shard {
         topic: TopicId,
         subscription: &SubscriptionName,
     ) -> Result<(), OpError> {
-        let is_single_shard = |topic: &&Topic| self.place.shards.is_sharded() && !topic.config.spread_by_key;
-        match self.topics.get(&topic).filter(is_single_shard) {
+        self.check_on_every_shard(topic, Entity::Subscription(subscription.clone()))
+    }
+
+    /// Checks that a topic to which `from` sends messages exists on every shard.
+    fn check_on_every_shard(&self, to: TopicId, from: Entity) -> Result<(), OpError> {
+        match self.topics.get(&to).filter(|to| self.place.shards.is_sharded() && !to.config.spread_by_key) {
             None => Ok(()),
-            Some(topic) => Err(OpError::TargetNotSpread {
-                from: Entity::Subscription(subscription.clone()),
-                to: topic.name.clone(),
-            }),
+            Some(to) => Err(OpError::TargetNotSpread { from, to: to.name.clone() }),
         }
     }
 
@@ -130,7 +112,6 @@ impl Shard {
         if !self.place.shards.is_sharded() {
             return None;
         }
-        let mut topics = self.topics.values().filter(|topic| !topic.is_deleting());
         let is_misplaced = |topic: &&Topic| {
             let is_single_shard =
                 |id: TopicId| self.topics.get(&id).is_some_and(|to| !to.config.spread_by_key);
@@ -138,6 +119,6 @@ impl Shard {
             let is_home = is_spread || self.place.is_home_of(topic.name.as_str());
             !is_home || (is_spread && self.next_topics(topic).any(is_single_shard))
         };
-        topics.find(is_misplaced).map(|topic| topic.id)
+        self.live_topics().find(is_misplaced).map(|topic| topic.id)
     }
 }

@@ -5,13 +5,13 @@
 //! messages in ten thousand blocks costs about ten thousand transitions, not ten million.
 
 use super::delivery::requeue::LeaseEndReason;
-use super::subscription::Run;
+use super::sets::set_member;
 use super::topic::SweepCursor;
-use super::{Context, RemovedRun, Shard, Subscription, Topic};
+use super::{Context, QueuedRun, ReadyRun, RemovedRun, Shard, Subscription, Topic, consumer_ids};
 use crate::message::finished::Outcome;
 use crate::rows::RowKey;
 use quorate_types::simulation;
-use quorate_types::{ConsumerId, Millis, SessionId, SubscriptionId, TopicId};
+use quorate_types::{Millis, SessionId, SubscriptionId, TopicId};
 use std::collections::BTreeSet;
 
 /// A task in the shard's timer queue. A task with unfinished work is scheduled for time 0.
@@ -100,19 +100,16 @@ impl Shard {
             TimerTask::Sweep(id) => {
                 topic(id).filter(|t| t.sweep.is_some_and(|sweep| sweep != SweepCursor::END)).and(IMMEDIATELY)
             }
-            TimerTask::Retention(id) => topic(id).and_then(|t| t.next_prune_time()),
-            TimerTask::ExpireKeys(id) => topic(id).and_then(|t| t.next_key_expiry()),
+            TimerTask::Retention(id) => {
+                topic(id).and_then(|t| t.next_prunable(t.lowest_backfill_cursor())).map(|(_, at)| at)
+            }
+            TimerTask::ExpireKeys(id) => topic(id).and_then(Topic::next_expiring_key).map(|(_, at)| at),
             TimerTask::ExpireMessageIds(id) => {
                 topic(id).and_then(|t| t.message_ids.next_expiry(t.config.message_id_window))
             }
             TimerTask::Backfill(topic, subscription) => {
-                let pair = (topic, subscription);
-                let (needs_tick, needs_scan) = self.pending_backfill_work(pair);
-                if needs_scan {
-                    self.pending_scans.insert(pair);
-                } else {
-                    self.pending_scans.remove(&pair);
-                }
+                let (needs_tick, needs_scan) = self.pending_backfill_work((topic, subscription));
+                set_member(&mut self.pending_scans, (topic, subscription), needs_scan);
                 IMMEDIATELY.filter(|_| needs_tick)
             }
         };
@@ -130,18 +127,11 @@ impl Shard {
         self.schedule(TimerTask::Retention(id));
         self.schedule(TimerTask::ExpireMessageIds(id));
         self.schedule(TimerTask::ExpireKeys(id));
-        if self.topics.get(&id).is_some_and(Topic::is_compacted) {
-            self.compacted_topics.insert(id);
-        } else {
-            self.compacted_topics.remove(&id);
-        }
+        set_member(&mut self.compacted_topics, id, self.topics.get(&id).is_some_and(Topic::is_compacted));
     }
 
     fn requeue_session_leases(&mut self, session: SessionId, ctx: &mut Context<'_>) {
-        while let Some((&id, consumer)) = self.consumers.range(ConsumerId { session, number: 0 }..).next() {
-            if id.session != session {
-                break;
-            }
+        while let Some((&id, consumer)) = self.consumers.range(consumer_ids(session)).next() {
             if !ctx.spend() {
                 return;
             }
@@ -155,11 +145,10 @@ impl Shard {
     }
 
     fn expire_leases(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
-        while let Some(subscription) = self.subscriptions.get(&id) {
-            let Some(position) = first_due(&subscription.lease_deadlines, ctx.now) else { return };
-            if !ctx.spend() {
-                return;
-            }
+        while let Some(subscription) = self.subscriptions.get(&id)
+            && let Some(position) = first_due(&subscription.indexes.lease_deadlines, ctx.now)
+            && ctx.spend()
+        {
             simulation::reached("lease timed out");
             self.end_lease(id, position, LeaseEndReason::TimedOut, ctx);
         }
@@ -168,40 +157,30 @@ impl Shard {
     /// Drops ready and delayed messages below the purge position, and after a seek the leased ones too. Drops all
     /// messages of a deleted subscription, and then removes it.
     fn continue_purge(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
-        while let Some(subscription) = self.subscriptions.get_mut(&id) {
-            let purge_end = if subscription.deleting { u64::MAX } else { subscription.purge_below };
-            let ready = subscription.ready.first_key_value().filter(|(p, _)| **p < purge_end);
-            if let Some((&position, run)) = ready {
-                let count = run.count.min(purge_end - position);
-                if !self.purge_ready(id, position, count, ctx) {
-                    return;
-                }
-                continue;
-            }
+        let mut may_continue = true;
+        while may_continue && let Some(subscription) = self.subscriptions.get_mut(&id) {
+            let purge_end = subscription.purge_end(false);
+            let ready = subscription.ready.keys().next().copied().filter(|p| *p < purge_end);
             let delayed = subscription.delayed.keys().next().copied().filter(|p| *p < purge_end);
             let takes_leases = subscription.deleting || subscription.leases_revoked;
             let leased = subscription.leases.keys().next().copied().filter(|_| takes_leases);
-            if let Some(position) = delayed.or(leased) {
-                if !self.purge_lease_or_delayed(id, position, ctx) {
-                    return;
-                }
-                continue;
-            }
-            let dead = subscription.dead_letters.next_in(0, u64::MAX).filter(|_| subscription.deleting);
-            if let Some((number, dead_run)) = dead {
+            may_continue = if let Some(position) = ready {
+                self.purge_ready(id, position, purge_end - position, ctx)
+            } else if let Some(position) = delayed.or(leased) {
+                self.purge_lease_or_delayed(id, position, ctx)
+            } else if subscription.deleting
+                && let Some((number, dead_run)) = subscription.dead_letters.next_in(0, u64::MAX)
+            {
                 let count = dead_run.run.count;
-                if self.drop_dead_letters(id, (number, count), |_| Outcome::Purged, ctx) < count {
-                    return;
+                self.drop_dead_letters(id, (number, count), |_| Outcome::Purged, ctx) == count
+            } else {
+                (subscription.purge_below, subscription.leases_revoked) = (0, false);
+                ctx.touch_subscription(id);
+                if subscription.deleting {
+                    self.subscriptions.remove(&id);
                 }
-                continue;
-            }
-            (subscription.purge_below, subscription.leases_revoked) = (0, false);
-            ctx.touch_subscription(id);
-            if subscription.deleting {
-                self.subscriptions.remove(&id);
                 return;
-            }
-            return;
+            };
         }
     }
 
@@ -217,7 +196,7 @@ impl Shard {
             if !ctx.spend() {
                 return;
             }
-            let next = match state.next_run_start(position) {
+            let next = match state.next_run(position) {
                 None => {
                     if !self.sweep_dead_letters(subscription, id, ctx) {
                         return;
@@ -226,11 +205,13 @@ impl Shard {
                     let next = SubscriptionId::new(subscription.get().saturating_add(1));
                     SweepCursor { subscription: next, position: 0 }
                 }
-                Some(begin) => {
-                    let Some(Run { topic, count, .. }) = state.run_at(begin) else { return };
-                    let may_advance = topic != id
-                        || self.purge_ready(subscription, begin, count, ctx)
-                        || self.purge_lease_or_delayed(subscription, begin, ctx);
+                Some((begin, queued)) => {
+                    let ReadyRun { topic, count, .. } = queued.messages();
+                    let may_advance = match queued {
+                        _ if topic != id => true,
+                        QueuedRun::Ready(_) => self.purge_ready(subscription, begin, count, ctx),
+                        _ => self.purge_lease_or_delayed(subscription, begin, ctx),
+                    };
                     if !may_advance {
                         return;
                     }
@@ -262,7 +243,7 @@ impl Shard {
         self.end_backfill((topic, subscription), ctx);
     }
 
-    /// Purges the first `count` messages of the ready run at `position`, within the entry's budget. Returns `false` if
+    /// Purges up to `count` messages of the ready run at `position`, within the entry's budget. Returns `false` if
     /// some remain, or if no ready run starts at `position`.
     pub(super) fn purge_ready(
         &mut self,
@@ -280,7 +261,7 @@ impl Shard {
         if let Some(subscription) = self.subscriptions.get_mut(&id)
             && purged > 0
         {
-            subscription.take_ready(position, purged, ctx);
+            subscription.take_from_run(position, (0, purged), ctx);
         }
         ctx.touch_subscription(id);
         purged == count
@@ -291,15 +272,7 @@ impl Shard {
         if !ctx.spend() {
             return false;
         }
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
-        let lease = subscription.remove_lease(position, ctx);
-        let delayed = subscription.remove_delayed(position, ctx).map(|delayed| delayed.run);
-        let delayed_run = delayed.as_ref().map(RemovedRun::from);
-        let Some(removed) = lease.as_ref().map(RemovedRun::from).or(delayed_run) else { return false };
-        ctx.touch_subscription(id);
-        if let Some(lease) = lease {
-            self.restore_credit((id, lease.consumer), Some(position), None, lease.count);
-        }
+        let Some(removed) = self.take_first((id, position), u64::MAX, ctx) else { return false };
         self.finish_messages(id, removed, Outcome::Purged, ctx);
         true
     }

@@ -4,59 +4,56 @@ use super::System;
 use super::users::{AccessChange, RoleRecord, UserRecord};
 use crate::op::applied::Reply;
 use crate::shard::Context;
-use quorate_types::{RoleName, UserName};
 use std::collections::BTreeMap;
 
-/// Users and roles, by name, with the numbers of their rows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Access {
-    pub(crate) users: BTreeMap<UserName, UserRecord>,
-    pub(crate) roles: BTreeMap<RoleName, RoleRecord>,
-    pub(crate) user_rows: RowNumbers<UserName>,
-    pub(crate) role_rows: RowNumbers<RoleName>,
-}
-
-/// Maps names to row numbers and back, because row keys are numeric.
+/// Records by name. Each also has a row number, because row keys are numeric.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct RowNumbers<N> {
-    by_name: BTreeMap<N, u64>,
+pub(crate) struct NamedRows<N, R> {
+    by_name: BTreeMap<N, (u64, R)>,
     by_number: BTreeMap<u64, N>,
 }
 
-impl<N> Default for RowNumbers<N> {
+impl<N, R> Default for NamedRows<N, R> {
     fn default() -> Self {
         Self { by_name: BTreeMap::new(), by_number: BTreeMap::new() }
     }
 }
 
-impl<N: Ord + Clone> RowNumbers<N> {
-    /// Returns the row number of a name. A new name is assigned the highest number plus one.
-    pub(crate) fn get_or_assign(&mut self, name: &N) -> u64 {
-        if let Some(number) = self.by_name.get(name) {
-            return *number;
-        }
-        let number = self.by_number.last_key_value().map_or(1, |(last, _)| last + 1);
-        self.insert(number, name.clone());
+impl<N: Ord + Clone, R> NamedRows<N, R> {
+    /// Inserts or replaces a record, and returns its row number. A new name is assigned the highest number plus one.
+    pub(crate) fn put(&mut self, name: N, record: R) -> u64 {
+        let next_number = || self.by_number.last_key_value().map_or(1, |(last, _)| last + 1);
+        let number = self.by_name.get(&name).map_or_else(next_number, |(number, _)| *number);
+        self.insert(number, name, record);
         number
     }
 
-    pub(crate) fn insert(&mut self, number: u64, name: N) {
-        self.by_name.insert(name.clone(), number);
+    pub(super) fn insert(&mut self, number: u64, name: N, record: R) {
+        self.by_name.insert(name.clone(), (number, record));
         self.by_number.insert(number, name);
     }
 
-    /// Removes a name and returns its row number.
+    /// Removes a record and returns its row number.
     pub(crate) fn remove(&mut self, name: &N) -> Option<u64> {
-        let number = self.by_name.remove(name)?;
+        let (number, _) = self.by_name.remove(name)?;
         self.by_number.remove(&number);
         Some(number)
     }
 
-    pub(crate) fn name(&self, number: u64) -> Option<&N> {
-        self.by_number.get(&number)
+    pub(crate) fn get(&self, name: &N) -> Option<&R> {
+        self.by_name.get(name).map(|(_, record)| record)
     }
 
-    pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
+    /// All records, ordered by name.
+    pub(crate) fn records(&self) -> impl ExactSizeIterator<Item = &R> {
+        self.by_name.values().map(|(_, record)| record)
+    }
+
+    pub(super) fn row(&self, number: u64) -> Option<&R> {
+        self.get(self.by_number.get(&number)?)
+    }
+
+    pub(super) fn numbers(&self) -> impl Iterator<Item = u64> {
         self.by_number.keys().copied()
     }
 }
@@ -73,20 +70,17 @@ impl System {
     }
 
     /// All users, ordered by name.
-    #[must_use]
     pub fn users(&self) -> Vec<UserRecord> {
-        self.access.users.values().cloned().collect()
+        self.users.records().cloned().collect()
     }
 
     /// All roles except the built-in `admin`, ordered by name.
-    #[must_use]
     pub fn roles(&self) -> Vec<RoleRecord> {
-        self.access.roles.values().cloned().collect()
+        self.roles.records().cloned().collect()
     }
 
     /// Whether any user exists.
-    #[must_use]
     pub fn has_users(&self) -> bool {
-        !self.access.users.is_empty()
+        self.users.records().next().is_some()
     }
 }

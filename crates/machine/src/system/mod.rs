@@ -16,7 +16,10 @@ use crate::op::NodeRecord;
 use crate::op::applied::Effect;
 use crate::rows::{self, LoadError, RowKey};
 use crate::shard::Context;
-use quorate_types::{GroupId, Incarnation, Millis, NamespaceId, NamespaceName, NodeId, Voter};
+use access::NamedRows;
+use quorate_types::{
+    GroupId, Incarnation, Millis, NamespaceId, NamespaceName, NodeId, RoleName, UserName, Voter,
+};
 use quota::{Quota, QuotaTarget};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,39 +88,34 @@ pub struct System {
     pub(crate) drain: Option<Drain>,
     pub(crate) last_namespace: u64,
     pub(crate) last_group: u64,
-    /// Boxed, because the state machine of a shard has no users or roles.
-    pub(crate) access: Box<access::Access>,
+    pub(crate) users: NamedRows<UserName, UserRecord>,
+    pub(crate) roles: NamedRows<RoleName, RoleRecord>,
     /// Quotas by row number.
     pub(crate) quotas: BTreeMap<u64, (QuotaTarget, Quota)>,
 }
 
 impl System {
     /// The cluster's nodes, ordered by ID.
-    #[must_use]
     pub fn nodes(&self) -> Vec<NodeRecord> {
         self.nodes.values().cloned().collect()
     }
 
     /// Looks up a namespace by name.
-    #[must_use]
     pub fn namespace(&self, name: &NamespaceName) -> Option<NamespaceView> {
         self.names.get(name).and_then(|id| self.namespaces.get(id)).cloned()
     }
 
     /// Whether a namespace is closed because it is being restored.
-    #[must_use]
     pub fn is_restoring(&self, id: NamespaceId) -> bool {
         self.restoring.contains_key(&id)
     }
 
     /// All namespaces, ordered by name.
-    #[must_use]
     pub fn namespaces(&self) -> Vec<NamespaceView> {
         self.names.values().filter_map(|id| self.namespaces.get(id)).cloned().collect()
     }
 
     /// The placements of all groups except the system group, ordered by group.
-    #[must_use]
     pub fn groups(&self) -> Vec<Placement> {
         self.placements.values().cloned().collect()
     }
@@ -128,62 +126,52 @@ impl System {
     }
 
     /// All quotas.
-    #[must_use]
     pub fn quotas(&self) -> BTreeMap<QuotaTarget, Quota> {
         self.quotas.values().cloned().collect()
     }
 
     /// A group's placement. The system group has none.
-    #[must_use]
     pub fn placement(&self, group: GroupId) -> Option<&Placement> {
         self.placements.get(&group)
     }
 
     /// Looks up a node of the cluster.
-    #[must_use]
     pub fn node(&self, node: NodeId) -> Option<&NodeRecord> {
         self.nodes.get(&node)
     }
 
     /// The zone that a node has reported; empty if it has none.
-    #[must_use]
     pub fn zone(&self, node: NodeId) -> &str {
         self.places.get(&node).map_or("", |place| place.zone.as_str())
     }
 
     /// Whether a node is being removed.
-    #[must_use]
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.places.get(&node).is_some_and(|place| place.leaving)
     }
 
     /// The incarnation that a node had when it was removed. `None` if it was not removed.
-    #[must_use]
     pub fn removed_incarnation(&self, node: NodeId) -> Option<Incarnation> {
         self.removed.get(&node).copied()
     }
 
     /// The node that holds the drain slot, if any.
-    #[must_use]
     pub fn drain(&self) -> Option<Drain> {
         self.drain
     }
 
     /// Target nodes of each group that is moving.
-    #[must_use]
     pub fn moves(&self) -> &BTreeMap<GroupId, Vec<NodeId>> {
         &self.moves
     }
 
     /// The nodes that should be a group's voters. `None` for the system group and for groups that do not exist.
-    #[must_use]
     pub fn voters_of(&self, group: GroupId) -> Option<&[NodeId]> {
         let current_nodes = &self.placements.get(&group)?.nodes;
         Some(self.moves.get(&group).unwrap_or(current_nodes))
     }
 
     /// Whether a node should host a replica of a group. During a move, both the old and the new nodes do.
-    #[must_use]
     pub fn has_replica_on(&self, group: GroupId, node: NodeId) -> bool {
         let is_placed = self.placements.get(&group).is_some_and(|placement| placement.nodes.contains(&node));
         is_placed || self.moves.get(&group).is_some_and(|to| to.contains(&node))
@@ -206,14 +194,8 @@ impl System {
             RowKey::Namespace(id) => self.namespaces.get(&id).map(encode_row),
             RowKey::Placement(id) => self.placements.get(&id).map(encode_row),
             RowKey::RestoredNamespace(id) => self.restoring.get(&id).map(encode_row),
-            RowKey::User(number) => {
-                let access = &self.access;
-                access.user_rows.name(number).and_then(|name| access.users.get(name)).map(encode_row)
-            }
-            RowKey::Role(number) => {
-                let access = &self.access;
-                access.role_rows.name(number).and_then(|name| access.roles.get(name)).map(encode_row)
-            }
+            RowKey::User(number) => self.users.row(number).map(encode_row),
+            RowKey::Role(number) => self.roles.row(number).map(encode_row),
             RowKey::Quota(number) => self.quotas.get(&number).map(encode_row),
             RowKey::NodeStatus(id) => self.places.get(&id).map(encode_row),
             RowKey::GroupMove(id) => self.moves.get(&id).map(encode_row),
@@ -225,35 +207,29 @@ impl System {
 
     /// The keys of all rows, in order.
     pub(crate) fn keys(&self) -> BTreeSet<RowKey> {
-        let nodes = self.nodes.keys().map(|id| RowKey::Node(*id));
-        let namespaces = self.namespaces.keys().map(|id| RowKey::Namespace(*id));
-        let placements = self.placements.keys().map(|id| RowKey::Placement(*id));
-        let restoring = self.restoring.keys().map(|id| RowKey::RestoredNamespace(*id));
-        let users = self.access.user_rows.numbers().map(RowKey::User);
-        let roles = self.access.role_rows.numbers().map(RowKey::Role);
-        let quotas = self.quotas.keys().map(|number| RowKey::Quota(*number));
-        let places = self.places.keys().map(|id| RowKey::NodeStatus(*id));
-        let moves = self.moves.keys().map(|id| RowKey::GroupMove(*id));
-        let removed = self.removed.keys().map(|id| RowKey::RemovedNode(*id));
-        let drain = self.drain.map(|_| RowKey::Drain);
-        let topology = nodes.chain(namespaces).chain(placements).chain(restoring);
-        let membership = places.chain(moves).chain(removed).chain(drain);
-        topology.chain(users).chain(roles).chain(quotas).chain(membership).collect()
+        let mut keys: BTreeSet<RowKey> = self.nodes.keys().copied().map(RowKey::Node).collect();
+        keys.extend(self.namespaces.keys().copied().map(RowKey::Namespace));
+        keys.extend(self.placements.keys().copied().map(RowKey::Placement));
+        keys.extend(self.restoring.keys().copied().map(RowKey::RestoredNamespace));
+        keys.extend(self.users.numbers().map(RowKey::User));
+        keys.extend(self.roles.numbers().map(RowKey::Role));
+        keys.extend(self.quotas.keys().copied().map(RowKey::Quota));
+        keys.extend(self.places.keys().copied().map(RowKey::NodeStatus));
+        keys.extend(self.moves.keys().copied().map(RowKey::GroupMove));
+        keys.extend(self.removed.keys().copied().map(RowKey::RemovedNode));
+        keys.extend(self.drain.map(|_| RowKey::Drain));
+        keys
     }
 
     pub(crate) fn load_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
         match key {
-            RowKey::Node(id) => {
-                self.nodes.insert(id, rows::decode(key, bytes)?);
-            }
+            RowKey::Node(id) => _ = self.nodes.insert(id, rows::decode(key, bytes)?),
             RowKey::Namespace(id) => {
                 let view: NamespaceView = rows::decode(key, bytes)?;
                 self.names.insert(view.name.clone(), id);
                 self.namespaces.insert(id, view);
             }
-            RowKey::Placement(id) => {
-                self.placements.insert(id, rows::decode(key, bytes)?);
-            }
+            RowKey::Placement(id) => _ = self.placements.insert(id, rows::decode(key, bytes)?),
             RowKey::RestoredNamespace(id) => {
                 if !self.namespaces.contains_key(&id) {
                     return Err(LoadError::dangling(key));
@@ -262,35 +238,29 @@ impl System {
             }
             RowKey::User(number) => {
                 let user: UserRecord = rows::decode(key, bytes)?;
-                self.access.user_rows.insert(number, user.name.clone());
-                self.access.users.insert(user.name.clone(), user);
+                self.users.insert(number, user.name.clone(), user);
             }
             RowKey::Role(number) => {
                 let role: RoleRecord = rows::decode(key, bytes)?;
-                self.access.role_rows.insert(number, role.name.clone());
-                self.access.roles.insert(role.name.clone(), role);
+                self.roles.insert(number, role.name.clone(), role);
             }
-            RowKey::Quota(number) => {
-                self.quotas.insert(number, rows::decode(key, bytes)?);
-            }
-            RowKey::NodeStatus(id) => {
-                self.places.insert(id, rows::decode(key, bytes)?);
-            }
-            RowKey::GroupMove(id) => {
-                self.moves.insert(id, rows::decode(key, bytes)?);
-            }
-            RowKey::RemovedNode(id) => {
-                self.removed.insert(id, rows::decode(key, bytes)?);
-            }
+            RowKey::Quota(number) => _ = self.quotas.insert(number, rows::decode(key, bytes)?),
+            RowKey::NodeStatus(id) => _ = self.places.insert(id, rows::decode(key, bytes)?),
+            RowKey::GroupMove(id) => _ = self.moves.insert(id, rows::decode(key, bytes)?),
+            RowKey::RemovedNode(id) => _ = self.removed.insert(id, rows::decode(key, bytes)?),
             RowKey::Drain => self.drain = Some(rows::decode(key, bytes)?),
             _ => return Err(LoadError::Key(key.encode())),
         }
         Ok(())
     }
+}
 
-    pub(crate) fn notify_placement_changed(effects: &mut Vec<Effect>) {
-        if effects.last() != Some(&Effect::PlacementChanged) {
-            effects.push(Effect::PlacementChanged);
+impl Context<'_> {
+    /// Marks a row of the system group as changed, and notifies the tasks that wait for changes to that group.
+    pub(crate) fn touch_and_notify(&mut self, key: RowKey) {
+        self.touch(key);
+        if self.effects.last() != Some(&Effect::PlacementChanged) {
+            self.effects.push(Effect::PlacementChanged);
         }
     }
 }

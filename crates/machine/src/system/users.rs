@@ -48,20 +48,17 @@ pub struct Grant {
 
 impl Grant {
     /// Whether the grant includes `permission` for the topic or subscription `name`.
-    #[must_use]
     pub fn permits(&self, permission: Permission, namespace: &str, name: &str) -> bool {
         self.permits_somewhere(permission, namespace) && self.names.matches(name)
     }
 
     /// Whether the grant includes `permission` for at least some names in the namespace.
-    #[must_use]
     pub fn permits_somewhere(&self, permission: Permission, namespace: &str) -> bool {
         self.permissions.contains(&permission)
             && self.namespace.as_ref().is_none_or(|n| n.as_str() == namespace)
     }
 
     /// Whether the grant includes `permission` for all names in all namespaces.
-    #[must_use]
     pub fn permits_everywhere(&self, permission: Permission) -> bool {
         self.permissions.contains(&permission) && self.namespace.is_none() && self.names.as_str() == "#"
     }

@@ -12,11 +12,12 @@ use super::queues::KeyedQueues;
 use super::token::TokenKeys;
 use super::view::AccessView;
 use futures::FutureExt;
+use parking_lot::RwLock;
 use quorate_types::{Clock, Entropy, Reason, Refusal};
 use quorate_wire::ConnectionInfo;
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -70,7 +71,7 @@ impl AccessControl {
             passwords: Passwords::new(Arc::clone(&entropy)),
             tokens,
             credential_cache: CredentialCache::new(&*entropy),
-            login_queues: KeyedQueues::new(),
+            login_queues: KeyedQueues::default(),
             failed_logins: LogLimit::default(),
             clock,
         }))
@@ -83,12 +84,12 @@ impl AccessControl {
 
     /// Replaces the users and roles.
     pub(crate) fn set_view(&self, view: AccessView) {
-        *self.0.view.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(view));
+        *self.0.view.write() = Some(Arc::new(view));
         self.0.revision.send_modify(|revision| *revision += 1);
     }
 
     fn view(&self) -> Result<Arc<AccessView>, Refusal> {
-        let view = self.0.view.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let view = self.0.view.read().clone();
         view.ok_or_else(|| {
             let text = "this node has not loaded the users yet: retry, or use another node";
             Refusal::new(Reason::NotReady, text)
@@ -111,10 +112,8 @@ impl AccessControl {
         let remote = connection.map(|connection| connection.remote);
         let Some(header) = headers.get(AUTHORIZATION).map(HeaderValue::as_bytes) else {
             let certified = connection.and_then(|connection| connection.certified.as_deref());
-            let user = certified
-                .into_iter()
-                .flat_map(|names| names.all())
-                .find(|name| view.users.contains_key(*name));
+            let mut names = certified.into_iter().flat_map(|names| names.all());
+            let user = names.find(|name| view.users.contains_key(*name));
             return Ok(self.caller(user.ok_or_else(unauthenticated)?.to_owned(), Proof::Certificate, remote));
         };
         let source = connection.map(ConnectionInfo::source);
@@ -152,14 +151,11 @@ impl AccessControl {
         // Only the waiting has a deadline. If it covered the hash too, a long queue would compute hashes that no caller waits for.
         let deadline = Instant::now() + LOGIN_TIMEOUT;
         let overloaded = |_| {
-            Refusal::new(
-                Reason::Overloaded,
-                "too many logins are waiting for their password check: try again in a moment",
-            )
+            let text = "too many logins are waiting for their password check: try again in a moment";
+            Refusal::new(Reason::Overloaded, text)
         };
-        let turn = timeout_at(deadline, self.0.login_queues.wait_turn((login.source, user.clone())))
-            .await
-            .map_err(overloaded)?;
+        let turn = self.0.login_queues.wait_turn((login.source, user.clone()));
+        let turn = timeout_at(deadline, turn).await.map_err(overloaded)?;
         let view = self.view()?;
         if let Some(cached) = self.cached(&view, login) {
             return Ok(cached);
@@ -170,9 +166,8 @@ impl AccessControl {
         let timer_turn = Arc::clone(&turn);
         tokio::spawn(sleep(GUESS_INTERVAL).map(|()| drop(timer_turn)));
 
-        let hash_permit = timeout_at(deadline, self.0.passwords.acquire_permit(login.source))
-            .await
-            .map_err(overloaded)??;
+        let hash_permit = self.0.passwords.acquire_permit(login.source);
+        let hash_permit = timeout_at(deadline, hash_permit).await.map_err(overloaded)??;
         let hash = view.users.get(&user).and_then(|user| user.password.clone());
         if !hash_permit.verify(password, hash.clone()).await? {
             return Err(self.refuse(login, Some(&user), &"wrong password or unknown user"));
@@ -200,7 +195,7 @@ impl AccessControl {
         unauthenticated()
     }
 
-    fn caller(&self, user: String, proof: Proof, remote: Option<SocketAddr>) -> Caller {
+    pub(super) fn caller(&self, user: String, proof: Proof, remote: Option<SocketAddr>) -> Caller {
         Caller::User(Arc::new(AuthenticatedUser { user, remote, proof, access: self.clone() }))
     }
 
@@ -214,18 +209,15 @@ impl AccessControl {
 
     /// The user's roles, or `UNAUTHENTICATED` if the proof is no longer valid.
     fn current_roles(&self, view: &AccessView, user: &str, proof: &Proof) -> Result<Arc<[String]>, Refusal> {
-        let user_roles =
-            || view.users.get(user).map(|user| Arc::clone(&user.roles)).ok_or_else(unauthenticated);
-        match proof {
-            Proof::Password(hash) => {
-                let current_hash = view.users.get(user).and_then(|user| user.password.as_ref());
-                if current_hash == Some(hash) { user_roles() } else { Err(unauthenticated()) }
-            }
-            token @ Proof::Token { .. } if self.has_expired(token) => Err(unauthenticated()),
-            Proof::Token { roles: Some(roles), .. } => Ok(Arc::clone(roles)),
-            Proof::Token { roles: None, .. } => Ok(user_roles().unwrap_or_else(|_| Arc::from([]))),
-            Proof::Certificate => user_roles(),
-        }
+        let user = view.users.get(user);
+        let user_roles = user.map(|user| &user.roles);
+        let roles = match proof {
+            Proof::Password(hash) if user.and_then(|user| user.password.as_ref()) != Some(hash) => None,
+            Proof::Password(_) | Proof::Certificate => user_roles.cloned(),
+            Proof::Token { .. } if self.has_expired(proof) => None,
+            Proof::Token { roles, .. } => Some(roles.as_ref().or(user_roles).cloned().unwrap_or_default()),
+        };
+        roles.ok_or_else(unauthenticated)
     }
 
     pub(super) fn roles_of(&self, identity: &AuthenticatedUser) -> Result<Arc<[String]>, Refusal> {
@@ -238,10 +230,8 @@ impl AccessControl {
         if view.permits(&roles, need) {
             return Ok(());
         }
-        let text = format!(
-            "user {} may not do this: it needs {need}, which none of its roles permits",
-            identity.user
-        );
+        let user = &identity.user;
+        let text = format!("user {user} may not do this: it needs {need}, which none of its roles permits");
         Err(Refusal::new(Reason::PermissionDenied, text))
     }
 
@@ -259,19 +249,14 @@ impl AccessControl {
     pub(super) async fn changed(&self, identity: &AuthenticatedUser, revision: u64) {
         let mut changes = self.0.revision.subscribe();
         let expired = async {
-            match identity.proof {
-                Proof::Token { .. } => {
-                    while !self.has_expired(&identity.proof) {
-                        sleep(EXPIRY_CHECK_INTERVAL).await;
-                    }
-                }
-                _ => std::future::pending().await,
+            while !self.has_expired(&identity.proof) {
+                sleep(EXPIRY_CHECK_INTERVAL).await;
             }
         };
         tokio::select! {
             biased;
             _ = changes.wait_for(|now| *now != revision) => {}
-            () = expired => {}
+            () = expired, if matches!(identity.proof, Proof::Token { .. }) => {}
         }
     }
 }

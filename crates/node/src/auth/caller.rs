@@ -51,7 +51,7 @@ impl fmt::Display for Requirement<'_> {
 
 /// The maximum length of a valid name. Permissions are checked before names are validated, so a name that arrives here
 /// can be megabytes long.
-const NAME_BYTES_MAX: usize = 200;
+pub(super) const NAME_BYTES_MAX: usize = 200;
 
 /// A name in quotes, escaped and cut to [`NAME_BYTES_MAX`] characters.
 fn quoted(name: &str) -> String {
@@ -117,10 +117,8 @@ impl Caller {
 
     /// The caller's current roles.
     pub(crate) fn roles(&self) -> Vec<String> {
-        let roles = |identity: &Arc<AuthenticatedUser>| {
-            identity.access.roles_of(identity).ok().map(|roles| roles.to_vec())
-        };
-        self.as_user().and_then(roles).unwrap_or_default()
+        let roles = self.as_user().and_then(|identity| identity.access.roles_of(identity).ok());
+        roles.map(|roles| roles.to_vec()).unwrap_or_default()
     }
 
     /// Checks that the caller currently has the required permission.

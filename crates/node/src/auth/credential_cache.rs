@@ -1,11 +1,12 @@
 //! A cache of valid credentials, because checking a password is slow by design.
 
 use super::caller::Proof;
+use parking_lot::Mutex;
 use quorate_types::Entropy;
 use ring::hmac;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -37,11 +38,11 @@ pub(crate) struct LastLogin(Arc<Mutex<Option<Fingerprint>>>);
 
 impl LastLogin {
     pub(super) fn get(&self) -> Option<Fingerprint> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 
     pub(super) fn set(&self, fingerprint: Fingerprint) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(fingerprint);
+        *self.0.lock() = Some(fingerprint);
     }
 }
 
@@ -68,12 +69,8 @@ impl CredentialCache {
         hash.sign().as_ref().try_into().ok()
     }
 
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<Fingerprint, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn get(&self, fingerprint: &Fingerprint) -> Option<(String, Proof)> {
-        let entries = self.entries();
+        let entries = self.entries.lock();
         let entry = entries.get(fingerprint).filter(|entry| entry.expires_at > Instant::now())?;
         Some((entry.user.clone(), entry.proof.clone()))
     }
@@ -83,7 +80,7 @@ impl CredentialCache {
         let lifetime = if matches!(proof, Proof::Password(_)) { PASSWORD_LIFETIME } else { TOKEN_LIFETIME };
         let entry =
             Entry { user: user.to_owned(), proof: proof.clone(), expires_at: Instant::now() + lifetime };
-        let mut entries = self.entries();
+        let mut entries = self.entries.lock();
         if entries.len() >= ENTRIES_MAX
             && let Some(first) =
                 entries.iter().min_by_key(|(_, entry)| entry.expires_at).map(|(hash, _)| *hash)

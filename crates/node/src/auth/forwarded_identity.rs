@@ -9,7 +9,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use tonic::codegen::http::HeaderValue;
 use tonic::metadata::MetadataValue;
 use tonic::service::Interceptor;
@@ -43,11 +42,8 @@ impl Caller {
     /// The header's value for this caller. `None` unless the caller is a user.
     pub(crate) fn to_header(&self) -> Option<HeaderValue> {
         let Self::User(caller) = self else { return None };
-        let identity = ForwardedIdentity {
-            user: caller.user.clone(),
-            proof: caller.proof.clone(),
-            remote: caller.remote,
-        };
+        let AuthenticatedUser { user, proof, remote, .. } = &**caller;
+        let identity = ForwardedIdentity { user: user.clone(), proof: proof.clone(), remote: *remote };
         let mut header = HeaderValue::try_from(STANDARD.encode(serde_json::to_vec(&identity).ok()?)).ok()?;
         header.set_sensitive(true);
         Some(header)
@@ -56,14 +52,13 @@ impl Caller {
 
 impl AccessControl {
     /// Decodes the caller from the header that another node sent. [`Caller::Anonymous`] if the header is malformed.
-    pub(super) fn caller_from_header(&self, header: &[u8]) -> Caller {
+    pub(crate) fn caller_from_header(&self, header: &[u8]) -> Caller {
         if header == NODE.as_bytes() {
             return Caller::Unrestricted;
         }
         let decoded = STANDARD.decode(header).ok();
-        let identity: Option<ForwardedIdentity> =
-            decoded.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let identity = decoded.and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let Some(ForwardedIdentity { user, proof, remote }) = identity else { return Caller::Anonymous };
-        Caller::User(Arc::new(AuthenticatedUser { user, remote, proof, access: self.clone() }))
+        self.caller(user, proof, remote)
     }
 }

@@ -75,30 +75,21 @@ where
             Some(access) => {
                 // The service that was polled ready serves this call. Its clone serves the next one.
                 let next_service = self.inner.clone();
-                let ready_service = std::mem::replace(&mut self.inner, next_service);
-                return Box::pin(authenticate_and_call(access.clone(), ready_service, request));
+                let mut ready_service = std::mem::replace(&mut self.inner, next_service);
+                let access = access.clone();
+                return Box::pin(async move {
+                    let authenticated = access.authenticate(request.headers(), request.extensions());
+                    let caller = match authenticated.await {
+                        Ok(caller) => caller,
+                        Err(refusal) => return Ok(status_of(&refusal).into_http()),
+                    };
+                    request.headers_mut().remove(AUTHORIZATION);
+                    request.extensions_mut().insert(caller);
+                    ready_service.call(request).await
+                });
             }
         };
         request.extensions_mut().insert(caller);
         Box::pin(self.inner.call(request))
-    }
-}
-
-async fn authenticate_and_call<S, B>(
-    access: AccessControl,
-    mut service: S,
-    mut request: http::Request<B>,
-) -> Result<S::Response, S::Error>
-where
-    S: Service<http::Request<B>, Response = http::Response<tonic::body::Body>>,
-{
-    let authenticated = access.authenticate(request.headers(), request.extensions());
-    match authenticated.await {
-        Ok(caller) => {
-            request.headers_mut().remove(AUTHORIZATION);
-            request.extensions_mut().insert(caller);
-            service.call(request).await
-        }
-        Err(refusal) => Ok(status_of(&refusal).into_http()),
     }
 }

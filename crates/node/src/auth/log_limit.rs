@@ -1,6 +1,6 @@
 //! Keeps a flood of refused requests from filling the disk with log lines.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -22,7 +22,7 @@ struct State {
 impl LogLimit {
     /// `None` if this line must be skipped. Otherwise the number of lines that were skipped since the last one.
     pub(crate) fn allow(&self) -> Option<u64> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         let now = Instant::now();
         if state.second_end.is_none_or(|second_end| second_end <= now) {
             (state.second_end, state.logged) = (Some(now + Duration::from_secs(1)), 0);

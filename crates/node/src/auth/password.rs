@@ -3,10 +3,11 @@
 use super::queues::KeyedQueues;
 use argon2::password_hash::phc;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
+use parking_lot::Mutex;
 use quorate_machine::PasswordHash;
 use quorate_types::{Entropy, Reason, Refusal};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
 /// The parameters for argon2id from OWASP's Password Storage Cheat Sheet: 19 MiB, two passes, one lane.
@@ -40,7 +41,7 @@ impl Passwords {
         let permits = Arc::new(Semaphore::new(CONCURRENT_HASHES_MAX));
         Self(Arc::new(Inner {
             permits,
-            sources: KeyedQueues::new(),
+            sources: KeyedQueues::default(),
             spare_memory: Mutex::default(),
             entropy,
         }))
@@ -105,7 +106,7 @@ impl HashPermit {
         let task = tokio::task::spawn_blocking(move || {
             // The hash continues if the caller disconnects, so the blocking task must own the permit.
             let permit = self;
-            let spare = || permit.passwords.0.spare_memory.lock().unwrap_or_else(PoisonError::into_inner);
+            let spare = || permit.passwords.0.spare_memory.lock();
             let mut memory = spare().pop().unwrap_or_default();
             let result = work(&mut memory);
             spare().push(memory);

@@ -1,26 +1,24 @@
 //! Fair queueing: one FIFO queue of waiting callers per key.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex as Queue, OwnedMutexGuard};
 
 /// Lets callers with the same key proceed one at a time, in the order of their arrival.
 ///
 /// In front of a shared resource this gives each key an equal share: however many callers a key has, only one of them competes.
+#[derive(Default)]
 pub(super) struct KeyedQueues<K>(Mutex<BTreeMap<K, Weak<Queue<()>>>>);
 
 impl<K: Ord> KeyedQueues<K> {
-    pub(super) fn new() -> Self {
-        Self(Mutex::default())
-    }
-
     /// Waits until earlier callers with this key have dropped their guards.
     pub(super) async fn wait_turn(&self, key: K) -> OwnedMutexGuard<()> {
         self.queue(key).lock_owned().await
     }
 
     fn queue(&self, key: K) -> Arc<Queue<()>> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.0.lock();
         if let Some(queue) = queues.get(&key).and_then(Weak::upgrade) {
             return queue;
         }

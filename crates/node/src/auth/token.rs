@@ -6,14 +6,14 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use parking_lot::RwLock;
 use quorate_types::UserName;
 use ring::signature::{
     ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents, UnparsedPublicKey,
 };
 use serde::Deserialize;
-use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use thiserror::Error;
 
@@ -91,12 +91,6 @@ struct Inner {
     keys: RwLock<Vec<Key>>,
 }
 
-impl fmt::Debug for TokenKeys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TokenKeys").field("path", &self.0.path).finish_non_exhaustive()
-    }
-}
-
 impl TokenKeys {
     /// Reads a JWKS file and spawns a task that reloads it periodically. Must be called inside a Tokio runtime.
     ///
@@ -114,7 +108,7 @@ impl TokenKeys {
     /// # Errors
     /// [`TokenError`] names the check that failed.
     pub(super) fn verify(&self, token: &str, now_s: u64) -> Result<Claims, TokenError> {
-        let keys = self.0.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.0.keys.read();
         let claims = verify_signature(&keys, token)?;
         claims.check(&self.0.issuer, &self.0.audience, now_s)
     }
@@ -126,7 +120,7 @@ async fn reload_periodically(weak: Weak<Inner>) {
         let Some(inner) = weak.upgrade() else { return };
         let reload = tokio::task::spawn_blocking(move || match read_keys(&inner.path) {
             Ok(keys) => {
-                let mut current = inner.keys.write().unwrap_or_else(PoisonError::into_inner);
+                let mut current = inner.keys.write();
                 if *current != keys {
                     tracing::info!(path = %inner.path.display(), "reloaded the token keys");
                     *current = keys;

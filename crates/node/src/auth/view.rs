@@ -1,7 +1,7 @@
 //! A node's in-memory copy of the users and roles, and the evaluation of their grants. A *grant* gives a role
 //! permissions for the names that match a filter, in one namespace or in all.
 
-use super::caller::Requirement;
+use super::caller::{NAME_BYTES_MAX, Requirement};
 use quorate_machine::{Grant, PasswordHash, System};
 use quorate_types::{Permission, RoleName};
 use std::collections::BTreeMap;
@@ -44,12 +44,13 @@ impl Requirement<'_> {
     fn is_met_by(self, grant: &Grant) -> bool {
         match self {
             Self::OnName(permission, namespace, name) => {
-                grant.permits(permission, namespace_or_default(namespace), name)
+                grant.permits(permission, namespace_or_default(namespace), matched_part(name))
             }
             Self::OnSomeName(permission, namespace) => {
                 grant.permits_somewhere(permission, namespace_or_default(namespace))
             }
             Self::AnyOnName(namespace, name) => {
+                let name = matched_part(name);
                 Permission::ALL.iter().any(|p| grant.permits(*p, namespace_or_default(namespace), name))
             }
             Self::AnyInNamespace(namespace) => {
@@ -62,6 +63,12 @@ impl Requirement<'_> {
             Self::Global(permission) => grant.permits_everywhere(permission),
         }
     }
+}
+
+/// The part of a name that grants are matched against: all of a valid name, and only the start of a name that may be
+/// megabytes long. A call with such a name is refused as invalid if it passes the permission check.
+fn matched_part(name: &str) -> &str {
+    &name[..name.floor_char_boundary(NAME_BYTES_MAX)]
 }
 
 /// Maps an empty namespace name to `default`.
@@ -114,5 +121,15 @@ mod tests {
         assert!(!may(Requirement::Global(Administer)) && may(Requirement::Global(Configure)));
         assert!(!view.permits(&["other".to_owned()], Requirement::AnyInNamespace("shop")));
         assert!(view.permits(&["admin".to_owned()], Requirement::Global(Administer)));
+    }
+
+    #[test]
+    fn huge_name_is_matched_by_its_start() {
+        let view = AccessView::with_user("clerk", None, vec![grant(Permission::Publish, None, "#.eu"); 100]);
+        let (huge, longest) = ("a.".repeat(2 << 20) + "eu", "a".repeat(NAME_BYTES_MAX - 3) + ".eu");
+        let may = |required| view.permits(&["clerk".to_owned()], required);
+        assert!(!may(Requirement::OnName(Permission::Publish, "", &huge)));
+        assert!(!may(Requirement::AnyOnName("", &huge)));
+        assert!(may(Requirement::OnName(Permission::Publish, "", &longest)));
     }
 }

@@ -9,8 +9,7 @@
 
 use quorate_machine::NodeRecord;
 use quorate_storage::{Disk, StorageError, file, has_data};
-use quorate_types::simulation;
-use quorate_types::{BootId, ClusterId, Entropy, Incarnation, Millis, NodeId, Voter};
+use quorate_types::{BootId, ClusterId, Entropy, Incarnation, Millis, NodeId, Voter, simulation};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -179,15 +178,13 @@ impl Identity {
     }
 
     /// This node as a voter.
-    #[must_use]
     pub(crate) fn voter(&self) -> Voter {
         Voter { node: self.node, incarnation: self.incarnation }
     }
 
     /// Returns whether this incarnation is a founder of the cluster. Only a founder may vote with an empty log.
-    #[must_use]
     pub(crate) fn is_founder(&self) -> bool {
-        self.first.iter().any(|r| r.node == self.node && r.incarnation == self.incarnation)
+        self.first.iter().any(|r| r.voter() == self.voter())
     }
 }
 
@@ -202,13 +199,11 @@ pub(crate) struct BootCounter(Arc<AtomicU64>);
 
 impl BootCounter {
     /// Starts counting at the boot ID from the identity file.
-    #[must_use]
     pub(crate) fn new(boot: BootId) -> Self {
         Self(Arc::new(AtomicU64::new(boot.get())))
     }
 
     /// Returns an unused boot ID.
-    #[must_use]
     pub(crate) fn next(&self) -> BootId {
         BootId::new(self.0.fetch_add(1, Ordering::Relaxed))
     }

@@ -9,9 +9,10 @@
 //! log time stays ahead of the true time. It then advances one eighth slower until the clocks have caught up: timers
 //! fire a little late, but never stall.
 
+use parking_lot::Mutex;
 use quorate_types::{Clock, GroupId, Millis, NodeId};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -60,13 +61,11 @@ impl Base {
 
 impl LeaderClock {
     /// Creates a leader clock on top of this node's wall clock.
-    #[must_use]
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self { clock, inner: Arc::default() }
     }
 
     /// Reads this node's wall clock, which heartbeats report to other nodes.
-    #[must_use]
     pub(crate) fn wall(&self) -> Millis {
         self.clock.now()
     }
@@ -74,14 +73,13 @@ impl LeaderClock {
     /// Records that a peer reported `peer_time` in a round trip that started at `sent_at` and ends now. The error is at
     /// most half the round trip.
     pub(crate) fn record_peer_time(&self, peer: NodeId, sent_at: Instant, peer_time: Millis) {
-        self.lock().clocks.insert(peer, (peer_time, sent_at + sent_at.elapsed() / 2));
+        self.inner.lock().clocks.insert(peer, (peer_time, sent_at + sent_at.elapsed() / 2));
     }
 
     /// Returns the timestamp for the group's next batch, proposed in `term`. The first call in a term fixes the base.
-    #[must_use]
     pub(crate) fn timestamp(&self, group: GroupId, term: u64, voters: &[NodeId], me: NodeId) -> Millis {
         let wall = self.clock.now();
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let now = Instant::now();
         let median = inner.median_offset(wall, voters, me);
         let median = Millis::new(wall.get().saturating_add_signed(median));
@@ -96,7 +94,6 @@ impl LeaderClock {
     /// Like [`Self::timestamp`], but continues from `log_time`, the state machine's current time, if that is later.
     /// Otherwise a leader whose clock is behind could not advance the time, and no timer would fire until its clock
     /// caught up.
-    #[must_use]
     pub(crate) fn timestamp_at_least(
         &self,
         group: GroupId,
@@ -107,7 +104,7 @@ impl LeaderClock {
     ) -> Millis {
         let timestamp = self.timestamp(group, term, voters, me);
         if timestamp < log_time
-            && let Some(base) = self.lock().bases.get_mut(&group)
+            && let Some(base) = self.inner.lock().bases.get_mut(&group)
         {
             base.ahead = Some((log_time, Instant::now()));
         }
@@ -115,35 +112,28 @@ impl LeaderClock {
     }
 
     /// How far this node's clock is from the median of the voters' clocks.
-    #[must_use]
     pub(crate) fn skew(&self, voters: &[NodeId], me: NodeId) -> Duration {
         let wall = self.clock.now();
-        Duration::from_millis(self.lock().median_offset(wall, voters, me).unsigned_abs())
+        Duration::from_millis(self.inner.lock().median_offset(wall, voters, me).unsigned_abs())
     }
 
     /// Returns whether another node's clock, as last measured, is too far from the median for that node to lead.
-    #[must_use]
     pub(crate) fn is_skewed(&self, voters: &[NodeId], me: NodeId, node: NodeId) -> bool {
         let wall = self.clock.now();
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let median = inner.median_offset(wall, voters, me);
         let skew = inner.offset(wall, node).map(|offset| Duration::from_millis(offset.abs_diff(median)));
         skew.is_some_and(|off| off > SKEW_MAX)
     }
 
     /// The voter whose clock is nearest to the median, if it is nearer than ours.
-    #[must_use]
     pub(crate) fn voter_with_better_clock(&self, voters: &[NodeId], me: NodeId) -> Option<NodeId> {
         let wall = self.clock.now();
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let median = inner.median_offset(wall, voters, me);
         let peers = voters.iter().filter(|v| **v != me);
         let skews = peers.filter_map(|v| Some((inner.offset(wall, *v)?.abs_diff(median), *v)));
         skews.min().filter(|(skew, _)| *skew < median.unsigned_abs()).map(|(_, voter)| voter)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,10 +4,11 @@
 //! that the leader answered. A leader expires a node a full session timeout after it *received* the node's last
 //! heartbeat. So whatever the network does, a node stops delivering before its leases are given to other consumers.
 
+use parking_lot::Mutex;
 use quorate_consensus::Group;
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -21,6 +22,7 @@ pub(crate) struct Liveness {
     session_timeout: Duration,
 }
 
+#[derive(Default)]
 struct Inner {
     /// For each group: the deadline until which this node may deliver messages.
     deliver_until: BTreeMap<GroupId, Instant>,
@@ -41,31 +43,22 @@ pub(crate) struct LastHeartbeat {
 
 impl Liveness {
     /// Creates an empty state with the cluster's session timeout.
-    #[must_use]
     pub(crate) fn new(session_timeout: Duration) -> Self {
-        let inner = Inner {
-            deliver_until: BTreeMap::new(),
-            leader_index: BTreeMap::new(),
-            heartbeats: BTreeMap::new(),
-        };
-        Self { inner: Arc::new(Mutex::new(inner)), changed: watch::Sender::new(0), session_timeout }
+        Self { inner: Arc::default(), changed: watch::Sender::new(0), session_timeout }
     }
 
     /// How long a node may be silent before leaders detach its consumers.
-    #[must_use]
     pub(crate) fn session_timeout(&self) -> Duration {
         self.session_timeout
     }
 
     /// Whether deliveries of the group may be sent now.
-    #[must_use]
     pub(crate) fn may_deliver(&self, group: GroupId) -> bool {
-        self.lock().deliver_until.get(&group).is_some_and(|until| Instant::now() < *until)
+        self.inner.lock().deliver_until.get(&group).is_some_and(|until| Instant::now() < *until)
     }
 
     /// Returns a watch that changes when delivery becomes allowed for a group. The permission expires without a
     /// notification, so call [`Self::may_deliver`] before each write.
-    #[must_use]
     pub(crate) fn changed(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
@@ -74,13 +67,11 @@ impl Liveness {
     /// `sent_at`, or when this node leads the group and a majority acknowledged it at `sent_at`.
     pub(crate) fn record_answer(&self, group: GroupId, sent_at: Instant) {
         let until = sent_at + self.session_timeout / 2;
-        let became_deliverable = {
-            let mut inner = self.lock();
-            let entry = inner.deliver_until.entry(group).or_insert(sent_at);
-            let became_deliverable = *entry <= Instant::now() && until > Instant::now();
-            *entry = until.max(*entry);
-            became_deliverable
-        };
+        let mut inner = self.inner.lock();
+        let entry = inner.deliver_until.entry(group).or_insert(sent_at);
+        let became_deliverable = *entry <= Instant::now() && until > Instant::now();
+        *entry = until.max(*entry);
+        drop(inner);
         if became_deliverable {
             self.changed.send_modify(|n| *n += 1);
         }
@@ -88,49 +79,41 @@ impl Liveness {
 
     /// Records the applied index that the group's leader reported for a heartbeat that was sent at `sent_at`.
     pub(crate) fn record_leader_index(&self, group: GroupId, index: u64, sent_at: Instant) {
-        self.lock().leader_index.insert(group, (index, sent_at));
+        self.inner.lock().leader_index.insert(group, (index, sent_at));
     }
 
     /// Returns the applied index that the group's leader last reported, or 0 if it never answered.
-    #[must_use]
     pub(crate) fn leader_index(&self, group: GroupId) -> u64 {
-        self.lock().leader_index.get(&group).map_or(0, |(index, _)| *index)
+        self.inner.lock().leader_index.get(&group).map_or(0, |(index, _)| *index)
     }
 
     /// Returns the latest instant at which a replica that has applied the log up to `applied_index` is known to have
     /// been up to date: it has every operation that was confirmed before that instant. Returns `None` if the leader has
     /// applied more, or never answered.
-    #[must_use]
     pub(crate) fn current_as_of(&self, group: GroupId, applied_index: u64) -> Option<Instant> {
-        let (index, sent_at) = self.lock().leader_index.get(&group).copied()?;
+        let (index, sent_at) = self.inner.lock().leader_index.get(&group).copied()?;
         (applied_index >= index).then_some(sent_at)
     }
 
     /// Records the arrival of a heartbeat from `node`.
     pub(crate) fn record_heartbeat(&self, node: NodeId, machine_version: u32) {
-        self.lock().heartbeats.insert(node, LastHeartbeat { received_at: Instant::now(), machine_version });
+        let heartbeat = LastHeartbeat { received_at: Instant::now(), machine_version };
+        self.inner.lock().heartbeats.insert(node, heartbeat);
     }
 
     /// Returns when the last heartbeat of `node` arrived, or `None` if none has arrived since this node started.
-    #[must_use]
     pub(crate) fn last_heartbeat_at(&self, node: NodeId) -> Option<Instant> {
         self.last_heartbeat(node).map(|heartbeat| heartbeat.received_at)
     }
 
     /// Returns whether the last heartbeat of `node` arrived less than `age` ago.
-    #[must_use]
     pub(crate) fn heard_within(&self, node: NodeId, age: Duration) -> bool {
         self.last_heartbeat_at(node).is_some_and(|at| at.elapsed() < age)
     }
 
     /// Returns the last heartbeat received from `node`.
-    #[must_use]
     pub(crate) fn last_heartbeat(&self, node: NodeId) -> Option<LastHeartbeat> {
-        self.lock().heartbeats.get(&node).copied()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().heartbeats.get(&node).copied()
     }
 }
 

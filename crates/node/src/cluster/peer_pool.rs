@@ -1,23 +1,29 @@
 //! A cache of gRPC channels, one per peer address. Raft does not use it and has its own channels.
 
+use parking_lot::Mutex;
 use quorate_types::Refusal;
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::{ChannelOptions, Connect, PEER_BYTES_MAX};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tonic::transport::Channel;
 
 /// Creates and caches one channel per peer address.
 pub(crate) struct PeerPool {
     connect: Arc<dyn Connect>,
+    options: ChannelOptions,
     channels: Mutex<BTreeMap<String, Channel>>,
 }
 
 impl PeerPool {
     /// Creates an empty pool that connects through `connect`.
-    #[must_use]
     pub(crate) fn new(connect: Arc<dyn Connect>) -> Self {
-        Self { connect, channels: Mutex::default() }
+        Self::with_options(connect, ChannelOptions::peer())
+    }
+
+    /// Like [`Self::new`], but the channels use `options`.
+    pub(crate) fn with_options(connect: Arc<dyn Connect>, options: ChannelOptions) -> Self {
+        Self { connect, options, channels: Mutex::default() }
     }
 
     /// Returns a client for the peer at `host:port`. The connection is made on the first call.
@@ -35,11 +41,11 @@ impl PeerPool {
     /// # Errors
     /// `INVALID_ARGUMENT` if the address is malformed.
     pub(crate) fn channel(&self, address: &str) -> Result<Channel, Refusal> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }
-        let result = self.connect.channel(address, &ChannelOptions::peer());
+        let result = self.connect.channel(address, &self.options);
         let channel = result.map_err(Refusal::invalid)?;
         channels.insert(address.to_owned(), channel.clone());
         Ok(channel)

@@ -92,16 +92,14 @@ impl Recovery {
             let Some(plan) = GroupRecovery::plan(&storage, id, cut).await? else { continue };
             let state = plan.newest_state().await?;
             names.extend(state.system().into_iter().flat_map(namespaces));
+            let damaged_entries =
+                state.live_blocks().iter().filter(|index| plan.lost_blocks.contains(index)).count();
             groups.push(RecoverableGroup {
                 id,
                 namespace: names.remove(&id).unwrap_or_default(),
                 last_index: plan.last_index,
                 written: Some(state.now()).filter(|time| time.get() > 0),
-                damaged_entries: state
-                    .live_blocks()
-                    .iter()
-                    .filter(|index| plan.lost_blocks.contains(index))
-                    .count(),
+                damaged_entries,
                 cut_entries: plan.cut_entries,
             });
             plans.push(plan);
@@ -109,36 +107,26 @@ impl Recovery {
         if !groups.iter().any(|group| group.id == GroupId::SYSTEM) {
             return Err(RecoveryError::NoSystemGroup);
         }
-        Ok(Self {
-            environment,
-            identity,
-            storage,
-            plans,
-            groups,
-            missing_groups: names.into_iter().collect(),
-        })
+        let missing_groups = names.into_iter().collect();
+        Ok(Self { environment, identity, storage, plans, groups, missing_groups })
     }
 
     /// The ID of the node that owns this directory.
-    #[must_use]
     pub fn node(&self) -> NodeId {
         self.identity.node
     }
 
     /// The ID of the cluster before the recovery.
-    #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         self.identity.cluster
     }
 
     /// The groups that have a replica on this disk, ordered by ID.
-    #[must_use]
     pub fn groups(&self) -> &[RecoverableGroup] {
         &self.groups
     }
 
     /// Groups without a replica on this disk, with their namespaces. They stay lost.
-    #[must_use]
     pub fn missing(&self) -> &[(GroupId, String)] {
         &self.missing_groups
     }

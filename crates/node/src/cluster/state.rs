@@ -34,11 +34,18 @@ impl ClusterState {
             if let Some(value) = self.read(&query) {
                 on_change(value);
             }
-            tokio::select! {
-                biased;
-                () = self.stop.cancelled() => return,
-                result = changed.changed() => if result.is_err() { return },
+            if !self.wait_for_change(&mut changed).await {
+                return;
             }
+        }
+    }
+
+    /// Waits until `changed`, a watch from [`Self::changed`], is notified. Returns false if the node stops instead.
+    pub(crate) async fn wait_for_change(&self, changed: &mut watch::Receiver<u64>) -> bool {
+        tokio::select! {
+            biased;
+            () = self.stop.cancelled() => false,
+            result = changed.changed() => result.is_ok(),
         }
     }
 

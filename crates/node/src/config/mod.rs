@@ -56,7 +56,7 @@ pub struct Config {
     pub memory_bytes_max: u64,
     /// Maximum bytes in the buffers of all client connections: requests that are not decoded yet, and responses that
     /// are not sent yet. Above the limit, the node closes connections of the user that holds the most. Default 512 MiB.
-    pub unread_bytes_max: usize,
+    pub client_buffer_bytes_max: usize,
     /// Maximum number of authenticated client connections. Default 10,000. [`crate::Environment::port_connections_max`]
     /// may lower it.
     pub connections_max: usize,
@@ -188,7 +188,7 @@ impl Default for Config {
             node_bytes_max: 256 << 20,
             disk_free_bytes_min: 1 << 30,
             memory_bytes_max: 0,
-            unread_bytes_max: 512 << 20,
+            client_buffer_bytes_max: 512 << 20,
             connections_max: 10_000,
             compaction_bytes_min: 1 << 20,
             compaction_interval: Duration::from_secs(30),
@@ -234,33 +234,20 @@ impl Config {
         if self.auth.enabled && self.tls.client_ca == self.tls.peer_ca && self.tls.peer_names.is_empty() {
             return Err(ConfigError::SharedAuthority);
         }
+        let out_of_range = |what, value, rule| Err(ConfigError::OutOfRange { what, value, rule });
         if self.zone.len() > ZONE_BYTES_MAX {
-            return Err(ConfigError::OutOfRange {
-                what: "zone",
-                value: self.zone.clone(),
-                rule: "64 bytes at most",
-            });
+            return out_of_range("zone", self.zone.clone(), "64 bytes at most");
         }
         if self.session_timeout < Duration::from_secs(1) {
-            return Err(ConfigError::OutOfRange {
-                what: "session_timeout",
-                value: format!("{:?}", self.session_timeout),
-                rule: "1 s or more: elections alone may take that long",
-            });
+            let rule = "1 s or more: elections alone may take that long";
+            return out_of_range("session_timeout", format!("{:?}", self.session_timeout), rule);
         }
         Ok(())
     }
 
     /// Returns whether this node may form a new cluster with its peers. A joining node that is not in `peers` may not.
-    #[must_use]
     pub fn may_form_cluster(&self) -> bool {
         !self.join || self.peers.contains_key(&self.node)
-    }
-
-    /// Whether this configuration lists other nodes.
-    #[must_use]
-    pub fn has_peers(&self) -> bool {
-        self.peers.keys().any(|n| *n != self.node)
     }
 }
 

@@ -34,12 +34,8 @@ impl TlsConfig {
     /// also authenticate without a certificate.
     pub(crate) fn client(&self, has_other_auth: bool) -> Option<ServerFiles> {
         let identity = KeyFiles { cert: self.client_cert.clone()?, key: self.client_key.clone()? };
-        Some(ServerFiles {
-            identity,
-            ca: self.client_ca.clone(),
-            required: !has_other_auth,
-            names: Vec::new(),
-        })
+        let ca = self.client_ca.clone();
+        Some(ServerFiles { identity, ca, required: !has_other_auth, names: Vec::new() })
     }
 
     /// Returns the TLS files for accepting and for making peer connections, or `None` for plain text.
@@ -85,13 +81,11 @@ impl TlsConfig {
 pub enum ExposureError {
     /// Clients are not authenticated.
     #[error(
-        "{address} is reachable from other machines, but clients are not authenticated: set {how}, listen on 127.0.0.1, or pass --insecure"
+        "{address} is reachable from other machines, but clients are not authenticated: set auth.enabled = true, or tls.client_ca, listen on 127.0.0.1, or pass --insecure"
     )]
     UnauthenticatedClients {
         /// The listen address of the client port.
         address: String,
-        /// The settings that would turn authentication on.
-        how: &'static str,
     },
     /// Client traffic, including passwords, is not encrypted.
     #[error(
@@ -113,7 +107,6 @@ pub enum ExposureError {
 
 impl ExposureError {
     /// Returns a stable error code for scripts.
-    #[must_use]
     pub const fn code(&self) -> &'static str {
         "INSECURE"
     }
@@ -135,10 +128,7 @@ impl Config {
                 return Err(ExposureError::ClientsInPlainText { address });
             }
             if self.tls.client_ca.is_none() && !self.auth.enabled {
-                return Err(ExposureError::UnauthenticatedClients {
-                    address,
-                    how: "auth.enabled = true, or tls.client_ca",
-                });
+                return Err(ExposureError::UnauthenticatedClients { address });
             }
         }
         if !is_loopback(&self.listen.peer) && self.tls.peer_ca.is_none() {

@@ -2,14 +2,14 @@
 //! only while their stream is open.
 
 use crate::observe::metrics::DataMetrics;
-use quorate_types::simulation;
-use quorate_types::{NodeId, Reason, Refusal};
+use parking_lot::Mutex;
+use quorate_types::{NodeId, Reason, Refusal, simulation};
 use quorate_wire::v1;
 use ring::digest::{SHA256, digest};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// Maximum number of inboxes per node. Each client uses one.
@@ -117,7 +117,7 @@ impl Inboxes {
     /// `LIMIT_REACHED` if the node already has the maximum number of inboxes.
     pub(crate) fn open(&self, token: Token) -> Result<InboxReceiver, Refusal> {
         let id = id_of(&token);
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         if table.by_id.len() >= INBOXES_MAX && !table.by_id.contains_key(&id) {
             let text = format!("this node has reached its limit of {INBOXES_MAX} inboxes: use another node");
             return Err(Refusal::new(Reason::LimitReached, text));
@@ -135,7 +135,7 @@ impl Inboxes {
     /// `NO_INBOX` if the inbox is not open. `OVERLOADED` if the inbox is full, or needs the shared budget and that is
     /// used up; the reply is then dropped and counted.
     pub(crate) fn put(&self, id: InboxId, reply: v1::InboxReply) -> Result<(), Refusal> {
-        let (replies, budget) = match self.lock().by_id.get(&id) {
+        let (replies, budget) = match self.table.lock().by_id.get(&id) {
             Some(inbox) => (inbox.replies.clone(), Arc::clone(&inbox.budget)),
             None => return Err(no_inbox()),
         };
@@ -158,15 +158,11 @@ impl Inboxes {
         let text = "reply dropped: the requester's inbox or the node's shared inbox space is full, because clients are not reading their replies";
         Refusal::new(Reason::Overloaded, text)
     }
-
-    fn lock(&self) -> MutexGuard<'_, InboxTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for InboxReceiver {
     fn drop(&mut self) {
-        let mut table = self.inboxes.lock();
+        let mut table = self.inboxes.table.lock();
         if table.by_id.get(&self.id).is_some_and(|inbox| inbox.number == self.number) {
             table.by_id.remove(&self.id);
         }
@@ -176,10 +172,8 @@ impl Drop for InboxReceiver {
 /// The refusal for a reply whose inbox is not open.
 pub(crate) fn no_inbox() -> Refusal {
     simulation::reached("reply found no inbox");
-    Refusal::new(
-        Reason::NoInbox,
-        "the reply has no recipient: the requester has disconnected, or its node is down",
-    )
+    let text = "the reply has no recipient: the requester has disconnected, or its node is down";
+    Refusal::new(Reason::NoInbox, text)
 }
 
 #[cfg(test)]

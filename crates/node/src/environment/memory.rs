@@ -1,11 +1,11 @@
 //! Reads the memory use and memory limit of this process on Linux. On other systems both are unknown, so memory never
 //! counts as high.
 
+use parking_lot::Mutex;
 use quorate_types::{Memory, MemoryUse};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -27,7 +27,7 @@ pub(super) struct SystemMemory {
 
 impl SystemMemory {
     fn limit_bytes(&self) -> u64 {
-        let mut cached = self.limit.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.limit.lock();
         if cached.is_none_or(|(read_at, _)| read_at.elapsed() >= LIMIT_REFRESH_INTERVAL)
             && let Some(bytes) = lowest_limit()
         {
@@ -77,13 +77,9 @@ fn lowest_limit() -> Option<u64> {
 }
 
 fn read_proc_field(file: &str, name: &str) -> Option<u64> {
-    parse_kb_field(&read_proc_file(file).ok()?, name)
-}
-
-fn read_proc_file(file: &str) -> io::Result<String> {
     let mut text = String::with_capacity(FILE_BYTES);
-    File::open(file)?.read_to_string(&mut text)?;
-    Ok(text)
+    File::open(file).ok()?.read_to_string(&mut text).ok()?;
+    parse_kb_field(&text, name)
 }
 
 /// Parses a line like `VmRSS:     1234 kB` and returns the value in bytes.

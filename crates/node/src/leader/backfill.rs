@@ -9,17 +9,13 @@
 //! as soon as a scan is pending. One *step* runs the scans of several subscriptions and proposes their results
 //! together, so that they share one log entry.
 
-use super::block_work::{BlockWork, Proposal};
+use super::block_work::{Proposal, StepResult, Term};
 use crate::data::delivery::{MessageReader, MessageSource};
 use crate::data::message_options::routing_options;
-use quorate_consensus::Group;
 use quorate_machine::{Match, MessageOptions, Op, Scan};
 use quorate_types::{Reason, Refusal, Rope, SubscriptionId, TopicId, simulation};
 use quorate_wire as wire;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::watch;
-use tokio::sync::watch::error::RecvError;
 
 /// Maximum number of messages per scan, so that other subscriptions do not wait long.
 const SCAN_MESSAGES_MAX: u64 = 10_000;
@@ -28,47 +24,31 @@ const READ_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of scans that are proposed together.
 const STEP_SCANS_MAX: usize = 64;
 
-/// The backfill of one group's subscriptions during one term.
-pub(crate) struct Backfill {
-    group: Group,
-    messages: Arc<dyn MessageSource>,
-    reader: MessageReader,
-    /// True while a subscription waits for a scan.
-    scan_pending: watch::Receiver<bool>,
-    /// The topic and subscription of the last scan. The next step continues after them.
-    last_scan: Option<(TopicId, SubscriptionId)>,
-}
+/// The topic and subscription of the last scan. The next step continues after them.
+type LastScan = Option<(TopicId, SubscriptionId)>;
 
-impl Backfill {
-    pub(crate) fn new(group: &Group, messages: Arc<dyn MessageSource>) -> Self {
-        let reader = MessageReader::new(Arc::clone(&messages));
-        Self { group: group.clone(), messages, reader, scan_pending: group.scan_pending(), last_scan: None }
+/// Scans for a group's subscriptions until the term ends.
+pub(super) async fn run(term: &Term) {
+    let mut scan_pending = term.group.scan_pending();
+    let (mut reader, mut last_scan) = (MessageReader::new(Arc::clone(&term.messages)), None);
+    while scan_pending.wait_for(|is_pending| *is_pending).await.is_ok() && !term.has_ended() {
+        term.run_step(step(term, &mut reader, &mut last_scan)).await;
     }
 }
 
-impl BlockWork for Backfill {
-    async fn ready(&mut self) -> Result<(), RecvError> {
-        self.scan_pending.wait_for(|is_pending| *is_pending).await.map(drop)
-    }
-
-    async fn step(&mut self) -> Result<Vec<Proposal>, Refusal> {
-        let scans = self.group.read(|m| m.shard().map(|shard| shard.scans(self.last_scan, STEP_SCANS_MAX)));
-        let (mut proposals, mut bytes_read) = (Vec::new(), 0);
-        for scan in scans.unwrap_or_default() {
-            self.last_scan = Some((scan.topic, scan.subscription));
-            let result = run_scan(&*self.messages, &mut self.reader, scan).await?;
-            bytes_read += result.bytes;
-            proposals.push(Proposal { op: result.op, fragment: Rope::new() });
-            if bytes_read >= READ_BYTES_MAX {
-                break;
-            }
+async fn step(term: &Term, reader: &mut MessageReader, last_scan: &mut LastScan) -> StepResult {
+    let scans = term.group.read(|m| m.shard().map(|shard| shard.scans(*last_scan, STEP_SCANS_MAX)));
+    let (mut proposals, mut bytes_read) = (Vec::new(), 0);
+    for scan in scans.unwrap_or_default() {
+        *last_scan = Some((scan.topic, scan.subscription));
+        let result = run_scan(&*term.messages, reader, scan).await?;
+        bytes_read += result.bytes;
+        proposals.push(Proposal { op: result.op, fragment: Rope::new() });
+        if bytes_read >= READ_BYTES_MAX {
+            break;
         }
-        Ok(proposals)
     }
-
-    fn pause(&mut self, _: bool) -> Duration {
-        Duration::ZERO
-    }
+    Ok(proposals)
 }
 
 /// The result of one scan: an operation that lists the matching messages.

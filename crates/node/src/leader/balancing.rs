@@ -5,10 +5,8 @@
 //! preferred node is up, has caught up and is healthy. Balancing affects only load, so it is not urgent: a new leader
 //! waits first, and a node hands over one shard at a time.
 
-use super::cooldown::Cooldown;
+use super::LeaderTasks;
 use super::handover::{Handover, is_caught_up};
-use crate::cluster::leader_clock::LeaderClock;
-use crate::data::pressure::Pressure;
 use quorate_consensus::Group;
 use quorate_machine::System;
 use quorate_types::{GroupId, NodeId, simulation};
@@ -18,18 +16,10 @@ use tokio::time::Instant;
 /// Minimum time between two handovers by one node. Each costs the shard's publishers one or two round trips.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Hands groups over to their preferred leaders, and away from nodes with a resource shortage.
-pub(crate) struct Balancer {
-    pub(crate) handover: Handover,
-    pub(crate) pressure: Pressure,
-    pub(crate) leader_clock: LeaderClock,
-    pub(crate) cooldown: Cooldown,
-}
-
-impl Balancer {
+impl LeaderTasks {
     /// Hands the group over if its preferred leader is another node that is able to lead. `wait_start` is the start of
     /// this term or the time of the last attempt, and is updated by an attempt.
-    pub(crate) async fn balance(&self, group: &Group, wait_start: &mut Instant) {
+    pub(super) async fn balance(&self, group: &Group, wait_start: &mut Instant) {
         let Handover { me, state, liveness } = &self.handover;
         // Wait after an election: consumers and publishers have only just found the new leader.
         if wait_start.elapsed() < liveness.session_timeout() / 2 {
@@ -38,7 +28,9 @@ impl Balancer {
         let Some(preferred) = state.read(|system| preferred_leader(system, group.id())).flatten() else {
             return;
         };
-        if preferred == *me || !self.can_lead(group, preferred) || !self.cooldown.try_start(HANDOVER_INTERVAL)
+        if preferred == *me
+            || !self.can_lead(group, preferred)
+            || !self.handover_cooldown.try_start(HANDOVER_INTERVAL)
         {
             return;
         }
@@ -51,9 +43,9 @@ impl Balancer {
     /// Hands the group over if this node has a shortage (low disk, high memory or a slow disk) and another voter has
     /// none. In that case publishes are refused or slow only because this node leads. A node with a shortage receives
     /// no handovers, so leadership does not return until this node has recovered.
-    pub(crate) async fn hand_over_on_shortage(&self, group: &Group) {
+    pub(super) async fn hand_over_on_shortage(&self, group: &Group) {
         let me = self.handover.me;
-        let short = self.pressure.of_node(me);
+        let short = self.gateway.pressure().of_node(me);
         if !short.is_any() {
             return;
         }
@@ -86,8 +78,8 @@ impl Balancer {
             && !state.is_draining(node)
             && !status.members.is_changing
             && is_caught_up(&status, *voter)
-            && !self.pressure.has_shortage(node)
-            && !self.leader_clock.is_skewed(&voters, *me, node)
+            && !self.gateway.pressure().has_shortage(node)
+            && !self.gateway.leader_clock().is_skewed(&voters, *me, node)
     }
 }
 

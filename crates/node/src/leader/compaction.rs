@@ -8,18 +8,14 @@
 //! A *tombstone* is a message that deletes its key. A *block* holds a topic's payloads in one entry, and a *run* is
 //! consecutive messages of a block. A *step* copies a bounded amount and makes one proposal.
 
-use super::block_work::{BlockWork, Proposal, STEP_BYTES_MAX, append_fragment};
-use crate::cluster::leader_clock::LeaderClock;
+use super::block_work::{Proposal, STEP_BYTES_MAX, StepResult, Term, append_fragment};
 use crate::data::delivery::{BlockReader, MessageSource};
 use bytes::BytesMut;
-use quorate_consensus::Group;
 use quorate_machine::{CompactableBlock, CompactedBlock, Machine, Op, RetainedRun};
 use quorate_types::{Refusal, simulation};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
-use tokio::sync::watch::error::RecvError;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Maximum number of entries that one step examines.
 const STEP_ENTRIES_MAX: usize = 64;
@@ -32,90 +28,55 @@ const TOMBSTONE_SEARCH_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The delay when the old entries are still needed, and between two steps that rewrite tombstones.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The compaction of one group during one term.
-pub(crate) struct Compaction {
-    group: Group,
-    messages: Arc<dyn MessageSource>,
-    leader_clock: LeaderClock,
-    /// Compaction starts when it can free at least this many bytes.
-    bytes_min: u64,
-    compactable_bytes: watch::Receiver<u64>,
-    /// The bytes that could be freed before the current step. `None` during a search for tombstones.
-    freeable_before: Option<u64>,
-    tombstone_search_at: Instant,
-    /// The index of the last examined entry. The next step continues after it.
-    last_examined: Option<u64>,
-}
-
-impl Compaction {
-    pub(crate) fn new(
-        group: &Group,
-        messages: Arc<dyn MessageSource>,
-        leader_clock: LeaderClock,
-        bytes_min: u64,
-    ) -> Self {
-        Self {
-            group: group.clone(),
-            messages,
-            leader_clock,
-            bytes_min,
-            compactable_bytes: group.compactable_bytes(),
-            freeable_before: None,
-            tombstone_search_at: Instant::now() + RETRY_AFTER,
-            last_examined: None,
-        }
-    }
-}
-
-impl BlockWork for Compaction {
-    async fn ready(&mut self) -> Result<(), RecvError> {
-        let min = self.bytes_min.max(1);
-        let freeable =
-            timeout_at(self.tombstone_search_at, self.compactable_bytes.wait_for(|bytes| *bytes >= min))
-                .await;
-        let freeable = freeable.ok().map(|bytes| bytes.map(|bytes| *bytes)).transpose()?;
-        // Search for tombstones on schedule, even if there are always bytes to free.
-        self.freeable_before = freeable.filter(|_| Instant::now() < self.tombstone_search_at);
-        Ok(())
-    }
-
-    async fn step(&mut self) -> Result<Vec<Proposal>, Refusal> {
-        // The log's time does not advance while nothing is proposed, so use the wall clock as well.
-        let wall = self.leader_clock.wall();
-        let find_blocks = |m: &Machine| {
-            m.shard().map(|shard| match self.freeable_before {
-                None => (
-                    shard.blocks_delaying_tombstones(STEP_ENTRIES_MAX, m.now().max(wall)),
-                    self.last_examined,
-                ),
-                Some(_) => shard.compactable_blocks(self.last_examined, STEP_ENTRIES_MAX, m.now()),
-            })
+/// Compacts a group's topics until the term ends, whenever that frees at least `bytes_min`.
+pub(super) async fn run(term: &Term, bytes_min: u64) {
+    let mut compactable_bytes = term.group.compactable_bytes();
+    let (mut tombstone_search_at, mut last_examined) = (Instant::now() + RETRY_AFTER, None);
+    loop {
+        let enough_bytes = compactable_bytes.wait_for(|bytes| *bytes >= bytes_min.max(1));
+        // The bytes that can be freed before this step. `None` if the step searches for tombstones.
+        let freeable = match timeout_at(tombstone_search_at, enough_bytes).await {
+            Ok(Ok(bytes)) if Instant::now() < tombstone_search_at => Some(*bytes),
+            // Search for tombstones on schedule, even if there are always bytes to free.
+            Ok(Ok(_)) | Err(_) => None,
+            Ok(Err(_)) => return,
         };
-        let (blocks, last) = self.group.read(find_blocks).unwrap_or_default();
-        self.last_examined = last;
-        let mut batch = CompactionBatch::new(Arc::clone(&self.messages));
-        for block in blocks {
-            if batch.is_full(&block) {
-                // The next step begins with this entry.
-                self.last_examined = block.index.checked_sub(1);
-                break;
-            }
-            batch.add(block).await?;
+        if term.has_ended() {
+            return;
         }
-        Ok(batch.into_proposal().into_iter().collect())
+        let step = step(term, freeable.is_none(), &mut last_examined);
+        let Some(has_proposed) = term.run_step(step).await else { continue };
+        if freeable.is_none() {
+            let wait = if has_proposed { RETRY_AFTER } else { TOMBSTONE_SEARCH_INTERVAL };
+            tombstone_search_at = Instant::now() + wait;
+        } else if freeable.is_some_and(|before| *compactable_bytes.borrow() >= before) {
+            sleep(RETRY_AFTER).await;
+        }
     }
+}
 
-    fn pause(&mut self, has_proposed: bool) -> Duration {
-        match self.freeable_before {
-            None => {
-                let wait = if has_proposed { RETRY_AFTER } else { TOMBSTONE_SEARCH_INTERVAL };
-                self.tombstone_search_at = Instant::now() + wait;
-                Duration::ZERO
-            }
-            Some(before) if *self.compactable_bytes.borrow() >= before => RETRY_AFTER,
-            Some(_) => Duration::ZERO,
+/// Copies from the entries after `last_examined`, or from the blocks that keep expired tombstones on disk.
+async fn step(term: &Term, is_tombstone_search: bool, last_examined: &mut Option<u64>) -> StepResult {
+    // The log's time does not advance while nothing is proposed, so use the wall clock as well.
+    let wall = term.gateway.leader_clock().wall();
+    let find_blocks = |m: &Machine| {
+        m.shard().map(|shard| match is_tombstone_search {
+            true => (shard.blocks_delaying_tombstones(STEP_ENTRIES_MAX, m.now().max(wall)), *last_examined),
+            false => shard.compactable_blocks(*last_examined, STEP_ENTRIES_MAX, m.now()),
+        })
+    };
+    let (blocks, last) = term.group.read(find_blocks).unwrap_or_default();
+    *last_examined = last;
+    let mut batch = CompactionBatch::new(Arc::clone(&term.messages));
+    for block in blocks {
+        if batch.is_full(&block) {
+            // The next step begins with this entry.
+            *last_examined = block.index.checked_sub(1);
+            break;
         }
+        batch.add(block).await?;
     }
+    Ok(batch.into_proposal().into_iter().collect())
 }
 
 /// Collects the message copies for one `Compact` proposal.
@@ -129,12 +90,8 @@ pub(super) struct CompactionBatch {
 
 impl CompactionBatch {
     pub(super) fn new(messages: Arc<dyn MessageSource>) -> Self {
-        Self {
-            blocks: Vec::new(),
-            fragments: BytesMut::new(),
-            run_count: 0,
-            reader: BlockReader::new(messages),
-        }
+        let reader = BlockReader::new(messages);
+        Self { blocks: Vec::new(), fragments: BytesMut::new(), run_count: 0, reader }
     }
 
     pub(super) fn is_full(&self, next: &CompactableBlock) -> bool {

@@ -1,6 +1,6 @@
 //! Enforces a minimum interval between actions that cause work on other nodes, such as handovers and group moves.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -11,7 +11,7 @@ pub(crate) struct Cooldown(Mutex<Option<Instant>>);
 impl Cooldown {
     /// Returns true and records a start if the last start was at least `interval` ago.
     pub(crate) fn try_start(&self, interval: Duration) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         if last.is_some_and(|last| last.elapsed() < interval) {
             return false;
         }

@@ -11,14 +11,15 @@ use quorate_machine::{Machine, Op};
 use quorate_types::NodeId;
 
 /// Proposes the newest version that all nodes of the group support, if it is newer than the current one.
-pub(crate) async fn raise(group: &Group, gateway: &Gateway, liveness: &Liveness) {
+pub(crate) async fn raise(group: &Group, gateway: &Gateway) {
     let version = group.read(Machine::version);
     if version >= Machine::VERSION {
         return;
     }
     let members = group.members();
     let others = members.voters.iter().chain(&members.learners).map(|member| member.node);
-    let supported = others.filter(|node| *node != gateway.me().node).map(|node| supported_by(liveness, node));
+    let supported =
+        others.filter(|node| *node != gateway.me().node).map(|node| supported_by(gateway.liveness(), node));
     let Some(to) = supported.chain([Some(Machine::VERSION)]).min().flatten() else { return };
     if to <= version {
         return;

@@ -18,18 +18,10 @@ use tokio::time::Instant;
 /// must continue while group 0 has no majority.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// One change that brings a group closer to its desired membership.
-enum Step {
-    /// Change the voters or learners.
-    Members(Change),
-    /// A member has a new address.
-    Address(Voter, String),
-}
-
 /// Makes one change towards the desired membership. Returns true if no change was needed.
 pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Handover) -> bool {
     let state = &handover.state;
-    if next_step(group, state).is_none() {
+    if pending_change(group, state).is_none() {
         return true;
     }
     // With a stale placement, the leader could re-add a voter whose node deletes its replica as soon as it learns of
@@ -37,13 +29,13 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
     if gateway.current_replica(GroupId::SYSTEM, Instant::now() + PLACEMENT_TIMEOUT).await.is_err() {
         return false;
     }
-    let Some(step) = next_step(group, state) else { return false };
-    let outcome = match step {
-        Step::Members(Change::AddLearner(record)) => {
+    let Some(change) = pending_change(group, state) else { return false };
+    let outcome = match change {
+        Change::AddLearner(record) => {
             tracing::info!(group = %group.id(), voter = %record.voter(), "adding a learner");
             group.add_learner(record.voter(), record.peer_address).await
         }
-        Step::Members(Change::SetVoters(voters)) => {
+        Change::SetVoters(voters) => {
             let (me, members) = (gateway.me(), group.members());
             if !voters.contains(&me) && members.voters.iter().any(|v| voters.contains(v)) {
                 // A leader that removes itself would lead until the change is committed, and then leave the group
@@ -57,8 +49,8 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
             simulation::reached("learner promoted");
             group.change_voters(voters).await
         }
-        Step::Members(Change::RemoveLearner(voter)) => group.remove_learner(voter).await,
-        Step::Address(voter, address) => group.add_learner(voter, address).await,
+        Change::RemoveLearner(voter) => group.remove_learner(voter).await,
+        Change::SetAddress(record) => group.add_learner(record.voter(), record.peer_address).await,
     };
     if let Err(error) = outcome {
         tracing::warn!(group = %group.id(), %error, "the members were not changed: retrying");
@@ -67,35 +59,30 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
 }
 
 /// Returns the next change according to this node's replica of group 0, or `None` if the membership is as desired.
-fn next_step(group: &Group, state: &ClusterState) -> Option<Step> {
+fn pending_change(group: &Group, state: &ClusterState) -> Option<Change> {
     let members = group.members();
     let desired = desired_members(state, group.id(), &members.voting_nodes())?;
     let status = group.status();
     let change = next_change(&members.voters, &members.learners, members.is_changing, &desired, |v| {
         is_caught_up(&status, v)
     });
-    let address_change = || {
-        desired.voters.iter().chain(&desired.learners).find_map(|record| {
-            let address = members.addresses.get(&record.voter())?;
-            (*address != record.peer_address)
-                .then(|| Step::Address(record.voter(), record.peer_address.clone()))
-        })
+    let has_moved = |record: &NodeRecord| {
+        members.addresses.get(&record.voter()).is_some_and(|address| *address != record.peer_address)
     };
-    change.map(Step::Members).or_else(address_change)
+    change.or_else(|| {
+        desired.voters.into_iter().chain(desired.learners).find(has_moved).map(Change::SetAddress)
+    })
 }
 
 /// Returns a group's desired membership. Every node has a replica of group 0, so that it knows all placements, but only
 /// a few vote in it.
 fn desired_members(state: &ClusterState, group: GroupId, voting: &[NodeId]) -> Option<DesiredMembers> {
     state.read(|system| {
-        let voters = if group == GroupId::SYSTEM {
-            system.system_voters(voting)
-        } else {
-            system.voters_of(group)?.to_vec()
-        };
+        let is_system = group == GroupId::SYSTEM;
+        let voters = if is_system { system.system_voters(voting) } else { system.voters_of(group)?.to_vec() };
         let is_voter = |r: &NodeRecord| voters.contains(&r.node);
         let (voters, others): (Vec<_>, Vec<_>) = system.nodes().into_iter().partition(is_voter);
-        let learners = if group == GroupId::SYSTEM { others } else { Vec::new() };
+        let learners = if is_system { others } else { Vec::new() };
         Some(DesiredMembers { voters, learners })
     })?
 }
@@ -110,6 +97,8 @@ pub(crate) enum Change {
     /// Stop replicating to a learner that is no longer wanted, for example because its disk was lost before it was
     /// promoted.
     RemoveLearner(Voter),
+    /// Record the new address of a member.
+    SetAddress(NodeRecord),
 }
 
 /// The members that a group should have.
@@ -129,7 +118,6 @@ pub(crate) struct DesiredMembers {
 ///
 /// `is_changing` is true while a change of voters is in progress. `has_caught_up` returns whether a learner has nearly
 /// all of the leader's entries.
-#[must_use]
 pub(crate) fn next_change(
     voters: &BTreeSet<Voter>,
     learners: &BTreeSet<Voter>,

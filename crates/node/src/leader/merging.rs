@@ -7,16 +7,14 @@
 //! The small blocks that make up a merged block are its *parts*. A *step* merges a bounded amount and makes one
 //! proposal.
 
-use super::block_work::{BlockWork, Proposal, STEP_BYTES_MAX, append_fragment};
-use crate::data::delivery::{BlockReader, MessageSource};
+use super::block_work::{Proposal, STEP_BYTES_MAX, StepResult, Term, append_fragment};
+use crate::data::delivery::BlockReader;
 use bytes::{Bytes, BytesMut};
-use quorate_consensus::Group;
 use quorate_machine::{MergedBlock, Op, Shard, SmallBlocks};
-use quorate_types::{Refusal, TopicId, simulation};
+use quorate_types::{TopicId, simulation};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
-use tokio::sync::watch::error::RecvError;
+use tokio::time::sleep;
 
 /// The minimum number of consecutive small blocks worth merging. Fewer cost little memory.
 const PARTS_MIN: u64 = 64;
@@ -28,55 +26,40 @@ const STEP_PARTS_MAX: usize = 1_024;
 /// The delay after a complete pass over all blocks.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
-/// The merging of one group's blocks during one term.
-pub(crate) struct BlockMerger {
-    group: Group,
-    messages: Arc<dyn MessageSource>,
-    /// Merge at least this many consecutive blocks.
-    parts_min: usize,
-    needs_merge: watch::Receiver<bool>,
-    /// The topic and offset at which the next step begins. `None` means the first topic.
-    resume_at: Option<(TopicId, u64)>,
-}
-
-impl BlockMerger {
-    /// `entries_min`: [`quorate_consensus::ConsensusOptions::merge_entries_min`].
-    pub(crate) fn new(group: &Group, messages: Arc<dyn MessageSource>, entries_min: u64) -> Self {
-        let parts_min = usize::try_from(entries_min.clamp(2, PARTS_MIN)).unwrap_or(usize::MAX);
-        Self { group: group.clone(), messages, parts_min, needs_merge: group.needs_merge(), resume_at: None }
-    }
-}
-
-impl BlockWork for BlockMerger {
-    async fn ready(&mut self) -> Result<(), RecvError> {
-        self.needs_merge.wait_for(|is_needed| *is_needed).await.map(drop)
-    }
-
-    async fn step(&mut self) -> Result<Vec<Proposal>, Refusal> {
-        let find_blocks = |shard: &Shard| shard.find_small_blocks(self.resume_at, self.parts_min, VISITS_MAX);
-        let (candidates, next) = self.group.read(|m| m.shard().map(find_blocks)).unwrap_or_default();
-        self.resume_at = next;
-        let mut reader = BlockReader::new(Arc::clone(&self.messages));
-        let mut batch = MergeBatch::default();
-        for small in candidates {
-            if batch.is_full(&small) {
-                // The next step begins with this block.
-                self.resume_at = Some((small.topic, small.first));
-                break;
-            }
-            let mut bodies = Vec::new();
-            for slice in &small.slices {
-                let Some(slice_bodies) = reader.bodies(slice).await? else { break };
-                bodies.extend(slice_bodies);
-            }
-            batch.add(small, bodies);
+/// Merges a group's blocks until the term ends. `entries_min` is
+/// [`quorate_consensus::ConsensusOptions::merge_entries_min`].
+pub(super) async fn run(term: &Term, entries_min: u64) {
+    let parts_min = usize::try_from(entries_min.clamp(2, PARTS_MIN)).unwrap_or(usize::MAX);
+    let (mut needs_merge, mut resume_at) = (term.group.needs_merge(), None);
+    while needs_merge.wait_for(|is_needed| *is_needed).await.is_ok() && !term.has_ended() {
+        let has_succeeded = term.run_step(step(term, parts_min, &mut resume_at)).await.is_some();
+        if has_succeeded && resume_at.is_none() {
+            sleep(REPEAT_AFTER).await;
         }
-        Ok(batch.into_proposal().into_iter().collect())
     }
+}
 
-    fn pause(&mut self, _: bool) -> Duration {
-        if self.resume_at.is_none() { REPEAT_AFTER } else { Duration::ZERO }
+/// Merges runs of at least `parts_min` blocks, from the topic and offset `resume_at`. `None` means the first topic.
+async fn step(term: &Term, parts_min: usize, resume_at: &mut Option<(TopicId, u64)>) -> StepResult {
+    let find_blocks = |shard: &Shard| shard.find_small_blocks(*resume_at, parts_min, VISITS_MAX);
+    let (candidates, next) = term.group.read(|m| m.shard().map(find_blocks)).unwrap_or_default();
+    *resume_at = next;
+    let mut reader = BlockReader::new(Arc::clone(&term.messages));
+    let mut batch = MergeBatch::default();
+    for small in candidates {
+        if batch.is_full(&small) {
+            // The next step begins with this block.
+            *resume_at = Some((small.topic, small.first));
+            break;
+        }
+        let mut bodies = Vec::new();
+        for slice in &small.slices {
+            let Some(slice_bodies) = reader.bodies(slice).await? else { break };
+            bodies.extend(slice_bodies);
+        }
+        batch.add(small, bodies);
     }
+    Ok(batch.into_proposal().into_iter().collect())
 }
 
 /// The blocks that one proposal writes.

@@ -13,8 +13,6 @@ mod placement;
 mod sparse_compaction;
 mod tasks;
 
-pub(crate) use balancing::Balancer;
 pub(crate) use cooldown::Cooldown;
 pub(crate) use handover::Handover;
-pub(crate) use placement::GroupMover;
-pub(crate) use tasks::{LeaderOptions, LeaderTasks};
+pub(crate) use tasks::LeaderTasks;

@@ -1,15 +1,13 @@
 //! Moves groups between nodes, and removes a leaving node from the cluster once it has no groups.
 //!
-//! The system group (group 0) records which nodes hold each group, and which moves are in progress.
+//! The system group (group 0) records which nodes hold each group, and which moves are in progress. The leader of group 0
+//! starts a move, and the leader of the moved group reports its end.
 
-use super::cooldown::Cooldown;
-use crate::cluster::liveness::Liveness;
-use crate::cluster::state::ClusterState;
-use crate::data::gateway::Gateway;
+use super::{Handover, LeaderTasks};
 use quorate_consensus::Group;
 use quorate_machine::{Op, System};
 use quorate_types::{GroupId, NodeId, simulation};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -18,68 +16,30 @@ const MOVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Deadline for reporting the end of a move to group 0. It is reported again until group 0 has recorded it.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Nodes that have a session with a group but no replica of it, each with the time when this was first noticed. Lives
-/// for one term.
-#[derive(Default)]
-pub(crate) struct SessionsWithoutReplica(BTreeMap<NodeId, Instant>);
-
-impl SessionsWithoutReplica {
-    /// Records the nodes that now have a session but are not members of the group, and forgets all others.
-    pub(crate) fn update(&mut self, group: &Group) {
-        let members = group.members();
-        let is_member =
-            |node: &NodeId| members.voters.iter().chain(&members.learners).any(|m| m.node == *node);
-        let sessions = group.read(|m| m.node_sessions());
-        let non_members: BTreeSet<NodeId> =
-            sessions.iter().map(|session| session.node).filter(|node| !is_member(node)).collect();
-        self.0.retain(|node, _| non_members.contains(node));
-        for node in non_members {
-            self.0.entry(node).or_insert_with(Instant::now);
-        }
-    }
-
-    /// Returns when the node was first seen without a replica, or `None` if it has one.
-    pub(crate) fn noticed_at(&self, node: NodeId) -> Option<Instant> {
-        self.0.get(&node).copied()
-    }
-}
-
-/// Moves groups, and removes nodes that have no groups left. The leader of group 0 starts a move, and the leader of the
-/// moved group reports its end.
-pub(crate) struct GroupMover {
-    pub(crate) gateway: Gateway,
-    pub(crate) state: ClusterState,
-    pub(crate) liveness: Liveness,
-    pub(crate) cooldown: Cooldown,
-}
-
-impl GroupMover {
+impl LeaderTasks {
     /// Removes a leaving node that has no groups, or else starts the next move.
-    pub(crate) async fn run_once(&self, system_group: &Group, term_start: Instant) {
-        let session_timeout = self.liveness.session_timeout();
+    pub(super) async fn move_groups(&self, system_group: &Group, term_start: Instant) {
+        let Handover { me, state, liveness } = &self.handover;
+        let session_timeout = liveness.session_timeout();
         if term_start.elapsed() < session_timeout / 2 {
             return;
         }
         // Read this outside `state.read`, because both lock the same replica.
         let Some(voting) = stable_voters(system_group) else { return };
-        if let Some(node) = self.state.read(|system| find_removable_node(system, &voting)).flatten() {
+        if let Some(node) = state.read(|system| find_removable_node(system, &voting)).flatten() {
             tracing::info!(%node, "removing the node from the cluster: it has no groups left");
             simulation::reached("a removed node was forgotten");
-            if let Err(refusal) =
-                self.gateway.propose_as_leader(GroupId::SYSTEM, Op::ForgetNode { node }).await
-            {
+            let op = Op::ForgetNode { node };
+            if let Err(refusal) = self.gateway.propose_as_leader(GroupId::SYSTEM, op).await {
                 tracing::debug!(%node, %refusal, "the node was not removed: retrying");
             }
             return;
         }
-        let me = self.gateway.me().node;
-        let is_usable = |node: NodeId| node == me || self.liveness.heard_within(node, session_timeout / 4);
+        let is_usable = |node: NodeId| node == *me || liveness.heard_within(node, session_timeout / 4);
         // Start no move during a drain, which already loads the other nodes.
-        let next = self
-            .state
-            .read(|system| system.drain().is_none().then(|| system.next_move(is_usable))?)
-            .flatten();
-        let Some(next) = next.filter(|_| self.cooldown.try_start(MOVE_INTERVAL)) else { return };
+        let next =
+            state.read(|system| system.drain().is_none().then(|| system.next_move(is_usable))?).flatten();
+        let Some(next) = next.filter(|_| self.move_cooldown.try_start(MOVE_INTERVAL)) else { return };
         tracing::info!(group = %next.group, from = ?next.from, to = ?next.to, "moving a group");
         simulation::reached("a group moved");
         let op = Op::MoveGroup { group: next.group, from: next.from, to: next.to };
@@ -90,12 +50,10 @@ impl GroupMover {
 
     /// Reports to group 0 that a group has arrived on its new nodes. Does not wait: a failed report is repeated by a
     /// later call.
-    pub(crate) fn report_arrival(&self, group: &Group) {
+    pub(super) fn report_arrival(&self, group: &Group) {
         let id = group.id();
-        let Some(to) = self.state.read(|system| system.moves().get(&id).cloned()).flatten() else { return };
-        if !has_exact_voters(group, &to) {
-            return;
-        }
+        let to = self.handover.state.read(|system| system.moves().get(&id).cloned()).flatten();
+        let Some(to) = to.filter(|to| has_exact_voters(group, to)) else { return };
         let (gateway, group) = (self.gateway.clone(), group.clone());
         tokio::spawn(async move {
             // Confirm the leadership first: a deposed leader could mistake a later move to the same nodes for the one
@@ -104,9 +62,7 @@ impl GroupMover {
                 return;
             }
             let deadline = Instant::now() + REPORT_TIMEOUT;
-            let result =
-                gateway.call_as_node(GroupId::SYSTEM, Op::GroupMoved { group: id, to }, deadline).await;
-            match result {
+            match gateway.call_as_node(GroupId::SYSTEM, Op::GroupMoved { group: id, to }, deadline).await {
                 Ok(_) => tracing::info!(group = %id, "the group has moved"),
                 Err(refusal) => {
                     tracing::debug!(group = %id, %refusal, "the end of the move was not recorded: retrying")

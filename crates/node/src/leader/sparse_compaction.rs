@@ -5,27 +5,37 @@
 //!
 //! A *search* visits all blocks (the payloads of one topic in one entry), a bounded number at a time.
 
-use super::block_work::{BlockWork, Proposal};
+use super::block_work::{StepResult, Term};
 use super::compaction::CompactionBatch;
-use crate::data::delivery::MessageSource;
 use quorate_consensus::Group;
 use quorate_machine::{CompactableBlock, Machine, SparseSearch};
-use quorate_types::{Millis, Refusal, simulation};
+use quorate_types::{Millis, simulation};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch::error::RecvError;
 use tokio::task::yield_now;
+use tokio::time::sleep;
 
 /// Maximum number of blocks or runs visited while holding the state machine's lock. This takes less than a millisecond.
 const VISITS_MAX: usize = 2_500;
 /// An entry is not worth copying if that frees less than one page of the disk.
 const WASTE_BYTES_MIN: u64 = 4 << 10;
 
-/// The compaction of one group's sparse entries during one term.
-pub(crate) struct SparseCompaction {
-    group: Group,
-    messages: Arc<dyn MessageSource>,
-    interval: Duration,
+/// Compacts a group's sparse entries until the term ends. `interval` is [`crate::Config::compaction_interval`], and
+/// `bytes_min` is [`crate::Config::compaction_bytes_min`].
+pub(super) async fn run(term: &Term, interval: Duration, bytes_min: u64) {
+    let mut compaction =
+        SparseCompaction { waste_bytes_min: bytes_min.min(WASTE_BYTES_MIN), ..Default::default() };
+    while !term.has_ended() {
+        let has_succeeded = term.run_step(compaction.step(term)).await.is_some();
+        if has_succeeded && compaction.search.is_none() && !interval.is_zero() {
+            sleep(interval).await;
+        }
+    }
+}
+
+/// The progress of the searches during one term.
+#[derive(Default)]
+struct SparseCompaction {
     waste_bytes_min: u64,
     search: Option<SparseSearch>,
     /// Blocks that the search has found and that are not copied yet.
@@ -35,31 +45,13 @@ pub(crate) struct SparseCompaction {
 }
 
 impl SparseCompaction {
-    /// `interval`: [`crate::Config::compaction_interval`]. `bytes_min`: [`crate::Config::compaction_bytes_min`].
-    pub(crate) fn new(
-        group: &Group,
-        messages: Arc<dyn MessageSource>,
-        interval: Duration,
-        bytes_min: u64,
-    ) -> Self {
-        Self {
-            group: group.clone(),
-            messages,
-            interval,
-            waste_bytes_min: bytes_min.min(WASTE_BYTES_MIN),
-            search: None,
-            pending_blocks: Vec::new(),
-            searched_at: Millis::default(),
-        }
-    }
-
     /// Returns the next block to copy, or `None` at the end of a search. The following call starts a new search.
-    async fn next_block(&mut self) -> Option<CompactableBlock> {
+    async fn next_block(&mut self, group: &Group) -> Option<CompactableBlock> {
         while self.pending_blocks.is_empty() {
             let search =
                 self.search.get_or_insert_with(|| SparseSearch::new(self.searched_at, self.waste_bytes_min));
-            let Some(blocks) = self.group.read(|m| search.step(m.shard()?, VISITS_MAX, m.now())) else {
-                (self.search, self.searched_at) = (None, self.group.read(Machine::now));
+            let Some(blocks) = group.read(|m| search.step(m.shard()?, VISITS_MAX, m.now())) else {
+                (self.search, self.searched_at) = (None, group.read(Machine::now));
                 return None;
             };
             self.pending_blocks = blocks;
@@ -67,16 +59,10 @@ impl SparseCompaction {
         }
         self.pending_blocks.pop()
     }
-}
 
-impl BlockWork for SparseCompaction {
-    async fn ready(&mut self) -> Result<(), RecvError> {
-        Ok(())
-    }
-
-    async fn step(&mut self) -> Result<Vec<Proposal>, Refusal> {
-        let mut copies = CompactionBatch::new(Arc::clone(&self.messages));
-        while let Some(mut block) = self.next_block().await {
+    async fn step(&mut self, term: &Term) -> StepResult {
+        let mut copies = CompactionBatch::new(Arc::clone(&term.messages));
+        while let Some(mut block) = self.next_block(&term.group).await {
             if copies.is_full(&block) {
                 self.pending_blocks.push(block);
                 break;
@@ -87,9 +73,5 @@ impl BlockWork for SparseCompaction {
             copies.add(block).await?;
         }
         Ok(copies.into_proposal().into_iter().collect())
-    }
-
-    fn pause(&mut self, _: bool) -> Duration {
-        if self.search.is_some() { Duration::ZERO } else { self.interval }
     }
 }

@@ -1,23 +1,20 @@
 //! The background tasks of a group's leader.
 
-use super::backfill::Backfill;
-use super::block_work::{self, Term};
-use super::compaction::Compaction;
-use super::merging::BlockMerger;
-use super::placement::SessionsWithoutReplica;
-use super::sparse_compaction::SparseCompaction;
-use super::{Balancer, GroupMover, Handover, machine_version, membership};
-use crate::cluster::leader_clock::{LeaderClock, SKEW_MAX};
-use crate::data::delivery::MessageSource;
+use super::block_work::Term;
+use super::cooldown::Cooldown;
+use super::{Handover, backfill, compaction, machine_version, membership, merging, sparse_compaction};
+use crate::cluster::leader_clock::SKEW_MAX;
+use crate::config::Config;
 use crate::data::gateway::Gateway;
+use futures::future::join5;
 use quorate_consensus::{Group, TickSchedule};
 use quorate_machine::{NodeRecord, Op};
-use quorate_types::GroupId;
 use quorate_types::simulation::{self, Fact};
+use quorate_types::{GroupId, NodeId};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
-use tokio_util::sync::CancellationToken;
 
 /// Minimum time between two checks of the state machine's timers. Timers fire at most this late.
 const TIMER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -29,26 +26,15 @@ const SHORTAGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Runs the background work of every group that this node leads.
 pub(crate) struct LeaderTasks {
     pub(crate) gateway: Gateway,
-    pub(crate) leader_clock: LeaderClock,
     pub(crate) handover: Handover,
-    pub(crate) balancer: Balancer,
-    pub(crate) mover: GroupMover,
     pub(crate) tick_schedule: TickSchedule,
-    pub(crate) options: LeaderOptions,
-    /// Cancelled when the node stops.
-    pub(crate) stop: CancellationToken,
-}
-
-/// Settings of the background work.
-pub(crate) struct LeaderOptions {
+    pub(crate) config: Config,
     /// The founding nodes of the cluster. Empty on a node that joined later.
     pub(crate) founders: Vec<NodeRecord>,
-    /// [`crate::Config::compaction_bytes_min`].
-    pub(crate) compaction_bytes_min: u64,
-    /// [`crate::Config::compaction_interval`].
-    pub(crate) compaction_interval: Duration,
-    /// [`quorate_consensus::ConsensusOptions::merge_entries_min`].
-    pub(crate) merge_entries_min: u64,
+    /// Limits how often this node hands a group over to its preferred leader.
+    pub(crate) handover_cooldown: Cooldown,
+    /// Limits how often this node starts to move a group.
+    pub(crate) move_cooldown: Cooldown,
 }
 
 impl LeaderTasks {
@@ -59,34 +45,28 @@ impl LeaderTasks {
         loop {
             let number = tokio::select! {
                 biased;
-                () = self.stop.cancelled() => return,
+                () = self.gateway.stopping().cancelled() => return,
                 state = leadership.wait_for(|l| l.is_leader) => match state {
                     Ok(state) => state.term,
                     Err(_) => return,
                 },
             };
-            let term = Term { group: group.clone(), number, stop: self.stop.clone() };
             let Ok(local_group) = self.gateway.local_group(group.id()) else { return };
-            let messages: Arc<dyn MessageSource> = local_group.delivery.replica();
-            let backfill = Backfill::new(&group, Arc::clone(&messages));
-            let (clock, bytes_min) = (self.leader_clock.clone(), self.options.compaction_bytes_min);
-            let compaction = Compaction::new(&group, Arc::clone(&messages), clock, bytes_min);
-            let sparse = SparseCompaction::new(
-                &group,
-                Arc::clone(&messages),
-                self.options.compaction_interval,
-                bytes_min,
+            let messages = local_group.delivery.replica();
+            let term = Term { gateway: self.gateway.clone(), group: group.clone(), number, messages };
+            let Config { compaction_bytes_min, compaction_interval, consensus, .. } = &self.config;
+            let background = join5(
+                self.watch_for_shortage(&group),
+                backfill::run(&term),
+                compaction::run(&term, *compaction_bytes_min),
+                sparse_compaction::run(&term, *compaction_interval, *compaction_bytes_min),
+                merging::run(&term, consensus.merge_entries_min),
             );
-            let merging = BlockMerger::new(&group, messages, self.options.merge_entries_min);
             // Only `lead` returns, when the term ends. That drops the others.
             tokio::select! {
                 biased;
                 () = self.lead(&term) => {}
-                () = self.watch_for_shortage(&term.group) => {}
-                () = block_work::run(backfill, &self.gateway, &term) => {}
-                () = block_work::run(compaction, &self.gateway, &term) => {}
-                () = block_work::run(sparse, &self.gateway, &term) => {}
-                () = block_work::run(merging, &self.gateway, &term) => {}
+                _ = background => {}
             }
         }
     }
@@ -96,7 +76,7 @@ impl LeaderTasks {
     async fn watch_for_shortage(&self, group: &Group) {
         loop {
             sleep_until(self.tick_schedule.next(SHORTAGE_CHECK_INTERVAL)).await;
-            self.balancer.hand_over_on_shortage(group).await;
+            self.hand_over_on_shortage(group).await;
         }
     }
 
@@ -106,23 +86,25 @@ impl LeaderTasks {
         let term_start = Instant::now();
         let next_maintenance = || self.tick_schedule.next(MAINTENANCE_INTERVAL);
         let (mut maintenance_at, mut last_balanced) = (next_maintenance(), term_start);
-        let mut without_replica = SessionsWithoutReplica::default();
+        let mut without_replica = BTreeMap::new();
         let mut applied = group.applied();
         while !term.has_ended() {
             self.form_cluster(group).await;
             applied.mark_unchanged();
             let due_in = self.fire_timers(term).await;
             if Instant::now() >= maintenance_at {
-                without_replica.update(group);
+                without_replica = sessions_without_replica(group, &without_replica);
                 self.expire_nodes(group, term_start, &without_replica).await;
-                self.reconcile_members(group).await;
-                if group.id() == GroupId::SYSTEM {
-                    self.mover.run_once(group, term_start).await;
+                if membership::reconcile(group, &self.gateway, &self.handover).await {
+                    self.report_arrival(group);
                 }
-                machine_version::raise(group, &self.gateway, &self.handover.liveness).await;
+                if group.id() == GroupId::SYSTEM {
+                    self.move_groups(group, term_start).await;
+                }
+                machine_version::raise(group, &self.gateway).await;
                 self.hand_over_if_skewed(group).await;
                 self.hand_over_if_draining(group).await;
-                self.balancer.balance(group, &mut last_balanced).await;
+                self.balance(group, &mut last_balanced).await;
                 maintenance_at = next_maintenance();
             }
             // Sleep while idle: a timer becomes due only through the passing of time or a new entry.
@@ -130,7 +112,7 @@ impl LeaderTasks {
                 let due = due_in.map(|due_in| Instant::now() + due_in.max(TIMER_CHECK_INTERVAL));
                 tokio::select! {
                     biased;
-                    () = self.stop.cancelled() => return,
+                    () = self.gateway.stopping().cancelled() => return,
                     () = sleep_until(due.map_or(maintenance_at, |due| due.min(maintenance_at))) => {}
                     Ok(()) = applied.changed() => sleep(TIMER_CHECK_INTERVAL).await,
                 }
@@ -141,8 +123,8 @@ impl LeaderTasks {
     /// Proposes the first entry of a new cluster, which names its nodes.
     async fn form_cluster(&self, group: &Group) {
         let is_unformed = group.read(|m| m.system().is_some_and(|s| s.nodes().is_empty()));
-        if is_unformed && !self.options.founders.is_empty() {
-            let op = Op::FormCluster { nodes: self.options.founders.clone() };
+        if is_unformed && !self.founders.is_empty() {
+            let op = Op::FormCluster { nodes: self.founders.clone() };
             if let Err(refusal) = self.gateway.propose_as_leader(group.id(), op).await {
                 tracing::debug!(%refusal, "the cluster was not formed: retrying");
             }
@@ -155,9 +137,8 @@ impl LeaderTasks {
         let group = &term.group;
         let (due, now) = group.read(|m| (m.next_due(), m.now()));
         let due = due?;
-        let voters = group.members().voting_nodes();
-        let timestamp =
-            self.leader_clock.timestamp_at_least(group.id(), term.number, &voters, self.handover.me, now);
+        let (clock, voters) = (self.gateway.leader_clock(), group.members().voting_nodes());
+        let timestamp = clock.timestamp_at_least(group.id(), term.number, &voters, self.handover.me, now);
         if due > timestamp {
             return Some(Duration::from_millis(due.get() - timestamp.get()));
         }
@@ -166,28 +147,22 @@ impl LeaderTasks {
     }
 
     /// Ends the sessions of nodes that have sent no heartbeat for a full session timeout during this term.
-    async fn expire_nodes(
-        &self,
-        group: &Group,
-        term_start: Instant,
-        without_replica: &SessionsWithoutReplica,
-    ) {
+    async fn expire_nodes(&self, group: &Group, term_start: Instant, without_replica: &NoticedAt) {
         let (me, liveness) = (self.handover.me, &self.handover.liveness);
         for session in group.read(|m| m.node_sessions()) {
             let last_heard =
                 liveness.last_heartbeat_at(session.node).map_or(term_start, |at| at.max(term_start));
             // A node without a replica no longer gets its permission to deliver renewed, so it expires even if it is
             // alive.
-            let last_heard = without_replica
-                .noticed_at(session.node)
-                .map_or(last_heard, |noticed_at| noticed_at.min(last_heard));
+            let noticed_at = without_replica.get(&session.node).copied();
+            let last_heard = noticed_at.map_or(last_heard, |noticed_at| noticed_at.min(last_heard));
             let timeout_divisor = if simulation::bug_enabled("expire nodes too early") { 10 } else { 1 };
             if session.node == me || last_heard.elapsed() < liveness.session_timeout() / timeout_divisor {
                 continue;
             }
             tracing::info!(group = %group.id(), node = %session.node, "no heartbeat for a session timeout: detaching the node's consumers");
             // A node without a replica stopped delivering half a timeout after the leader's last answer, not after its own heartbeat.
-            if without_replica.noticed_at(session.node).is_none() {
+            if noticed_at.is_none() {
                 simulation::record(|| Fact::NodeExpiring { by: me, node: session.node });
             }
             let op = Op::ExpireNode { session: session.session };
@@ -197,20 +172,13 @@ impl LeaderTasks {
         }
     }
 
-    /// Makes one change towards the desired membership. If none is needed, reports a finished move to group 0.
-    async fn reconcile_members(&self, group: &Group) {
-        if membership::reconcile(group, &self.gateway, &self.handover).await {
-            self.mover.report_arrival(group);
-        }
-    }
-
     /// Hands over to the voter with the best clock if this node's clock is far from the median of the voters' clocks.
     async fn hand_over_if_skewed(&self, group: &Group) {
         let (me, voters) = (self.handover.me, group.members().voting_nodes());
-        if self.leader_clock.skew(&voters, me) <= SKEW_MAX {
-            return;
-        }
-        if let Some(better) = self.leader_clock.voter_with_better_clock(&voters, me) {
+        let clock = self.gateway.leader_clock();
+        if clock.skew(&voters, me) > SKEW_MAX
+            && let Some(better) = clock.voter_with_better_clock(&voters, me)
+        {
             simulation::reached("leadership transferred because of clock skew");
             tracing::warn!(group = %group.id(), %better, "this node's clock differs from the others': handing over leadership");
             self.handover.to_matching(group, |voter| voter.node == better).await;
@@ -224,4 +192,16 @@ impl LeaderTasks {
             self.handover.to_any(group).await;
         }
     }
+}
+
+/// For each node, the time when the leader first saw it without a replica.
+type NoticedAt = BTreeMap<NodeId, Instant>;
+
+/// Returns the nodes that have a session with the group but are not its members. `previous` is the last result.
+fn sessions_without_replica(group: &Group, previous: &NoticedAt) -> NoticedAt {
+    let members = group.members();
+    let is_member = |node: &NodeId| members.voters.iter().chain(&members.learners).any(|m| m.node == *node);
+    let sessions = group.read(|m| m.node_sessions());
+    let nodes = sessions.iter().map(|session| session.node).filter(|node| !is_member(node));
+    nodes.map(|node| (node, previous.get(&node).copied().unwrap_or_else(Instant::now))).collect()
 }

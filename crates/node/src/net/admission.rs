@@ -8,14 +8,15 @@
 
 use super::user_share::UserShare;
 use crate::observe::metrics::Connections;
+use parking_lot::Mutex;
 use quorate_types::{Reason, Refusal};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
-use tokio::sync::SemaphorePermit;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -75,7 +76,7 @@ impl ConnectionTable {
     /// most.
     pub(crate) fn admit(self: &Arc<Self>, source: IpAddr) -> Arc<Admission> {
         let source = source.to_string();
-        let mut table = self.table();
+        let mut table = self.table.lock();
         if table.anonymous.count >= self.limits.anonymous_max
             && let Some((owner, slots)) = table.anonymous.largest()
             && let Some(oldest) = slots.keys().next().copied()
@@ -98,10 +99,6 @@ impl ConnectionTable {
         })
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn evict(&self, owners: &mut Owners, owner: &str, id: u64) {
         if let Some(slot) = owners.remove(owner, id) {
             slot.evicted.cancel();
@@ -112,7 +109,7 @@ impl ConnectionTable {
     /// Evicts connections until the port is within its memory limit. Each round evicts the largest connection of the
     /// owner that holds the most memory.
     fn shed_memory(&self) {
-        let established = &mut self.table().established;
+        let established = &mut self.table.lock().established;
         loop {
             let totals = established.slots.iter().map(|(owner, slots)| (bytes_of(slots), owner, slots));
             let totals: Vec<_> = totals.collect();
@@ -124,7 +121,7 @@ impl ConnectionTable {
             };
             let Some(largest) = slots.values().max_by_key(|slot| slot.bytes.load(Relaxed)) else { return };
             let (owner, id) = (owner.clone(), largest.id);
-            tracing::warn!(owner, bytes, "closing a connection because unread_bytes_max is reached");
+            tracing::warn!(owner, bytes, "closing a connection because client_buffer_bytes_max is reached");
             self.evict(established, &owner, id);
         }
     }
@@ -194,7 +191,7 @@ impl Admission {
             self.port.metrics.refused.inc();
             Refusal::new(Reason::Unavailable, "this node has reached its connection limit: try another node")
         };
-        let mut table = self.port.table();
+        let mut table = self.port.table.lock();
         if self.slot.evicted.is_cancelled() {
             return Err(limit_reached());
         }
@@ -214,6 +211,19 @@ impl Admission {
         Ok(())
     }
 
+    /// Removes this anonymous connection from the table, because the table of another port counts it from now on. It is
+    /// no longer anonymous, and takes no place among the established connections of this port.
+    pub(crate) fn hand_over(&self) {
+        self.port.table.lock().anonymous.remove(&self.source, self.slot.id);
+        self.owner.get_or_init(|| self.source.clone());
+        self.note_request();
+    }
+
+    /// The user, or the source address if there is no user.
+    pub(crate) fn owner(&self) -> &str {
+        self.owner.get().unwrap_or(&self.source)
+    }
+
     pub(crate) fn is_established(&self) -> bool {
         self.owner.get().is_some()
     }
@@ -228,12 +238,12 @@ impl Admission {
     }
 
     pub(super) fn note_read(&self) {
-        *self.last_read.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.last_read.lock() = Instant::now();
     }
 
     /// When the node last received bytes on this connection.
     pub(crate) fn last_read(&self) -> Instant {
-        *self.last_read.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.last_read.lock()
     }
 
     /// Completes when the connection must be closed to make room for others.
@@ -241,9 +251,9 @@ impl Admission {
         self.slot.evicted.cancelled().await;
     }
 
-    /// Waits until this connection's owner may read another block from storage. `None` for an anonymous connection.
-    pub(crate) async fn read_permit(&self) -> Option<SemaphorePermit<'_>> {
-        self.slot.user_share.get()?.block_reads.acquire().await.ok()
+    /// Waits until this connection's owner may read blocks from disk. `None` for an anonymous connection.
+    pub(crate) async fn read_permit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.slot.user_share.get()?.block_reads).acquire_owned().await.ok()
     }
 
     /// Runs `work` within the [`UserShare`] of this connection's owner. An anonymous connection has no share, because its
@@ -289,7 +299,7 @@ impl Admission {
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        let mut table = self.port.table();
+        let mut table = self.port.table.lock();
         match self.owner.get() {
             Some(owner) => table.established.remove(owner, self.slot.id),
             None => table.anonymous.remove(&self.source, self.slot.id),
@@ -298,20 +308,11 @@ impl Drop for Admission {
     }
 }
 
-/// Spawns a task that serves a client, within the CPU share of its user. `admission` is `None` if another node proxied the
-/// call.
-pub(crate) fn spawn_for_client(
-    admission: Option<Arc<Admission>>,
-    work: impl Future<Output = ()> + Send + 'static,
-) {
-    match admission {
-        // Boxed, because the task would otherwise reserve space for `work` several times.
-        Some(admission) => {
-            let work = Box::pin(work);
-            tokio::spawn(async move { admission.run_in_turns(work).await })
-        }
-        None => tokio::spawn(work),
-    };
+/// Spawns a task that serves a client, within the CPU share of its user.
+pub(crate) fn spawn_for_client(admission: Arc<Admission>, work: impl Future<Output = ()> + Send + 'static) {
+    // Boxed, because the task would otherwise reserve space for `work` several times.
+    let work = Box::pin(work);
+    tokio::spawn(async move { admission.run_in_turns(work).await });
 }
 
 /// An amount of memory that counts against a connection and its port until this guard is dropped.

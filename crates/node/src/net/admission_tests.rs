@@ -74,7 +74,7 @@ async fn busy_user_does_not_delay_the_tasks_of_another_user() {
     let (finished, mut order) = tokio::sync::mpsc::unbounded_channel();
     let spawn = |admission: &Arc<Admission>, user: &'static str| {
         let finished = finished.clone();
-        spawn_for_client(Some(Arc::clone(admission)), async move {
+        spawn_for_client(Arc::clone(admission), async move {
             let started = Instant::now();
             while started.elapsed() < Duration::from_millis(1) {}
             finished.send(user).unwrap();
@@ -90,4 +90,17 @@ async fn busy_user_does_not_delay_the_tasks_of_another_user() {
     }
     let before_bob = users.iter().position(|user| *user == "bob").unwrap();
     assert!(before_bob < 10, "{before_bob} tasks of the busy user ran first");
+}
+
+#[tokio::test]
+async fn connections_that_were_handed_over_do_not_count_against_the_limits() {
+    let port = port(Connections::default());
+    let hand_over = |_| {
+        let admission = port.admit(host(1));
+        admission.hand_over();
+        admission
+    };
+    let handed_over: Vec<_> = (0..10).map(hand_over).collect();
+    let _nodes: Vec<_> = (0..4).map(|_| log_in(&port, "nodes")).collect();
+    assert!(handed_over.iter().all(|admission| admission.is_established() && !is_evicted(admission)));
 }

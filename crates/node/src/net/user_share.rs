@@ -4,6 +4,7 @@
 //! including Raft's. A task of a user therefore needs one of that user's few *turns* to run. A task that has no turn waits
 //! here instead of in Tokio's queue.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -14,14 +15,14 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const TIME_SLICE: Duration = Duration::from_millis(2);
 /// A second turn keeps a thread busy while the first one is held by a task that yields.
 const TURNS_PER_THREAD: usize = 2;
-/// Blocks that one user's calls may be reading at once. A block has up to 4 MiB, and counts against the memory limit only
-/// when it has been read.
+/// Calls of one user that may read blocks from disk at once. A block has up to 4 MiB, and its messages count against the
+/// memory limit only when the response is complete.
 const BLOCK_READS_MAX: usize = 16;
 
 /// The turns and block reads of one user, shared by all connections of that user.
 pub(super) struct UserShare {
     turns: Semaphore,
-    pub(super) block_reads: Semaphore,
+    pub(super) block_reads: Arc<Semaphore>,
     /// The time that the user's tasks have run since one of them last yielded.
     used_nanos: AtomicU64,
 }
@@ -31,7 +32,7 @@ impl UserShare {
         let threads = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
         Self {
             turns: Semaphore::new(threads * TURNS_PER_THREAD),
-            block_reads: Semaphore::new(BLOCK_READS_MAX),
+            block_reads: Arc::new(Semaphore::new(BLOCK_READS_MAX)),
             used_nanos: AtomicU64::new(0),
         }
     }

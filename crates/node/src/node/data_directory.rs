@@ -5,23 +5,21 @@
 //! *incarnation*, which makes it a new Raft voter. If no majority agrees, it stops and leaves the data directory
 //! unchanged.
 
-use super::StartError;
 use super::registration::register_request;
 use super::startup::own_record;
+use super::{Addresses, StartError};
 use crate::cluster::formation::PeerList;
 use crate::cluster::identity::Identity;
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::state::ClusterState;
 use crate::config::Config;
 use crate::environment::Environment;
-use crate::node::Addresses;
-use quorate_machine::NodeRecord;
 use quorate_storage::{Disk, OpenError, Storage, set_aside, unused_aside_name};
 use quorate_types::{ClusterId, Incarnation, Reason};
+use quorate_wire::peer::RegisterRequest;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 /// How long a damaged node asks the others to rebuild it before it stops. Nodes that were started together need a few
 /// seconds to elect a leader. If the node stops, its supervisor restarts it and it asks again.
@@ -56,14 +54,10 @@ pub(super) async fn open(
     identity.incarnation = Incarnation::new(entropy.next_u64());
     if let Some(cluster) = identity.cluster {
         tracing::error!(%damage, "the data of this node is damaged: asking the other nodes to rebuild it");
-        let rebuild = RebuildRequest {
-            me: own_record(config, &identity, addresses),
-            cluster,
-            zone: config.zone.clone(),
-            peers: peers(config, &identity),
-            pool: PeerPool::new(Arc::clone(&environment.connect)),
-        };
-        if let Err(reason) = rebuild.send().await {
+        let request =
+            register_request(cluster, &own_record(config, &identity, addresses), &config.zone, false);
+        let pool = PeerPool::new(Arc::clone(&environment.connect));
+        if let Err(reason) = request_rebuild(request, peers(config, &identity), pool).await {
             return Err(StartError::Damaged { damage, reason });
         }
     }
@@ -108,59 +102,33 @@ fn peers(config: &Config, identity: &Identity) -> PeerList {
     peers
 }
 
-/// A request to the cluster to rebuild all replicas of this node.
-struct RebuildRequest {
-    /// This node's record, with the new incarnation.
-    me: NodeRecord,
-    cluster: ClusterId,
-    zone: String,
-    peers: PeerList,
-    pool: PeerPool,
-}
-
-impl RebuildRequest {
-    /// Returns once group 0 has committed the new incarnation. This proves that a majority works without this node.
-    ///
-    /// # Errors
-    /// The reason why the cluster cannot rebuild the node.
-    async fn send(&self) -> Result<(), String> {
-        if self.peers.is_empty() {
-            return Err("it is the only node of its cluster".to_owned());
-        }
-        let started = Instant::now();
-        let mut reason = "no other node answered".to_owned();
-        while started.elapsed() < REBUILD_TIMEOUT {
-            for (node, address) in &self.peers {
-                match self.register_through(address).await {
-                    Ok(()) => return Ok(()),
-                    Err(Some(status)) => {
-                        let refusal = quorate_wire::refusal_of(&status);
-                        reason = format!("node {node} answered: {refusal}");
-                        if refusal.reason == Reason::NodeRemoved {
-                            return Err(reason);
-                        }
-                    }
-                    Err(None) => {}
-                }
+/// Asks the cluster to rebuild all replicas of this node, by registering its new incarnation. Returns once group 0 has
+/// committed that incarnation, which proves that a majority works without this node.
+///
+/// # Errors
+/// The reason why the cluster cannot rebuild the node.
+async fn request_rebuild(request: RegisterRequest, peers: PeerList, pool: PeerPool) -> Result<(), String> {
+    if peers.is_empty() {
+        return Err("it is the only node of its cluster".to_owned());
+    }
+    let started = Instant::now();
+    let mut reason = "no other node answered".to_owned();
+    while started.elapsed() < REBUILD_TIMEOUT {
+        for (node, address) in &peers {
+            let Ok(mut client) = pool.client(address) else { continue };
+            let Ok(answer) = timeout(REQUEST_TIMEOUT, client.register(request.clone())).await else {
+                continue;
+            };
+            let Err(status) = answer else { return Ok(()) };
+            let refusal = quorate_wire::refusal_of(&status);
+            reason = format!("node {node} answered: {refusal}");
+            if refusal.reason == Reason::NodeRemoved {
+                return Err(reason);
             }
-            sleep(RETRY_INTERVAL).await;
         }
-        Err(reason)
+        sleep(RETRY_INTERVAL).await;
     }
-
-    /// Registers the new incarnation through one peer.
-    ///
-    /// # Errors
-    /// The peer's refusal, or `None` if it did not answer.
-    async fn register_through(&self, address: &str) -> Result<(), Option<tonic::Status>> {
-        let mut client = self.pool.client(address).map_err(|_| None)?;
-        let request = register_request(self.cluster, &self.me, &self.zone, false);
-        match timeout(REQUEST_TIMEOUT, client.register(request)).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(status)) => Err(Some(status)),
-            Err(_) => Err(None),
-        }
-    }
+    Err(reason)
 }
 
 /// Switches a node without data to the recovered cluster, effective at its next start. Returns whether it switched. A
@@ -180,12 +148,7 @@ pub(super) async fn join_recovered(
 }
 
 /// Keeps the list of nodes in the identity file current, until the node stops.
-pub(super) async fn persist_node_list(
-    mut identity: Identity,
-    disk: Arc<dyn Disk>,
-    state: ClusterState,
-    stop: CancellationToken,
-) {
+pub(super) async fn persist_node_list(mut identity: Identity, disk: Arc<dyn Disk>, state: ClusterState) {
     let mut changed = state.changed();
     loop {
         changed.mark_unchanged();
@@ -198,10 +161,8 @@ pub(super) async fn persist_node_list(
                 identity.nodes = old_nodes;
             }
         }
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            result = changed.changed() => if result.is_err() { return },
+        if !state.wait_for_change(&mut changed).await {
+            return;
         }
     }
 }

@@ -55,14 +55,10 @@ pub enum Failure {
 }
 
 /// Stores the first failure and wakes the tasks that wait for one. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct FailureSignal(watch::Sender<Option<Failure>>);
 
 impl FailureSignal {
-    pub(crate) fn new() -> Self {
-        Self(watch::Sender::new(None))
-    }
-
     /// Reports that the node must stop. Only the first failure is kept.
     pub(crate) fn fail(&self, failure: Failure) {
         tracing::error!(%failure, "the node must stop");

@@ -49,11 +49,8 @@ pub(super) async fn create_first_user(
 }
 
 async fn create_admin(gateway: &Gateway, file: &Path, passwords: &Passwords) -> Result<(), Refusal> {
-    let unreadable =
-        |error: std::io::Error| Refusal::invalid(format!("cannot read {}: {error}", file.display()));
-    let path = file.to_owned();
-    let read = tokio::task::spawn_blocking(move || std::fs::read_to_string(path));
-    let text = read.await.map_err(std::io::Error::other).and_then(|read| read).map_err(unreadable)?;
+    let unreadable = |error| Refusal::invalid(format!("cannot read {}: {error}", file.display()));
+    let text = tokio::fs::read_to_string(file).await.map_err(unreadable)?;
     let password = passwords.hash_new_password(text.trim_end_matches(['\r', '\n'])).await?;
     let user = UserRecord {
         name: UserName::parse(UserName::ADMIN).map_err(Refusal::invalid)?,

@@ -5,11 +5,10 @@
 //! clock.
 
 use super::failure::{Failure, FailureSignal};
-use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::quorum_age;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
-use crate::data::pressure::{Pressure, Shortage};
+use crate::data::pressure::Shortage;
 use futures::future::join_all;
 use quorate_consensus::{Group, Registry};
 use quorate_machine::{Machine, NodeRecord};
@@ -17,7 +16,6 @@ use quorate_types::{GroupId, Millis, Reason, SessionId};
 use quorate_wire::peer::{HeartbeatGroup, HeartbeatRequest};
 use std::collections::BTreeMap;
 use tokio::time::{Instant, sleep_until, timeout};
-use tokio_util::sync::CancellationToken;
 
 /// Heartbeats per session timeout: several may be lost before a node counts as dead.
 const HEARTBEATS_PER_SESSION_TIMEOUT: u32 = 10;
@@ -29,10 +27,7 @@ pub(super) struct Heartbeats {
     pub(super) gateway: Gateway,
     pub(super) registry: Registry,
     pub(super) state: ClusterState,
-    pub(super) leader_clock: LeaderClock,
-    pub(super) pressure: Pressure,
     pub(super) failure: FailureSignal,
-    pub(super) stop: CancellationToken,
 }
 
 impl Heartbeats {
@@ -54,7 +49,7 @@ impl Heartbeats {
             let next = if is_serving { next } else { schedule.next(interval / STARTUP_SPEEDUP) };
             tokio::select! {
                 biased;
-                () = self.stop.cancelled() => return,
+                () = self.gateway.stopping().cancelled() => return,
                 () = sleep_until(next) => {}
             }
         }
@@ -70,8 +65,8 @@ impl Heartbeats {
     }
 
     async fn send_heartbeat(&self, peer: &NodeRecord, groups: &[Group]) {
-        let Self { gateway, pressure, leader_clock, .. } = self;
-        let liveness = gateway.liveness();
+        let gateway = &self.gateway;
+        let (liveness, pressure) = (gateway.liveness(), gateway.pressure());
         let led_by_peer = groups.iter().filter(|g| {
             let leadership = g.leadership().borrow().clone();
             !leadership.is_leader && leadership.leader.is_some_and(|leader| leader.node == peer.node)
@@ -98,15 +93,13 @@ impl Heartbeats {
             Ok(Err(status)) if is_removed(&status) => return self.failure.fail(Failure::Removed),
             Ok(Err(_)) | Err(_) => return,
         };
-        leader_clock.record_peer_time(peer.node, sent_at, Millis::new(answer.clock_ms));
+        gateway.leader_clock().record_peer_time(peer.node, sent_at, Millis::new(answer.clock_ms));
         for led_group in answer.led {
             let id = GroupId::new(led_group.group);
             liveness.record_answer(id, sent_at);
             liveness.record_leader_index(id, led_group.commit_index, sent_at);
-            pressure.record_leader(
-                id,
-                Shortage { disk: led_group.disk_low, memory: led_group.memory_high, slow: false },
-            );
+            let shortage = Shortage { disk: led_group.disk_low, memory: led_group.memory_high, slow: false };
+            pressure.record_leader(id, shortage);
             if !led_group.session
                 && let Some(session) = sessions.get(&id)
             {

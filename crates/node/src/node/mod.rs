@@ -108,19 +108,16 @@ impl Node {
     }
 
     /// Returns the addresses that the node has bound.
-    #[must_use]
     pub fn addresses(&self) -> Addresses {
         self.addresses
     }
 
     /// Returns a watch of the failure that forces the node to stop. Its value is `None` while the node is healthy.
-    #[must_use]
     pub fn failed(&self) -> watch::Receiver<Option<Failure>> {
         self.failure.subscribe()
     }
 
     /// Returns why the node is not ready to serve, or `None` if it is ready.
-    #[must_use]
     pub fn unready(&self) -> Option<String> {
         match self.serving.get() {
             Some(serving) => serving.reporter.status.unready_reason(),
@@ -129,7 +126,6 @@ impl Node {
     }
 
     /// The replicas that run on this node. Empty until it belongs to a cluster. For programs that embed a node.
-    #[must_use]
     pub fn groups(&self) -> Vec<Group> {
         self.serving.get().map(|serving| serving.registry.groups()).unwrap_or_default()
     }

@@ -23,7 +23,7 @@ pub(super) async fn bind(
     let limits = PortLimits::new(environment.port_connections_max);
     let client_limits = PortLimits {
         established_max: limits.established_max.min(config.connections_max),
-        bytes_max: config.unread_bytes_max,
+        bytes_max: config.client_buffer_bytes_max,
         ..limits
     };
     if client_limits.established_max < config.connections_max {

@@ -10,7 +10,6 @@ use quorate_types::ClusterId;
 use quorate_wire::peer::RegisterRequest;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
-use tokio_util::sync::CancellationToken;
 
 /// Time between two attempts.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -28,22 +27,17 @@ pub(super) struct Registration {
     pub(super) gateway: Gateway,
     pub(super) state: ClusterState,
     pub(super) failure: FailureSignal,
-    pub(super) stop: CancellationToken,
 }
 
 impl Registration {
     /// Repeats the registration until group 0 has the current record of this node.
     pub(super) async fn run(self) {
         let started = Instant::now();
-        while !self.stop.is_cancelled() {
+        while !self.gateway.stopping().is_cancelled() {
             // This node's replica of group 0 may be stale, but it never has a newer record of this node than the
             // cluster.
             let me = self.me.node;
-            let (has_record, has_zone) = self
-                .state
-                .read(|s| (s.node(me) == Some(&self.me), s.zone(me) == self.zone))
-                .unwrap_or_default();
-            if has_record && has_zone {
+            if self.state.read(|s| s.node(me) == Some(&self.me) && s.zone(me) == self.zone) == Some(true) {
                 return;
             }
             // A founder need not register: the first entry of group 0 contains its record. But if its replica of group

@@ -3,12 +3,13 @@
 
 use super::failure::{Failure, FailureSignal};
 use crate::cluster::formation::PeerList;
+use crate::cluster::identity::Identity;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::leader::LeaderTasks;
 use crate::rpc::cluster::drain::end_drain;
 use quorate_consensus::{Registry, StartError};
-use quorate_machine::{NodeRecord, Placement};
+use quorate_machine::Placement;
 use quorate_storage::Storage;
 use quorate_types::{GroupId, NodeId, Voter};
 use std::collections::BTreeSet;
@@ -16,13 +17,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 
 /// The pause before a failed action is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// When a group leaves this node, its consumers get this long to detach and have the detach committed.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The initial voters of a new group, with their peer addresses.
+type FirstVoters = Vec<(Voter, String)>;
 
 /// Starts, stops and deletes the replicas of this node.
 #[derive(Clone)]
@@ -35,20 +38,14 @@ pub(super) struct Replicas {
     /// Peer addresses from the configuration, for nodes that group 0 does not know yet.
     pub(super) peers: PeerList,
     pub(super) failure: FailureSignal,
-    pub(super) stop: CancellationToken,
 }
 
 impl Replicas {
-    /// Starts one group with its data plane and leader tasks. For a new group, `first_voters` lists the initial voters
-    /// with their peer addresses.
+    /// Starts one group with its data plane and leader tasks. `first_voters` is needed only for a new group.
     ///
     /// # Errors
     /// When consensus cannot start the group. The node must stop.
-    pub(super) async fn start(
-        &self,
-        id: GroupId,
-        first_voters: Option<Vec<(Voter, String)>>,
-    ) -> Result<(), StartError> {
+    async fn start(&self, id: GroupId, first_voters: Option<FirstVoters>) -> Result<(), StartError> {
         let group = self.registry.start_group(id, first_voters).await?;
         self.gateway.add_group(group.clone());
         tokio::spawn(Arc::clone(&self.leader_tasks).run(group));
@@ -59,10 +56,9 @@ impl Replicas {
     ///
     /// # Errors
     /// When consensus cannot start the group. The node must stop.
-    pub(super) async fn start_system(
-        &self,
-        first_voters: Option<Vec<(Voter, String)>>,
-    ) -> Result<(), StartError> {
+    pub(super) async fn start_system(&self, identity: &Identity) -> Result<(), StartError> {
+        let founders = identity.first.iter().map(|record| (record.voter(), record.peer_address.clone()));
+        let first_voters: Option<FirstVoters> = identity.is_founder().then(|| founders.collect());
         let mut is_logged = false;
         loop {
             match self.start(GroupId::SYSTEM, first_voters.clone()).await {
@@ -104,7 +100,7 @@ impl Replicas {
             }
             tokio::select! {
                 biased;
-                () = self.stop.cancelled() => return Ok(()),
+                () = self.gateway.stopping().cancelled() => return Ok(()),
                 () = &mut caught_up, if !is_current => {
                     is_current = true;
                     // A drain that is still recorded was for the restart that has just finished, so end it.
@@ -129,7 +125,7 @@ impl Replicas {
         let me = self.gateway.me().node;
         while let Err(refusal) = end_drain(&self.gateway, me).await {
             tracing::debug!(%refusal, "the drain of this node has not ended yet: retrying");
-            if self.stop.is_cancelled() || !self.state.is_draining(me) {
+            if self.gateway.stopping().is_cancelled() || !self.state.is_draining(me) {
                 return;
             }
             sleep(RETRY_AFTER).await;
@@ -143,19 +139,15 @@ impl Replicas {
         }
     }
 
-    /// Starts the groups in `local_placements`, and stops and deletes all others. Returns false if some of that must be
-    /// retried later.
+    /// Starts the groups in `placements`, which are placed on this node, and stops and deletes all others. Returns false
+    /// if some of that must be retried later.
     ///
     /// `is_current` is true if the placement is not older than this start of the node. With an older placement no files
     /// are deleted, because a group on this disk may have been placed here since.
-    async fn apply_placement(
-        &self,
-        local_placements: &[Placement],
-        is_current: bool,
-    ) -> Result<bool, StartError> {
+    async fn apply_placement(&self, placements: &[Placement], is_current: bool) -> Result<bool, StartError> {
         let (on_disk, mut all_intact) = (self.storage.groups(), true);
         let mut wanted = BTreeSet::from([GroupId::SYSTEM]);
-        for placement in local_placements {
+        for placement in placements {
             wanted.insert(placement.group);
             // With a stale placement, this node could create a group that has since moved elsewhere.
             let may_start = is_current || on_disk.binary_search(&placement.group).is_ok();
@@ -220,9 +212,4 @@ impl Replicas {
         }
         placed_again.is_empty()
     }
-}
-
-/// The first voters of group 0, with their peer addresses.
-pub(super) fn voters_of(records: &[NodeRecord]) -> Vec<(Voter, String)> {
-    records.iter().map(|record| (record.voter(), record.peer_address.clone())).collect()
 }

@@ -7,8 +7,8 @@ use super::first_user::create_first_user;
 use super::heartbeat::Heartbeats;
 use super::ports::{Listeners, bind};
 use super::registration::Registration;
-use super::replicas::{Replicas, voters_of};
-use super::store_cleanup::StoreCleanup;
+use super::replicas::Replicas;
+use super::store_cleanup::clean_up_stores;
 use super::{Addresses, Node, StartError};
 use crate::auth::{AccessControl, AccessView, Passwords};
 use crate::cluster::drain_wait::DrainWait;
@@ -19,12 +19,12 @@ use crate::cluster::liveness::Liveness;
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::state::ClusterState;
 use crate::config::Config;
-use crate::data::delivery::EffectRouter;
+use crate::data::delivery::{BlockCache, EffectRouter};
 use crate::data::gateway::{Gateway, GatewayLimits, GatewayParts};
 use crate::data::inboxes::Inboxes;
 use crate::data::pressure::{Pressure, Watermarks};
 use crate::environment::Environment;
-use crate::leader::{Balancer, Cooldown, GroupMover, Handover, LeaderOptions, LeaderTasks};
+use crate::leader::{Cooldown, Handover, LeaderTasks};
 use crate::observe::metrics::{Expiry, Metrics};
 use crate::observe::traces::{TraceEnvironment, Traces};
 use crate::rpc::cluster::drain::Drain;
@@ -39,7 +39,6 @@ use quorate_machine::NodeRecord;
 use quorate_storage::Storage;
 use quorate_types::ClusterId;
 use quorate_wire::ServerTls;
-use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -58,17 +57,20 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
     };
     let (identity, storage) = data_directory::open(&config, &environment, &addresses).await?;
     let me = own_record(&config, &identity, &addresses);
-    let (failure, stop, serving) = (FailureSignal::new(), CancellationToken::new(), Arc::default());
+    let (failure, stop, serving) = (FailureSignal::default(), CancellationToken::new(), Arc::default());
     let mut peer_list = config.peers.clone();
     peer_list.entry(config.node).or_insert_with(|| me.peer_address.clone());
     let peers = PeersService::new(me.clone(), peer_list.clone());
     peers.set_identity(&identity);
+    let Environment { token_keys, clock, entropy, .. } = &environment;
+    let new_access_control =
+        || AccessControl::new(token_keys.clone(), Arc::clone(clock), Arc::clone(entropy));
     let startup = Startup {
         pages: Endpoints { metrics, status: Arc::default(), is_restart: identity.cluster.is_some() },
         peers,
-        raft: DeferredRaft::new(),
-        clients: ClientServices::new(),
-        access: new_access_control(&config, &environment),
+        raft: DeferredRaft::default(),
+        clients: ClientServices::default(),
+        access: config.auth.enabled.then(new_access_control),
         config,
         environment,
         identity,
@@ -84,18 +86,6 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
     Ok(Node { addresses, serving, storage, failure, stop, tasks })
 }
 
-/// Creates the access control, or returns `None` if authentication is off.
-fn new_access_control(config: &Config, environment: &Environment) -> Option<AccessControl> {
-    let access = || {
-        AccessControl::new(
-            environment.token_keys.clone(),
-            Arc::clone(&environment.clock),
-            Arc::clone(&environment.entropy),
-        )
-    };
-    config.auth.enabled.then(access)
-}
-
 /// Returns, for each port with TLS, a function that reads the expiry of its certificate.
 fn certificates(environment: &Environment) -> Vec<(&'static str, Expiry)> {
     let ports = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
@@ -108,15 +98,12 @@ fn certificates(environment: &Environment) -> Vec<(&'static str, Expiry)> {
 
 /// Builds the record that this node advertises to the others.
 pub(super) fn own_record(config: &Config, identity: &Identity, addresses: &Addresses) -> NodeRecord {
-    let bound_or = |configured: &Option<String>, bound: SocketAddr| {
-        configured.clone().unwrap_or_else(|| bound.to_string())
-    };
     let peer = config.advertise.peer.clone().or_else(|| config.peers.get(&config.node).cloned());
     NodeRecord {
         node: identity.node,
         incarnation: identity.incarnation,
-        peer_address: bound_or(&peer, addresses.peer),
-        client_address: bound_or(&config.advertise.client, addresses.client),
+        peer_address: peer.unwrap_or_else(|| addresses.peer.to_string()),
+        client_address: config.advertise.client.clone().unwrap_or_else(|| addresses.client.to_string()),
     }
 }
 
@@ -145,16 +132,14 @@ struct DataPlane {
     gateway: Gateway,
     registry: Registry,
     state: ClusterState,
-    leader_clock: LeaderClock,
-    pressure: Pressure,
 }
 
 impl Startup {
     fn listen(&self, listeners: Listeners) -> Vec<JoinHandle<()>> {
         let stop = || self.stop.clone();
         let (access, raft) = (self.access.clone(), self.raft.clone());
-        let peers =
-            serve_peers(listeners.peer, self.peers.clone(), raft, self.clients.clone(), access, stop());
+        let ports = (listeners.peer, Arc::clone(&listeners.client.connection_table));
+        let peers = serve_peers(ports, self.peers.clone(), raft, self.clients.clone(), access, stop());
         let clients = serve_clients(listeners.client, self.clients.clone(), self.access.clone(), stop());
         let mut tasks = vec![tokio::spawn(peers), tokio::spawn(clients)];
         if let Some(port) = listeners.http {
@@ -167,12 +152,12 @@ impl Startup {
     async fn run(mut self) {
         let pool = Arc::new(PeerPool::new(Arc::clone(&self.environment.connect)));
         let stop = self.stop.clone();
+        let (disk, entropy) = (&*self.environment.disk, &*self.environment.entropy);
+        let peers = (&self.peer_list, self.config.may_form_cluster());
         let cluster_result = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            found = find_cluster(
-                &mut self.identity, &self.me, (&self.peer_list, self.config.may_form_cluster()), &*self.environment.disk, &pool, &*self.environment.entropy,
-            ) => found,
+            found = find_cluster(&mut self.identity, &self.me, peers, disk, &pool, entropy) => found,
         };
         let result = match cluster_result {
             Ok(cluster) => {
@@ -220,15 +205,11 @@ impl Startup {
         tokio::spawn(stop_on_consensus_failure(plane.registry.clone(), self.failure.clone()));
         // Serve Raft RPCs early: other nodes may need entries from this node's log before they can start.
         self.raft.set(plane.registry.service());
-        let handover = Handover {
-            me: self.me.node,
-            state: plane.state.clone(),
-            liveness: plane.gateway.liveness().clone(),
-        };
+        let liveness = plane.gateway.liveness().clone();
+        let handover = Handover { me: self.me.node, state: plane.state.clone(), liveness };
         let replicas = self.replicas(&plane, &handover);
-        let first_voters = self.identity.is_founder().then(|| voters_of(&self.identity.first));
-        replicas.start_system(first_voters).await.map_err(|e| e.to_string())?;
-        plane.pressure.measure(self.me.node, &self.storage, &plane.registry).await;
+        replicas.start_system(&self.identity).await.map_err(|e| e.to_string())?;
+        plane.gateway.pressure().measure(self.me.node, &self.storage, &plane.registry).await;
         self.start_services(&plane, handover);
         tracing::info!(node = %self.me.node, %cluster, "serving");
         self.spawn_tasks(plane);
@@ -237,9 +218,10 @@ impl Startup {
 
     fn data_plane(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> DataPlane {
         let environment = &self.environment;
-        let effects = Arc::new(EffectRouter::new());
-        let leader_clock = LeaderClock::new(Arc::clone(&environment.clock));
-        let pressure = Pressure::new(Watermarks::from_config(&self.config), Arc::clone(&environment.memory));
+        let effects = Arc::new(EffectRouter::default());
+        let Config { disk_free_bytes_min, memory_bytes_max, .. } = self.config;
+        let watermarks = Watermarks { disk_free_bytes_min, memory_bytes_max };
+        let block_cache_bytes = usize::try_from(self.config.storage.cache_bytes / 2).unwrap_or(usize::MAX);
         let registry = Registry::new(
             self.identity.voter(),
             cluster,
@@ -255,15 +237,16 @@ impl Startup {
             cluster,
             boots: BootCounter::new(self.identity.boot),
             peers: pool,
-            leader_clock: leader_clock.clone(),
+            leader_clock: LeaderClock::new(Arc::clone(&environment.clock)),
             liveness: Liveness::new(self.config.session_timeout),
             effects,
+            block_cache: BlockCache::new(block_cache_bytes),
             limits: GatewayLimits::new(&self.config),
-            pressure: pressure.clone(),
+            pressure: Arc::new(Pressure::new(watermarks, Arc::clone(&environment.memory))),
             metrics: self.pages.metrics.data.clone(),
             stop: self.stop.clone(),
         });
-        DataPlane { gateway, registry, state, leader_clock, pressure }
+        DataPlane { gateway, registry, state }
     }
 
     /// Messages are traced only if a collector is configured.
@@ -286,28 +269,12 @@ impl Startup {
     fn replicas(&self, plane: &DataPlane, handover: &Handover) -> Replicas {
         let leader_tasks = LeaderTasks {
             gateway: plane.gateway.clone(),
-            leader_clock: plane.leader_clock.clone(),
             handover: handover.clone(),
-            balancer: Balancer {
-                handover: handover.clone(),
-                pressure: plane.pressure.clone(),
-                leader_clock: plane.leader_clock.clone(),
-                cooldown: Cooldown::default(),
-            },
-            mover: GroupMover {
-                gateway: plane.gateway.clone(),
-                state: plane.state.clone(),
-                liveness: handover.liveness.clone(),
-                cooldown: Cooldown::default(),
-            },
             tick_schedule: plane.registry.tick_schedule(),
-            options: LeaderOptions {
-                founders: self.identity.first.clone(),
-                compaction_bytes_min: self.config.compaction_bytes_min,
-                compaction_interval: self.config.compaction_interval,
-                merge_entries_min: self.config.consensus.merge_entries_min,
-            },
-            stop: self.stop.clone(),
+            config: self.config.clone(),
+            founders: self.identity.first.clone(),
+            handover_cooldown: Cooldown::default(),
+            move_cooldown: Cooldown::default(),
         };
         Replicas {
             gateway: plane.gateway.clone(),
@@ -317,48 +284,27 @@ impl Startup {
             leader_tasks: Arc::new(leader_tasks),
             peers: self.peer_list.clone(),
             failure: self.failure.clone(),
-            stop: self.stop.clone(),
         }
     }
 
     /// Gives the peer, client and HTTP services their dependencies, so that they start to answer requests.
     fn start_services(&self, plane: &DataPlane, handover: Handover) {
-        let DataPlane { gateway, registry, state, leader_clock, pressure } = plane;
+        let DataPlane { gateway, registry, state } = plane;
         let status = NodeStatus::new(Sources {
             gateway: gateway.clone(),
             registry: registry.clone(),
             storage: self.storage.clone(),
             state: state.clone(),
-            leader_clock: leader_clock.clone(),
-            pressure: pressure.clone(),
             started: Instant::now(),
             drain_wait: DrainWait::default(),
         });
         let inboxes = Inboxes::new(self.pages.metrics.data.clone());
-        self.peers.serve(Serving {
-            gateway: gateway.clone(),
-            inboxes: inboxes.clone(),
-            registry: registry.clone(),
-            state: state.clone(),
-            leader_clock: leader_clock.clone(),
-            pressure: pressure.clone(),
-            status: status.clone(),
-        });
-        let connections = PeerPool::new(Arc::clone(&self.environment.connect));
-        let proxy = Arc::new(Proxy::new(gateway.clone(), state.clone(), connections));
+        self.peers.serve(Serving { inboxes: inboxes.clone(), status: status.clone() });
+        let proxy =
+            Arc::new(Proxy::new(gateway.clone(), state.clone(), Arc::clone(&self.environment.connect)));
         tokio::spawn(Arc::clone(&proxy).follow_placement());
-        let reporter = Reporter {
-            me: self.me.clone(),
-            status: status.clone(),
-            state: state.clone(),
-            gateway: gateway.clone(),
-        };
-        let cleanup = StoreCleanup {
-            reporter: reporter.clone(),
-            storage: self.storage.clone(),
-            stop: self.stop.clone(),
-        };
-        tokio::spawn(cleanup.run());
+        let reporter = Reporter { me: self.me.clone(), status: status.clone() };
+        tokio::spawn(clean_up_stores(reporter.clone(), self.storage.clone(), self.stop.clone()));
         let drain = Drain { gateway: gateway.clone(), registry: registry.clone(), handover, reporter };
         let client_parts = ClientParts {
             gateway: gateway.clone(),
@@ -380,7 +326,7 @@ impl Startup {
 
     /// Spawns the background tasks that every node runs.
     fn spawn_tasks(&self, plane: DataPlane) {
-        let DataPlane { gateway, registry, state, leader_clock, pressure } = plane;
+        let DataPlane { gateway, registry, state } = plane;
         if let Some(access) = self.access.clone() {
             let file = self.config.auth.admin_password_file.clone();
             tokio::spawn(create_first_user(gateway.clone(), state.clone(), file, access.passwords()));
@@ -389,9 +335,9 @@ impl Startup {
         let quotas = gateway.quotas().clone();
         tokio::spawn(state.clone().follow(|system| system.quotas(), move |all| quotas.set(all)));
         let disk = Arc::clone(&self.environment.disk);
-        tokio::spawn(persist_node_list(self.identity.clone(), disk, state.clone(), self.stop.clone()));
+        tokio::spawn(persist_node_list(self.identity.clone(), disk, state.clone()));
         let (storage, stop) = (self.storage.clone(), self.stop.clone());
-        tokio::spawn(pressure.clone().run(self.me.node, storage, registry.clone(), stop));
+        tokio::spawn(Arc::clone(gateway.pressure()).run(self.me.node, storage, registry.clone(), stop));
         let registration = Registration {
             me: self.me.clone(),
             zone: self.config.zone.clone(),
@@ -401,29 +347,16 @@ impl Startup {
             gateway: gateway.clone(),
             state: state.clone(),
             failure: self.failure.clone(),
-            stop: self.stop.clone(),
         };
         tokio::spawn(registration.run());
-        let heartbeats = Heartbeats {
-            gateway,
-            registry,
-            state,
-            leader_clock,
-            pressure,
-            failure: self.failure.clone(),
-            stop: self.stop.clone(),
-        };
-        tokio::spawn(heartbeats.run());
+        tokio::spawn(Heartbeats { gateway, registry, state, failure: self.failure.clone() }.run());
     }
 }
 
 /// Stops the node when consensus or its storage has failed.
 async fn stop_on_consensus_failure(registry: Registry, failure: FailureSignal) {
     let mut failures = registry.failed();
-    let cause = match failures.wait_for(Option::is_some).await {
-        Ok(cause) => cause.clone(),
-        Err(_) => None,
-    };
+    let cause = failures.wait_for(Option::is_some).await.ok().and_then(|cause| cause.clone());
     if let Some(cause) = cause {
         failure.fail(cause.into());
     }

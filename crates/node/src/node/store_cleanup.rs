@@ -17,37 +17,26 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 ///
 /// A set-aside copy may hold the only good version of some data. So it is retained until each replica on this node has
 /// had the same state as a replica on another node.
-pub(super) struct StoreCleanup {
-    pub(super) reporter: Reporter,
-    pub(super) storage: Storage,
-    pub(super) stop: CancellationToken,
-}
-
-impl StoreCleanup {
-    pub(super) async fn run(self) {
-        let mut verified_groups: BTreeSet<GroupId> = BTreeSet::new();
-        while self.storage.count_stores_aside().await.is_ok_and(|copies| copies > 0) {
-            tokio::select! {
-                biased;
-                () = self.stop.cancelled() => return,
-                () = sleep(COMPARE_INTERVAL) => {}
-            }
-            let reports = self.reporter.reports().await;
-            let groups = self.storage.groups();
-            verified_groups.extend(
-                groups
-                    .iter()
-                    .filter(|group| matches_another_replica(&reports, self.reporter.me.node, **group)),
-            );
-            if groups.iter().all(|group| verified_groups.contains(group)) {
-                match self.storage.remove_stores_aside().await {
-                    Ok(()) => {
-                        tracing::info!("all replicas are verified: deleted the old copies of the row store")
-                    }
-                    Err(error) => tracing::warn!(%error, "old copies of the row store cannot be deleted"),
+pub(super) async fn clean_up_stores(reporter: Reporter, storage: Storage, stop: CancellationToken) {
+    let mut verified_groups: BTreeSet<GroupId> = BTreeSet::new();
+    while storage.count_stores_aside().await.is_ok_and(|copies| copies > 0) {
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            () = sleep(COMPARE_INTERVAL) => {}
+        }
+        let reports = reporter.reports().await;
+        let groups = storage.groups();
+        let me = reporter.me.node;
+        verified_groups.extend(groups.iter().filter(|group| matches_another_replica(&reports, me, **group)));
+        if groups.iter().all(|group| verified_groups.contains(group)) {
+            match storage.remove_stores_aside().await {
+                Ok(()) => {
+                    tracing::info!("all replicas are verified: deleted the old copies of the row store")
                 }
-                return;
+                Err(error) => tracing::warn!(%error, "old copies of the row store cannot be deleted"),
             }
+            return;
         }
     }
 }

@@ -1,8 +1,7 @@
 //! The statistics of a node at one moment, for the metrics page and for `Cluster.Stats`.
 
-use crate::observe::metrics::CounterValues;
 use quorate_consensus::{GroupStatus, Role};
-use quorate_machine::{ShardStats, SubscriptionStats, TopicStats};
+use quorate_machine::ShardStats;
 use quorate_storage::StorageStats;
 use quorate_types::MemoryUse;
 use std::time::Duration;
@@ -26,7 +25,6 @@ pub(crate) struct NodeStats {
     /// Used memory is above the limit: publishes are refused.
     pub(crate) memory_high: bool,
     pub(crate) free_bytes: u64,
-    pub(crate) counters: CounterValues,
     pub(crate) pending_bytes: u64,
     pub(crate) pending_bytes_max: u64,
     pub(crate) storage: StorageStats,
@@ -51,14 +49,6 @@ pub(crate) struct GroupStats {
 impl GroupStats {
     pub(crate) fn id(&self) -> u64 {
         self.status.group.get()
-    }
-
-    pub(crate) fn topics(&self) -> &[TopicStats] {
-        &self.shard.topics
-    }
-
-    pub(crate) fn subscriptions(&self) -> &[SubscriptionStats] {
-        &self.shard.subscriptions
     }
 
     pub(crate) fn is_leader(&self) -> bool {

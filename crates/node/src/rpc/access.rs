@@ -1,28 +1,21 @@
 //! `quorate.v1.Access`: manages users and roles, which are stored in the system group (group 0).
 
-use crate::auth::{Caller, Passwords};
+use crate::auth::Passwords;
 use crate::data::gateway::Gateway;
 use quorate_machine::{AccessChange, Grant, Op, RoleRecord, System, UserChange, UserRecord};
 use quorate_types::{Filter, GroupId, NamespaceName, Permission, Reason, Refusal, RoleName, UserName};
-use quorate_wire::status_of;
-use quorate_wire::v1::{self, access_server::Access};
-use tonic::{Request, Response, Status};
+use quorate_wire::v1;
 
 /// The namespace of a grant that applies to all namespaces.
 const EVERY_NAMESPACE: &str = "*";
 
-/// Implements `quorate.v1.Access`.
-#[derive(Clone)]
+/// Serves `quorate.v1.Access`.
 pub(crate) struct AccessService {
-    gateway: Gateway,
-    passwords: Passwords,
+    pub(super) gateway: Gateway,
+    pub(super) passwords: Passwords,
 }
 
 impl AccessService {
-    pub(crate) fn new(gateway: Gateway, passwords: Passwords) -> Self {
-        Self { gateway, passwords }
-    }
-
     async fn change(&self, change: AccessChange) -> Result<(), Refusal> {
         let gateway = &self.gateway;
         gateway.call(GroupId::SYSTEM, Op::Access(change), gateway.deadline()).await?;
@@ -37,29 +30,76 @@ impl AccessService {
         system.read(|machine| machine.system().map(read_system)).ok_or_else(not_ready)
     }
 
-    async fn handle_create_user(&self, request: v1::CreateUserRequest) -> Result<(), Refusal> {
+    pub(super) async fn create_user(
+        &self,
+        request: &v1::CreateUserRequest,
+    ) -> Result<v1::CreateUserResponse, Refusal> {
         let (name, roles) = (user(&request.user)?, roles(&request.roles)?);
-        let password = match request.password {
-            Some(password) => Some(self.passwords.hash_new_password(&password).await?),
+        let password = match &request.password {
+            Some(password) => Some(self.passwords.hash_new_password(password).await?),
             None => None,
         };
-        self.change(AccessChange::CreateUser {
-            user: UserRecord { name, password, roles },
-            only_if_first: false,
-        })
-        .await
+        let user = UserRecord { name, password, roles };
+        self.change(AccessChange::CreateUser { user, only_if_first: false }).await?;
+        Ok(v1::CreateUserResponse {})
     }
 
-    async fn handle_update_user(&self, request: v1::UpdateUserRequest) -> Result<(), Refusal> {
-        let name = user(&request.user)?;
-        let password = match (request.password, request.remove_password) {
+    pub(super) async fn update_user(
+        &self,
+        request: &v1::UpdateUserRequest,
+    ) -> Result<v1::UpdateUserResponse, Refusal> {
+        let user = user(&request.user)?;
+        let password = match (&request.password, request.remove_password) {
             (Some(_), true) => return Err(Refusal::invalid("cannot both set and remove the password")),
-            (Some(password), false) => Some(Some(self.passwords.hash_new_password(&password).await?)),
+            (Some(password), false) => Some(Some(self.passwords.hash_new_password(password).await?)),
             (None, true) => Some(None),
             (None, false) => None,
         };
-        let roles = request.roles.map(|new| roles(&new.names)).transpose()?;
-        self.change(AccessChange::ChangeUser { user: name, change: UserChange { password, roles } }).await
+        let roles = request.roles.as_ref().map(|new| roles(&new.names)).transpose()?;
+        self.change(AccessChange::ChangeUser { user, change: UserChange { password, roles } }).await?;
+        Ok(v1::UpdateUserResponse {})
+    }
+
+    pub(super) async fn delete_user(
+        &self,
+        request: &v1::DeleteUserRequest,
+    ) -> Result<v1::DeleteUserResponse, Refusal> {
+        self.change(AccessChange::DeleteUser { user: user(&request.user)? }).await?;
+        Ok(v1::DeleteUserResponse {})
+    }
+
+    pub(super) async fn list_users(
+        &self,
+        _: &v1::ListUsersRequest,
+    ) -> Result<v1::ListUsersResponse, Refusal> {
+        let users = self.read_system(|system| system.users().iter().map(user_to_proto).collect()).await?;
+        Ok(v1::ListUsersResponse { users })
+    }
+
+    pub(super) async fn put_role(
+        &self,
+        request: &v1::PutRoleRequest,
+    ) -> Result<v1::PutRoleResponse, Refusal> {
+        let proto = request.role.clone().unwrap_or_default();
+        let grants = proto.grants.iter().map(grant).collect::<Result<_, _>>()?;
+        self.change(AccessChange::PutRole { role: RoleRecord { name: role(&proto.name)?, grants } }).await?;
+        Ok(v1::PutRoleResponse {})
+    }
+
+    pub(super) async fn delete_role(
+        &self,
+        request: &v1::DeleteRoleRequest,
+    ) -> Result<v1::DeleteRoleResponse, Refusal> {
+        self.change(AccessChange::DeleteRole { role: role(&request.role)? }).await?;
+        Ok(v1::DeleteRoleResponse {})
+    }
+
+    pub(super) async fn list_roles(
+        &self,
+        _: &v1::ListRolesRequest,
+    ) -> Result<v1::ListRolesResponse, Refusal> {
+        let roles = self.read_system(|system| system.roles().iter().map(role_to_proto).collect()).await?;
+        Ok(v1::ListRolesResponse { roles })
     }
 }
 
@@ -106,80 +146,4 @@ fn user_to_proto(user: &UserRecord) -> v1::User {
 
 fn role_to_proto(role: &RoleRecord) -> v1::UserRole {
     v1::UserRole { name: role.name.to_string(), grants: role.grants.iter().map(grant_to_proto).collect() }
-}
-
-fn respond<T>(outcome: Result<T, Refusal>) -> Result<Response<T>, Status> {
-    outcome.map(Response::new).map_err(|refusal| status_of(&refusal))
-}
-
-#[tonic::async_trait]
-impl Access for AccessService {
-    async fn who_am_i(
-        &self,
-        request: Request<v1::WhoAmIRequest>,
-    ) -> Result<Response<v1::WhoAmIResponse>, Status> {
-        let caller = request.extensions().get::<Caller>();
-        let user = caller.and_then(Caller::user).unwrap_or_default().to_owned();
-        respond(Ok(v1::WhoAmIResponse { user, roles: caller.map(Caller::roles).unwrap_or_default() }))
-    }
-
-    async fn create_user(
-        &self,
-        request: Request<v1::CreateUserRequest>,
-    ) -> Result<Response<v1::CreateUserResponse>, Status> {
-        respond(self.handle_create_user(request.into_inner()).await.map(|()| v1::CreateUserResponse {}))
-    }
-
-    async fn update_user(
-        &self,
-        request: Request<v1::UpdateUserRequest>,
-    ) -> Result<Response<v1::UpdateUserResponse>, Status> {
-        respond(self.handle_update_user(request.into_inner()).await.map(|()| v1::UpdateUserResponse {}))
-    }
-
-    async fn delete_user(
-        &self,
-        request: Request<v1::DeleteUserRequest>,
-    ) -> Result<Response<v1::DeleteUserResponse>, Status> {
-        let result =
-            async { self.change(AccessChange::DeleteUser { user: user(&request.get_ref().user)? }).await };
-        respond(result.await.map(|()| v1::DeleteUserResponse {}))
-    }
-
-    async fn list_users(
-        &self,
-        _: Request<v1::ListUsersRequest>,
-    ) -> Result<Response<v1::ListUsersResponse>, Status> {
-        let users = self.read_system(|system| system.users().iter().map(user_to_proto).collect()).await;
-        respond(users.map(|users| v1::ListUsersResponse { users }))
-    }
-
-    async fn put_role(
-        &self,
-        request: Request<v1::PutRoleRequest>,
-    ) -> Result<Response<v1::PutRoleResponse>, Status> {
-        let result = async {
-            let proto = request.into_inner().role.unwrap_or_default();
-            let grants = proto.grants.iter().map(grant).collect::<Result<_, _>>()?;
-            self.change(AccessChange::PutRole { role: RoleRecord { name: role(&proto.name)?, grants } }).await
-        };
-        respond(result.await.map(|()| v1::PutRoleResponse {}))
-    }
-
-    async fn delete_role(
-        &self,
-        request: Request<v1::DeleteRoleRequest>,
-    ) -> Result<Response<v1::DeleteRoleResponse>, Status> {
-        let result =
-            async { self.change(AccessChange::DeleteRole { role: role(&request.get_ref().role)? }).await };
-        respond(result.await.map(|()| v1::DeleteRoleResponse {}))
-    }
-
-    async fn list_roles(
-        &self,
-        _: Request<v1::ListRolesRequest>,
-    ) -> Result<Response<v1::ListRolesResponse>, Status> {
-        let roles = self.read_system(|system| system.roles().iter().map(role_to_proto).collect()).await;
-        respond(roles.map(|roles| v1::ListRolesResponse { roles }))
-    }
 }

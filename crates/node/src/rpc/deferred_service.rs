@@ -11,26 +11,17 @@ use std::sync::{Arc, OnceLock};
 use tonic::codegen::{BoxFuture, Context, Poll, Service, http};
 use tonic::server::NamedService;
 
-/// A gRPC service whose implementation is set later. Clones share the implementation.
+/// A gRPC service whose implementation is set later. It refuses all calls until then. Clones share the implementation.
 pub(crate) struct DeferredService<S>(Arc<OnceLock<S>>);
 
 impl<S> DeferredService<S> {
-    /// Creates a service that refuses all calls until [`Self::set`] is called.
-    #[must_use]
-    pub(crate) fn new() -> Self {
-        Self(Arc::new(OnceLock::new()))
-    }
-
     /// Sets the implementation. Later calls of this method have no effect.
     pub(crate) fn set(&self, service: S) {
         // A node sets each service only once.
         drop(self.0.set(service));
     }
-}
 
-impl<S> DeferredService<S> {
     /// The implementation, if it has been set.
-    #[must_use]
     pub(crate) fn get(&self) -> Option<&S> {
         self.0.get()
     }
@@ -38,7 +29,7 @@ impl<S> DeferredService<S> {
 
 impl<S> Default for DeferredService<S> {
     fn default() -> Self {
-        Self::new()
+        Self(Arc::default())
     }
 }
 

@@ -78,14 +78,13 @@ async fn metrics(endpoints: Endpoints, latest: Arc<Mutex<LatestMetrics>>) -> Res
     let text = match latest.text.upgrade().filter(|_| latest.rendered.elapsed() < SHARE_METRICS_FOR) {
         Some(text) => text,
         None => {
-            match endpoints.metrics.render(endpoints.status.get().map(|status| status.stats(REPORTED_MAX))) {
-                Ok(text) => {
-                    let text = Arc::new(text);
-                    *latest = LatestMetrics { text: Arc::downgrade(&text), rendered: Instant::now() };
-                    text
-                }
+            let stats = endpoints.status.get().map(|status| status.stats(REPORTED_MAX));
+            let text = match endpoints.metrics.render(stats) {
+                Ok(text) => Arc::new(text),
                 Err(error) => return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
-            }
+            };
+            *latest = LatestMetrics { text: Arc::downgrade(&text), rendered: Instant::now() };
+            text
         }
     };
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";

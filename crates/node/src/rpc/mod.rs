@@ -23,26 +23,47 @@ mod session;
 
 use crate::auth::{CachedCaller, Caller};
 use crate::net::Admission;
+use futures::stream::BoxStream;
 use quorate_machine::Answer;
 use quorate_types::{Reason, Refusal};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The result of a gRPC method.
+type RpcResult<T> = Result<tonic::Response<T>, tonic::Status>;
+
+/// The response stream of a gRPC method.
+type Responses<T> = BoxStream<'static, Result<T, tonic::Status>>;
 
 /// The caller of a request. A request without one has no permissions.
 fn caller<R>(request: &tonic::Request<R>) -> CachedCaller {
     request.extensions().get::<Caller>().unwrap_or(&Caller::ANONYMOUS).with_cache()
 }
 
-/// The limits of the connection on which a request arrived. `None` if another node proxied the call.
-fn admission<R>(request: &tonic::Request<R>) -> Option<Arc<Admission>> {
-    request.extensions().get().cloned()
+/// The limits of the connection on which a request arrived.
+fn admission<R>(request: &tonic::Request<R>) -> Result<Arc<Admission>, tonic::Status> {
+    request.extensions().get().cloned().ok_or_else(not_from_client)
+}
+
+/// The error for a call that did not arrive through [`http2`], which attaches the client's connection to every request.
+/// The services that need the connection are not offered in any other way.
+fn not_from_client() -> tonic::Status {
+    tonic::Status::internal("the call did not arrive on a client connection")
+}
+
+/// The response or the refusal of a call to another node.
+fn remote_result<T>(result: RpcResult<T>) -> Result<T, Refusal> {
+    result.map(tonic::Response::into_inner).map_err(|status| quorate_wire::refusal_of(&status))
 }
 
 /// The refusal for an answer that does not belong to the operation.
 fn unexpected_answer(answer: &Answer) -> Refusal {
-    Refusal::new(
-        Reason::NotReady,
-        format!("the leader runs an incompatible version (it answered {answer:?})"),
-    )
+    let text = format!("the leader runs an incompatible version (it answered {answer:?})");
+    Refusal::new(Reason::NotReady, text)
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 pub(crate) use access::AccessService;

@@ -1,16 +1,15 @@
 //! The health and the statistics of this node.
 
 use crate::cluster::drain_wait::DrainWait;
-use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
-use crate::data::pressure::Pressure;
 use crate::observe::stats::{GroupStats, NodeStats};
 use quorate_consensus::{Group, Registry, TickSchedule};
 use quorate_machine::{Machine, System};
 use quorate_storage::Storage;
 use quorate_types::{GroupId, Millis, NodeId};
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -23,16 +22,22 @@ const READY_LAG_MAX: u64 = 1_000;
 #[derive(Clone)]
 pub(crate) struct NodeStatus(Arc<Sources>);
 
-/// The components that [`NodeStatus`] reads.
+/// The components that [`NodeStatus`] reads, and to which it dereferences.
 pub(crate) struct Sources {
     pub(crate) gateway: Gateway,
     pub(crate) registry: Registry,
     pub(crate) storage: Storage,
     pub(crate) state: ClusterState,
-    pub(crate) leader_clock: LeaderClock,
-    pub(crate) pressure: Pressure,
     pub(crate) started: Instant,
     pub(crate) drain_wait: DrainWait,
+}
+
+impl Deref for NodeStatus {
+    type Target = Sources;
+
+    fn deref(&self) -> &Sources {
+        &self.0
+    }
 }
 
 impl NodeStatus {
@@ -42,30 +47,17 @@ impl NodeStatus {
 
     /// How long this node has belonged to its cluster since the process started.
     pub(crate) fn uptime(&self) -> Duration {
-        self.0.started.elapsed()
+        self.started.elapsed()
     }
 
     /// This node's wall clock.
     pub(crate) fn wall_clock(&self) -> Millis {
-        self.0.leader_clock.wall()
-    }
-
-    pub(crate) fn pressure(&self) -> &Pressure {
-        &self.0.pressure
-    }
-
-    pub(crate) fn drain_wait(&self) -> &DrainWait {
-        &self.0.drain_wait
-    }
-
-    /// The replicas that run on this node.
-    pub(crate) fn groups(&self) -> Vec<Group> {
-        self.0.registry.groups()
+        self.gateway.leader_clock().wall()
     }
 
     /// The shared schedule of this node's periodic tasks.
     pub(crate) fn schedule(&self) -> TickSchedule {
-        self.0.registry.tick_schedule()
+        self.registry.tick_schedule()
     }
 
     /// Describes the groups that are on this node's disk but not running yet. `None` when all have been recovered.
@@ -82,35 +74,26 @@ impl NodeStatus {
     /// Why this node is not ready to serve. `None` when it votes in all its groups, has nearly caught up with their leaders, and has
     /// heard from them recently. A node without groups is ready: it forwards calls to other nodes.
     pub(crate) fn unready_reason(&self) -> Option<String> {
-        let Sources { gateway, state, .. } = &*self.0;
-        if gateway.is_draining() {
-            let why = if gateway.is_shutting_down() { "stopping" } else { "being drained" };
+        if self.gateway.is_draining() {
+            let why = if self.gateway.is_shutting_down() { "stopping" } else { "being drained" };
             return Some(format!("the node is {why}"));
         }
-        let (groups, me) = (self.groups(), self.me());
-        let placed_count = state.read(|s| {
-            s.node(me)?;
-            Some(count_placed_groups(s, me))
-        });
-        match placed_count.flatten() {
-            None => return Some("the placement of groups on this node is not known yet".to_owned()),
-            // The count excludes group 0, which also runs on every node.
-            Some(placed_count) if groups.len() <= placed_count => {
-                return Some(format!(
-                    "only {} of {} groups are running on this node",
-                    groups.len(),
-                    placed_count + 1
-                ));
-            }
-            Some(_) => {}
+        let (groups, me) = (self.registry.groups(), self.me());
+        let placed_count = self.state.read(|s| s.node(me).map(|_| count_placed_groups(s, me)));
+        let Some(placed_count) = placed_count.flatten() else {
+            return Some("the placement of groups on this node is not known yet".to_owned());
+        };
+        // Group 0 is not placed, because it runs on every node.
+        let (running, expected) = (groups.len(), placed_count + 1);
+        if running < expected {
+            return Some(format!("only {running} of {expected} groups are running on this node"));
         }
         groups.iter().find_map(|group| self.group_unready_reason(group))
     }
 
     fn group_unready_reason(&self, group: &Group) -> Option<String> {
-        let Sources { gateway, state, .. } = &*self.0;
-        let (id, me, liveness) = (group.id(), gateway.me(), gateway.liveness());
-        let must_vote = state.read(|system| should_vote(system, group, me.node)).unwrap_or(true);
+        let (id, me, liveness) = (group.id(), self.gateway.me(), self.gateway.liveness());
+        let must_vote = self.state.read(|system| should_vote(system, group, me.node)).unwrap_or(true);
         if !must_vote && id != GroupId::SYSTEM {
             // The replica is being built or removed, and other nodes serve the group.
             return None;
@@ -139,18 +122,13 @@ impl NodeStatus {
         (lag > READY_LAG_MAX).then(|| format!("this node is {lag} entries behind the leader of group {id}"))
     }
 
-    /// Number of log entries that are damaged on this disk and not yet repaired.
-    pub(crate) fn damaged_entries(&self) -> u64 {
-        self.0.storage.log().damaged().len() as u64
-    }
-
     /// The current statistics, with at most `shown_max` topics and as many subscriptions.
     pub(crate) fn stats(&self, shown_max: usize) -> NodeStats {
-        let Sources { gateway, storage, pressure, .. } = &*self.0;
+        let (gateway, pressure) = (&self.gateway, self.gateway.pressure());
         let (mut topics_max, mut subscriptions_max) = (shown_max, shown_max);
         let namespaces = self.namespaces();
         let mut groups = Vec::new();
-        for group in self.groups() {
+        for group in self.registry.groups() {
             let shard = group.read(|m| m.shard().map(|s| s.stats(topics_max, subscriptions_max)));
             let shard = shard.unwrap_or_default();
             topics_max -= shard.topics.len();
@@ -177,10 +155,9 @@ impl NodeStatus {
             disk_low: shortage.disk,
             memory_high: shortage.memory,
             free_bytes: pressure.free_bytes(),
-            counters: gateway.metrics().values(),
             pending_bytes,
             pending_bytes_max,
-            storage: storage.stats(),
+            storage: self.storage.stats(),
             groups,
         }
     }
@@ -193,7 +170,7 @@ impl NodeStatus {
 
     /// The names of the namespaces, by group.
     fn namespaces(&self) -> BTreeMap<GroupId, String> {
-        let names = self.0.state.read(|system| {
+        let names = self.state.read(|system| {
             let all = system.namespaces().into_iter();
             all.flat_map(|n| n.groups.into_iter().map(move |group| (group, n.name.to_string()))).collect()
         });
@@ -201,7 +178,7 @@ impl NodeStatus {
     }
 
     fn me(&self) -> NodeId {
-        self.0.gateway.me().node
+        self.gateway.me().node
     }
 }
 

@@ -4,67 +4,36 @@ use crate::data::gateway::Gateway;
 use quorate_machine::{Op, Quota, QuotaTarget};
 use quorate_types::{GroupId, Refusal};
 use quorate_wire as wire;
-use quorate_wire::v1::{self, quota, quotas_server::Quotas};
-use tonic::{Request, Response, Status};
+use quorate_wire::v1::{self, quota};
 
-/// Implements `quorate.v1.Quotas`.
-#[derive(Clone)]
+/// Serves `quorate.v1.Quotas`.
 pub(crate) struct QuotasService {
-    gateway: Gateway,
+    pub(super) gateway: Gateway,
 }
 
 impl QuotasService {
-    /// Creates a service that reaches the system group through `gateway`.
-    pub(crate) fn new(gateway: Gateway) -> Self {
-        Self { gateway }
+    pub(super) async fn put(&self, request: &v1::PutQuotaRequest) -> Result<v1::PutQuotaResponse, Refusal> {
+        let v1::Quota { scope, messages_per_second, bytes_per_second, streams_max } =
+            request.quota.clone().unwrap_or_default();
+        let quota = Quota { messages_per_second, bytes_per_second, streams_max };
+        let op = Op::PutQuota { target: parse_scope(scope.as_ref())?, quota };
+        self.gateway.call(GroupId::SYSTEM, op, self.gateway.deadline()).await?;
+        Ok(v1::PutQuotaResponse {})
     }
 
-    async fn change(&self, op: Op) -> Result<(), Refusal> {
-        self.gateway.call(GroupId::SYSTEM, op, self.gateway.deadline()).await.map(drop)
+    pub(super) async fn delete(
+        &self,
+        request: &v1::DeleteQuotaRequest,
+    ) -> Result<v1::DeleteQuotaResponse, Refusal> {
+        let target = parse_scope(request.quota.as_ref().and_then(|quota| quota.scope.as_ref()))?;
+        self.gateway.call(GroupId::SYSTEM, Op::DeleteQuota { target }, self.gateway.deadline()).await?;
+        Ok(v1::DeleteQuotaResponse {})
     }
 
-    async fn list_quotas(&self) -> Result<Vec<v1::Quota>, Refusal> {
+    pub(super) async fn list(&self, _: &v1::ListQuotasRequest) -> Result<v1::ListQuotasResponse, Refusal> {
         let system = self.gateway.current_replica(GroupId::SYSTEM, self.gateway.deadline()).await?;
         let quotas = system.read(|m| m.system().map(|system| system.quotas())).unwrap_or_default();
-        Ok(quotas.iter().map(quota_to_proto).collect())
-    }
-}
-
-#[tonic::async_trait]
-impl Quotas for QuotasService {
-    async fn put(
-        &self,
-        request: Request<v1::PutQuotaRequest>,
-    ) -> Result<Response<v1::PutQuotaResponse>, Status> {
-        let put = async {
-            let quota = request.into_inner().quota.unwrap_or_default();
-            let target = parse_scope(quota.scope.as_ref())?;
-            let quota = Quota {
-                messages_per_second: quota.messages_per_second,
-                bytes_per_second: quota.bytes_per_second,
-                streams_max: quota.streams_max,
-            };
-            self.change(Op::PutQuota { target, quota }).await
-        };
-        self.gateway.respond(put.await.map(|()| v1::PutQuotaResponse {}))
-    }
-
-    async fn delete(
-        &self,
-        request: Request<v1::DeleteQuotaRequest>,
-    ) -> Result<Response<v1::DeleteQuotaResponse>, Status> {
-        let deleted = async {
-            let target = parse_scope(request.into_inner().quota.unwrap_or_default().scope.as_ref())?;
-            self.change(Op::DeleteQuota { target }).await
-        };
-        self.gateway.respond(deleted.await.map(|()| v1::DeleteQuotaResponse {}))
-    }
-
-    async fn list(
-        &self,
-        _: Request<v1::ListQuotasRequest>,
-    ) -> Result<Response<v1::ListQuotasResponse>, Status> {
-        self.gateway.respond(self.list_quotas().await.map(|quotas| v1::ListQuotasResponse { quotas }))
+        Ok(v1::ListQuotasResponse { quotas: quotas.iter().map(quota_to_proto).collect() })
     }
 }
 
@@ -81,10 +50,6 @@ fn quota_to_proto((target, quota): (&QuotaTarget, &Quota)) -> v1::Quota {
         QuotaTarget::Namespace(name) => quota::Scope::Namespace(name.to_string()),
         QuotaTarget::User(name) => quota::Scope::User(name.clone()),
     };
-    v1::Quota {
-        scope: Some(target),
-        messages_per_second: quota.messages_per_second,
-        bytes_per_second: quota.bytes_per_second,
-        streams_max: quota.streams_max,
-    }
+    let Quota { messages_per_second, bytes_per_second, streams_max } = *quota;
+    v1::Quota { scope: Some(target), messages_per_second, bytes_per_second, streams_max }
 }

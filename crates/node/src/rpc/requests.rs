@@ -2,35 +2,41 @@
 //! reply to the inbox's address through any node.
 
 use crate::data::gateway::Gateway;
-use crate::data::inboxes::{Address, InboxReceiver, Inboxes, Token, no_inbox};
-use futures::stream::BoxStream;
-use quorate_types::simulation;
-use quorate_types::{GroupId, NodeId, Reason, Refusal, Voter};
-use quorate_wire::peer;
+use crate::data::inboxes::{Address, InboxReceiver, Inboxes, no_inbox};
+use crate::rpc::Responses;
+use futures::{StreamExt, stream};
+use quorate_types::{GroupId, NodeId, Reason, Refusal, Voter, simulation};
 use quorate_wire::v1::open_inbox_response::Response as InboxEvent;
-use quorate_wire::v1::{self, requests_server::Requests};
-use quorate_wire::{refusal_of, status_of};
+use quorate_wire::{peer, refusal_of, v1};
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status};
 
 /// How long another node may take to put a reply into its inbox.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Implements `quorate.v1.Requests`.
-#[derive(Clone)]
+/// Serves `quorate.v1.Requests`.
 pub(crate) struct RequestsService {
-    gateway: Gateway,
-    inboxes: Inboxes,
+    pub(super) gateway: Gateway,
+    pub(super) inboxes: Inboxes,
 }
 
 impl RequestsService {
-    pub(crate) fn new(gateway: Gateway, inboxes: Inboxes) -> Self {
-        Self { gateway, inboxes }
+    /// Opens an inbox. The stream yields its address, and then its replies until the node drains.
+    pub(super) fn open_inbox(
+        &self,
+        request: &v1::OpenInboxRequest,
+    ) -> Result<Responses<v1::OpenInboxResponse>, Refusal> {
+        let token = request.token[..].try_into();
+        let token = token.map_err(|_| Refusal::invalid("the token must have 16 random bytes"))?;
+        let inbox = self.inboxes.open(token)?;
+        let address = Address { node: self.gateway.me().node, inbox: inbox.id }.to_string();
+        let opened = stream::iter([InboxEvent::Opened(v1::InboxOpened { address })]);
+        let events = opened.chain(stream::unfold((inbox, self.gateway.draining()), next_reply));
+        Ok(events.map(|event| Ok(v1::OpenInboxResponse { response: Some(event) })).boxed())
     }
 
-    async fn put(&self, request: v1::ReplyRequest) -> Result<(), Refusal> {
+    pub(super) async fn reply(&self, request: v1::ReplyRequest) -> Result<(), Refusal> {
         let address: Address = request.address.parse()?;
         let message = request.message.unwrap_or_default();
         let bytes = prost::Message::encoded_len(&message);
@@ -70,44 +76,14 @@ impl RequestsService {
     }
 }
 
-#[tonic::async_trait]
-impl Requests for RequestsService {
-    type OpenInboxStream = BoxStream<'static, Result<v1::OpenInboxResponse, Status>>;
+/// The state of an inbox stream: the inbox, and the signal that the node is draining.
+type State = (InboxReceiver, CancellationToken);
 
-    async fn open_inbox(
-        &self,
-        request: Request<v1::OpenInboxRequest>,
-    ) -> Result<Response<Self::OpenInboxStream>, Status> {
-        let token: Result<Token, _> = request.into_inner().token[..].try_into();
-        let token = token.map_err(|_| status_of(&Refusal::invalid("the token must have 16 random bytes")))?;
-        let inbox = self.inboxes.open(token).map_err(|r| status_of(&r))?;
-        let address = Address { node: self.gateway.me().node, inbox: inbox.id }.to_string();
-        let draining = self.gateway.draining();
-        let state = (Some(address), inbox, draining);
-        Ok(Response::new(Box::pin(futures::stream::unfold(state, next_event))))
-    }
-
-    async fn reply(&self, request: Request<v1::ReplyRequest>) -> Result<Response<v1::ReplyResponse>, Status> {
-        let result = self.put(request.into_inner()).await;
-        result.map(|()| Response::new(v1::ReplyResponse {})).map_err(|r| status_of(&r))
-    }
-}
-
-/// The state of an inbox stream: the address (until it has been sent), the inbox, and the signal that the node is
-/// draining.
-type State = (Option<String>, InboxReceiver, CancellationToken);
-
-async fn next_event(
-    (address, mut inbox, draining): State,
-) -> Option<(Result<v1::OpenInboxResponse, Status>, State)> {
-    let event = match address {
-        Some(address) => InboxEvent::Opened(v1::InboxOpened { address }),
-        None => tokio::select! {
-            biased;
-            () = draining.cancelled() => return None,
-            waiting = inbox.replies.recv() => InboxEvent::Reply(waiting?.reply),
-        },
+async fn next_reply((mut inbox, draining): State) -> Option<(InboxEvent, State)> {
+    let reply = tokio::select! {
+        biased;
+        () = draining.cancelled() => return None,
+        waiting = inbox.replies.recv() => waiting?.reply,
     };
-    let response = v1::OpenInboxResponse { response: Some(event) };
-    Some((Ok(response), (None, inbox, draining)))
+    Some((InboxEvent::Reply(reply), (inbox, draining)))
 }

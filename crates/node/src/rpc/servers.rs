@@ -5,10 +5,10 @@ use crate::auth::{AccessControl, AuthLayer, Passwords};
 use crate::config::Config;
 use crate::data::gateway::Gateway;
 use crate::data::inboxes::Inboxes;
-use crate::net::{Admission, Port};
+use crate::net::{Admission, ConnectionTable, Port};
 use crate::rpc::cluster::drain::Drain;
 use crate::rpc::deferred_service::DeferredService;
-use crate::rpc::guards::{AnyBackup, AnyConsumer, AnyPublisher, AnyReader, AnyRequests, Guarded};
+use crate::rpc::guards::Guarded;
 use crate::rpc::http2::ClientServer;
 use crate::rpc::node_status::NodeStatus;
 use crate::rpc::proxy::{Proxied, Proxy};
@@ -20,19 +20,12 @@ use quorate_consensus::RaftService;
 use quorate_wire::peer::peers_server::PeersServer;
 use quorate_wire::peer::raft_server::RaftServer;
 use quorate_wire::v1::{
-    FILE_DESCRIPTOR_SET,
-    access_server::{Access as AccessApi, AccessServer},
-    admin_server::{Admin, AdminServer},
-    backup_server::BackupServer,
-    cluster_server::{Cluster, ClusterServer},
-    consumer_server::ConsumerServer,
-    publisher_server::PublisherServer,
-    quotas_server::{Quotas, QuotasServer},
-    reader_server::ReaderServer,
-    requests_server::RequestsServer,
+    FILE_DESCRIPTOR_SET, access_server::AccessServer, admin_server::AdminServer, backup_server::BackupServer,
+    cluster_server::ClusterServer, consumer_server::ConsumerServer, publisher_server::PublisherServer,
+    quotas_server::QuotasServer, reader_server::ReaderServer, requests_server::RequestsServer,
 };
-use quorate_wire::{CLIENT_BYTES_MAX, Connection, PEER_BYTES_MAX, ServerOptions, server};
-use std::convert::Infallible;
+use quorate_wire::{CLIENT_BYTES_MAX, Connection, Listener, PEER_BYTES_MAX, ServerOptions, server};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -53,61 +46,45 @@ const NAME_REQUEST_BYTES_MAX: usize = 1 << 10;
 pub(crate) type DeferredRaft = DeferredService<RaftServer<RaftService>>;
 
 /// The public services, which are set once the node belongs to a cluster.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct ClientServices {
-    backup: DeferredService<BackupServer<Guarded<AnyBackup>>>,
-    publisher: DeferredService<PublisherServer<Guarded<AnyPublisher>>>,
-    consumer: DeferredService<ConsumerServer<Guarded<AnyConsumer>>>,
-    reader: DeferredService<ReaderServer<Guarded<AnyReader>>>,
-    requests: DeferredService<RequestsServer<Guarded<AnyRequests>>>,
-    admin: DeferredService<AdminServer<Guarded<dyn Admin>>>,
-    quotas: DeferredService<QuotasServer<Guarded<dyn Quotas>>>,
-    cluster: DeferredService<ClusterServer<Guarded<dyn Cluster>>>,
-    access: DeferredService<AccessServer<Guarded<dyn AccessApi>>>,
+    backup: DeferredService<BackupServer<Guarded<BackupService>>>,
+    publisher: DeferredService<PublisherServer<Guarded<PublisherService>>>,
+    consumer: DeferredService<ConsumerServer<Guarded<ConsumerService>>>,
+    reader: DeferredService<ReaderServer<Guarded<ReaderService>>>,
+    requests: DeferredService<RequestsServer<Guarded<RequestsService>>>,
+    admin: DeferredService<AdminServer<Guarded<AdminService>>>,
+    quotas: DeferredService<QuotasServer<Guarded<QuotasService>>>,
+    cluster: DeferredService<ClusterServer<Guarded<ClusterService>>>,
+    access: DeferredService<AccessServer<Guarded<AccessService>>>,
     status: DeferredService<NodeStatus>,
     proxy: DeferredService<Arc<Proxy>>,
 }
 
 impl ClientServices {
-    pub(crate) fn new() -> Self {
-        Self {
-            publisher: DeferredService::new(),
-            consumer: DeferredService::new(),
-            reader: DeferredService::new(),
-            requests: DeferredService::new(),
-            admin: DeferredService::new(),
-            quotas: DeferredService::new(),
-            cluster: DeferredService::new(),
-            backup: DeferredService::new(),
-            access: DeferredService::new(),
-            status: DeferredService::new(),
-            proxy: DeferredService::new(),
-        }
-    }
-
     /// Creates the services. Called when the node belongs to a cluster.
     pub(crate) fn serve(&self, parts: ClientParts, config: &Config) {
         let ClientParts { gateway, inboxes, drain, passwords, proxy } = parts;
         let max = CLIENT_BYTES_MAX;
-        let publisher = Guarded::<AnyPublisher>::new(Arc::new(PublisherService::new(gateway.clone())));
+        let publisher = Guarded(PublisherService { gateway: gateway.clone() });
         self.publisher.set(PublisherServer::new(publisher).max_decoding_message_size(max));
-        let consumer = Guarded::<AnyConsumer>::new(Arc::new(ConsumerService::new(gateway.clone())));
+        let consumer = Guarded(ConsumerService { gateway: gateway.clone() });
         self.consumer.set(ConsumerServer::new(consumer).max_decoding_message_size(max));
-        let reader = Guarded::<AnyReader>::new(Arc::new(ReaderService::new(gateway.clone())));
+        let reader = Guarded(ReaderService { gateway: gateway.clone() });
         self.reader.set(ReaderServer::new(reader).max_decoding_message_size(max));
-        let requests = Guarded::<AnyRequests>::new(Arc::new(RequestsService::new(gateway.clone(), inboxes)));
+        let requests = Guarded(RequestsService { gateway: gateway.clone(), inboxes });
         self.requests.set(RequestsServer::new(requests).max_decoding_message_size(max));
-        let backup = Guarded::<AnyBackup>::new(Arc::new(BackupService::new(gateway.clone())));
+        let backup = Guarded(BackupService { gateway: gateway.clone() });
         self.backup.set(BackupServer::new(backup).max_decoding_message_size(max));
-        let admin = AdminService::new(gateway.clone(), config.auto_create_topics);
-        let admin = Guarded::<dyn Admin>::new(Arc::new(admin));
+        let admin =
+            Guarded(AdminService { gateway: gateway.clone(), create_topics: config.auto_create_topics });
         self.admin.set(AdminServer::new(admin).max_decoding_message_size(max));
-        let quotas = Guarded::<dyn Quotas>::new(Arc::new(QuotasService::new(gateway.clone())));
+        let quotas = Guarded(QuotasService { gateway: gateway.clone() });
         self.quotas.set(QuotasServer::new(quotas).max_decoding_message_size(max));
         self.status.set(drain.reporter.status.clone());
-        let cluster = Guarded::<dyn Cluster>::new(Arc::new(ClusterService::new(drain)));
+        let cluster = Guarded(ClusterService::new(drain));
         self.cluster.set(ClusterServer::new(cluster).max_decoding_message_size(max));
-        let access = Guarded::<dyn AccessApi>::new(Arc::new(AccessService::new(gateway, passwords)));
+        let access = Guarded(AccessService { gateway, passwords });
         self.access.set(AccessServer::new(access).max_decoding_message_size(max));
         self.proxy.set(proxy);
     }
@@ -122,9 +99,10 @@ pub(crate) struct ClientParts {
     pub(crate) proxy: Arc<Proxy>,
 }
 
-/// Serves other nodes until stopped. This includes client calls that another node proxies.
+/// Serves other nodes until stopped. A connection that carries proxied client calls counts as a connection of their user in
+/// `client_table`, so the limits on memory and CPU time are the same as for a client that is connected directly.
 pub(crate) async fn serve_peers(
-    port: Port,
+    (port, client_table): (Port, Arc<ConnectionTable>),
     peers: PeersService,
     raft: DeferredRaft,
     clients: ClientServices,
@@ -135,25 +113,42 @@ pub(crate) async fn serve_peers(
         .max_decoding_message_size(PEER_BYTES_MAX)
         .max_encoding_message_size(PEER_BYTES_MAX);
     let router = server(&ServerOptions::peer())
-        .layer(AuthLayer::for_peers(access))
+        .layer(AuthLayer::for_peers(access.clone()))
         .add_service(peers)
         .add_service(raft)
-        .add_service(clients.publisher)
+        .add_service(clients.admin.clone())
+        .add_service(clients.cluster);
+    let (peer_sender, peer_connections) = mpsc::channel::<io::Result<Connection>>(1);
+    let serve = router.serve_with_incoming_shutdown(ReceiverStream::new(peer_connections), stop.cancelled());
+
+    let routes = Routes::new(clients.publisher)
         .add_service(clients.consumer)
         .add_service(clients.reader)
         .add_service(clients.admin)
-        .add_service(clients.backup)
-        .add_service(clients.cluster);
-    let (sender, connections) = mpsc::channel::<Result<Connection, Infallible>>(1);
-    // A connection that gets this far is from a node: it has passed mutual TLS, or the port is trusted without it. All nodes count as
-    // one owner, so that none is evicted for another.
-    let accept = port.serve(stop.clone(), move |connection, admission: Arc<Admission>| async move {
-        if admission.establish(Some("nodes")).is_ok() {
-            drop(sender.send(Ok(connection)).await);
-        }
-    });
-    let serve = router.serve_with_incoming_shutdown(ReceiverStream::new(connections), stop.cancelled_owned());
-    if let ((), Err(error)) = futures::future::join(accept, serve).await {
+        .add_service(clients.backup);
+    let proxied = ClientServer::for_proxies(routes, access, stop.clone());
+    let (proxy_sender, proxy_connections) = mpsc::channel(1);
+    let incoming = Box::pin(ReceiverStream::new(proxy_connections));
+    let listener = Listener { address: port.listener.address, incoming };
+    let serve_proxies = Port { listener, tls: None, connection_table: client_table }
+        .serve(stop.clone(), move |connection, admission| proxied.serve(connection, admission));
+
+    // A connection that gets this far is from a node: it has passed mutual TLS, or the port is trusted without it.
+    let dispatch = move |mut connection: Connection, admission: Arc<Admission>| async move {
+        let sender = match connection.is_from_proxy().await {
+            // Clients decide how many of these exist, so they must not take the places of Raft's connections.
+            Ok(true) => {
+                admission.hand_over();
+                proxy_sender
+            }
+            // All nodes count as one owner, so that none is evicted for another.
+            Ok(false) if admission.establish(Some("nodes")).is_ok() => peer_sender,
+            Ok(false) | Err(_) => return,
+        };
+        drop(sender.send(Ok(connection)).await);
+    };
+    let accept = port.serve(stop.clone(), dispatch);
+    if let ((), (), Err(error)) = futures::future::join3(accept, serve_proxies, serve).await {
         tracing::error!(%error, "the peer port stopped serving");
     }
 }

@@ -2,11 +2,12 @@
 //! suitable, because it stores every byte twice and unsynced bytes three times.
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_storage::{Disk, DiskFile, DiskFuture};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// In-memory files, by path. Clones share the same files.
 #[derive(Clone, Default)]
@@ -19,10 +20,6 @@ struct MemoryFile {
     bytes: Mutex<Vec<u8>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn done<T: Send + 'static>(result: io::Result<T>) -> DiskFuture<T> {
     Box::pin(ready(result))
 }
@@ -33,7 +30,7 @@ fn to_index(offset: u64) -> usize {
 
 impl Disk for MemoryDisk {
     fn list(&self, dir: &str) -> DiskFuture<Vec<String>> {
-        let files = lock(&self.files);
+        let files = self.files.lock();
         let inside = |path: &String| {
             let rest =
                 if dir.is_empty() { path.as_str() } else { path.strip_prefix(dir)?.strip_prefix('/')? };
@@ -44,7 +41,7 @@ impl Disk for MemoryDisk {
     }
 
     fn open(&self, path: &str, create: bool) -> DiskFuture<Arc<dyn DiskFile>> {
-        let mut files = lock(&self.files);
+        let mut files = self.files.lock();
         if create {
             files.entry(path.to_owned()).or_default();
         }
@@ -57,12 +54,12 @@ impl Disk for MemoryDisk {
     }
 
     fn remove(&self, path: &str) -> DiskFuture<()> {
-        let removed = lock(&self.files).remove(path);
+        let removed = self.files.lock().remove(path);
         done(removed.map(drop).ok_or_else(|| io::ErrorKind::NotFound.into()))
     }
 
     fn rename(&self, from: &str, to: &str) -> DiskFuture<()> {
-        let mut files = lock(&self.files);
+        let mut files = self.files.lock();
         let file = files.remove(from);
         done(
             file.map(|file| drop(files.insert(to.to_owned(), file)))
@@ -85,18 +82,18 @@ impl Disk for MemoryDisk {
 
 impl DiskFile for MemoryFile {
     fn size(&self) -> DiskFuture<u64> {
-        done(Ok(lock(&self.bytes).len() as u64))
+        done(Ok(self.bytes.lock().len() as u64))
     }
 
     fn read_at(&self, offset: u64, len: usize) -> DiskFuture<Bytes> {
-        let bytes = lock(&self.bytes);
+        let bytes = self.bytes.lock();
         let from = to_index(offset).min(bytes.len());
         let to = from.saturating_add(len).min(bytes.len());
         done(Ok(Bytes::copy_from_slice(bytes.get(from..to).unwrap_or_default())))
     }
 
     fn write_at(&self, offset: u64, bytes: Bytes) -> DiskFuture<()> {
-        let mut file = lock(&self.bytes);
+        let mut file = self.bytes.lock();
         let (from, to) = (to_index(offset), to_index(offset) + bytes.len());
         if file.len() < to {
             file.resize(to, 0);
@@ -116,7 +113,7 @@ impl DiskFile for MemoryFile {
     }
 
     fn truncate(&self, len: u64) -> DiskFuture<()> {
-        lock(&self.bytes).resize(to_index(len), 0);
+        self.bytes.lock().resize(to_index(len), 0);
         done(Ok(()))
     }
 }

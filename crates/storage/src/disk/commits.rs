@@ -8,7 +8,7 @@
 
 use super::os::read_up_to;
 use super::{COMMIT_PAGE_BYTES, sync_error};
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use std::fs::File;
 use std::io::{self, ErrorKind, IoSlice};
 use std::os::unix::fs::FileExt;
@@ -88,7 +88,8 @@ impl Committer {
         let len = parts.iter().map(Bytes::len).sum::<usize>();
         let end = head_bytes + len;
         if len <= SMALL_BYTES_MAX {
-            copy_parts(parts, buffer.get_mut(head_bytes..).unwrap_or_default());
+            let mut unfilled = buffer.get_mut(head_bytes..).unwrap_or_default();
+            parts.iter().for_each(|part| unfilled.put_slice(part));
             buffer.get_mut(end..end.next_multiple_of(PAGE)).unwrap_or_default().fill(0);
             write_small(&mut target.direct, file, page_offset, head_bytes..end, buffer)?;
             buffer.copy_within(end / PAGE * PAGE..end, 0);
@@ -130,7 +131,7 @@ impl DirectFile {
     }
 }
 
-/// Writes the device blocks that contain `new_range` of `memory`, and syncs. `memory` begins at `page_offset` in the
+/// Writes the device blocks that contain `new_range` of `buffer`, and syncs. `buffer` begins at `page_offset` in the
 /// file.
 fn write_small(
     direct: &mut Option<DirectFile>,
@@ -155,27 +156,12 @@ fn write_small(
     file.sync_data().map_err(sync_error)
 }
 
-/// Copies `parts` consecutively to the beginning of `memory`.
-fn copy_parts(parts: &[Bytes], buffer: &mut [u8]) {
-    let mut offset = 0;
-    for part in parts {
-        if let Some(destination) = buffer.get_mut(offset..offset + part.len()) {
-            destination.copy_from_slice(part);
-        }
-        offset += part.len();
-    }
-}
-
 /// Fills `tail` with the last bytes of `parts`.
 fn copy_tail(parts: &[Bytes], tail: &mut [u8]) {
     let mut remaining = tail.len();
     for part in parts.iter().rev() {
         let len = part.len().min(remaining);
-        if let (Some(destination), Some(last)) =
-            (tail.get_mut(remaining - len..remaining), part.get(part.len() - len..))
-        {
-            destination.copy_from_slice(last);
-        }
+        tail[remaining - len..remaining].copy_from_slice(&part[part.len() - len..]);
         remaining -= len;
     }
 }

@@ -10,7 +10,7 @@ mod thread_pool;
 pub(crate) mod unreadable;
 
 pub use os::{DiskOpenError, OsDisk};
-pub(crate) use rng::Rng;
+pub(crate) use rng::{Rng, wait_for_latency};
 pub use sim::SimDisk;
 
 use bytes::Bytes;

@@ -4,12 +4,13 @@ use super::commits::Committer;
 use super::thread_pool::ThreadPool;
 use super::{Disk, DiskFile, DiskFuture, sync_error};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use thiserror::Error;
 
 /// The file that a process locks exclusively while it uses the directory.
@@ -65,13 +66,7 @@ impl OsDisk {
         let root = root.as_ref().to_path_buf();
         let io_error = |source| DiskOpenError::Io { path: root.clone(), source };
         fs::create_dir_all(&root).map_err(io_error)?;
-        let lock = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .read(true)
-            .write(true)
-            .open(root.join(LOCK))
-            .map_err(io_error)?;
+        let lock = open_file(&root.join(LOCK), true).map_err(io_error)?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(DiskOpenError::Locked { path: root }),
@@ -82,12 +77,6 @@ impl OsDisk {
         let general_pool = ThreadPool::start("quorate-disk", GENERAL_THREADS, lock).map_err(io_error)?;
         let committer = Arc::default();
         Ok(Self { inner: Arc::new(Inner { root, commit_thread, committer, general_pool }) })
-    }
-
-    /// Returns the path of the data directory.
-    #[must_use]
-    pub fn root(&self) -> &Path {
-        &self.inner.root
     }
 
     /// Runs `call` on the general thread pool, with `path` resolved against the data directory.
@@ -107,9 +96,7 @@ impl Disk for OsDisk {
             let mut names = Vec::new();
             for entry in fs::read_dir(path)? {
                 // Quorate creates only UTF-8 names, so other names can be ignored.
-                if let Ok(name) = entry?.file_name().into_string() {
-                    names.push(name);
-                }
+                names.extend(entry?.file_name().into_string().ok());
             }
             names.sort();
             Ok(names)
@@ -119,7 +106,7 @@ impl Disk for OsDisk {
     fn open(&self, path: &str, create: bool) -> DiskFuture<Arc<dyn DiskFile>> {
         let inner = Arc::clone(&self.inner);
         self.run_on_path(path, move |path| {
-            let file = OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)?;
+            let file = open_file(&path, create)?;
             Ok(Arc::new(OsFile { file: Arc::new(file), inner }) as Arc<dyn DiskFile>)
         })
     }
@@ -184,10 +171,7 @@ impl DiskFile for OsFile {
     fn commit_at(&self, offset: u64, parts: Vec<Bytes>) -> DiskFuture<()> {
         let file = Arc::clone(&self.file);
         let committer = Arc::clone(&self.inner.committer);
-        self.inner.commit_thread.call(move || {
-            let mut committer = committer.lock().unwrap_or_else(PoisonError::into_inner);
-            committer.commit(&file, offset, &parts)
-        })
+        self.inner.commit_thread.call(move || committer.lock().commit(&file, offset, &parts))
     }
 
     fn sync(&self) -> DiskFuture<()> {
@@ -199,6 +183,10 @@ impl DiskFile for OsFile {
         let file = Arc::clone(&self.file);
         self.inner.general_pool.call(move || file.set_len(len))
     }
+}
+
+fn open_file(path: &Path, create: bool) -> io::Result<File> {
+    OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)
 }
 
 /// Fills `bytes` from `offset` and returns the number of bytes read, which is smaller only at the end of the file.

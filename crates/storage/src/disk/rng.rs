@@ -1,10 +1,10 @@
-//! A small seeded random number generator for the simulated disk and store. A seed produces the same faults on every
-//! platform.
+//! A small seeded random number generator and the latency of the simulated disk and store. A seed produces the same
+//! faults on every platform.
 
 use std::time::Duration;
 
 /// SplitMix64 (Steele, Lea, Flood 2014).
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Rng(u64);
 
 impl Rng {
@@ -34,4 +34,9 @@ impl Rng {
         let max = u64::try_from(max.as_micros()).unwrap_or(u64::MAX);
         if max == 0 { Duration::ZERO } else { Duration::from_micros(self.below(max)) }
     }
+}
+
+/// Waits for the latency of a simulated call. Always yields, because a real disk never completes a call immediately.
+pub(crate) async fn wait_for_latency(latency: Duration) {
+    if latency.is_zero() { tokio::task::yield_now().await } else { tokio::time::sleep(latency).await }
 }

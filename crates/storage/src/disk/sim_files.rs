@@ -2,6 +2,7 @@
 //! sees, and the durable state, which survives a power cut.
 
 use super::rng::Rng;
+use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -9,10 +10,6 @@ use std::io;
 const SECTOR: usize = 512;
 /// The unit that the kernel reads, in bytes.
 const PAGE: usize = 4096;
-
-fn unreadable_error() -> io::Error {
-    io::Error::from_raw_os_error(rustix::io::Errno::IO.raw_os_error())
-}
 
 /// An unsynced change to the content of a file.
 #[derive(Clone, Debug)]
@@ -26,12 +23,8 @@ impl Change {
         match self {
             Self::Write { offset, bytes } => {
                 let end = offset + bytes.len();
-                if content.len() < end {
-                    content.resize(end, 0);
-                }
-                if let Some(destination) = content.get_mut(*offset..end) {
-                    destination.copy_from_slice(bytes);
-                }
+                content.resize(content.len().max(end), 0);
+                content[*offset..end].copy_from_slice(bytes);
             }
             Self::Truncate(len) => content.resize(*len, 0),
         }
@@ -50,8 +43,9 @@ impl Change {
     }
 }
 
+/// One file.
 #[derive(Debug, Default)]
-struct Inode {
+pub(super) struct Inode {
     durable: Vec<u8>,
     current: Vec<u8>,
     pending: Vec<Change>,
@@ -63,6 +57,79 @@ struct Inode {
 }
 
 impl Inode {
+    /// Returns the current content.
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.current
+    }
+
+    /// Reads up to `len` bytes. Fails with `EIO` if they contain an unreadable sector.
+    pub(super) fn read(&self, offset: u64, len: usize) -> io::Result<&[u8]> {
+        let from = usize::try_from(offset).unwrap_or(usize::MAX).min(self.current.len());
+        let to = from.saturating_add(len).min(self.current.len());
+        if from < to && self.lost_pages.range(from / PAGE..to.div_ceil(PAGE)).next().is_some() {
+            return Err(Errno::IO.into());
+        }
+        Ok(&self.current[from..to])
+    }
+
+    pub(super) fn write(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()> {
+        self.remap_pages(offset, offset + bytes.len())?;
+        if bytes.iter().any(|byte| *byte != 0) {
+            self.last_write_offset = offset;
+        }
+        let change = Change::Write { offset, bytes: bytes.to_vec() };
+        change.apply(&mut self.current);
+        self.pending.push(change);
+        Ok(())
+    }
+
+    pub(super) fn truncate(&mut self, len: usize) {
+        self.current.resize(len, 0);
+        self.pending.push(Change::Truncate(len));
+    }
+
+    /// Returns the initial count of reported failures for a new handle of the file.
+    pub(super) fn sample_failures(&self) -> u64 {
+        self.failures.count - u64::from(self.failures.has_unreported)
+    }
+
+    /// Makes the pending changes durable. Returns false if the file has a write failure that this handle has not
+    /// reported yet, and marks the failure as reported.
+    pub(super) fn sync(&mut self, reported_failures: &mut u64) -> bool {
+        for change in std::mem::take(&mut self.pending) {
+            change.apply(&mut self.durable);
+        }
+        let has_new_failure = *reported_failures != self.failures.count;
+        self.failures.has_unreported &= !has_new_failure;
+        *reported_failures = self.failures.count;
+        !has_new_failure
+    }
+
+    /// Simulates a failed writeback. As on Linux ("fsyncgate"), the pending bytes stay readable but are never written.
+    pub(super) fn fail_write(&mut self) {
+        self.pending.clear();
+        self.failures.count += u64::from(!self.failures.has_unreported);
+        self.failures.has_unreported = true;
+    }
+
+    /// Flips one bit in both the current and the durable content.
+    pub(super) fn flip_bit(&mut self, offset: usize, bit: u8) {
+        for byte in [self.current.get_mut(offset), self.durable.get_mut(offset)].into_iter().flatten() {
+            *byte ^= 1 << (bit % 8);
+        }
+    }
+
+    pub(super) fn lose_sector(&mut self, offset: u64) {
+        self.lost_pages.insert(usize::try_from(offset).unwrap_or(usize::MAX) / PAGE);
+    }
+
+    /// Truncates both the current and the durable content.
+    pub(super) fn truncate_durably(&mut self, len: usize) {
+        self.current.truncate(len);
+        self.durable.truncate(len);
+        self.pending.clear();
+    }
+
     /// Makes unreadable pages readable again if a write covers them completely, as a device does by remapping the
     /// sector. A partial write of such a page fails, because it would have to read the rest.
     fn remap_pages(&mut self, from: usize, to: usize) -> io::Result<()> {
@@ -71,7 +138,7 @@ impl Inode {
             self.lost_pages.range(from / PAGE..to.div_ceil(PAGE)).copied().collect();
         for page in touched_pages {
             if from > page * PAGE || to < (page + 1) * PAGE {
-                return Err(unreadable_error());
+                return Err(Errno::IO.into());
             }
             self.lost_pages.remove(&page);
         }
@@ -88,25 +155,8 @@ struct Failures {
     has_unreported: bool,
 }
 
-impl Failures {
-    fn add(&mut self) {
-        self.count += u64::from(!self.has_unreported);
-        self.has_unreported = true;
-    }
-
-    /// Returns the initial count of reported failures for a new handle.
-    fn sample(&self) -> u64 {
-        self.count - u64::from(self.has_unreported)
-    }
-
-    /// Returns true if the handle has a failure to report, and marks the failure as reported.
-    fn report(&mut self, reported_failures: &mut u64) -> bool {
-        let has_new_failure = *reported_failures != self.count;
-        self.has_unreported &= !has_new_failure;
-        *reported_failures = self.count;
-        has_new_failure
-    }
-}
+/// Paths and their new inodes. `None` removes the path.
+type NameChange = Vec<(String, Option<u64>)>;
 
 /// The files of one simulated directory.
 #[derive(Debug, Default)]
@@ -118,7 +168,7 @@ pub(super) struct Files {
     /// The inode of each path if a power cut loses all unsynced name changes.
     durable_names: BTreeMap<String, u64>,
     /// Name changes whose directory has not been synced. Each is atomic: a rename never leaves both names or neither.
-    unsynced_names: Vec<Vec<(String, Option<u64>)>>,
+    unsynced_names: Vec<NameChange>,
     dirs: BTreeSet<String>,
 }
 
@@ -172,14 +222,12 @@ impl Files {
     }
 
     pub(super) fn remove(&mut self, path: &str) -> io::Result<()> {
-        if !self.names.contains_key(path) {
-            return Err(not_found_error(path));
-        }
+        self.names.get(path).ok_or_else(|| not_found_error(path))?;
         self.change_names(vec![(path.to_owned(), None)]);
         Ok(())
     }
 
-    fn change_names(&mut self, name_change: Vec<(String, Option<u64>)>) {
+    fn change_names(&mut self, name_change: NameChange) {
         apply_name_change(&mut self.names, &name_change);
         self.unsynced_names.push(name_change);
     }
@@ -196,126 +244,32 @@ impl Files {
         for name_change in std::mem::take(&mut self.unsynced_names) {
             apply_name_change(&mut self.durable_names, &name_change);
         }
-        let prefix = format!("{from}/");
-        let new_path = |path: &String| {
-            if path == from {
-                Some(to.to_owned())
-            } else {
-                path.strip_prefix(&prefix).map(|rest| format!("{to}/{rest}"))
-            }
+        let renamed = |path: &String| match path.strip_prefix(from) {
+            Some(rest) if rest.is_empty() || rest.starts_with('/') => format!("{to}{rest}"),
+            _ => path.clone(),
         };
         for names in [&mut self.names, &mut self.durable_names] {
-            *names = std::mem::take(names)
-                .into_iter()
-                .map(|(path, inode)| (new_path(&path).unwrap_or(path), inode))
-                .collect();
+            *names = names.iter().map(|(path, inode)| (renamed(path), *inode)).collect();
         }
-        self.dirs =
-            std::mem::take(&mut self.dirs).into_iter().map(|path| new_path(&path).unwrap_or(path)).collect();
+        self.dirs = self.dirs.iter().map(renamed).collect();
         Ok(())
     }
 
     pub(super) fn sync_dir(&mut self, dir: &str) {
-        for name_change in std::mem::take(&mut self.unsynced_names) {
-            if name_change.iter().any(|(path, _)| parent(path) == dir) {
-                apply_name_change(&mut self.durable_names, &name_change);
-            } else {
-                self.unsynced_names.push(name_change);
-            }
+        let is_in_dir = |change: &mut NameChange| change.iter().any(|(path, _)| parent(path) == dir);
+        for name_change in self.unsynced_names.extract_if(.., is_in_dir) {
+            apply_name_change(&mut self.durable_names, &name_change);
         }
         self.drop_unlinked();
     }
 
-    fn inode(&mut self, inode: u64) -> io::Result<&mut Inode> {
+    pub(super) fn inode(&mut self, inode: u64) -> io::Result<&mut Inode> {
         self.inodes.get_mut(&inode).ok_or_else(|| io::Error::other("the file no longer exists"))
     }
 
-    pub(super) fn bytes(&self, inode: u64) -> io::Result<&[u8]> {
-        self.inodes
-            .get(&inode)
-            .map(|inode| inode.current.as_slice())
-            .ok_or_else(|| io::Error::other("the file no longer exists"))
-    }
-
-    pub(super) fn write(&mut self, inode: u64, offset: usize, bytes: &[u8]) -> io::Result<()> {
-        let inode = self.inode(inode)?;
-        inode.remap_pages(offset, offset + bytes.len())?;
-        let change = Change::Write { offset, bytes: bytes.to_vec() };
-        if bytes.iter().any(|byte| *byte != 0) {
-            inode.last_write_offset = offset;
-        }
-        change.apply(&mut inode.current);
-        inode.pending.push(change);
-        Ok(())
-    }
-
-    pub(super) fn truncate(&mut self, inode: u64, len: usize) -> io::Result<()> {
-        let inode = self.inode(inode)?;
-        inode.current.resize(len, 0);
-        inode.pending.push(Change::Truncate(len));
-        Ok(())
-    }
-
-    /// Returns the initial count of reported failures for a new handle of the file.
-    pub(super) fn sample_failures(&mut self, inode: u64) -> io::Result<u64> {
-        Ok(self.inode(inode)?.failures.sample())
-    }
-
-    /// Makes the pending changes durable. Returns false if the file has a write failure that this handle has not
-    /// reported yet.
-    pub(super) fn sync(&mut self, inode: u64, reported_failures: &mut u64) -> io::Result<bool> {
-        let inode = self.inode(inode)?;
-        for change in std::mem::take(&mut inode.pending) {
-            change.apply(&mut inode.durable);
-        }
-        Ok(!inode.failures.report(reported_failures))
-    }
-
-    /// Simulates a failed writeback. As on Linux ("fsyncgate"), the pending bytes stay readable but are never written.
-    pub(super) fn fail_write(&mut self, inode: u64) -> io::Result<()> {
-        let inode = self.inode(inode)?;
-        inode.pending.clear();
-        inode.failures.add();
-        Ok(())
-    }
-
-    /// Flips one bit in both the current and the durable content.
-    pub(super) fn flip(&mut self, path: &str, offset: usize, bit: u8) -> io::Result<()> {
-        let inode = *self.names.get(path).ok_or_else(|| not_found_error(path))?;
-        let inode = self.inode(inode)?;
-        for bytes in [&mut inode.current, &mut inode.durable] {
-            if let Some(byte) = bytes.get_mut(offset) {
-                *byte ^= 1 << (bit % 8);
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) fn lose_sector(&mut self, path: &str, offset: u64) -> io::Result<()> {
-        let inode = *self.names.get(path).ok_or_else(|| not_found_error(path))?;
-        let page = usize::try_from(offset).unwrap_or(usize::MAX) / PAGE;
-        self.inode(inode)?.lost_pages.insert(page);
-        Ok(())
-    }
-
-    /// Fails with `EIO` if the range contains an unreadable sector.
-    pub(super) fn check_sectors(&mut self, inode: u64, offset: u64, len: usize) -> io::Result<()> {
-        let inode = self.inode(inode)?;
-        let from = usize::try_from(offset).unwrap_or(usize::MAX);
-        let to = from.saturating_add(len).min(inode.current.len());
-        let is_unreadable =
-            from < to && inode.lost_pages.range(from / PAGE..to.div_ceil(PAGE)).next().is_some();
-        if is_unreadable { Err(unreadable_error()) } else { Ok(()) }
-    }
-
-    /// Truncates both the current and the durable content of a file.
-    pub(super) fn truncate_durably(&mut self, path: &str, len: usize) -> io::Result<()> {
-        let inode = *self.names.get(path).ok_or_else(|| not_found_error(path))?;
-        let inode = self.inode(inode)?;
-        inode.current.truncate(len);
-        inode.durable.truncate(len);
-        inode.pending.clear();
-        Ok(())
+    pub(super) fn inode_at(&mut self, path: &str) -> io::Result<&mut Inode> {
+        let inode = self.open(path, false)?;
+        self.inode(inode)
     }
 
     /// Returns the path, the length and the offset of the last non-zero write of each file.
@@ -329,11 +283,8 @@ impl Files {
 
     /// Returns the total size of all files in bytes.
     pub(super) fn used_bytes(&self) -> u64 {
-        self.names
-            .values()
-            .filter_map(|inode| self.inodes.get(inode))
-            .map(|inode| inode.current.len() as u64)
-            .sum()
+        let linked_inodes = self.names.values().filter_map(|inode| self.inodes.get(inode));
+        linked_inodes.map(|inode| inode.current.len() as u64).sum()
     }
 
     /// Simulates a power cut: each unsynced change is independently lost, kept or torn.

@@ -1,11 +1,12 @@
 //! A minimal thread pool for blocking file system calls. Apart from the row store's, these are the only threads of this
 //! crate.
 
-use futures::future::BoxFuture;
+use super::DiskFuture;
+use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -40,7 +41,7 @@ impl ThreadPool {
     }
 
     /// Queues `call` and returns a future of its result. The call happens even if the future is dropped.
-    pub(super) fn call<T, F>(&self, call: F) -> BoxFuture<'static, io::Result<T>>
+    pub(super) fn call<T, F>(&self, call: F) -> DiskFuture<T>
     where
         T: Send + 'static,
         F: FnOnce() -> io::Result<T> + Send + 'static,
@@ -53,34 +54,26 @@ impl ThreadPool {
             // The caller may have dropped the future, in which case the result is discarded.
             let _ = sender.send(result);
         });
-        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).jobs.push_back(job);
+        self.shared.0.lock().jobs.push_back(job);
         self.shared.1.notify_one();
-        Box::pin(
-            async move { receiver.await.unwrap_or_else(|_| Err(io::Error::other("the disk thread exited"))) },
-        )
+        let thread_exited = |_| io::Error::other("the disk thread exited");
+        Box::pin(async move { receiver.await.map_err(thread_exited)? })
     }
 }
 
 impl Drop for ThreadPool {
     fn drop(&mut self) {
-        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).is_closed = true;
+        self.shared.0.lock().is_closed = true;
         self.shared.1.notify_all();
     }
 }
 
-fn run(shared: &(Mutex<Queue>, Condvar)) {
-    let (queue, wake) = shared;
+fn run((queue, wake): &(Mutex<Queue>, Condvar)) {
+    let is_idle = |queue: &mut Queue| queue.jobs.is_empty() && !queue.is_closed;
     loop {
-        let mut guard = queue.lock().unwrap_or_else(PoisonError::into_inner);
-        let job = loop {
-            if let Some(job) = guard.jobs.pop_front() {
-                break job;
-            }
-            if guard.is_closed {
-                return;
-            }
-            guard = wake.wait(guard).unwrap_or_else(PoisonError::into_inner);
-        };
+        let mut guard = queue.lock();
+        wake.wait_while(&mut guard, is_idle);
+        let Some(job) = guard.jobs.pop_front() else { return };
         drop(guard);
         job();
     }

@@ -25,14 +25,11 @@ pub(crate) async fn read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Re
         let read_offset = offset + buffer.len() as u64;
         let rest_of_page = PAGE - usize::try_from(read_offset % PAGE as u64).unwrap_or_default();
         let read_len = rest_of_page.min(len - buffer.len());
-        match try_read(file, read_offset, read_len).await? {
-            Some(bytes) if bytes.len() == read_len => buffer.extend_from_slice(&bytes),
+        let page = try_read(file, read_offset, read_len).await?.unwrap_or_else(|| vec![0; read_len].into());
+        buffer.extend_from_slice(&page);
+        if page.len() != read_len {
             // The file was truncated concurrently.
-            Some(bytes) => {
-                buffer.extend_from_slice(&bytes);
-                break;
-            }
-            None => buffer.resize(buffer.len() + read_len, 0),
+            break;
         }
     }
     Ok(buffer.freeze())

@@ -3,9 +3,8 @@
 //! A checkpoint also records which blocks are *live* (still needed). A *block* is the message payloads of one entry.
 
 use super::GroupStorage;
-use crate::error::StorageError;
+use crate::error::Result;
 use crate::group_rows;
-use crate::log::{GroupLog, Released};
 use crate::snapshot::Row;
 use crate::store::Change;
 use quorate_types::{LogId, simulation};
@@ -47,12 +46,12 @@ impl GroupStorage {
     ///
     /// # Errors
     /// A refusal if a key or `meta` is too large. All other errors are fatal.
-    pub async fn checkpoint(&self, checkpoint: Checkpoint) -> Result<(), StorageError> {
+    pub async fn checkpoint(&self, checkpoint: Checkpoint) -> Result<()> {
         let this = self.clone();
         self.run_to_completion(async move { this.try_checkpoint(checkpoint).await }).await
     }
 
-    async fn try_checkpoint(&self, checkpoint: Checkpoint) -> Result<(), StorageError> {
+    async fn try_checkpoint(&self, checkpoint: Checkpoint) -> Result<()> {
         let Checkpoint { applied, meta, rows, dropped } = checkpoint;
         self.check_sizes(&meta, rows.iter().map(|(key, _)| key))?;
         let mut group_rows = self.lock_rows().await?;
@@ -64,7 +63,7 @@ impl GroupStorage {
         if !simulation::bug_enabled("write rows ahead of the log") {
             self.shared.log.barrier().await?;
         }
-        drop(group_rows.take_preloaded());
+        group_rows.preloaded_rows = None;
         let previous_index = group_rows.applied.map(|before| before.index);
         let dropped_set: BTreeSet<u64> = dropped.iter().copied().collect();
         let mut changes: Vec<Change> = Vec::new();
@@ -75,37 +74,31 @@ impl GroupStorage {
         let stored_drops =
             dropped_set.iter().filter(|index| previous_index.is_some_and(|before| **index <= before));
         changes.extend(stored_drops.map(|index| group_rows::delete_live_block(self.id, *index)));
-        let new_block_changes = |group: &GroupLog| -> Vec<Change> {
-            let blocks = group.blocks_between(previous_index, applied.index);
-            blocks
-                .filter(|(index, _)| !dropped_set.contains(index))
-                .map(|(index, slot)| group_rows::put_live_block(self.id, index, slot))
-                .collect()
-        };
-        changes.extend(self.inspect(new_block_changes).unwrap_or_default());
+        self.inspect(|group| {
+            let new_blocks = group.blocks_between(previous_index, applied.index);
+            let live_blocks = new_blocks.filter(|(index, _)| !dropped_set.contains(index));
+            changes.extend(live_blocks.map(|(index, slot)| group_rows::put_live_block(self.id, index, slot)));
+        });
         group_rows.applied = Some(applied);
         group_rows.meta = Some(meta);
         changes.push(group_rows.metadata_change(self.id));
         self.shared.store.apply(changes).await?;
-        // An abandoned snapshot transfer leaves received blocks behind. The log has now supplied those entries, so
-        // release the blocks. Otherwise they would pin their segments forever.
-        self.release_blocks(|group| {
-            let mut released = group.drop_blocks(&dropped);
-            released.extend(group.release_received(applied.index));
-            released
-        });
+        self.release_blocks(&dropped, applied.index);
         Ok(())
     }
 
-    /// Releases blocks. The checkpoint that makes them unnecessary must already be durable.
-    fn release_blocks(&self, release: impl FnOnce(&mut GroupLog) -> Released) {
-        let mut state = self.shared.log.lock();
+    /// Releases the blocks that the checkpoint at `applied` made unnecessary. That checkpoint must already be durable.
+    fn release_blocks(&self, dropped: &[u64], applied: u64) {
+        let mut state = self.shared.log.state.lock();
         let Some(group) = state.groups.get_mut(&self.id) else { return };
-        let released = release(group);
+        let mut released = group.drop_blocks(dropped);
+        // An abandoned snapshot transfer leaves received blocks behind. The log has now supplied those entries, so
+        // release the blocks. Otherwise they would pin their segments forever.
+        released.extend(group.release_received(applied));
         if !released.is_empty() {
             state.release(released);
             drop(state);
-            self.shared.log.wake_maintenance();
+            self.shared.log.wake_maintenance.notify_one();
         }
     }
 
@@ -113,9 +106,9 @@ impl GroupStorage {
     ///
     /// # Errors
     /// All errors are fatal. Damaged rows are rebuilt at the next start.
-    pub async fn recovered(&self) -> Result<Recovered, StorageError> {
+    pub async fn recovered(&self) -> Result<Recovered> {
         let mut group_rows = self.group_rows.lock().await;
-        let rows = match group_rows.take_preloaded() {
+        let rows = match group_rows.preloaded_rows.take() {
             Some(rows) => Ok(rows),
             None => group_rows.read_rows(&*self.shared.store, self.id).await,
         };

@@ -3,9 +3,9 @@
 //! A purged entry stays readable while its block (its message payloads) is *live*: still needed by the state machine.
 
 use super::GroupStorage;
-use crate::error::StorageError;
-use crate::log::record::Kind;
-use crate::log::{DurableCallback, GroupLog, QueuedRecord, Record, check_len};
+use crate::error::{Result, check_len};
+use crate::log::record::{BODY_BYTES_MAX, Kind};
+use crate::log::{DurableCallback, GroupLog, QueuedRecord, Record};
 use bytes::Bytes;
 use quorate_types::{LogId, simulation};
 
@@ -18,7 +18,7 @@ impl GroupStorage {
     /// # Errors
     /// A refusal if an entry has the wrong index or is too large. In that case nothing is appended and `done` is not
     /// called.
-    pub fn append(&self, records: Vec<Record>, done: DurableCallback) -> Result<(), StorageError> {
+    pub fn append(&self, records: Vec<Record>, done: DurableCallback) -> Result<()> {
         self.shared.log.append(self.id, records, done)
     }
 
@@ -26,63 +26,51 @@ impl GroupStorage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn save_vote(&self, vote: Vec<u8>) -> Result<(), StorageError> {
-        check_len(self.id, "a vote", vote.len())?;
-        let id = self.id;
-        self.shared
-            .log
-            .change(|state| {
-                state.groups.entry(id).or_default().metadata.vote = Some(vote.clone());
-                if simulation::bug_enabled("forget the vote") {
-                    return Ok(None);
-                }
-                Ok(Some(QueuedRecord::new(Kind::Vote, id, LogId::default(), vote.into())))
-            })
-            .await
+    pub async fn save_vote(&self, vote: Vec<u8>) -> Result<()> {
+        check_len(self.id, "a vote", vote.len(), BODY_BYTES_MAX)?;
+        let saved = self.shared.log.change(|state| {
+            state.groups.entry(self.id).or_default().metadata.vote = Some(vote.clone());
+            let record = QueuedRecord::new(Kind::Vote, self.id, LogId::default(), vote.into());
+            (!simulation::bug_enabled("forget the vote")).then_some(record)
+        });
+        saved.await
     }
 
     /// Returns the latest vote. Falls back to the vote of an earlier replica of this group that was removed from this
     /// disk.
-    #[must_use]
     pub fn vote(&self) -> Option<Vec<u8>> {
         let current_vote = self.inspect(|group| group.metadata.vote.clone()).flatten();
-        current_vote.or_else(|| self.shared.departed_groups().get(&self.id)?.vote.clone())
+        current_vote.or_else(|| self.shared.departed_groups.lock().get(&self.id)?.vote.clone())
     }
 
     /// Returns the last log ID of an earlier replica of this group on this disk, as long as the current log has not
     /// reached it. Until then, the replica must neither stand for election nor vote for a candidate whose log is older
     /// than this ID. Entries may have been committed because this disk stored them (Raft §5.4.1).
-    #[must_use]
     pub fn catch_up_target(&self) -> Option<LogId> {
         self.shared.catch_up_target(self.id)
     }
 
     /// Returns the ID of the last entry, or the purge point if no entry follows it.
-    #[must_use]
     pub fn last(&self) -> Option<LogId> {
         self.inspect(|group| group.metadata.last).flatten()
     }
 
     /// Returns the purge point: the ID of the last purged entry.
-    #[must_use]
     pub fn purged(&self) -> Option<LogId> {
         self.inspect(|group| group.metadata.purged).flatten()
     }
 
     /// Returns the index of the first unpurged entry, or the next index if the log is empty.
-    #[must_use]
     pub fn first(&self) -> u64 {
         self.inspect(GroupLog::first_index).unwrap_or(0)
     }
 
     /// Returns the last ID of each term among the unpurged entries in `from..=to`. Does not read from disk.
-    #[must_use]
     pub fn last_of_terms(&self, from: u64, to: u64) -> Vec<LogId> {
         self.inspect(|group| group.last_of_terms(from, to)).unwrap_or_default()
     }
 
     /// Returns the total size in bytes of the entries after `index`.
-    #[must_use]
     pub fn log_bytes_since(&self, index: u64) -> u64 {
         self.inspect(|group| group.bytes_since(index)).unwrap_or(0)
     }
@@ -92,13 +80,13 @@ impl GroupStorage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn truncate_after(&self, last: Option<u64>) -> Result<(), StorageError> {
-        self.change_log(Kind::Truncate, |group| {
+    pub async fn truncate_after(&self, last: Option<u64>) -> Result<()> {
+        let truncate = |group: &mut GroupLog| {
             let previous_last = group.metadata.last;
             let released = group.truncate_after(last);
             (group.metadata.last != previous_last).then_some(released)
-        })
-        .await
+        };
+        self.shared.log.change_group(Kind::Truncate, self.id, truncate).await
     }
 
     /// Purges the entries up to and including `upto`. Live blocks stay readable through [`GroupStorage::entry`].
@@ -106,12 +94,12 @@ impl GroupStorage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn purge(&self, upto: LogId) -> Result<(), StorageError> {
-        self.change_log(Kind::Purge, |group| {
+    pub async fn purge(&self, upto: LogId) -> Result<()> {
+        let purge = |group: &mut GroupLog| {
             let is_newer = group.metadata.purged.is_none_or(|purged| purged.index < upto.index);
             is_newer.then(|| group.purge(upto))
-        })
-        .await
+        };
+        self.shared.log.change_group(Kind::Purge, self.id, purge).await
     }
 
     /// Reads consecutive unpurged entries in `from..to_exclusive`, up to a total of `bytes_max` bytes. If the first
@@ -119,12 +107,7 @@ impl GroupStorage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn read(
-        &self,
-        from: u64,
-        to_exclusive: u64,
-        bytes_max: usize,
-    ) -> Result<Vec<Record>, StorageError> {
+    pub async fn read(&self, from: u64, to_exclusive: u64, bytes_max: usize) -> Result<Vec<Record>> {
         self.shared.log.read(self.id, from, to_exclusive, bytes_max).await
     }
 
@@ -132,7 +115,7 @@ impl GroupStorage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn entry(&self, index: u64) -> Result<Option<Bytes>, StorageError> {
+    pub async fn entry(&self, index: u64) -> Result<Option<Bytes>> {
         Ok(self.entry_record(index).await?.map(|record| record.bytes))
     }
 
@@ -140,15 +123,20 @@ impl GroupStorage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn entry_record(&self, index: u64) -> Result<Option<Record>, StorageError> {
+    pub async fn entry_record(&self, index: u64) -> Result<Option<Record>> {
         self.shared.log.entry(self.id, index).await
+    }
+
+    /// Like [`GroupStorage::entry`], but returns `None` instead of reading from disk.
+    pub fn cached_entry(&self, index: u64) -> Option<Bytes> {
+        self.shared.log.cached_entry(self.id, index)
     }
 
     /// Reads one unpurged entry without waiting for a repair. Returns `None` if the entry does not exist or is damaged.
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn readable_entry(&self, index: u64) -> Result<Option<Record>, StorageError> {
+    pub async fn readable_entry(&self, index: u64) -> Result<Option<Record>> {
         self.shared.log.readable_entry(self.id, index).await
     }
 
@@ -157,7 +145,7 @@ impl GroupStorage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn verify_after(&self, index: Option<u64>) -> Result<(), StorageError> {
+    pub async fn verify_after(&self, index: Option<u64>) -> Result<()> {
         let mut from = Some(index.map_or(0, |index| index + 1));
         while let Some(index) = from {
             from = self.shared.log.verify_step(self.id, index).await?;

@@ -9,10 +9,9 @@ mod snapshots;
 
 pub use checkpoints::{Checkpoint, Recovered};
 
-use crate::error::StorageError;
+use crate::error::{Result, StorageError, check_len};
 use crate::group_rows::{GroupRows, META_BYTES_MAX, ROW_KEY_BYTES_MAX};
-use crate::log::record::Kind;
-use crate::log::{GroupLog, Log, QueuedRecord, Released};
+use crate::log::{GroupLog, Log};
 use crate::shared::{Shared, SharedGroupRows};
 use quorate_types::GroupId;
 use std::sync::Arc;
@@ -34,43 +33,22 @@ pub struct GroupStorage {
 }
 
 impl GroupStorage {
-    pub(crate) fn new(id: GroupId, shared: Arc<Shared>, group_rows: SharedGroupRows) -> Self {
-        Self { id, shared, group_rows }
+    pub(crate) fn new(id: GroupId, shared: Arc<Shared>) -> Self {
+        Self { id, group_rows: shared.group_rows(id), shared }
     }
 
     /// Returns the ID of the group.
-    #[must_use]
     pub fn id(&self) -> GroupId {
         self.id
     }
 
     fn inspect<T>(&self, inspect: impl FnOnce(&GroupLog) -> T) -> Option<T> {
-        self.shared.log.lock().groups.get(&self.id).map(inspect)
-    }
-
-    async fn change_log(
-        &self,
-        kind: Kind,
-        change: impl FnOnce(&mut GroupLog) -> Option<Released>,
-    ) -> Result<(), StorageError> {
-        let id = self.id;
-        self.shared
-            .log
-            .change(|state| {
-                let group = state.groups.entry(id).or_default();
-                let released_records = change(group);
-                Ok(released_records
-                    .map(|released| QueuedRecord::with_metadata(kind, id, &group.metadata, released)))
-            })
-            .await
+        self.shared.log.state.lock().groups.get(&self.id).map(inspect)
     }
 
     /// Runs `work` in its own task, so that a cancelled caller cannot leave a partial install in memory. A panic or a
     /// fatal error stops the storage.
-    async fn run_to_completion(
-        &self,
-        work: impl Future<Output = Result<(), StorageError>> + Send + 'static,
-    ) -> Result<(), StorageError> {
+    async fn run_to_completion(&self, work: impl Future<Output = Result<()>> + Send + 'static) -> Result<()> {
         let shared = Arc::clone(&self.shared);
         let work = tokio::spawn(async move {
             let _guard = StopOnPanic(&shared.log);
@@ -84,25 +62,14 @@ impl GroupStorage {
 
     /// Locks the group's rows for a change. Fails if the group was removed: a snapshot may still be in progress at that
     /// point, and its files would never be deleted.
-    async fn lock_rows(&self) -> Result<MutexGuard<'_, GroupRows>, StorageError> {
+    async fn lock_rows(&self) -> Result<MutexGuard<'_, GroupRows>> {
         let group_rows = self.group_rows.lock().await;
         if group_rows.is_removed { Err(StorageError::Closed) } else { Ok(group_rows) }
     }
 
-    fn check_sizes<'a>(
-        &self,
-        meta: &[u8],
-        keys: impl Iterator<Item = &'a Vec<u8>>,
-    ) -> Result<(), StorageError> {
-        let too_large = |what, len, max| StorageError::TooLarge { group: self.id, what, len, max };
-        if meta.len() > META_BYTES_MAX {
-            return Err(too_large("the meta of a checkpoint", meta.len(), META_BYTES_MAX));
-        }
-        let longest = keys.map(Vec::len).max().unwrap_or(0);
-        if longest > ROW_KEY_BYTES_MAX {
-            return Err(too_large("the key of a row", longest, ROW_KEY_BYTES_MAX));
-        }
-        Ok(())
+    fn check_sizes<'a>(&self, meta: &[u8], keys: impl Iterator<Item = &'a Vec<u8>>) -> Result<()> {
+        check_len(self.id, "the meta of a checkpoint", meta.len(), META_BYTES_MAX)?;
+        check_len(self.id, "the key of a row", keys.map(Vec::len).max().unwrap_or(0), ROW_KEY_BYTES_MAX)
     }
 }
 

@@ -4,10 +4,10 @@
 //! needs. The blocks themselves are in the log, so a replica receives the ones that it lacks before the install.
 
 use super::{GroupStorage, Recovered};
-use crate::error::StorageError;
+use crate::error::{Result, StorageError};
 use crate::group_rows::{self, GroupRows};
+use crate::log::GroupLog;
 use crate::log::record::Kind;
-use crate::log::{GroupLog, Slot};
 use crate::snapshot::{self, Row, StoredSnapshot};
 use crate::store::Change;
 use bytes::Bytes;
@@ -19,12 +19,7 @@ impl GroupStorage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn write_snapshot(
-        &self,
-        meta: Vec<u8>,
-        last: LogId,
-        rows: Vec<Row>,
-    ) -> Result<(), StorageError> {
+    pub async fn write_snapshot(&self, meta: Vec<u8>, last: LogId, rows: Vec<Row>) -> Result<()> {
         let live =
             self.inspect(|group| group.blocks_between(None, last.index).map(|(index, _)| index).collect());
         let stored_snapshot = StoredSnapshot { last, meta, rows, live_blocks: live.unwrap_or_default() };
@@ -32,7 +27,7 @@ impl GroupStorage {
         self.run_to_completion(async move { this.try_write_snapshot(stored_snapshot).await }).await
     }
 
-    async fn try_write_snapshot(&self, snapshot: StoredSnapshot) -> Result<(), StorageError> {
+    async fn try_write_snapshot(&self, snapshot: StoredSnapshot) -> Result<()> {
         let _guard = self.lock_rows().await?;
         // If the row store is lost, it is rebuilt from the snapshot and the log. So the durable log must reach the
         // snapshot.
@@ -46,7 +41,7 @@ impl GroupStorage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn purge_to_checkpoint(&self) -> Result<(), StorageError> {
+    pub async fn purge_to_checkpoint(&self) -> Result<()> {
         let Recovered { applied, meta, rows } = self.recovered().await?;
         let Some((applied, meta)) = applied.zip(meta) else { return Ok(()) };
         self.write_snapshot(meta, applied, rows).await?;
@@ -57,14 +52,13 @@ impl GroupStorage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn snapshot(&self) -> Result<Option<StoredSnapshot>, StorageError> {
+    pub async fn snapshot(&self) -> Result<Option<StoredSnapshot>> {
         let _guard = self.group_rows.lock().await;
         self.shared.stop_if_fatal(snapshot::newest(&*self.shared.disk, self.id).await).await
     }
 
     /// Returns the index and CRC-32C of the live blocks up to entry `upto` (`u64::MAX` for all), and of all blocks that
     /// were received with a snapshot but are not installed yet.
-    #[must_use]
     pub fn held_blocks(&self, upto: u64) -> Vec<(u64, u32)> {
         let list_blocks = |group: &GroupLog| {
             let mut checksums: BTreeMap<u64, u32> =
@@ -80,7 +74,7 @@ impl GroupStorage {
     ///
     /// # Errors
     /// A refusal if the block is too large. All other errors are fatal.
-    pub fn receive_block(&self, id: LogId, bytes: Bytes) -> Result<(), StorageError> {
+    pub fn receive_block(&self, id: LogId, bytes: Bytes) -> Result<()> {
         self.shared.log.receive(self.id, id, bytes)
     }
 
@@ -88,7 +82,7 @@ impl GroupStorage {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn sync(&self) -> Result<(), StorageError> {
+    pub async fn sync(&self) -> Result<()> {
         self.shared.log.barrier().await
     }
 
@@ -100,44 +94,29 @@ impl GroupStorage {
     ///
     /// # Errors
     /// [`StorageError::MissingBlock`], in which case nothing is changed. All errors that are not refusals are fatal.
-    pub async fn install(
-        &self,
-        meta: Vec<u8>,
-        last: LogId,
-        rows: Vec<Row>,
-        live: Vec<u64>,
-    ) -> Result<(), StorageError> {
+    pub async fn install(&self, meta: Vec<u8>, last: LogId, rows: Vec<Row>, live: Vec<u64>) -> Result<()> {
+        let mut snapshot = StoredSnapshot { last, meta, rows, live_blocks: live };
+        snapshot.live_blocks.sort_unstable();
         let this = self.clone();
-        self.run_to_completion(async move { this.try_install(meta, last, rows, live).await }).await
+        self.run_to_completion(async move { this.try_install(snapshot).await }).await
     }
 
-    async fn try_install(
-        &self,
-        meta: Vec<u8>,
-        last: LogId,
-        rows: Vec<Row>,
-        mut live: Vec<u64>,
-    ) -> Result<(), StorageError> {
-        self.check_sizes(&meta, rows.iter().map(|row| &row.key))?;
-        live.sort_unstable();
+    async fn try_install(&self, snapshot: StoredSnapshot) -> Result<()> {
+        self.check_sizes(&snapshot.meta, snapshot.rows.iter().map(|row| &row.key))?;
+        let (last, live) = (snapshot.last, &snapshot.live_blocks);
         // While this lock is held, no checkpoint can release a received block.
         let mut group_rows = self.lock_rows().await?;
-        let missing_index =
-            self.inspect(|group| group.first_missing_block(&live)).unwrap_or(live.first().copied());
-        if let Some(index) = missing_index {
+        let missing_index = self.inspect(|group| group.first_missing_block(live));
+        if let Some(index) = missing_index.unwrap_or(live.first().copied()) {
             return Err(StorageError::MissingBlock { group: self.id, last, index });
         }
-        let (disk, store) = (&*self.shared.disk, &*self.shared.store);
+        let (disk, store, log) = (&*self.shared.disk, &*self.shared.store, &self.shared.log);
         // First make the received blocks and the snapshot file durable, so that the rows can be rebuilt from them.
-        self.shared.log.barrier().await?;
-        let file = StoredSnapshot { last, meta: meta.clone(), rows, live_blocks: live.clone() };
-        snapshot::write(disk, self.id, &file).await?;
+        log.barrier().await?;
+        snapshot::write(disk, self.id, &snapshot).await?;
         let generation = group_rows.generation + 1;
-        let mut new_rows = GroupRows::with_generation(generation);
-        group_rows::write_rows(store, self.id, &mut new_rows, &file.rows).await?;
-        new_rows.applied = Some(last);
+        let mut new_rows = GroupRows::write_generation(store, self.id, generation, &snapshot).await?;
         new_rows.installed = Some(last);
-        new_rows.meta = Some(meta);
         // This atomic write is the commit point of the install.
         let mut commit: Vec<Change> = group_rows::live_blocks(store, self.id)
             .await
@@ -146,13 +125,12 @@ impl GroupStorage {
             .filter(|index| live.binary_search(index).is_err())
             .map(|index| group_rows::delete_live_block(self.id, index))
             .collect();
-        commit.extend(live.iter().map(|index| group_rows::put_live_block(self.id, *index, &Slot::unknown())));
-        commit.push(new_rows.metadata_change(self.id));
+        commit.extend(new_rows.commit_changes(self.id, live));
         store.apply(commit).await?;
         *group_rows = new_rows;
-        self.change_log(Kind::Install, |group| Some(group.install(last, &live))).await?;
-        self.shared.log.wake_maintenance();
-        group_rows::clear_other_generations(store, self.id, &group_rows).await?;
+        log.change_group(Kind::Install, self.id, |group| Some(group.install(last, live))).await?;
+        log.wake_maintenance.notify_one();
+        group_rows::keep_generation(store, self.id, generation).await?;
         snapshot::remove(disk, self.id, Some(last)).await
     }
 }

@@ -5,19 +5,17 @@
 //!
 //! The log keeps this data in a [`Slot`] for each entry.
 
+use super::Log;
 use super::flipped_bit;
 use super::group::Slot;
 use super::read::PendingRead;
 use super::record::{HEADER_LEN, Kind, Location};
 use super::state::{Op, QueuedRecord, State};
-use super::{Log, Record};
 use crate::disk::{DiskFile, unreadable};
-use crate::error::StorageError;
+use crate::error::Result;
 use bytes::Bytes;
-use quorate_types::simulation;
-use quorate_types::{GroupId, LogId};
+use quorate_types::{GroupId, LogId, simulation};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -58,9 +56,7 @@ impl State {
         if self.slot_at(group, index, location).is_none() {
             return false;
         }
-        if let Some(segment) = self.segments.get_mut(&location.segment) {
-            segment.is_damaged = true;
-        }
+        self.update_segment(location.segment, |segment| segment.is_damaged = true);
         self.damaged.insert((group, index), location) != Some(location)
     }
 
@@ -78,8 +74,9 @@ impl State {
         let is_in_log = log_slot.is_some_and(|slot| slot.location == Some(from));
         // Otherwise the slot holds a block that was received with a snapshot and is not installed yet.
         let (kind, has_block) = if is_in_log { (Kind::Relocated, has_block) } else { (Kind::Received, true) };
-        let record = QueuedRecord::new(kind, group, id, bytes);
-        self.enqueue(Op::Record(QueuedRecord { has_block, old_location: Some(from), append_id, ..record }));
+        let mut record = QueuedRecord::new(kind, group, id, bytes);
+        record.header.has_block = has_block;
+        self.enqueue(Op::Record(QueuedRecord { old_location: Some(from), append_id, ..record }));
         true
     }
 }
@@ -87,7 +84,7 @@ impl State {
 impl Log {
     /// Marks an entry as damaged and notifies watchers. If the entry is still cached, it is rewritten immediately.
     pub(super) fn report_damage(&self, group: GroupId, index: u64, location: Location) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.mark_damaged(group, index, location) {
             return;
         }
@@ -105,9 +102,8 @@ impl Log {
 
     /// Returns the entries that are damaged on this disk. A read of such an entry waits until [`Log::repair`] has
     /// repaired it or until the entry is no longer needed.
-    #[must_use]
     pub fn damaged(&self) -> Vec<DamagedEntry> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut entries = Vec::new();
         for ((group, index), location) in std::mem::take(&mut state.damaged) {
             // An entry that has since been rewritten, truncated or purged is not marked again.
@@ -120,7 +116,6 @@ impl Log {
     }
 
     /// Returns a channel that changes whenever damage is found or repaired.
-    #[must_use]
     pub fn watch_damage(&self) -> watch::Receiver<u64> {
         self.damage_changes.subscribe()
     }
@@ -130,14 +125,14 @@ impl Log {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn repair(&self, entry: &DamagedEntry, bytes: Bytes) -> Result<bool, StorageError> {
+    pub async fn repair(&self, entry: &DamagedEntry, bytes: Bytes) -> Result<bool> {
         if bytes.len() != entry.len as usize || crc32c::crc32c(&bytes) != entry.crc {
             return Ok(false);
         }
         let is_queued = self.replace(entry, bytes).await?;
         if is_queued {
             simulation::reached("damaged entry repaired");
-            self.counters.repaired_entries.fetch_add(1, Ordering::Relaxed);
+            self.state.lock().counters.repaired_entries += 1;
             self.damage_changes.send_modify(|count| *count += 1);
         }
         Ok(is_queued)
@@ -163,7 +158,7 @@ impl Log {
 
     /// Returns the file and the offset of a damaged entry's body.
     fn body_location(&self, entry: &DamagedEntry) -> Option<(Arc<dyn DiskFile>, u64)> {
-        let state = self.lock();
+        let state = self.state.lock();
         let location = state.damaged.get(&(entry.group, entry.id.index))?;
         Some((Arc::clone(&state.segments.get(&location.segment)?.file), location.offset + HEADER_LEN as u64))
     }
@@ -174,7 +169,7 @@ impl Log {
     ///
     /// # Errors
     /// All errors are fatal.
-    pub async fn replace(&self, entry: &DamagedEntry, bytes: Bytes) -> Result<bool, StorageError> {
+    pub async fn replace(&self, entry: &DamagedEntry, bytes: Bytes) -> Result<bool> {
         let is_queued = {
             let mut state = self.lock_if_usable()?;
             let location = state.damaged.get(&(entry.group, entry.id.index)).copied();
@@ -185,7 +180,7 @@ impl Log {
     }
 
     /// Looks up an entry for another replica. Does not wait for a repair.
-    pub(crate) async fn find(&self, entry: &DamagedEntry) -> Result<FoundEntry, StorageError> {
+    pub(crate) async fn find(&self, entry: &DamagedEntry) -> Result<FoundEntry> {
         let index = entry.id.index;
         let pending_read = {
             let state = self.lock_if_usable()?;
@@ -199,63 +194,29 @@ impl Log {
                 None => return Ok(FoundEntry::Absent),
             }
         };
-        let bytes = self.try_read(entry.group, &pending_read).await?;
-        Ok(bytes.map_or(FoundEntry::Damaged, FoundEntry::Intact))
+        let record = self.try_read(entry.group, pending_read).await?;
+        Ok(record.map_or(FoundEntry::Damaged, |record| FoundEntry::Intact(record.bytes)))
     }
 
-    /// Reads one unpurged entry without waiting for a repair. Returns `None` if the entry does not exist or is damaged.
-    pub(crate) async fn readable_entry(
-        &self,
-        group: GroupId,
-        index: u64,
-    ) -> Result<Option<Record>, StorageError> {
-        let pending_read = {
-            let state = self.lock_if_usable()?;
-            let slot = state.groups.get(&group).and_then(|group| group.entry(index));
-            slot.map(|slot| PendingRead::new(index, slot))
-        };
-        let Some(pending_read) = pending_read else { return Ok(None) };
-        let bytes = self.try_read(group, &pending_read).await?;
-        Ok(bytes.map(|bytes| Record { id: pending_read.id, has_block: pending_read.has_block, bytes }))
-    }
-
-    /// Reads an entry once. Returns `None` if it is damaged or has just been relocated.
-    async fn try_read(
-        &self,
-        group: GroupId,
-        pending_read: &PendingRead,
-    ) -> Result<Option<Bytes>, StorageError> {
-        let Some(location) = pending_read.location.filter(|_| pending_read.bytes.is_none()) else {
-            return Ok(pending_read.bytes.clone());
-        };
-        let read = self.read_adjacent(location.segment, &[(location.offset, pending_read.len)]).await?;
-        let bytes = read.and_then(|mut bodies| bodies.pop().flatten());
-        if bytes.is_none() {
-            self.report_damage(group, pending_read.id.index, location);
-        }
-        Ok(bytes)
-    }
-
-    /// Reports the entry `reads[cursor]` as damaged at `location`, and waits until it has been rewritten or is no
+    /// Reports the first entry of `reads` as damaged at `location`, and waits until it has been rewritten or is no
     /// longer needed.
     pub(super) async fn await_repair(
         &self,
         group: GroupId,
         reads: &mut [PendingRead],
-        cursor: usize,
         location: Location,
-    ) -> Result<(), StorageError> {
+    ) -> Result<()> {
         let mut changes = self.damage_changes.subscribe();
-        if let Some(read) = reads.get(cursor) {
+        if let Some(read) = reads.first() {
             self.report_damage(group, read.id.index, location);
         }
         if simulation::bug_enabled("a damaged entry is skipped") {
-            reads.iter_mut().skip(cursor).for_each(|read| read.location = None);
+            reads.iter_mut().for_each(|read| read.location = None);
             return Ok(());
         }
         loop {
-            self.refresh_locations(group, reads, cursor, location)?;
-            if reads.get(cursor).is_none_or(|read| read.location != Some(location)) {
+            self.refresh_locations(group, reads, location)?;
+            if reads.first().is_none_or(|read| read.location != Some(location)) {
                 return Ok(());
             }
             // The entry is looked up again after both a notification and a timeout.

@@ -5,49 +5,27 @@
 
 use super::record::{HEADER_LEN, Header};
 use super::segment::SegmentId;
-use std::array;
+use std::iter::successors;
 
 /// CRC-32C, reflected, as `crc32c` computes it.
 const POLYNOMIAL: u32 = 0x82F6_3B78;
-const TABLE: [u32; 256] = table();
 
-const fn table() -> [u32; 256] {
-    let mut table = [0; 256];
-    let mut byte = 0_u32;
-    while byte < 256 {
-        let (mut crc, mut bit) = (byte, 0);
-        while bit < 8 {
-            crc = if crc & 1 == 1 { (crc >> 1) ^ POLYNOMIAL } else { crc >> 1 };
-            bit += 1;
-        }
-        table[byte as usize] = crc;
-        byte += 1;
-    }
-    table
-}
-
-/// Returns the difference between two checksums after the same byte is appended to both inputs.
-fn after_byte(difference: u32) -> u32 {
-    (difference >> 8) ^ TABLE[(difference & 0xFF) as usize]
+/// Returns the difference between two checksums after the same bit is appended to both inputs.
+fn after_bit(difference: u32) -> u32 {
+    if difference & 1 == 1 { (difference >> 1) ^ POLYNOMIAL } else { difference >> 1 }
 }
 
 /// Restores the bytes that had the checksum `crc` before one bit flipped. Returns `None` if more than one bit is wrong.
 pub(crate) fn correct(damaged: &[u8], crc: u32) -> Option<Vec<u8>> {
     let difference = crc32c::crc32c(damaged) ^ crc;
     let mut bytes = damaged.to_vec();
-    if difference == 0 {
-        return Some(bytes);
+    if difference != 0 {
+        // How flipping each bit changes the checksum, from the highest bit of the last byte backwards.
+        let changes = successors(Some(POLYNOMIAL), |change| Some(after_bit(*change)));
+        let later_bits = changes.take(damaged.len() * 8).position(|change| change == difference)?;
+        bytes[damaged.len() - 1 - later_bits / 8] ^= 0x80 >> (later_bits % 8);
     }
-    // How flipping each bit of the current byte changes the checksum. The search goes from the last byte to the first.
-    let mut changes: [u32; 8] = array::from_fn(|bit| TABLE[1 << bit]);
-    for byte in bytes.iter_mut().rev() {
-        if let Some(bit) = changes.iter().position(|change| *change == difference) {
-            *byte ^= 1 << bit;
-            return Some(bytes);
-        }
-        changes = changes.map(after_byte);
-    }
-    None
+    Some(bytes)
 }
 
 /// Restores the header at `offset` after one of its bits flipped. Returns `None` if more than one bit is wrong.

@@ -73,9 +73,8 @@ impl GroupLog {
     }
 
     fn position_of(&self, index: u64) -> Option<usize> {
-        usize::try_from(index.checked_sub(self.first_index())?)
-            .ok()
-            .filter(|position| *position < self.entries.len())
+        let position = usize::try_from(index.checked_sub(self.first_index())?).ok()?;
+        (position < self.entries.len()).then_some(position)
     }
 
     /// Returns an unpurged entry.
@@ -114,27 +113,23 @@ impl GroupLog {
         if keep_count >= self.entries.len() {
             return Released::new();
         }
-        let first = self.first_index();
         self.metadata.last = match keep_count {
             0 => self.metadata.purged,
-            _ => self.id_at(first + keep_count as u64 - 1),
+            _ => last.and_then(|last| self.id_at(last)),
         };
-        let removed = self.entries.split_off(keep_count);
-        removed.iter().map(Slot::to_released).collect()
+        self.entries.split_off(keep_count).iter().map(Slot::to_released).collect()
     }
 
     /// Purges the entries up to and including `upto`. Entries with a live block are retained.
     pub(crate) fn purge(&mut self, upto: LogId) -> Released {
         let mut released = Released::new();
-        let mut index = self.first_index();
-        while index <= upto.index {
+        for index in self.first_index()..=upto.index {
             let Some(slot) = self.entries.pop_front() else { break };
             if slot.has_block {
                 self.blocks.insert(index, slot);
             } else {
                 released.push(slot.to_released());
             }
-            index += 1;
         }
         self.metadata.purged = Some(upto);
         if self.metadata.last.is_none_or(|last| last.index < upto.index) {
@@ -145,8 +140,7 @@ impl GroupLog {
 
     /// Adds a block that was received with a snapshot.
     pub(crate) fn receive(&mut self, index: u64, slot: Slot) -> Released {
-        let old_slot = self.received.insert(index, slot);
-        old_slot.iter().map(Slot::to_released).collect()
+        self.received.insert(index, slot).iter().map(Slot::to_released).collect()
     }
 
     /// Returns the first index in `live` that is neither in the log nor among the received blocks.
@@ -174,7 +168,8 @@ impl GroupLog {
             };
             released.extend(old_slot.iter().map(Slot::to_released));
         }
-        released.extend(self.retain_blocks(live));
+        let dropped_blocks = self.blocks.extract_if(.., |index, _| live.binary_search(index).is_err());
+        released.extend(dropped_blocks.map(|(_, slot)| slot.to_released()));
         released
     }
 
@@ -189,27 +184,12 @@ impl GroupLog {
         released
     }
 
-    /// Drops every block at or below the purge point that is not in `live` (sorted).
-    pub(crate) fn retain_blocks(&mut self, live: &[u64]) -> Released {
-        let mut released = Released::new();
-        self.blocks.retain(|index, slot| {
-            let retain = live.binary_search(index).is_ok();
-            if !retain {
-                released.push(slot.to_released());
-            }
-            retain
-        });
-        released
-    }
-
     /// Drops the blocks of the given entries, which the state machine no longer needs.
     pub(crate) fn drop_blocks(&mut self, dropped: &[u64]) -> Released {
         let mut released = Released::new();
         for index in dropped {
             if let Some(position) = self.position_of(*index) {
-                if let Some(slot) = self.entries.get_mut(position) {
-                    slot.has_block = false;
-                }
+                self.entries[position].has_block = false;
             } else if let Some(slot) = self.blocks.remove(index) {
                 released.push(slot.to_released());
             }
@@ -220,28 +200,21 @@ impl GroupLog {
     /// Releases the received blocks up to `index`. The group has reached `index` through its log, so the log has every
     /// such block that a later snapshot can refer to. Blocks that are still queued for writing are retained.
     pub(crate) fn release_received(&mut self, index: u64) -> Released {
-        let mut released = Released::new();
-        self.received.retain(|block_index, slot| {
-            let retain = *block_index > index || slot.location.is_none();
-            if !retain {
-                released.push(slot.to_released());
-            }
-            retain
-        });
-        released
+        let written_blocks = self.received.extract_if(..=index, |_, slot| slot.location.is_some());
+        written_blocks.map(|(_, slot)| slot.to_released()).collect()
+    }
+
+    /// Returns the live blocks and unpurged entries in order, starting at index `from`. Excludes received blocks that
+    /// are not installed.
+    pub(crate) fn slots_from(&self, from: u64) -> impl Iterator<Item = (u64, &Slot)> {
+        let unpurged = from.max(self.first_index())..self.next_index().unwrap_or(0);
+        self.blocks_from(from).chain(unpurged.filter_map(|index| Some((index, self.entry(index)?))))
     }
 
     /// Returns the live blocks after `from` (from the start if `None`) and up to `to`, in order.
     pub(crate) fn blocks_between(&self, from: Option<u64>, to: u64) -> impl Iterator<Item = (u64, &Slot)> {
-        let begin = from.map_or(0, |from| from + 1);
-        let first = self.first_index();
-        let purged_blocks = (begin <= to).then(|| self.blocks.range(begin..=to)).into_iter().flatten();
-        let unpurged_entries = (begin.max(first)..self.next_index().unwrap_or(0).min(to.saturating_add(1)))
-            .filter_map(|index| Some((index, self.entry(index)?)));
-        purged_blocks
-            .map(|(index, slot)| (*index, slot))
-            .chain(unpurged_entries)
-            .filter(|(_, slot)| slot.has_block)
+        let slots = self.slots_from(from.map_or(0, |from| from + 1));
+        slots.take_while(move |(index, _)| *index <= to).filter(|(_, slot)| slot.has_block)
     }
 
     /// Returns the last ID of each term among the unpurged entries in `from..=to`.

@@ -8,14 +8,14 @@ use super::scan::{Scan, ScannedRecord};
 use super::segment::{SegmentId, index_path};
 use crate::disk::Disk;
 use crate::envelope::{Decoder, Encoder, Malformed, unseal};
-use crate::error::StorageError;
+use crate::error::{Result, StorageError};
 use crate::file;
 use bytes::Bytes;
 
 const VERSION: u8 = 2;
 
 /// Writes the index of a sealed segment. Durable on return.
-pub(crate) async fn write(disk: &dyn Disk, segment: SegmentId, scan: &Scan) -> Result<(), StorageError> {
+pub(crate) async fn write(disk: &dyn Disk, segment: SegmentId, scan: &Scan) -> Result<()> {
     let mut encoder = Encoder::new(VERSION).u64(segment.number).u64(scan.end).u32(scan.write_number);
     encoder = encoder.u8(u8::from(scan.is_salvaged));
     for record in &scan.records {
@@ -30,7 +30,7 @@ pub(crate) async fn write(disk: &dyn Disk, segment: SegmentId, scan: &Scan) -> R
 
 /// Reads the index of a segment. Returns `None` if the index is missing or damaged; the caller must then scan the
 /// segment.
-pub(crate) async fn read(disk: &dyn Disk, segment: SegmentId) -> Result<Option<Scan>, StorageError> {
+pub(crate) async fn read(disk: &dyn Disk, segment: SegmentId) -> Result<Option<Scan>> {
     match file::read_checked(disk, &index_path(segment.number)).await {
         Ok(Some(bytes)) => Ok(decode(segment, &bytes).ok()),
         Ok(None) => Ok(None),

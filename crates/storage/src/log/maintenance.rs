@@ -8,20 +8,19 @@
 //! The log is a sequence of files (*segments*), of which only the newest (*active*) one is appended to. An entry is
 //! *live* while Raft or the state machine needs it.
 
+use super::Log;
 use super::index;
 use super::record::{Header, Location};
-use super::scan::{OnDestroyed, read_bodies, scan};
+use super::scan::{OnDestroyed, ScannedRecord, read_bodies, scan};
 use super::segment::{DIR, SegmentId, index_path, spare_path};
 use super::state::{Segment, Spare};
-use super::{Log, TaskGuard};
 use crate::disk::{COMMIT_PAGE_BYTES, DiskFile};
 use crate::envelope::Malformed;
-use crate::error::{StorageError, io};
+use crate::error::{Result, corrupt, io};
 use crate::file::remove_if_exists;
 use bytes::Bytes;
 use quorate_types::simulation;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// The entries of a sealed segment are relocated when less than 1/N of its bytes are live.
 const RELOCATE_LIVE_DIVISOR: u64 = 4;
@@ -51,69 +50,54 @@ pub(crate) struct MaintenanceTask {
 impl MaintenanceTask {
     pub(crate) fn new(log: Arc<Log>) -> Self {
         let number_if_written = |segment: &Segment| (segment.end > 0).then_some(segment.id.number);
-        let newest_at_start = log.lock().segments.values().filter_map(number_if_written).max().unwrap_or(0);
+        let newest_at_start =
+            log.state.lock().segments.values().filter_map(number_if_written).max().unwrap_or(0);
         Self { log, prefill_file: None, newest_at_start }
     }
 
-    /// Runs until the log is closed or stopped.
-    pub(crate) async fn run(mut self) {
+    /// Runs until it fails, at the latest because the log is closed or stopped.
+    pub(crate) async fn run(mut self) -> Result<()> {
         let log = Arc::clone(&self.log);
-        let _guard = TaskGuard::new(&log);
         loop {
             let wakeup = log.wake_maintenance.notified();
-            if log.lock_if_usable().is_err() {
-                return;
-            }
-            let Some(work) = self.next_work() else {
-                wakeup.await;
-                continue;
-            };
-            match self.perform(work).await {
-                Ok(()) => {}
-                Err(StorageError::Stopped(_) | StorageError::Closed) => return,
-                Err(error) => {
-                    log.fail(error).await;
-                    return;
-                }
+            log.state.lock().check_usable()?;
+            match self.next_work() {
+                Some(Work::Retire(number)) => self.retire(number).await?,
+                Some(Work::Zero { segment, from, len }) => self.prefill(segment, from, len).await?,
+                Some(Work::Index { file, segment, end }) => self.write_index(&file, segment, end).await?,
+                Some(Work::Relocate { file, segment }) => self.relocate(&file, segment).await?,
+                None => wakeup.await,
             }
         }
     }
 
     fn next_work(&self) -> Option<Work> {
-        let mut state = self.log.lock();
+        let mut state = self.log.state.lock();
         if state.is_salvaged {
             // The log was opened for a cluster recovery. Segments with discarded entries must stay until the operator
             // has accepted the loss.
             return None;
         }
-        let sealed = state.segments.iter().filter(|(_, segment)| segment.is_sealed);
+        let sealed = || state.segments.values().filter(|segment| segment.is_sealed);
+        let sealed_count = sealed().count();
         let planted_bug = simulation::bug_enabled("retire a segment that is still in use");
         // The active segment begins with a copy of each group's metadata. The newest sealed segment must stay until
         // that copy is durable.
-        let active_has_records = state.segments.last_key_value().is_some_and(|(_, active)| active.end > 0);
-        let retirable_count = sealed.clone().count().saturating_sub(usize::from(!active_has_records));
-        let mut empty_segments =
-            sealed.clone().take(retirable_count).filter(|(_, segment)| segment.live_bytes == 0);
-        if let Some((number, _)) =
-            empty_segments.next().or_else(|| sealed.clone().next().filter(|_| planted_bug))
-        {
-            return Some(Work::Retire(*number));
+        let retirable_count = sealed_count.saturating_sub(usize::from(!state.active_has_records()));
+        let empty = sealed().take(retirable_count).find(|segment| segment.live_bytes == 0);
+        if let Some(segment) = empty.or_else(|| sealed().next().filter(|_| planted_bug)) {
+            return Some(Work::Retire(segment.id.number));
         }
-        let relocatable_count = sealed.clone().count().saturating_sub(RELOCATE_SKIP_NEWEST);
-        let to_relocate = sealed.clone().take(relocatable_count).find(|(_, segment)| {
-            let should_relocate =
-                segment.is_damaged || segment.live_bytes < segment.end / RELOCATE_LIVE_DIVISOR;
-            segment.is_indexed && !segment.relocation_failed && should_relocate
-        });
-        let unindexed = sealed.clone().find(|(_, segment)| !segment.is_indexed);
-        let other_work = unindexed
-            .map(|(_, segment)| Work::Index {
-                file: Arc::clone(&segment.file),
-                segment: segment.id,
-                end: segment.end,
-            })
-            .or(to_relocate
-                .map(|(_, segment)| Work::Relocate { file: Arc::clone(&segment.file), segment: segment.id }));
+        let other_work = if let Some(segment) = sealed().find(|segment| !segment.is_indexed) {
+            Some(Work::Index { file: Arc::clone(&segment.file), segment: segment.id, end: segment.end })
+        } else {
+            let mut older = sealed().take(sealed_count.saturating_sub(RELOCATE_SKIP_NEWEST));
+            let to_relocate = older.find(|segment| {
+                let is_sparse = segment.live_bytes < segment.end / RELOCATE_LIVE_DIVISOR;
+                !segment.relocation_failed && (segment.is_damaged || is_sparse)
+            });
+            to_relocate.map(|segment| Work::Relocate { file: Arc::clone(&segment.file), segment: segment.id })
+        };
         let options = &self.log.options;
         let (_, active) = state.segments.last_key_value()?;
         let (segment, end) = (active.id, active.end);
@@ -132,51 +116,35 @@ impl MaintenanceTask {
         Some(Work::Zero { segment, from, len })
     }
 
-    async fn perform(&mut self, work: Work) -> Result<(), StorageError> {
-        match work {
-            Work::Retire(segment) => self.retire(segment).await,
-            Work::Zero { segment, from, len } => {
-                let result = self.prefill(segment, from, len).await;
-                let mut state = self.log.lock();
-                state.prefill.in_progress = false;
-                if result.is_ok() {
-                    state.prefill.filled_to = from + len;
-                }
-                drop(state);
-                self.log.prefill_done.notify_one();
-                result
-            }
-            Work::Index { file, segment, end } => self.write_index(&file, segment, end).await,
-            Work::Relocate { file, segment } => self.relocate(&file, segment).await,
+    async fn prefill(&mut self, segment: SegmentId, from: u64, len: u64) -> Result<()> {
+        let result = self.try_prefill(segment, from, len).await;
+        let mut state = self.log.state.lock();
+        state.prefill.in_progress = false;
+        if result.is_ok() {
+            state.prefill.filled_to = from + len;
         }
+        drop(state);
+        self.log.prefill_done.notify_one();
+        result
     }
 
-    async fn prefill(&mut self, segment: SegmentId, from: u64, len: u64) -> Result<(), StorageError> {
+    async fn try_prefill(&mut self, segment: SegmentId, from: u64, len: u64) -> Result<()> {
         let path = segment.path();
         let file = match &self.prefill_file {
             Some((open, file)) if *open == segment => Arc::clone(file),
             _ => self.log.disk.open(&path, false).await.map_err(io("opening", &path))?,
         };
         self.prefill_file = Some((segment, Arc::clone(&file)));
-        if !write_zeros(&file, &path, from, len).await? {
+        if !write_zeros(&*file, &path, from, len).await? {
             // The disk is full. Stop pre-filling until the writer's next write resets this offset.
-            self.log.lock().prefill.writing_to = self.log.options.segment_bytes;
+            self.log.state.lock().prefill.writing_to = self.log.options.segment_bytes;
         }
         Ok(())
     }
 
-    async fn write_index(
-        &self,
-        file: &Arc<dyn DiskFile>,
-        segment: SegmentId,
-        end: u64,
-    ) -> Result<(), StorageError> {
-        let pending_index = self
-            .log
-            .lock()
-            .segments
-            .get_mut(&segment.number)
-            .and_then(|segment| segment.pending_index.take());
+    async fn write_index(&self, file: &Arc<dyn DiskFile>, segment: SegmentId, end: u64) -> Result<()> {
+        let take_index = |segment: &mut Segment| segment.pending_index.take();
+        let pending_index = self.log.state.lock().segments.get_mut(&segment.number).and_then(take_index);
         let segment_scan = match pending_index {
             Some(pending_index) => pending_index,
             None => scan(file, segment, Some(end), OnDestroyed::Fail).await?,
@@ -186,24 +154,18 @@ impl MaintenanceTask {
             self.log.report_damage(record.header.group, record.header.id.index, location);
         }
         if segment_scan.end != end {
-            return Err(StorageError::Corrupt {
-                path: segment.path(),
-                offset: segment_scan.end,
-                reason: Malformed::Checksum,
-            });
+            return Err(corrupt(&segment.path(), segment_scan.end, Malformed::Checksum));
         }
         index::write(&*self.log.disk, segment, &segment_scan).await?;
-        if let Some(segment) = self.log.lock().segments.get_mut(&segment.number) {
-            segment.is_indexed = true;
-        }
+        self.log.state.lock().update_segment(segment.number, |segment| segment.is_indexed = true);
         Ok(())
     }
 
     /// Deletes a segment without live entries, or turns it into a spare. The records that released its entries are
     /// already durable: see [`super::state::State::mark_durable`].
-    async fn retire(&mut self, number: u64) -> Result<(), StorageError> {
+    async fn retire(&mut self, number: u64) -> Result<()> {
         let (segment, needs_spare) = {
-            let mut state = self.log.lock();
+            let mut state = self.log.state.lock();
             let needs_spare = state.spares.len() < self.log.options.spare_segments;
             (state.segments.remove(&number), needs_spare)
         };
@@ -214,23 +176,23 @@ impl MaintenanceTask {
         self.prefill_file.take_if(|(zeroed, _)| *zeroed == segment.id);
         let (disk, path) = (&self.log.disk, segment.id.path());
         remove_if_exists(&**disk, &index_path(number)).await?;
-        if is_reusable && self.extend_with_zeros(&segment.file, &path).await? {
+        if is_reusable && self.extend_with_zeros(&*segment.file, &path).await? {
             let to = spare_path(number);
             disk.rename(&path, &to).await.map_err(io("renaming", &path))?;
             disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
-            self.log.lock().spares.push(Spare { path: to, file: segment.file });
+            self.log.state.lock().spares.push(Spare { path: to, file: segment.file });
         } else {
             disk.remove(&path).await.map_err(io("removing", &path))?;
             disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
         }
         simulation::reached("segment retired");
-        self.log.counters.retired_segments.fetch_add(1, Ordering::Relaxed);
+        self.log.state.lock().counters.retired_segments += 1;
         Ok(())
     }
 
     /// Extends a retired file to the segment size with zeros, because only a fully written file is useful as a spare.
     /// Returns false if the disk is full; the file should then be deleted.
-    async fn extend_with_zeros(&self, file: &Arc<dyn DiskFile>, path: &str) -> Result<bool, StorageError> {
+    async fn extend_with_zeros(&self, file: &dyn DiskFile, path: &str) -> Result<bool> {
         let (mut len, options) = (file.size().await.map_err(io("measuring", path))?, &self.log.options);
         while len < options.segment_bytes {
             let chunk_bytes = options.zero_step_bytes().min(options.segment_bytes - len);
@@ -243,22 +205,21 @@ impl MaintenanceTask {
     }
 
     /// Appends the live entries of a segment to the end of the log.
-    async fn relocate(&self, file: &Arc<dyn DiskFile>, id: SegmentId) -> Result<(), StorageError> {
+    async fn relocate(&self, file: &Arc<dyn DiskFile>, id: SegmentId) -> Result<()> {
         let Some(segment_index) = index::read(&*self.log.disk, id).await? else {
-            if let Some(segment) = self.log.lock().segments.get_mut(&id.number) {
-                segment.is_indexed = false;
-            }
+            self.log.state.lock().update_segment(id.number, |segment| segment.is_indexed = false);
             return Ok(());
         };
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        for record in segment_index.records {
-            if !record.header.kind.has_entry()
-                || !self.is_live(&record.header, Location { segment: id.number, offset: record.offset })
-            {
+        for ScannedRecord { header, offset, .. } in segment_index.records {
+            let location = Location { segment: id.number, offset };
+            let is_live = header.kind.has_entry()
+                && self.log.state.lock().slot_at(header.group, header.id.index, location).is_some();
+            if !is_live {
                 continue;
             }
-            bytes += record.header.size();
-            batch.push((record.offset, record.header));
+            bytes += header.size();
+            batch.push((location, header));
             if bytes >= RELOCATE_BATCH_BYTES {
                 self.relocate_batch(file, id, std::mem::take(&mut batch)).await?;
                 bytes = 0;
@@ -266,7 +227,7 @@ impl MaintenanceTask {
         }
         self.relocate_batch(file, id, batch).await?;
         if let Some(segment) =
-            self.log.lock().segments.get_mut(&id.number).filter(|segment| segment.live_bytes > 0)
+            self.log.state.lock().segments.get_mut(&id.number).filter(|segment| segment.live_bytes > 0)
         {
             tracing::warn!(segment = id.number, bytes = segment.live_bytes, "could not empty a segment");
             segment.relocation_failed = true;
@@ -274,20 +235,14 @@ impl MaintenanceTask {
         Ok(())
     }
 
-    /// Returns true if the record at `location` is the current copy of its entry.
-    fn is_live(&self, header: &Header, location: Location) -> bool {
-        self.log.lock().slot_at(header.group, header.id.index, location).is_some()
-    }
-
     async fn relocate_batch(
         &self,
         file: &Arc<dyn DiskFile>,
         id: SegmentId,
-        batch: Vec<(u64, Header)>,
-    ) -> Result<(), StorageError> {
-        for (offset, header) in batch {
-            let location = Location { segment: id.number, offset };
-            let read = read_bodies(file, id, &[(offset, header.len)]).await?.pop().flatten();
+        batch: Vec<(Location, Header)>,
+    ) -> Result<()> {
+        for (location, header) in batch {
+            let read = read_bodies(file, id, &[(location.offset, header.len)]).await?.pop().flatten();
             let Some((header, body)) = read else {
                 self.log.report_damage(header.group, header.id.index, location);
                 continue;
@@ -303,12 +258,7 @@ impl MaintenanceTask {
 
 /// Writes and syncs zeros. Returns false if the disk is full. That is not an error, because pre-filling is only an
 /// optimization and the records themselves may still fit.
-async fn write_zeros(
-    file: &Arc<dyn DiskFile>,
-    path: &str,
-    from: u64,
-    len: u64,
-) -> Result<bool, StorageError> {
+async fn write_zeros(file: &dyn DiskFile, path: &str, from: u64, len: u64) -> Result<bool> {
     let zeros = Bytes::from(vec![0; usize::try_from(len).unwrap_or(0)]);
     // `commit_at` is not used here, because its thread is reserved for the writer.
     match file.write_at(from, zeros).await {

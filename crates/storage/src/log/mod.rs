@@ -33,17 +33,16 @@ pub use state::DurableCallback;
 pub(crate) use state::QueuedRecord;
 
 use crate::disk::Disk;
-use crate::error::StorageError;
+use crate::error::{OpenError, Result, StorageError, check_len};
 use crate::file;
 use crate::options::StorageOptions;
-use crate::stats::{Counters, StorageStats};
+use crate::stats::{StorageStats, micros};
 use bytes::Bytes;
-use quorate_types::simulation;
-use quorate_types::{GroupId, LogId};
+use parking_lot::{Mutex, MutexGuard};
+use quorate_types::{GroupId, LogId, simulation};
 use record::{BODY_BYTES_MAX, Kind};
-use state::{Op, State};
-use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use state::{Op, State, fail_callbacks};
+use std::sync::Arc;
 use tokio::sync::{Notify, oneshot, watch};
 
 /// Bodies up to this size are copied by [`copy_if_small`]. gRPC frames are read into buffers of at least 8 KiB.
@@ -76,29 +75,34 @@ pub struct Record {
 pub struct Log {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) options: StorageOptions,
-    pub(crate) counters: Counters,
-    state: Mutex<State>,
+    pub(crate) state: Mutex<State>,
     wake_writer: Notify,
-    wake_maintenance: Notify,
+    pub(crate) wake_maintenance: Notify,
     wake_verifier: Notify,
     /// Incremented whenever damage is found or repaired.
     damage_changes: watch::Sender<u64>,
     /// Notified when the maintenance task has finished a write of zeros.
     prefill_done: Notify,
     /// Set to the first fatal error when the log stops.
-    failed: watch::Sender<Option<Arc<StorageError>>>,
+    pub(crate) failed: watch::Sender<Option<Arc<StorageError>>>,
     /// Number of background tasks that have finished.
     finished_tasks: watch::Sender<u8>,
 }
 
 impl Log {
     /// Starts the background tasks on the state that a replay produced.
-    pub(crate) fn start(disk: Arc<dyn Disk>, options: StorageOptions, replay: Replay) -> Arc<Self> {
-        let (state, tail) = replay.into_parts();
+    ///
+    /// # Errors
+    /// [`OpenError::Incomplete`] when entries that Raft needs are missing.
+    pub(crate) fn start(
+        disk: Arc<dyn Disk>,
+        options: StorageOptions,
+        replay: Replay,
+    ) -> Result<Arc<Self>, OpenError> {
+        let (state, tail) = replay.finish()?;
         let log = Arc::new(Self {
             disk,
             options,
-            counters: Counters::default(),
             state: Mutex::new(state),
             wake_writer: Notify::new(),
             wake_maintenance: Notify::new(),
@@ -108,48 +112,55 @@ impl Log {
             failed: watch::Sender::new(None),
             finished_tasks: watch::Sender::new(0),
         });
-        tokio::spawn(writer::Writer::new_metadata(Arc::clone(&log), tail).run());
-        tokio::spawn(maintenance::MaintenanceTask::new(Arc::clone(&log)).run());
-        tokio::spawn(verifier::extents(Arc::clone(&log)));
-        log
+        log.spawn(writer::Writer::new(Arc::clone(&log), tail).run());
+        log.spawn(maintenance::MaintenanceTask::new(Arc::clone(&log)).run());
+        log.spawn(verifier::run(Arc::clone(&log)));
+        Ok(log)
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Runs a background task. If the task fails or panics, the log stops.
+    fn spawn(self: &Arc<Self>, task: impl Future<Output = Result<()>> + Send + 'static) {
+        let log = Arc::clone(self);
+        tokio::spawn(async move {
+            let _guard = TaskGuard(&log);
+            match task.await {
+                Ok(()) | Err(StorageError::Stopped(_) | StorageError::Closed) => {}
+                Err(error) => drop(log.fail(error).await),
+            }
+        });
     }
 
-    fn lock_if_usable(&self) -> Result<MutexGuard<'_, State>, StorageError> {
-        let state = self.lock();
+    fn lock_if_usable(&self) -> Result<MutexGuard<'_, State>> {
+        let state = self.state.lock();
         state.check_usable()?;
         Ok(state)
     }
 
-    pub(crate) fn failed(&self) -> watch::Receiver<Option<Arc<StorageError>>> {
-        self.failed.subscribe()
-    }
-
     /// Stops the log. If `error` reports damage, first writes the [`DAMAGED_MARKER`] marker for the next start.
     pub(crate) async fn fail(&self, error: StorageError) -> StorageError {
-        write_damage_marker(&*self.disk, &error).await;
+        if matches!(error, StorageError::Corrupt { .. })
+            && let Err(error) =
+                file::replace_checked(&*self.disk, DAMAGED_MARKER, error.to_string().as_bytes()).await
+        {
+            tracing::warn!(%error, "could not record the log damage for the next start");
+        }
         self.stop(error)
     }
 
     /// Stops the log permanently. Only the first error is retained, and every queued callback receives it.
     pub(crate) fn stop(&self, error: StorageError) -> StorageError {
         let error = Arc::new(error);
-        let (first_error, callbacks) = {
-            let mut state = self.lock();
+        let (first_error, queued) = {
+            let mut state = self.state.lock();
             let first_error = Arc::clone(state.stop_error.get_or_insert_with(|| Arc::clone(&error)));
-            (first_error, state.take_callbacks())
+            (first_error, state.dequeue(usize::MAX))
         };
         if Arc::ptr_eq(&first_error, &error) {
             tracing::error!(%error, "stopping the storage");
             self.failed.send_replace(Some(Arc::clone(&first_error)));
         }
         self.wake_all();
-        for done in callbacks {
-            done(Err(io::Error::other(first_error.to_string())));
-        }
+        fail_callbacks(queued, &first_error);
         StorageError::Stopped(first_error)
     }
 
@@ -175,29 +186,27 @@ impl Log {
         group_id: GroupId,
         records: Vec<Record>,
         done: DurableCallback,
-    ) -> Result<(), StorageError> {
+    ) -> Result<()> {
         let mut queued = Vec::with_capacity(records.len());
-        for record in records {
-            check_len(group_id, "an entry", record.bytes.len())?;
+        for Record { id, has_block, bytes } in records {
+            check_len(group_id, "an entry", bytes.len(), BODY_BYTES_MAX)?;
             // The checksum is computed on the caller's thread, to keep that work off the single writer task.
-            let has_block = record.has_block;
-            queued.push(QueuedRecord {
-                has_block,
-                ..QueuedRecord::new(Kind::Entry, group_id, record.id, copy_if_small(record.bytes))
-            });
+            let mut record = QueuedRecord::new(Kind::Entry, group_id, id, copy_if_small(bytes));
+            record.header.has_block = has_block;
+            queued.push(record);
         }
         let mut state = self.lock_if_usable()?;
         let group = state.groups.entry(group_id).or_default();
         let mut next_index = group.next_index();
-        for record in &queued {
-            if let Some(expected) = next_index.filter(|next_index| *next_index != record.id.index) {
-                return Err(StorageError::NotNext { group: group_id, expected, got: record.id.index });
+        for index in queued.iter().map(|record| record.header.id.index) {
+            if let Some(expected) = next_index.filter(|next_index| *next_index != index) {
+                return Err(StorageError::NotNext { group: group_id, expected, got: index });
             }
-            next_index = Some(record.id.index + 1);
+            next_index = Some(index + 1);
         }
         for mut record in queued {
             let slot = state.cache_entry(&mut record);
-            state.groups.entry(group_id).or_default().push(record.id, slot);
+            state.groups.entry(group_id).or_default().push(record.header.id, slot);
             state.enqueue(Op::Record(record));
         }
         if simulation::bug_enabled("acknowledge before the fsync") {
@@ -212,17 +221,10 @@ impl Log {
     }
 
     /// Queues a block that was received with a snapshot. It is durable after the next [`Log::barrier`].
-    pub(crate) fn receive(
-        &self,
-        group_id: GroupId,
-        entry_id: LogId,
-        bytes: Bytes,
-    ) -> Result<(), StorageError> {
-        check_len(group_id, "a block", bytes.len())?;
-        let mut record = QueuedRecord {
-            has_block: true,
-            ..QueuedRecord::new(Kind::Received, group_id, entry_id, copy_if_small(bytes))
-        };
+    pub(crate) fn receive(&self, group_id: GroupId, entry_id: LogId, bytes: Bytes) -> Result<()> {
+        check_len(group_id, "a block", bytes.len(), BODY_BYTES_MAX)?;
+        let mut record = QueuedRecord::new(Kind::Received, group_id, entry_id, copy_if_small(bytes));
+        record.header.has_block = true;
         let mut state = self.lock_if_usable()?;
         let slot = state.cache_entry(&mut record);
         record.released = state.groups.entry(group_id).or_default().receive(entry_id.index, slot);
@@ -234,21 +236,15 @@ impl Log {
 
     /// Runs `change` under the lock, queues the record that it returns, and waits until the record is durable. If it
     /// returns no record, waits for the records that were queued earlier.
-    pub(crate) async fn change(
-        &self,
-        change: impl FnOnce(&mut State) -> Result<Option<QueuedRecord>, StorageError>,
-    ) -> Result<(), StorageError> {
+    pub(crate) async fn change(&self, change: impl FnOnce(&mut State) -> Option<QueuedRecord>) -> Result<()> {
         let (sender, receiver) = oneshot::channel();
         {
             let mut state = self.lock_if_usable()?;
-            if let Some(record) = change(&mut state)? {
+            if let Some(record) = change(&mut state) {
                 state.enqueue(Op::Record(record));
             }
-            let done = move |result: io::Result<()>| {
-                // The caller may have been cancelled. The record is written regardless.
-                let _ = sender.send(result);
-            };
-            state.enqueue(Op::Callback(Box::new(done)));
+            // The caller may have been cancelled. The record is written regardless.
+            state.enqueue(Op::Callback(Box::new(move |result| drop(sender.send(result)))));
         }
         self.wake_writer.notify_one();
         match receiver.await {
@@ -257,39 +253,49 @@ impl Log {
         }
     }
 
-    /// Waits until all records queued so far are durable.
-    pub(crate) async fn barrier(&self) -> Result<(), StorageError> {
-        self.change(|_| Ok(None)).await
+    /// Like [`Log::change`], for a change of a group's purge point or last log ID. `change` returns the records that it
+    /// releases, or `None` if it changed nothing.
+    pub(crate) async fn change_group(
+        &self,
+        kind: Kind,
+        id: GroupId,
+        change: impl FnOnce(&mut GroupLog) -> Option<Released>,
+    ) -> Result<()> {
+        self.change(|state| {
+            let group = state.groups.entry(id).or_default();
+            let released = change(group)?;
+            Some(QueuedRecord::with_metadata(kind, id, &group.metadata, released))
+        })
+        .await
     }
 
-    pub(crate) fn wake_maintenance(&self) {
-        self.wake_maintenance.notify_one();
+    /// Waits until all records queued so far are durable.
+    pub(crate) async fn barrier(&self) -> Result<()> {
+        self.change(|_| None).await
     }
 
     pub(crate) fn stats(&self) -> StorageStats {
         let damaged_entries = self.damaged().len() as u64;
-        let state = self.lock();
-        let stats = StorageStats {
+        let state = self.state.lock();
+        StorageStats {
             damaged_entries,
             log_bytes: state.segments.values().map(|segment| segment.end).sum(),
             live_bytes: state.segments.values().map(|segment| segment.live_bytes).sum(),
             segments: state.segments.len() as u64,
             spare_segments: state.spares.len() as u64,
-            cache_bytes: state.cache_bytes(),
-            queued_bytes: state.queued_bytes(),
-            ..StorageStats::default()
-        };
-        self.counters.read(stats)
+            cache_bytes: state.cache_bytes,
+            queued_bytes: state.queued_bytes,
+            syncing_us: state.sync_start.map_or(0, |start| micros(start.elapsed())),
+            ..state.counters.clone()
+        }
     }
 
     /// Writes all queued records and stops the background tasks.
     pub(crate) async fn close(&self) {
         let mut finished_tasks = self.finished_tasks.subscribe();
         {
-            let mut state = self.lock();
-            let active_has_records =
-                state.segments.last_key_value().is_some_and(|(_, active)| active.end > 0);
-            if active_has_records && state.check_usable().is_ok() {
+            let mut state = self.state.lock();
+            if state.active_has_records() && state.check_usable().is_ok() {
                 // Add an empty write, so that damage in the last real write cannot be mistaken for a torn write.
                 state.enqueue(Op::Record(QueuedRecord::noop()));
             }
@@ -298,7 +304,7 @@ impl Log {
         self.wake_all();
         // The sender lives as long as the log, so the wait cannot fail.
         let _ = finished_tasks.wait_for(|finished_tasks| *finished_tasks == TASK_COUNT).await;
-        if self.lock().stop_error.is_none()
+        if self.state.lock().stop_error.is_none()
             && let Err(error) = file::remove_if_exists(&*self.disk, UNSYNCED_MARKER).await
         {
             tracing::warn!(%error, "could not record the clean shutdown; the next start rewrites the newest segment");
@@ -306,24 +312,10 @@ impl Log {
     }
 }
 
-/// Writes the [`DAMAGED_MARKER`] marker file if `error` reports damage.
-async fn write_damage_marker(disk: &dyn Disk, error: &StorageError) {
-    let StorageError::Corrupt { .. } = error else { return };
-    if let Err(error) = file::replace_checked(disk, DAMAGED_MARKER, error.to_string().as_bytes()).await {
-        tracing::warn!(%error, "could not record the log damage for the next start");
-    }
-}
-
 /// A guard that each background task holds while it runs. [`Log::close`] waits until all of them are dropped.
-struct TaskGuard(Arc<Log>);
+struct TaskGuard<'a>(&'a Log);
 
-impl TaskGuard {
-    fn new(log: &Arc<Log>) -> Self {
-        Self(Arc::clone(log))
-    }
-}
-
-impl Drop for TaskGuard {
+impl Drop for TaskGuard<'_> {
     fn drop(&mut self) {
         self.0.stop_if_panicking();
         self.0.finished_tasks.send_modify(|finished_tasks| *finished_tasks += 1);
@@ -334,9 +326,4 @@ impl Drop for TaskGuard {
 /// is cached.
 fn copy_if_small(body: Bytes) -> Bytes {
     if body.len() > COPIED_BYTES_MAX { body } else { Bytes::copy_from_slice(&body) }
-}
-
-pub(crate) fn check_len(group: GroupId, what: &'static str, len: usize) -> Result<(), StorageError> {
-    let max = BODY_BYTES_MAX;
-    if len > max { Err(StorageError::TooLarge { group, what, len, max }) } else { Ok(()) }
 }

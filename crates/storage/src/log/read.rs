@@ -3,12 +3,11 @@
 //! During a read, the maintenance task may *relocate* an entry (copy it to the end of the log) and *retire* its old
 //! segment (delete or reuse the file). The read then looks up the new location.
 
-use super::group::Slot;
+use super::group::{GroupLog, Slot};
 use super::record::Location;
 use super::scan::read_bodies;
-use super::state::State;
 use super::{Log, Record};
-use crate::error::StorageError;
+use crate::error::{Result, StorageError};
 use bytes::Bytes;
 use quorate_types::{GroupId, LogId};
 use std::sync::Arc;
@@ -17,6 +16,9 @@ use std::sync::Arc;
 const READ_BYTES_MAX: u64 = 1 << 20;
 /// Maximum gap between two entries of one read. The gap holds records of other groups.
 const GAP_BYTES_MAX: u64 = 64 << 10;
+
+/// [`GroupLog::entry`] or [`GroupLog::slot`].
+type FindSlot = fn(&GroupLog, u64) -> Option<&Slot>;
 
 /// An entry to be read. `bytes` is set if the entry is cached or has been read.
 pub(super) struct PendingRead {
@@ -32,6 +34,15 @@ impl PendingRead {
         let (len, location, bytes) = (slot.len, slot.location, slot.bytes.clone());
         Self { id: LogId { term: slot.term, index }, has_block: slot.has_block, len, location, bytes }
     }
+
+    /// Returns the location of the entry if its bytes have yet to be read.
+    fn unread_location(&self) -> Option<Location> {
+        self.location.filter(|_| self.bytes.is_none())
+    }
+
+    fn into_record(self) -> Option<Record> {
+        Some(Record { id: self.id, has_block: self.has_block, bytes: self.bytes? })
+    }
 }
 
 impl Log {
@@ -43,71 +54,85 @@ impl Log {
         from: u64,
         to: u64,
         bytes_max: usize,
-    ) -> Result<Vec<Record>, StorageError> {
-        let reads = {
-            let state = self.lock_if_usable()?;
-            let entry = |index| state.groups.get(&group).and_then(|group| group.entry(index));
-            let (mut reads, mut bytes) = (Vec::new(), 0_u64);
-            for index in from..to {
-                let Some(slot) = entry(index) else { break };
+    ) -> Result<Vec<Record>> {
+        let (mut reads, mut bytes) = (Vec::new(), 0_u64);
+        if let Some(group) = self.lock_if_usable()?.groups.get(&group) {
+            for (index, slot) in (from..to).map_while(|index| Some((index, group.entry(index)?))) {
                 bytes += u64::from(slot.len);
                 if bytes > bytes_max as u64 && !reads.is_empty() {
                     break;
                 }
                 reads.push(PendingRead::new(index, slot));
             }
-            reads
-        };
+        }
+        self.fetch(group, &mut reads).await?;
         // The result ends at the first entry that was truncated during the read.
-        let records = self.fetch(group, reads).await?;
-        Ok(records.into_iter().map_while(|record| record).collect())
+        Ok(reads.into_iter().map_while(PendingRead::into_record).collect())
     }
 
     /// Reads an unpurged entry, or a purged entry that is retained for its message payloads.
-    pub(crate) async fn entry(&self, group: GroupId, index: u64) -> Result<Option<Record>, StorageError> {
-        let read = {
-            let state = self.lock_if_usable()?;
-            let slot = state.groups.get(&group).and_then(|group| group.slot(index));
-            slot.map(|slot| PendingRead::new(index, slot))
-        };
-        let records = self.fetch(group, read.into_iter().collect()).await?;
-        Ok(records.into_iter().next().flatten())
+    pub(crate) async fn entry(&self, group: GroupId, index: u64) -> Result<Option<Record>> {
+        let mut read = self.begin_read(group, index, GroupLog::slot)?;
+        self.fetch(group, read.as_mut_slice()).await?;
+        Ok(read.and_then(PendingRead::into_record))
     }
 
-    /// Reads the entries that are not cached, waiting for the repair of damaged ones. The result has `None` for each
-    /// entry that no longer exists.
-    async fn fetch(
-        &self,
-        group: GroupId,
-        mut reads: Vec<PendingRead>,
-    ) -> Result<Vec<Option<Record>>, StorageError> {
-        let mut cursor = 0;
-        while let Some(first) = reads.get(cursor) {
-            let Some(location) = first.location.filter(|_| first.bytes.is_none()) else {
-                cursor += 1;
+    /// Reads one unpurged entry without waiting for a repair. Returns `None` if the entry does not exist or is damaged.
+    pub(crate) async fn readable_entry(&self, group: GroupId, index: u64) -> Result<Option<Record>> {
+        let Some(read) = self.begin_read(group, index, GroupLog::entry)? else { return Ok(None) };
+        self.try_read(group, read).await
+    }
+
+    /// Returns the bytes of an entry if they are in memory.
+    pub(crate) fn cached_entry(&self, group: GroupId, index: u64) -> Option<Bytes> {
+        self.lock_if_usable().ok()?.groups.get(&group)?.slot(index)?.bytes.clone()
+    }
+
+    /// Prepares to read the entry that `find` returns for `index`.
+    fn begin_read(&self, group: GroupId, index: u64, find: FindSlot) -> Result<Option<PendingRead>> {
+        let state = self.lock_if_usable()?;
+        let slot = state.groups.get(&group).and_then(|group| find(group, index));
+        Ok(slot.map(|slot| PendingRead::new(index, slot)))
+    }
+
+    /// Reads an entry once. Returns `None` if it is damaged or has just been relocated.
+    pub(super) async fn try_read(&self, group: GroupId, mut read: PendingRead) -> Result<Option<Record>> {
+        if let Some(location) = read.unread_location() {
+            let bodies = self.read_adjacent(location.segment, &[(location.offset, read.len)]).await?;
+            read.bytes = bodies.and_then(|mut bodies| bodies.pop().flatten());
+            if read.bytes.is_none() {
+                self.report_damage(group, read.id.index, location);
+            }
+        }
+        Ok(read.into_record())
+    }
+
+    /// Reads the entries that are not cached, waiting for the repair of damaged ones. An entry that no longer exists is
+    /// left without bytes.
+    async fn fetch(&self, group: GroupId, mut reads: &mut [PendingRead]) -> Result<()> {
+        while let Some(first) = reads.first() {
+            let Some(location) = first.unread_location() else {
+                reads = &mut reads[1..];
                 continue;
             };
-            let extents = adjacent_entries(reads.get(cursor..).unwrap_or_default(), location);
+            let extents = adjacent_entries(reads, location);
             match self.read_adjacent(location.segment, &extents).await {
                 Ok(Some(bodies)) => {
                     let is_damaged = bodies.first().is_none_or(Option::is_none);
-                    for (read, body) in reads.iter_mut().skip(cursor).zip(bodies) {
+                    for (read, body) in reads.iter_mut().zip(bodies) {
                         read.bytes = body;
                     }
                     // The record also looks damaged if its segment was retired and the file was reused during the read.
                     if is_damaged {
-                        self.await_repair(group, &mut reads, cursor, location).await?;
+                        self.await_repair(group, reads, location).await?;
                     }
                 }
-                Ok(None) => self.refresh_locations(group, &mut reads, cursor, location)?,
+                Ok(None) => self.refresh_locations(group, reads, location)?,
                 Err(error @ StorageError::Io { .. }) => return Err(self.fail(error).await),
                 Err(error) => return Err(error),
             }
         }
-        let record = |read: PendingRead| {
-            read.bytes.map(|bytes| Record { id: read.id, has_block: read.has_block, bytes })
-        };
-        Ok(reads.into_iter().map(record).collect())
+        Ok(())
     }
 
     /// Reads nearby entries of one segment with a single read. The result has `None` for each damaged entry. Returns
@@ -116,9 +141,9 @@ impl Log {
         &self,
         segment: u64,
         extents: &[(u64, u32)],
-    ) -> Result<Option<Vec<Option<Bytes>>>, StorageError> {
+    ) -> Result<Option<Vec<Option<Bytes>>>> {
         let segment_file =
-            self.lock().segments.get(&segment).map(|segment| (segment.id, Arc::clone(&segment.file)));
+            self.state.lock().segments.get(&segment).map(|segment| (segment.id, Arc::clone(&segment.file)));
         let Some((id, file)) = segment_file else { return Ok(None) };
         let bodies = read_bodies(&file, id, extents).await?;
         // Copy each body, so that one small entry does not keep the whole read buffer allocated.
@@ -126,18 +151,18 @@ impl Log {
         Ok(Some(bodies.into_iter().map(|record| record.map(|(_, body)| detach(body))).collect()))
     }
 
-    /// Looks up the locations of `reads[cursor..]` again, because entries can be relocated during a read. An entry that
-    /// no longer exists ends up with neither bytes nor a location, and is reported as missing.
+    /// Looks up the locations of `reads` again, because entries can be relocated during a read. An entry that no longer
+    /// exists ends up with neither bytes nor a location, and is reported as missing.
     pub(super) fn refresh_locations(
         &self,
         group: GroupId,
         reads: &mut [PendingRead],
-        cursor: usize,
         old_location: Location,
-    ) -> Result<(), StorageError> {
+    ) -> Result<()> {
         let state = self.lock_if_usable()?;
-        for read in reads.iter_mut().skip(cursor).filter(|wanted| wanted.bytes.is_none()) {
-            let location = current_location(&state, group, read);
+        for read in reads.iter_mut().filter(|wanted| wanted.bytes.is_none()) {
+            let slot = state.groups.get(&group).and_then(|group| group.slot(read.id.index));
+            let location = slot.filter(|slot| slot.term == read.id.term).and_then(|slot| slot.location);
             // An entry that still points into a retired segment has just been dropped.
             read.location = location.filter(|location| {
                 *location != old_location || state.segments.contains_key(&location.segment)
@@ -147,17 +172,11 @@ impl Log {
     }
 }
 
-/// Returns the current location of the entry, if it still exists.
-fn current_location(state: &State, group: GroupId, read: &PendingRead) -> Option<Location> {
-    let slot = state.groups.get(&group)?.slot(read.id.index)?;
-    slot.location.filter(|_| slot.term == read.id.term)
-}
-
 /// Returns the offsets and lengths of the leading entries that are close enough together for a single read.
 pub(super) fn adjacent_entries(reads: &[PendingRead], first: Location) -> Vec<(u64, u32)> {
     let (mut extents, mut end) = (Vec::new(), first.offset);
     for read in reads {
-        let Some(location) = read.location.filter(|_| read.bytes.is_none()) else { break };
+        let Some(location) = read.unread_location() else { break };
         let is_near = location.segment == first.segment
             && location.offset >= end
             && location.offset - end <= GAP_BYTES_MAX;

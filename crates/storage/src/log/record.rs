@@ -105,18 +105,16 @@ pub(crate) struct Header {
 }
 
 impl Header {
+    /// Returns the header of a record with this body that is not part of a write yet.
+    pub(crate) fn new(kind: Kind, group: GroupId, id: LogId, body: &[u8]) -> Self {
+        let (len, body_crc) = (u32::try_from(body.len()).unwrap_or(u32::MAX), crc32c::crc32c(body));
+        Self { kind, group, id, has_block: false, len, body_crc, write_number: 0, ends_write: false }
+    }
+
     /// Returns the header of a [`Kind::Noop`] record that forms a write by itself.
     pub(crate) fn noop(write_number: u32) -> Self {
-        Self {
-            kind: Kind::Noop,
-            group: GroupId::SYSTEM,
-            id: LogId::default(),
-            has_block: false,
-            len: 0,
-            body_crc: crc32c::crc32c(&[]),
-            write_number,
-            ends_write: true,
-        }
+        let header = Self::new(Kind::Noop, GroupId::SYSTEM, LogId::default(), &[]);
+        Self { write_number, ends_write: true, ..header }
     }
 
     /// Returns the size of the record on disk in bytes, including header and padding.
@@ -154,10 +152,8 @@ impl Header {
         }
         let kind = Kind::parse(bytes[16])?;
         let (len, flags) = (u32_at(4), bytes[17]);
-        if len as usize > BODY_BYTES_MAX || flags > (ENDS_WRITE_FLAG | BLOCK_FLAG) {
-            return None;
-        }
-        if header_crc(segment, offset, &bytes[4..]) != u32_at(0) {
+        let is_plausible = len as usize <= BODY_BYTES_MAX && flags <= (ENDS_WRITE_FLAG | BLOCK_FLAG);
+        if !is_plausible || header_crc(segment, offset, &bytes[4..]) != u32_at(0) {
             return None;
         }
         Some(Self {
@@ -239,6 +235,14 @@ pub(crate) struct GroupMetadata {
 }
 
 impl GroupMetadata {
+    /// Applies the [`Kind::Truncate`], [`Kind::Purge`] or [`Kind::Install`] at `location`, whose body is `recorded`.
+    pub(crate) fn update(&mut self, kind: Kind, recorded: &Self, location: Location) {
+        (self.purged, self.last) = (recorded.purged, recorded.last);
+        if kind == Kind::Install {
+            self.last_install = Some(location);
+        }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let location = self.last_install.unwrap_or_default();
         Encoder::new(FORMAT)

@@ -14,16 +14,15 @@ use super::index;
 use super::record::{GroupMetadata, Header, Kind, Location, SegmentStart, put};
 use super::scan::{OnDestroyed, Scan, ScannedRecord, read_start, scan};
 use super::segment::{DIR, FileKind, SegmentId, index_path};
-use super::state::{Prefill, Segment, Spare, State};
+use super::state::{Segment, Spare, State};
 use super::writer::Tail;
 use crate::disk::{Disk, DiskFile, unreadable};
 use crate::envelope::Malformed;
-use crate::error::{OpenError, StorageError, io};
+use crate::error::{OpenError, Result, corrupt, io};
 use crate::file::remove_if_exists;
 use crate::options::StorageOptions;
 use bytes::Bytes;
-use quorate_types::simulation;
-use quorate_types::{GroupId, LogId, Parts};
+use quorate_types::{GroupId, LogId, Parts, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -49,8 +48,6 @@ pub(crate) struct Replay {
     pub(super) is_salvaged: bool,
     tail_file_len: u64,
     pub(super) tail: Tail,
-    /// The index of each group. Filled by [`Replay::finish`].
-    group_logs: BTreeMap<GroupId, GroupLog>,
 }
 
 impl Replay {
@@ -65,7 +62,6 @@ impl Replay {
             is_salvaged: false,
             tail_file_len,
             tail,
-            group_logs: BTreeMap::new(),
         }
     }
 
@@ -79,19 +75,15 @@ impl Replay {
     ) {
         let Some(replayed) = self.groups.get_mut(&group) else { return };
         let Some(applied) = applied else { return };
-        for (index, slot) in &mut replayed.entries {
-            if *index <= applied.index {
-                slot.has_block = live_blocks.contains(index);
-            }
+        for (index, slot) in replayed.entries.range_mut(..=applied.index) {
+            slot.has_block = live_blocks.contains(index);
         }
     }
 
     /// Returns true if the log has the entry at `index`, either appended or received with a snapshot.
     pub(crate) fn contains(&self, group: GroupId, index: u64) -> bool {
-        let replayed = self.groups.get(&group);
-        replayed.is_some_and(|replayed| {
-            replayed.entries.contains_key(&index) || replayed.received.contains_key(&index)
-        })
+        let Some(replayed) = self.groups.get(&group) else { return false };
+        replayed.entries.contains_key(&index) || replayed.received.contains_key(&index)
     }
 
     pub(crate) fn groups(&self) -> impl Iterator<Item = GroupId> {
@@ -106,56 +98,38 @@ impl Replay {
         self.groups.get(&group)?.metadata.last
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.groups.is_empty()
-    }
-
-    /// Builds the index of each group from the replayed records.
+    /// Returns the initial state of the running log and of its writer. Builds the index of each group, and counts the
+    /// live bytes of each segment.
     ///
     /// # Errors
     /// [`OpenError::Incomplete`] when entries that Raft needs are missing.
-    pub(crate) fn finish(&mut self) -> Result<(), OpenError> {
-        for (id, replayed) in std::mem::take(&mut self.groups) {
-            let incomplete = |reason| OpenError::Incomplete { group: id, reason };
-            self.tail.group_metadata.insert(id, replayed.metadata.clone());
-            let group = GroupLog::from_replay(replayed.metadata, replayed.entries, replayed.received);
-            self.group_logs.insert(id, group.map_err(incomplete)?);
-        }
-        Ok(())
-    }
-
-    /// Returns the initial state of the running log and of its writer, with the live bytes of each segment counted.
-    pub(crate) fn into_parts(self) -> (State, Tail) {
+    pub(super) fn finish(mut self) -> Result<(State, Tail), OpenError> {
         let mut state = State::default();
-        state.groups = self.group_logs;
         state.segments = self.segments;
         state.spares = self.spares;
         state.is_salvaged = self.is_salvaged;
-        state.prefill = Prefill {
-            filled_to: self.tail_file_len,
-            in_progress: false,
-            writing_to: self.tail.end,
-            last_write_large: false,
-        };
-        let locations: Vec<(Location, u32)> = state
-            .groups
-            .values()
-            .flat_map(GroupLog::all_slots)
-            .filter_map(|slot| Some((slot.location?, slot.len)))
-            .collect();
-        for (location, len) in locations {
-            state.add_live_bytes(location, len);
+        state.prefill.filled_to = self.tail_file_len;
+        state.prefill.writing_to = self.tail.end;
+        for (id, ReplayedGroup { metadata, entries, received }) in self.groups {
+            self.tail.group_metadata.insert(id, metadata.clone());
+            let group = GroupLog::from_replay(metadata, entries, received)
+                .map_err(|reason| OpenError::Incomplete { group: id, reason })?;
+            for (location, len) in group.all_slots().filter_map(|slot| Some((slot.location?, slot.len))) {
+                state.add_live_bytes(location, len);
+            }
+            state.groups.insert(id, group);
         }
         for (group, index, location) in self.damaged {
             state.mark_damaged(group, index, location);
         }
-        (state, self.tail)
+        Ok((state, self.tail))
     }
 
     fn apply(&mut self, segment: u64, record: &ScannedRecord) -> Result<(), Malformed> {
         let Header { kind, group, id, .. } = record.header;
+        let location = Location { segment, offset: record.offset };
         if record.is_damaged {
-            self.damaged.push((group, id.index, Location { segment, offset: record.offset }));
+            self.damaged.push((group, id.index, location));
         }
         match (kind, &mut self.groups_in_head) {
             (Kind::State, Some(groups_in_head)) => drop(groups_in_head.insert(group)),
@@ -164,10 +138,8 @@ impl Replay {
         match kind {
             Kind::Header => self.groups_in_head = Some(BTreeSet::new()),
             Kind::Noop => {}
-            Kind::Remove => {
-                self.groups.remove(&group);
-            }
-            _ => self.groups.entry(group).or_default().apply(kind, id, segment, record)?,
+            Kind::Remove => drop(self.groups.remove(&group)),
+            _ => self.groups.entry(group).or_default().apply(record, location)?,
         }
         Ok(())
     }
@@ -181,22 +153,9 @@ impl Replay {
 }
 
 impl ReplayedGroup {
-    fn apply(
-        &mut self,
-        kind: Kind,
-        id: LogId,
-        segment: u64,
-        record: &ScannedRecord,
-    ) -> Result<(), Malformed> {
-        let slot = Slot {
-            term: id.term,
-            len: record.header.len,
-            crc: record.header.body_crc,
-            has_block: record.header.has_block,
-            location: Some(Location { segment, offset: record.offset }),
-            bytes: None,
-            append_id: 0,
-        };
+    fn apply(&mut self, record: &ScannedRecord, location: Location) -> Result<(), Malformed> {
+        let Header { kind, id, has_block, len, body_crc: crc, .. } = record.header;
+        let slot = Slot { term: id.term, len, crc, has_block, location: Some(location), ..Slot::unknown() };
         match kind {
             Kind::Entry | Kind::Relocated if id.index == u64::MAX => return Err(Malformed::Field),
             Kind::Entry => {
@@ -207,29 +166,21 @@ impl ReplayedGroup {
             Kind::Received => drop(self.received.insert(id.index, slot)),
             Kind::Vote => self.metadata.vote = Some(record.body.to_vec()),
             Kind::State => {
-                let metadata = GroupMetadata::decode(&record.body)?;
-                let (vote, last_install) = (metadata.vote.clone(), metadata.last_install);
-                self.apply_metadata(metadata, vote, last_install);
+                self.metadata = GroupMetadata::decode(&record.body)?;
+                self.apply_metadata();
             }
             Kind::Truncate | Kind::Purge | Kind::Install => {
-                let location = Location { segment, offset: record.offset };
-                let last_install =
-                    if kind == Kind::Install { Some(location) } else { self.metadata.last_install };
-                let vote = self.metadata.vote.take();
-                self.apply_metadata(GroupMetadata::decode(&record.body)?, vote, last_install);
+                self.metadata.update(kind, &GroupMetadata::decode(&record.body)?, location);
+                self.apply_metadata();
             }
             Kind::Header | Kind::Remove | Kind::Noop => {}
         }
         Ok(())
     }
 
-    fn apply_metadata(
-        &mut self,
-        metadata: GroupMetadata,
-        vote: Option<Vec<u8>>,
-        last_install: Option<Location>,
-    ) {
-        self.metadata = GroupMetadata { vote, last_install, ..metadata };
+    /// Brings the entries and the received blocks in line with the metadata, which has changed.
+    fn apply_metadata(&mut self) {
+        let last_install = self.metadata.last_install;
         // Only entries after the end are removed. Those up to the purge point may hold live blocks.
         match self.metadata.last {
             Some(last) => drop(self.entries.split_off(&last.index.saturating_add(1))),
@@ -250,36 +201,33 @@ impl ReplayedGroup {
 }
 
 /// The files in the log directory, by type.
+#[derive(Default)]
 pub(super) struct Listing {
     pub(super) segments: BTreeSet<SegmentId>,
-    indexes: BTreeSet<u64>,
     spares: Vec<String>,
 }
 
-pub(super) async fn list(disk: &dyn Disk) -> Result<Listing, StorageError> {
+/// Lists the log directory. Deletes stray files, and index files without a segment.
+pub(super) async fn list(disk: &dyn Disk) -> Result<Listing> {
     disk.create_dir(DIR).await.map_err(io("creating", DIR))?;
-    let mut listing = Listing { segments: BTreeSet::new(), indexes: BTreeSet::new(), spares: Vec::new() };
+    let (mut listing, mut indexes) = (Listing::default(), BTreeSet::new());
     for name in disk.list(DIR).await.map_err(io("listing", DIR))? {
         let path = format!("{DIR}/{name}");
         match FileKind::parse(&name) {
             FileKind::Segment(segment) => drop(listing.segments.insert(segment)),
-            FileKind::Index(number) => drop(listing.indexes.insert(number)),
+            FileKind::Index(number) => drop(indexes.insert(number)),
             FileKind::Spare => listing.spares.push(path),
             FileKind::Stray => remove_if_exists(disk, &path).await?,
         }
     }
     let numbers: BTreeSet<u64> = listing.segments.iter().map(|segment| segment.number).collect();
-    for orphan in listing.indexes.difference(&numbers) {
+    for orphan in indexes.difference(&numbers) {
         remove_if_exists(disk, &index_path(*orphan)).await?;
     }
     Ok(listing)
 }
 
-pub(super) async fn open_file(
-    disk: &dyn Disk,
-    path: &str,
-    create: bool,
-) -> Result<Arc<dyn DiskFile>, StorageError> {
+pub(super) async fn open_file(disk: &dyn Disk, path: &str, create: bool) -> Result<Arc<dyn DiskFile>> {
     disk.open(path, create).await.map_err(io("opening", path))
 }
 
@@ -289,31 +237,24 @@ const REWRITE_BYTES: usize = 1 << 20;
 /// Replays the log and discards a torn last write. On return, everything that was read is durable.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`] if a record before the last write is damaged beyond repair.
-pub(crate) async fn replay(disk: &Arc<dyn Disk>, options: &StorageOptions) -> Result<Replay, OpenError> {
-    let mut listing = list(&**disk).await?;
-    let last = last_segment(&**disk, &mut listing).await?;
-    let (segment, file, newest_scan) = match last {
+/// [`StorageError::Corrupt`](crate::StorageError::Corrupt) if a record before the last write is damaged beyond repair.
+pub(crate) async fn replay(disk: &dyn Disk, options: &StorageOptions) -> Result<Replay, OpenError> {
+    let mut listing = list(disk).await?;
+    let (segment, file, newest_scan) = match last_segment(disk, &mut listing).await? {
         Some(last) => last,
         None => {
             let first = SegmentId::new(1, disk.random());
-            let file = open_file(&**disk, &first.path(), true).await?;
+            let file = open_file(disk, &first.path(), true).await?;
             (first, file, Scan { is_write_complete: true, ..Scan::default() })
         }
     };
     let tail_file_len = file.size().await.map_err(io("measuring", &segment.path()))?;
-    let tail = Tail {
-        segment,
-        file: Arc::clone(&file),
-        end: newest_scan.end,
-        write_number: newest_scan.write_number,
-        previous: None,
-        group_metadata: BTreeMap::new(),
-    };
+    let previous = segment_start(&newest_scan).and_then(|start| start.previous);
+    let mut tail = Tail::new(segment, Arc::clone(&file), previous);
+    (tail.end, tail.write_number) = (newest_scan.end, newest_scan.write_number);
     let mut replay = Replay::new(tail, tail_file_len);
     read_sealed_segments(disk, &mut replay, &listing.segments, &newest_scan).await?;
     apply_scan(&mut replay, segment, &newest_scan)?;
-    replay.tail.previous = segment_start(&newest_scan).and_then(|start| start.previous);
     let names = disk.list("").await.map_err(io("listing", "the data directory"))?;
     if names.iter().any(|name| name == UNSYNCED_MARKER) {
         rewrite_segment(&*file, segment, newest_scan.end).await?;
@@ -322,7 +263,7 @@ pub(crate) async fn replay(disk: &Arc<dyn Disk>, options: &StorageOptions) -> Re
     }
     repair_tail(&mut replay.tail, &newest_scan).await?;
     replay.segments.insert(segment.number, Segment { end: replay.tail.end, ..Segment::new(segment, file) });
-    load_spares(disk, &mut replay, listing.spares, options).await?;
+    replay.spares = load_spares(disk, listing.spares, options).await?;
     disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
     disk.sync_dir("").await.map_err(io("syncing", "the data directory"))?;
     Ok(replay)
@@ -332,12 +273,12 @@ pub(crate) async fn replay(disk: &Arc<dyn Disk>, options: &StorageOptions) -> Re
 /// Deletes newer segments.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`] if the first write of a segment is incomplete but the previous segment was retired. That
+/// `StorageError::Corrupt` if the first write of a segment is incomplete but the previous segment was retired. That
 /// happens only after the write was durable, so the write must have been damaged later.
 async fn last_segment(
     disk: &dyn Disk,
     listing: &mut Listing,
-) -> Result<Option<(SegmentId, Arc<dyn DiskFile>, Scan)>, StorageError> {
+) -> Result<Option<(SegmentId, Arc<dyn DiskFile>, Scan)>> {
     while let Some(segment) = listing.segments.pop_last() {
         let path = segment.path();
         let file = open_file(disk, &path, false).await?;
@@ -352,11 +293,7 @@ async fn last_segment(
         }
         let previous_number = listing.segments.last().map_or(0, |before| before.number);
         if previous_number + 1 != segment.number {
-            return Err(StorageError::Corrupt {
-                path,
-                offset: segment_scan.end,
-                reason: Malformed::Checksum,
-            });
+            return Err(corrupt(&path, segment_scan.end, Malformed::Checksum));
         }
         simulation::reached("unbegun segment removed");
         remove_if_exists(disk, &path).await?;
@@ -367,7 +304,7 @@ async fn last_segment(
 
 /// Replays `segments` in order. `newest_scan` is the scan of the newest segment, which follows them.
 async fn read_sealed_segments(
-    disk: &Arc<dyn Disk>,
+    disk: &dyn Disk,
     replay: &mut Replay,
     segments: &BTreeSet<SegmentId>,
     newest_scan: &Scan,
@@ -376,12 +313,12 @@ async fn read_sealed_segments(
     let mut previous_end: Option<(SegmentId, u64)> = None;
     let mut next_segments = segments.iter().copied().skip(1);
     for id in segments.iter().copied() {
-        let (file, next) = (open_file(&**disk, &id.path(), false).await?, next_segments.next());
-        let (segment_scan, is_indexed) = match index::read(&**disk, id).await? {
+        let (file, next) = (open_file(disk, &id.path(), false).await?, next_segments.next());
+        let (segment_scan, is_indexed) = match index::read(disk, id).await? {
             Some(segment_index) => (segment_index, true),
             None => {
                 let start = match next {
-                    Some(next) => read_start(&open_file(&**disk, &next.path(), false).await?, next).await?,
+                    Some(next) => read_start(&open_file(disk, &next.path(), false).await?, next).await?,
                     None => segment_start(newest_scan),
                 };
                 let end = start.and_then(|start| start.previous).filter(|(number, _)| *number == id.number);
@@ -395,8 +332,7 @@ async fn read_sealed_segments(
             Segment { end: segment_scan.end, is_sealed: true, is_indexed, ..Segment::new(id, file) };
         replay.segments.insert(id.number, segment);
     }
-    check_end(previous_end, newest_scan)?;
-    Ok(())
+    Ok(check_end(previous_end, newest_scan)?)
 }
 
 /// Decodes the segment's header record, if the scan found one.
@@ -406,10 +342,9 @@ fn segment_start(scan: &Scan) -> Option<SegmentStart> {
 }
 
 /// Checks that the previous segment ends at the offset that the header record in `scan` states.
-fn check_end(previous_end: Option<(SegmentId, u64)>, scan: &Scan) -> Result<(), StorageError> {
+fn check_end(previous_end: Option<(SegmentId, u64)>, scan: &Scan) -> Result<()> {
     let Some((segment, end)) = previous_end.filter(|_| !scan.is_salvaged) else { return Ok(()) };
-    let path = segment.path();
-    let corrupt = |reason| StorageError::Corrupt { path: path.clone(), offset: end, reason };
+    let corrupt = |reason| corrupt(&segment.path(), end, reason);
     let first = scan.records.first().filter(|record| record.header.kind == Kind::Header);
     let first = first.ok_or_else(|| corrupt(Malformed::Field))?;
     match SegmentStart::decode(&first.body).map_err(corrupt)?.previous {
@@ -422,12 +357,11 @@ fn check_end(previous_end: Option<(SegmentId, u64)>, scan: &Scan) -> Result<(), 
 
 pub(super) fn apply_scan(replay: &mut Replay, segment: SegmentId, scan: &Scan) -> Result<(), OpenError> {
     for record in &scan.records {
-        replay.apply(segment.number, record).map_err(|reason| {
-            let path = segment.path();
-            match reason {
-                Malformed::Version(found) => OpenError::Version { path, found: found.into(), known: 1 },
-                reason => StorageError::Corrupt { path, offset: record.offset, reason }.into(),
+        replay.apply(segment.number, record).map_err(|reason| match reason {
+            Malformed::Version(found) => {
+                OpenError::Version { path: segment.path(), found: found.into(), known: 1 }
             }
+            reason => corrupt(&segment.path(), record.offset, reason).into(),
         })?;
     }
     replay.finish_head();
@@ -441,11 +375,7 @@ pub(super) fn apply_scan(replay: &mut Replay, segment: SegmentId, scan: &Scan) -
 ///
 /// Unreadable pages are skipped. If they were overwritten with zeros, the next start could mistake the damage for a
 /// torn write.
-pub(super) async fn rewrite_segment(
-    file: &dyn DiskFile,
-    segment: SegmentId,
-    end: u64,
-) -> Result<(), StorageError> {
+pub(super) async fn rewrite_segment(file: &dyn DiskFile, segment: SegmentId, end: u64) -> Result<()> {
     simulation::reached("log segment rewritten during recovery");
     let path = segment.path();
     let (mut offset, mut chunk_bytes) = (0, REWRITE_BYTES);
@@ -466,7 +396,7 @@ pub(super) async fn rewrite_segment(
 
 /// Zeroes the records that a torn write left beyond the end of the log, and terminates a partial write with an empty
 /// record. Always syncs the file, because the replay may have read data that existed only in the page cache.
-async fn repair_tail(tail: &mut Tail, scan: &Scan) -> Result<(), StorageError> {
+async fn repair_tail(tail: &mut Tail, scan: &Scan) -> Result<()> {
     let path = tail.segment.path();
     if !scan.is_write_complete || !scan.stray.is_empty() {
         simulation::reached("torn tail truncated");
@@ -490,20 +420,16 @@ async fn repair_tail(tail: &mut Tail, scan: &Scan) -> Result<(), StorageError> {
 }
 
 /// Keeps up to the configured number of spare files and deletes the others.
-async fn load_spares(
-    disk: &Arc<dyn Disk>,
-    replay: &mut Replay,
-    paths: Vec<String>,
-    options: &StorageOptions,
-) -> Result<(), StorageError> {
+async fn load_spares(disk: &dyn Disk, paths: Vec<String>, options: &StorageOptions) -> Result<Vec<Spare>> {
+    let mut spares = Vec::new();
     for path in paths {
-        let file = open_file(&**disk, &path, false).await?;
+        let file = open_file(disk, &path, false).await?;
         let len = file.size().await.map_err(io("measuring", &path))?;
-        if replay.spares.len() < options.spare_segments && len >= options.segment_bytes {
-            replay.spares.push(Spare { path, file });
+        if spares.len() < options.spare_segments && len >= options.segment_bytes {
+            spares.push(Spare { path, file });
         } else {
-            remove_if_exists(&**disk, &path).await?;
+            remove_if_exists(disk, &path).await?;
         }
     }
-    Ok(())
+    Ok(spares)
 }

@@ -16,10 +16,10 @@ use super::state::{QueuedRecord, Segment};
 use super::writer::Tail;
 use super::{DAMAGED_MARKER, Log, index};
 use crate::disk::{Disk, DiskFile};
-use crate::error::{OpenError, StorageError, io};
+use crate::error::{OpenError, Result, io};
 use crate::file::remove_if_exists;
 use quorate_types::{GroupId, LogId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The location of a block whose record was not found. It cannot be a real location, because segments are numbered from
@@ -46,21 +46,11 @@ pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
                 (without_broken_head(records), false)
             }
         };
-        scanned_segments.push((
-            Segment { end: records.end, is_sealed: true, is_indexed, ..Segment::new(id, file) },
-            records,
-        ));
+        let segment = Segment { end: records.end, is_sealed: true, is_indexed, ..Segment::new(id, file) };
+        scanned_segments.push((segment, records));
     }
     let previous = scanned_segments.last().map(|(segment, _)| (segment.id.number, segment.end));
-    let tail = Tail {
-        segment: id,
-        file: Arc::clone(&file),
-        end: 0,
-        write_number: 0,
-        previous,
-        group_metadata: BTreeMap::new(),
-    };
-    let mut replay = Replay::new(tail, 0);
+    let mut replay = Replay::new(Tail::new(id, Arc::clone(&file), previous), 0);
     replay.is_salvaged = true;
     replay.segments.insert(id.number, Segment::new(id, file));
     for (mut segment, records) in scanned_segments {
@@ -76,7 +66,7 @@ pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
 async fn empty_newest_segment(
     disk: &dyn Disk,
     segments: &mut BTreeSet<SegmentId>,
-) -> Result<(SegmentId, Arc<dyn DiskFile>), StorageError> {
+) -> Result<(SegmentId, Arc<dyn DiskFile>)> {
     if let Some(newest) = segments.last().copied() {
         let file = open_file(disk, &newest.path(), false).await?;
         if file.size().await.map_err(io("measuring", &newest.path()))? == 0 {
@@ -117,7 +107,7 @@ impl Replay {
     ) -> u64 {
         let replayed = self.groups.entry(group).or_default();
         let received = std::mem::take(&mut replayed.received);
-        // The install record of the received blocks may be lost. Setting `installed` makes later starts install them
+        // The install record of the received blocks may be lost. Setting `last_install` makes later starts install them
         // too.
         replayed.metadata.last_install = Some(Location { segment: self.tail.segment.number, offset: 0 });
         for index in live_blocks {
@@ -152,7 +142,7 @@ impl Replay {
 
 impl Log {
     /// Makes the salvaged log the one that later starts read. Durable on return.
-    pub(crate) async fn accept_salvage(&self) -> Result<(), StorageError> {
+    pub(crate) async fn accept_salvage(&self) -> Result<()> {
         let take_pending_index = |segment: &mut Segment| Some((segment.id, segment.pending_index.take()?));
         let unindexed: Vec<_> =
             self.lock_if_usable()?.segments.values_mut().filter_map(take_pending_index).collect();
@@ -160,7 +150,7 @@ impl Log {
             index::write(&*self.disk, id, &records).await?;
         }
         // Force the first write of the new segment, which records the metadata of every group.
-        self.change(|_| Ok(Some(QueuedRecord::noop()))).await?;
+        self.change(|_| Some(QueuedRecord::noop())).await?;
         remove_if_exists(&*self.disk, DAMAGED_MARKER).await?;
         self.disk.sync_dir("").await.map_err(io("syncing", "the data directory"))
     }

@@ -9,7 +9,7 @@ use super::record::{ALIGN, BODY_BYTES_MAX, HEADER_LEN, Header, Kind, SegmentStar
 use super::segment::SegmentId;
 use crate::disk::{DiskFile, unreadable};
 use crate::envelope::Malformed;
-use crate::error::{StorageError, io};
+use crate::error::{Result, corrupt, io};
 use bytes::Bytes;
 use quorate_types::simulation;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(crate) struct Scan {
 /// How a scan treats a destroyed record: one that is neither torn, nor correctable, nor an entry with a valid header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnDestroyed {
-    /// Fail with [`StorageError::Corrupt`].
+    /// Fail with [`StorageError::Corrupt`](crate::StorageError::Corrupt).
     Fail,
     /// Continue with the next valid header.
     Skip,
@@ -76,7 +76,7 @@ impl Scan {
 /// A buffered reader that holds at most one chunk, or one record if that is larger.
 struct SegmentReader {
     file: Arc<dyn DiskFile>,
-    path: String,
+    segment: SegmentId,
     /// The length of the file in bytes.
     len: u64,
     /// The file offset of the buffered `bytes`.
@@ -85,14 +85,18 @@ struct SegmentReader {
 }
 
 impl SegmentReader {
-    async fn open(file: &Arc<dyn DiskFile>, path: &str) -> Result<Self, StorageError> {
-        let len = file.size().await.map_err(io("measuring", path))?;
-        let file = Arc::clone(file);
-        Ok(Self { file, path: path.to_owned(), len, start: 0, bytes: Bytes::new() })
+    async fn open(file: &Arc<dyn DiskFile>, segment: SegmentId) -> Result<Self> {
+        let len = file.size().await.map_err(io("measuring", &segment.path()))?;
+        Ok(Self { file: Arc::clone(file), segment, len, start: 0, bytes: Bytes::new() })
+    }
+
+    /// Returns true if the record with this header fits in the file.
+    fn fits(&self, header: &Header, offset: u64) -> bool {
+        header.size() <= (self.len + ALIGN).saturating_sub(offset)
     }
 
     /// Reads `len` bytes at `offset`, or fewer at the end of the file.
-    async fn get(&mut self, offset: u64, len: usize) -> Result<Bytes, StorageError> {
+    async fn get(&mut self, offset: u64, len: usize) -> Result<Bytes> {
         let len = usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX).min(len);
         let buffered_slice = |reader: &Self| {
             let from = usize::try_from(offset.checked_sub(reader.start)?).ok()?;
@@ -102,20 +106,19 @@ impl SegmentReader {
             return Ok(slice);
         }
         let bytes = unreadable::read(&*self.file, offset, len.max(CHUNK_BYTES)).await;
-        self.bytes = bytes.map_err(io("reading", &self.path))?;
+        self.bytes = bytes.map_err(io("reading", &self.segment.path()))?;
         self.start = offset;
         Ok(buffered_slice(self).unwrap_or_else(|| self.bytes.clone()))
     }
 
     /// Returns the header at `offset` if it is valid and its record fits in the file.
-    async fn header(&mut self, segment: SegmentId, offset: u64) -> Result<Option<Header>, StorageError> {
+    async fn header(&mut self, offset: u64) -> Result<Option<Header>> {
         let header = self.get(offset, HEADER_LEN).await?;
-        let fits = |header: &Header| record_size(header.len) <= (self.len + ALIGN).saturating_sub(offset);
-        Ok(Header::decode(segment, offset, &header).filter(fits))
+        Ok(Header::decode(self.segment, offset, &header).filter(|header| self.fits(header, offset)))
     }
 
     /// Returns the record at `offset` if its body matches `header`.
-    async fn body(&mut self, header: Header, offset: u64) -> Result<Option<ScannedRecord>, StorageError> {
+    async fn body(&mut self, header: Header, offset: u64) -> Result<Option<ScannedRecord>> {
         let body = self.get(offset + HEADER_LEN as u64, header.len as usize).await?;
         if !header.matches_body(&body) && !simulation::bug_enabled("ignore checksums") {
             return Ok(None);
@@ -127,16 +130,11 @@ impl SegmentReader {
 
     /// Returns the corrected record at `offset` if only one bit has flipped. The bytes on disk stay wrong, so an entry
     /// is marked as damaged and will be rewritten.
-    async fn read_corrected(
-        &mut self,
-        segment: SegmentId,
-        offset: u64,
-    ) -> Result<Option<ScannedRecord>, StorageError> {
+    async fn read_corrected(&mut self, offset: u64) -> Result<Option<ScannedRecord>> {
         let bytes = self.get(offset, HEADER_LEN).await?;
-        let intact_header = Header::decode(segment, offset, &bytes);
-        let header = intact_header.or_else(|| flipped_bit::correct_header(segment, offset, &bytes));
-        let fits = |header: &Header| record_size(header.len) <= (self.len + ALIGN).saturating_sub(offset);
-        let Some(header) = header.filter(fits) else { return Ok(None) };
+        let intact_header = Header::decode(self.segment, offset, &bytes);
+        let header = intact_header.or_else(|| flipped_bit::correct_header(self.segment, offset, &bytes));
+        let Some(header) = header.filter(|header| self.fits(header, offset)) else { return Ok(None) };
         let body = self.get(offset + HEADER_LEN as u64, header.len as usize).await?;
         let body = match header.matches_body(&body) {
             true => Some(body.to_vec()),
@@ -144,35 +142,28 @@ impl SegmentReader {
             false => None,
         };
         let is_damaged = header.kind.has_entry();
-        let scanned = |body: Vec<u8>| {
-            let body = if is_damaged { Bytes::new() } else { body.into() };
-            ScannedRecord { header, offset, body, is_damaged }
-        };
-        Ok(body.map(scanned))
+        let body = body.map(|body| if is_damaged { Bytes::new() } else { body.into() });
+        Ok(body.map(|body| ScannedRecord { header, offset, body, is_damaged }))
     }
 
     /// Returns true if the device can read the record at `offset`. Without a valid header, only the header's bytes are
     /// tried.
-    async fn is_readable(&self, offset: u64, header: Option<Header>) -> Result<bool, StorageError> {
+    async fn is_readable(&self, offset: u64, header: Option<Header>) -> Result<bool> {
         let len = HEADER_LEN + header.map_or(0, |header| header.len as usize);
         let read = unreadable::try_read(&*self.file, offset, len).await;
-        Ok(read.map_err(io("reading", &self.path))?.is_some())
+        Ok(read.map_err(io("reading", &self.segment.path()))?.is_some())
     }
 
     /// Returns the first valid header at or after `offset`, and its offset.
-    async fn next_header(
-        &mut self,
-        segment: SegmentId,
-        mut offset: u64,
-    ) -> Result<Option<(u64, Header)>, StorageError> {
+    async fn next_header(&mut self, mut offset: u64) -> Result<Option<(u64, Header)>> {
         while offset + HEADER_LEN as u64 <= self.len {
             let chunk = self.get(offset, CHUNK_BYTES).await?;
-            let Some(header_offset) = find_header(segment, offset, &chunk) else {
+            let Some(header_offset) = find_header(self.segment, offset, &chunk) else {
                 // The next chunk begins where a header could have been cut off by the end of this one.
                 offset += (chunk.len().saturating_sub(HEADER_LEN) as u64 / ALIGN + 1) * ALIGN;
                 continue;
             };
-            if let Some(header) = self.header(segment, header_offset).await? {
+            if let Some(header) = self.header(header_offset).await? {
                 return Ok(Some((header_offset, header)));
             }
             offset = header_offset + ALIGN;
@@ -182,14 +173,9 @@ impl SegmentReader {
 
     /// Searches for valid records after the invalid record at `offset`, which belongs to write number `invalid_write`
     /// or an earlier one.
-    async fn search_after(
-        &mut self,
-        segment: SegmentId,
-        offset: u64,
-        invalid_write: u32,
-    ) -> Result<AfterInvalid, StorageError> {
-        let (mut offset, mut stray) = (offset, Vec::new());
-        while let Some((header_offset, header)) = self.next_header(segment, offset).await? {
+    async fn search_after(&mut self, mut offset: u64, invalid_write: u32) -> Result<AfterInvalid> {
+        let mut stray = Vec::new();
+        while let Some((header_offset, header)) = self.next_header(offset).await? {
             offset = header_offset + ALIGN;
             if let Some(record) = self.body(header, header_offset).await? {
                 // A record of an earlier write is left over from an earlier torn write. A previous startup may have
@@ -220,24 +206,22 @@ enum AfterInvalid {
 /// bytes. A record that the device cannot read is never treated as torn, because it may have been confirmed.
 ///
 /// # Errors
-/// With [`OnDestroyed::Fail`], [`StorageError::Corrupt`] for any other damage that cannot be corrected. The lost record
+/// With [`OnDestroyed::Fail`], `StorageError::Corrupt` for any other damage that cannot be corrected. The lost record
 /// may have been a vote or the end of a group's log.
 pub(crate) async fn scan(
     file: &Arc<dyn DiskFile>,
     segment: SegmentId,
     end: Option<u64>,
     on_destroyed: OnDestroyed,
-) -> Result<Scan, StorageError> {
-    let mut reader = SegmentReader::open(file, &segment.path()).await?;
+) -> Result<Scan> {
+    let mut reader = SegmentReader::open(file, segment).await?;
     let mut scan = Scan { is_write_complete: true, ..Scan::default() };
     let mut newest_write = 0;
     while end.is_none_or(|end| scan.end < end) {
-        let header = reader.header(segment, scan.end).await?.filter(|header| scan.continues_with(header));
-        let intact = match header {
-            Some(header) => reader.body(header, scan.end).await?,
-            None => None,
-        };
-        if let Some(record) = intact {
+        let header = reader.header(scan.end).await?.filter(|header| scan.continues_with(header));
+        if let Some(header) = header
+            && let Some(record) = reader.body(header, scan.end).await?
+        {
             scan.push(record);
             continue;
         }
@@ -245,7 +229,7 @@ pub(crate) async fn scan(
         // write.
         let invalid_write = if scan.is_write_complete { scan.write_number + 1 } else { scan.write_number };
         if end.is_none() && invalid_write >= newest_write && reader.is_readable(scan.end, header).await? {
-            match reader.search_after(segment, scan.end, invalid_write).await? {
+            match reader.search_after(scan.end, invalid_write).await? {
                 AfterInvalid::LaterWrite(write) => newest_write = write,
                 AfterInvalid::NoLaterWrite { stray } => {
                     scan.stray = stray;
@@ -257,7 +241,7 @@ pub(crate) async fn scan(
             scan.push(ScannedRecord { header, offset: scan.end, body: Bytes::new(), is_damaged: true });
             continue;
         }
-        let corrected = reader.read_corrected(segment, scan.end).await?;
+        let corrected = reader.read_corrected(scan.end).await?;
         if let Some(record) = corrected.filter(|record| scan.continues_with(&record.header)) {
             simulation::reached("flipped bit corrected");
             tracing::warn!(path = segment.path(), offset = scan.end, "corrected a flipped bit");
@@ -265,10 +249,9 @@ pub(crate) async fn scan(
             continue;
         }
         if on_destroyed == OnDestroyed::Fail {
-            let reason = Malformed::Checksum;
-            return Err(StorageError::Corrupt { path: segment.path(), offset: scan.end, reason });
+            return Err(corrupt(&segment.path(), scan.end, Malformed::Checksum));
         }
-        let Some((offset, header)) = reader.next_header(segment, scan.end + ALIGN).await? else { break };
+        let Some((offset, header)) = reader.next_header(scan.end + ALIGN).await? else { break };
         tracing::warn!(path = segment.path(), from = scan.end, to = offset, "skipping destroyed records");
         (scan.end, scan.write_number, scan.is_write_complete) = (offset, header.write_number, false);
     }
@@ -277,12 +260,9 @@ pub(crate) async fn scan(
 
 /// Reads the header record of a segment, which describes the previous segment. Returns `None` if it is missing or
 /// damaged.
-pub(crate) async fn read_start(
-    file: &Arc<dyn DiskFile>,
-    segment: SegmentId,
-) -> Result<Option<SegmentStart>, StorageError> {
-    let mut reader = SegmentReader::open(file, &segment.path()).await?;
-    let Some(header) = reader.header(segment, 0).await?.filter(|header| header.kind == Kind::Header) else {
+pub(crate) async fn read_start(file: &Arc<dyn DiskFile>, segment: SegmentId) -> Result<Option<SegmentStart>> {
+    let mut reader = SegmentReader::open(file, segment).await?;
+    let Some(header) = reader.header(0).await?.filter(|header| header.kind == Kind::Header) else {
         return Ok(None);
     };
     let record = reader.body(header, 0).await?;
@@ -307,25 +287,21 @@ pub(crate) async fn read_bodies(
     file: &Arc<dyn DiskFile>,
     segment: SegmentId,
     extents: &[(u64, u32)],
-) -> Result<Vec<Option<(Header, Bytes)>>, StorageError> {
+) -> Result<Vec<Option<(Header, Bytes)>>> {
     let (Some(first), Some(last)) = (extents.first(), extents.last()) else { return Ok(Vec::new()) };
     debug_assert!(extents.iter().all(|(_, len)| *len as usize <= BODY_BYTES_MAX));
     let len = last.0 + record_size(last.1) - first.0;
     let len = usize::try_from(len).unwrap_or(usize::MAX);
     let bytes = unreadable::read(&**file, first.0, len).await.map_err(io("reading", &segment.path()))?;
-    let mut bodies = Vec::with_capacity(extents.len());
-    for (offset, _) in extents {
-        let start = usize::try_from(offset - first.0).unwrap_or(usize::MAX).min(bytes.len());
-        let record = bytes.slice(start..);
-        let found = Header::decode(segment, *offset, &record).and_then(|header| {
-            let body = HEADER_LEN..HEADER_LEN + header.len as usize;
-            let body = (body.end <= record.len()).then(|| record.slice(body))?;
-            (header.matches_body(&body) || simulation::bug_enabled("ignore checksums"))
-                .then_some((header, body))
-        });
-        bodies.push(found);
-    }
-    Ok(bodies)
+    let decode_at = |offset: u64| {
+        let start = usize::try_from(offset - first.0).ok()?;
+        let header = Header::decode(segment, offset, bytes.get(start..)?)?;
+        let body = start + HEADER_LEN..start + HEADER_LEN + header.len as usize;
+        let is_valid =
+            header.matches_body(bytes.get(body.clone())?) || simulation::bug_enabled("ignore checksums");
+        is_valid.then(|| (header, bytes.slice(body)))
+    };
+    Ok(extents.iter().map(|(offset, _)| decode_at(*offset)).collect())
 }
 
 #[cfg(test)]
@@ -340,7 +316,7 @@ mod tests {
         Bytes::copy_from_slice(&Header::noop(write).encode(SEGMENT, offset))
     }
 
-    async fn scan_of(writes: &[(u64, u32)]) -> Result<Scan, StorageError> {
+    async fn scan_of(writes: &[(u64, u32)]) -> Result<Scan> {
         let disk = SimDisk::new(1).mount();
         let file = disk.open("s", true).await.unwrap();
         for (offset, write) in writes {

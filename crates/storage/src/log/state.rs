@@ -7,28 +7,27 @@
 //! payloads of an entry.
 
 use super::group::{GroupLog, Released, ReleasedRecord, Slot};
-use super::record::{GroupMetadata, Kind, Location, record_size};
+use super::record::{GroupMetadata, Header, Kind, Location, record_size};
 use super::scan::Scan;
 use super::segment::SegmentId;
 use crate::disk::DiskFile;
-use crate::error::StorageError;
+use crate::error::{Result, StorageError};
+use crate::stats::StorageStats;
 use bytes::Bytes;
 use quorate_types::{GroupId, LogId};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// A callback that is called when all records queued before it are durable, or with the error that stopped the log.
 pub type DurableCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// A record in the write queue.
 pub(crate) struct QueuedRecord {
-    pub(crate) kind: Kind,
-    pub(crate) group: GroupId,
-    pub(crate) id: LogId,
-    pub(crate) has_block: bool,
+    /// The writer adds the write number when it writes the record.
+    pub(crate) header: Header,
     pub(crate) body: Bytes,
-    pub(crate) body_crc: u32,
     /// The group's purge point and last log ID after this record, if its kind sets them.
     pub(crate) metadata: Option<GroupMetadata>,
     /// The records that become garbage once this record is durable.
@@ -41,19 +40,8 @@ pub(crate) struct QueuedRecord {
 
 impl QueuedRecord {
     pub(crate) fn new(kind: Kind, group: GroupId, id: LogId, body: Bytes) -> Self {
-        let body_crc = crc32c::crc32c(&body);
-        Self {
-            kind,
-            group,
-            id,
-            has_block: false,
-            body,
-            body_crc,
-            metadata: None,
-            released: Vec::new(),
-            old_location: None,
-            append_id: 0,
-        }
+        let header = Header::new(kind, group, id, &body);
+        Self { header, body, metadata: None, released: Vec::new(), old_location: None, append_id: 0 }
     }
 
     /// Creates an empty record. It proves to the next start that the previous write was complete.
@@ -74,20 +62,28 @@ impl QueuedRecord {
         let id = metadata.last.unwrap_or_default();
         Self { metadata: Some(metadata), released, ..Self::new(kind, group, id, body) }
     }
-
-    pub(crate) fn len(&self) -> u32 {
-        u32::try_from(self.body.len()).unwrap_or(u32::MAX)
-    }
-
-    pub(crate) fn size(&self) -> u64 {
-        record_size(self.len())
-    }
 }
 
 /// An item in the write queue.
+#[expect(clippy::large_enum_variant, reason = "boxing would cost an allocation for every entry")]
 pub(crate) enum Op {
     Record(QueuedRecord),
     Callback(DurableCallback),
+}
+
+impl Op {
+    fn size(&self) -> u64 {
+        if let Self::Record(record) = self { record.header.size() } else { 0 }
+    }
+}
+
+/// Calls the callbacks among `ops` with `error`, and discards the records.
+pub(crate) fn fail_callbacks(ops: VecDeque<Op>, error: &StorageError) {
+    for op in ops {
+        if let Op::Callback(done) = op {
+            done(Err(io::Error::other(error.to_string())));
+        }
+    }
 }
 
 /// One file of the log.
@@ -137,7 +133,7 @@ pub(crate) struct Spare {
 pub(crate) struct Prefill {
     /// The offset up to which the file has been written, with zeros or records.
     pub(crate) filled_to: u64,
-    /// Whether the maintenance task is writing zeros from `upto` on.
+    /// Whether the maintenance task is writing zeros from `filled_to` on.
     pub(crate) in_progress: bool,
     /// The offset up to which the writer has written or is writing records.
     pub(crate) writing_to: u64,
@@ -161,10 +157,10 @@ pub(crate) struct State {
     pub(crate) spares: Vec<Spare>,
     pub(crate) prefill: Prefill,
     queue: VecDeque<Op>,
-    queued_bytes: u64,
+    pub(super) queued_bytes: u64,
     /// The cached entries, oldest first.
     cache: VecDeque<CachedEntry>,
-    cache_bytes: u64,
+    pub(super) cache_bytes: u64,
     last_append_id: u64,
     /// The locations, by append ID, of entries that were written after a later queued record had already removed them.
     /// They stay live until that record is durable, because they are valid again if it is lost.
@@ -173,13 +169,17 @@ pub(crate) struct State {
     pub(super) damaged: BTreeMap<(GroupId, u64), Location>,
     /// Whether a damaged log was opened for a cluster recovery. If so, no file is changed or removed in the background.
     pub(crate) is_salvaged: bool,
+    /// The counters. [`Log::stats`](super::Log::stats) fills in the gauges.
+    pub(super) counters: StorageStats,
+    /// The start time of the group commit in progress.
+    pub(super) sync_start: Option<Instant>,
     pub(crate) stop_error: Option<Arc<StorageError>>,
     pub(crate) is_closed: bool,
 }
 
 impl State {
     /// Fails if the log has stopped or is closed.
-    pub(crate) fn check_usable(&self) -> Result<(), StorageError> {
+    pub(crate) fn check_usable(&self) -> Result<()> {
         match &self.stop_error {
             Some(error) => Err(StorageError::Stopped(Arc::clone(error))),
             None if self.is_closed => Err(StorageError::Closed),
@@ -187,34 +187,32 @@ impl State {
         }
     }
 
+    /// Returns true if the active segment has at least one durable write.
+    pub(crate) fn active_has_records(&self) -> bool {
+        self.segments.last_key_value().is_some_and(|(_, active)| active.end > 0)
+    }
+
+    /// Changes a segment, unless it has been retired.
+    pub(crate) fn update_segment(&mut self, number: u64, update: impl FnOnce(&mut Segment)) {
+        self.segments.entry(number).and_modify(update);
+    }
+
     pub(crate) fn enqueue(&mut self, op: Op) {
-        if let Op::Record(record) = &op {
-            self.queued_bytes += record.size();
-        }
+        self.queued_bytes += op.size();
         self.queue.push_back(op);
     }
 
     /// Removes operations from the front of the queue, up to `bytes_max` bytes but at least one operation.
     pub(crate) fn dequeue(&mut self, bytes_max: usize) -> VecDeque<Op> {
         let mut bytes = 0;
-        let exceeds_limit = |op: &Op| {
-            bytes += if let Op::Record(record) = op { record.size() } else { 0 };
-            bytes > bytes_max as u64
+        let fits = |op: &&Op| {
+            bytes += op.size();
+            bytes <= bytes_max as u64
         };
-        let count = self
-            .queue
-            .iter()
-            .position(exceeds_limit)
-            .unwrap_or(self.queue.len())
-            .max(1)
-            .min(self.queue.len());
+        let count = self.queue.iter().take_while(fits).count().max(1).min(self.queue.len());
         let rest = self.queue.split_off(count);
         let ops = std::mem::replace(&mut self.queue, rest);
-        for op in &ops {
-            if let Op::Record(record) = op {
-                self.queued_bytes = self.queued_bytes.saturating_sub(record.size());
-            }
-        }
+        self.queued_bytes = self.queued_bytes.saturating_sub(ops.iter().map(Op::size).sum());
         ops
     }
 
@@ -223,29 +221,20 @@ impl State {
     pub(crate) fn cache_entry(&mut self, record: &mut QueuedRecord) -> Slot {
         self.last_append_id += 1;
         record.append_id = self.last_append_id;
-        let (len, append_id) = (record.len(), record.append_id);
-        self.cache.push_back(CachedEntry { group: record.group, index: record.id.index, len, append_id });
+        let Header { group, id, has_block, len, body_crc: crc, .. } = record.header;
+        let (bytes, append_id) = (Some(record.body.clone()), record.append_id);
+        self.cache.push_back(CachedEntry { group, index: id.index, len, append_id });
         self.cache_bytes += u64::from(len);
-        Slot {
-            term: record.id.term,
-            len,
-            crc: record.body_crc,
-            has_block: record.has_block,
-            location: None,
-            bytes: Some(record.body.clone()),
-            append_id,
-        }
+        Slot { term: id.term, len, crc, has_block, location: None, bytes, append_id }
     }
 
     /// Evicts the oldest entries until the cache holds at most `bytes_max` bytes. Stops at an entry that is not durable
     /// yet.
     pub(crate) fn evict(&mut self, bytes_max: u64) {
         while self.cache_bytes > bytes_max {
-            let Some(CachedEntry { group, index, len, append_id }) = self.cache.front() else { break };
-            let len = u64::from(*len);
-            let group = self.groups.get_mut(group);
-            if let Some(slot) =
-                group.and_then(|group| group.find(*index, |slot| slot.append_id == *append_id))
+            let Some(&CachedEntry { group, index, len, append_id }) = self.cache.front() else { break };
+            let group = self.groups.get_mut(&group);
+            if let Some(slot) = group.and_then(|group| group.find(index, |slot| slot.append_id == append_id))
             {
                 if slot.location.is_none() {
                     break;
@@ -253,26 +242,21 @@ impl State {
                 slot.bytes = None;
             }
             self.cache.pop_front();
-            self.cache_bytes -= len;
+            self.cache_bytes -= u64::from(len);
         }
     }
 
     pub(crate) fn add_live_bytes(&mut self, location: Location, len: u32) {
-        if let Some(segment) = self.segments.get_mut(&location.segment) {
-            segment.live_bytes += record_size(len);
-        }
+        self.update_segment(location.segment, |segment| segment.live_bytes += record_size(len));
     }
 
     /// Subtracts released records from the live bytes of their segments.
     pub(crate) fn release(&mut self, released: Released) {
-        for old_record in released {
-            let Some(location) =
-                old_record.location.or_else(|| self.superseded.remove(&old_record.append_id))
-            else {
-                continue;
-            };
-            if let Some(segment) = self.segments.get_mut(&location.segment) {
-                segment.live_bytes = segment.live_bytes.saturating_sub(record_size(old_record.len));
+        for ReleasedRecord { location, len, append_id } in released {
+            if let Some(location) = location.or_else(|| self.superseded.remove(&append_id))
+                && let Some(segment) = self.segments.get_mut(&location.segment)
+            {
+                segment.live_bytes = segment.live_bytes.saturating_sub(record_size(len));
             }
         }
     }
@@ -280,47 +264,27 @@ impl State {
     /// Updates the index and the live byte counts after `record` has become durable at `location`.
     pub(crate) fn mark_durable(&mut self, record: &mut QueuedRecord, location: Location) {
         self.release(std::mem::take(&mut record.released));
-        if !record.kind.has_entry() {
+        let Header { kind, group, id, len, body_crc, .. } = record.header;
+        if !kind.has_entry() {
             return;
         }
-        let (index, len, old_location) = (record.id.index, record.len(), record.old_location);
-        let is_same_append =
-            |slot: &Slot| slot.append_id == record.append_id && slot.location == old_location;
-        let group = self.groups.get_mut(&record.group);
-        let current_slot = group.and_then(|group| group.find(index, is_same_append));
-        match current_slot {
+        let QueuedRecord { old_location, append_id, .. } = *record;
+        let is_same_append = |slot: &Slot| slot.append_id == append_id && slot.location == old_location;
+        match self.groups.get_mut(&group).and_then(|group| group.find(id.index, is_same_append)) {
             Some(slot) => {
                 // The length can change, because a cluster recovery replaces an entry with different bytes.
                 let old_record = ReleasedRecord { location: old_location, len: slot.len, append_id: 0 };
-                (slot.location, slot.len, slot.crc) = (Some(location), len, record.body_crc);
+                (slot.location, slot.len, slot.crc) = (Some(location), len, body_crc);
                 self.add_live_bytes(location, len);
                 self.release(old_location.map(|_| old_record).into_iter().collect());
             }
             // The entry was removed during its relocation. Its old record is still counted, so the new copy is not.
-            None if record.kind == Kind::Relocated || old_location.is_some() => {}
+            None if kind == Kind::Relocated || old_location.is_some() => {}
             None => {
                 self.add_live_bytes(location, len);
-                self.superseded.insert(record.append_id, location);
+                self.superseded.insert(append_id, location);
             }
         }
-    }
-
-    /// Empties the queue of a stopping log and returns the callbacks that were in it.
-    pub(crate) fn take_callbacks(&mut self) -> Vec<DurableCallback> {
-        self.queued_bytes = 0;
-        let queue = std::mem::take(&mut self.queue);
-        queue
-            .into_iter()
-            .filter_map(|op| if let Op::Callback(done) = op { Some(done) } else { None })
-            .collect()
-    }
-
-    pub(crate) fn queued_bytes(&self) -> u64 {
-        self.queued_bytes
-    }
-
-    pub(crate) fn cache_bytes(&self) -> u64 {
-        self.cache_bytes
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -338,7 +302,7 @@ mod tests {
     const G: GroupId = GroupId::new(3);
 
     fn in_memory(log: &Log) -> u64 {
-        let state = log.lock();
+        let state = log.state.lock();
         let slots = state.groups.values().flat_map(GroupLog::all_slots);
         slots.filter_map(|slot| slot.bytes.as_ref()).map(|bytes| bytes.len() as u64).sum()
     }
@@ -347,24 +311,17 @@ mod tests {
     async fn received_blocks_are_evicted_from_cache() {
         let disk: Arc<dyn Disk> = SimDisk::new(1).mount();
         let options = StorageOptions { cache_bytes: 8 << 10, ..StorageOptions::default() };
-        let mut found = replay(&disk, &options).await.unwrap();
-        found.finish().unwrap();
-        let log = Log::start(disk, options, found);
+        let found = replay(&*disk, &options).await.unwrap();
+        let log = Log::start(disk, options, found).unwrap();
         for index in 0..1024 {
             log.receive(G, LogId { term: 1, index }, vec![1; 1024].into()).unwrap();
             log.barrier().await.unwrap();
         }
         assert!(in_memory(&log) <= 8 << 10, "{} bytes", in_memory(&log));
         let (last, live) = (LogId { term: 1, index: 2000 }, (0..1024).collect::<Vec<u64>>());
-        log.change(|state| {
-            let group = state.groups.entry(G).or_default();
-            let released = group.install(last, &live);
-            Ok(Some(QueuedRecord::with_metadata(Kind::Install, G, &group.metadata, released)))
-        })
-        .await
-        .unwrap();
+        log.change_group(Kind::Install, G, |group| Some(group.install(last, &live))).await.unwrap();
         assert!(in_memory(&log) <= 8 << 10, "{} bytes", in_memory(&log));
-        let cache_bytes = log.lock().cache_bytes();
+        let cache_bytes = log.state.lock().cache_bytes;
         assert_eq!(cache_bytes, in_memory(&log));
         assert_eq!(log.entry(G, 77).await.unwrap().unwrap().bytes, vec![1; 1024]);
     }

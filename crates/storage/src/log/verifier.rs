@@ -1,13 +1,11 @@
 //! The background task that slowly rereads all entries that are still needed, so that damage is found while other
 //! replicas can still repair it. This includes *live blocks*: purged entries that are retained for their payloads.
 
-use super::group::{GroupLog, Slot};
+use super::Log;
 use super::read::{PendingRead, adjacent_entries};
-use super::{Log, TaskGuard};
-use crate::error::StorageError;
+use crate::error::Result;
 use quorate_types::GroupId;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -18,43 +16,31 @@ const STEP_BYTES: u64 = 1 << 20;
 const STEP_ENTRIES: usize = 4096;
 const STEP_PAUSE: Duration = Duration::from_millis(250);
 
-/// Runs until the log is closed or stopped.
-pub(super) async fn extents(log: Arc<Log>) {
-    let _guard = TaskGuard::new(&log);
+/// Runs until it fails, at the latest because the log is closed or stopped.
+pub(super) async fn run(log: Arc<Log>) -> Result<()> {
     loop {
-        let groups: Vec<GroupId> = log.lock().groups.keys().copied().collect();
+        let groups: Vec<GroupId> = log.state.lock().groups.keys().copied().collect();
         for group in groups {
             let mut from = Some(0);
             while let Some(index) = from {
-                from = match log.verify_step(group, index).await {
-                    Ok(next) => next,
-                    Err(StorageError::Stopped(_) | StorageError::Closed) => return,
-                    Err(error) => {
-                        log.fail(error).await;
-                        return;
-                    }
-                };
-                if pause(&log, STEP_PAUSE).await {
-                    return;
-                }
+                from = log.verify_step(group, index).await?;
+                pause(&log, STEP_PAUSE).await?;
             }
         }
-        if pause(&log, log.options.verify_every).await {
-            return;
-        }
+        pause(&log, log.options.verify_every).await?;
     }
 }
 
-/// Sleeps for `duration`. Returns true if the log has been closed or stopped.
-async fn pause(log: &Log, duration: Duration) -> bool {
+/// Sleeps for `duration`. Fails if the log has been closed or stopped.
+async fn pause(log: &Log, duration: Duration) -> Result<()> {
     drop(timeout(duration, log.wake_verifier.notified()).await);
-    log.lock_if_usable().is_err()
+    log.state.lock().check_usable()
 }
 
 impl Log {
     /// Verifies a batch of a group's entries, starting at index `from`, and reports the damaged ones. Returns the index
     /// at which to continue, or `None` at the end of the log.
-    pub(crate) async fn verify_step(&self, group: GroupId, from: u64) -> Result<Option<u64>, StorageError> {
+    pub(crate) async fn verify_step(&self, group: GroupId, from: u64) -> Result<Option<u64>> {
         let (mut reads, mut bytes, mut next) = (Vec::new(), 0, None);
         {
             let state = self.lock_if_usable()?;
@@ -83,18 +69,7 @@ impl Log {
                 }
             }
         }
-        self.counters.verified_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.state.lock().counters.verified_bytes += bytes;
         Ok(next)
-    }
-}
-
-impl GroupLog {
-    /// Returns the live blocks and unpurged entries in order, starting at index `from`. Excludes received blocks that
-    /// are not installed.
-    fn slots_from(&self, from: u64) -> impl Iterator<Item = (u64, &Slot)> {
-        let first = from.max(self.first_index());
-        let unpurged_entries =
-            (first..self.next_index().unwrap_or(0)).filter_map(|index| Some((index, self.entry(index)?)));
-        self.blocks_from(from).chain(unpurged_entries)
     }
 }

@@ -4,20 +4,17 @@
 //! The maintenance task pre-fills the same (*active*) segment with zeros; [`Prefill`] keeps the two tasks apart. That
 //! task also *retires* segments that are no longer needed: it deletes their files or keeps them as *spares* for reuse.
 
+use super::Log;
 use super::record::{GroupMetadata, HEADER_LEN, Header, Kind, Location, SegmentStart, put};
 use super::scan::{Scan, ScannedRecord};
 use super::segment::{DIR, SegmentId};
-use super::state::{DurableCallback, Op, Prefill, QueuedRecord, Segment};
-use super::{Log, TaskGuard};
+use super::state::{DurableCallback, Op, Prefill, QueuedRecord, Segment, fail_callbacks};
 use crate::disk::DiskFile;
-use crate::error::{StorageError, io};
+use crate::error::{Result, io};
 use bytes::Bytes;
-use quorate_types::simulation;
-use quorate_types::{GroupId, LogId, Parts};
+use quorate_types::{GroupId, LogId, Parts, simulation};
 use std::collections::{BTreeMap, VecDeque};
-use std::io as std_io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -43,6 +40,32 @@ pub(crate) struct Tail {
     /// The number and end offset of the previous segment.
     pub(crate) previous: Option<(u64, u64)>,
     pub(crate) group_metadata: BTreeMap<GroupId, GroupMetadata>,
+}
+
+impl Tail {
+    /// Returns the tail at the start of a segment, without the metadata of any group.
+    pub(crate) fn new(segment: SegmentId, file: Arc<dyn DiskFile>, previous: Option<(u64, u64)>) -> Self {
+        Self { segment, file, end: 0, write_number: 0, previous, group_metadata: BTreeMap::new() }
+    }
+
+    /// Applies `record` to the group metadata. This copy lags behind the one in the log's state, which includes queued
+    /// records.
+    fn update_metadata(&mut self, record: &QueuedRecord, location: Location) {
+        let Header { kind, group, id, .. } = record.header;
+        match kind {
+            Kind::Remove => return drop(self.group_metadata.remove(&group)),
+            // An empty record belongs to no group.
+            Kind::Noop => return,
+            _ => {}
+        }
+        let metadata = self.group_metadata.entry(group).or_default();
+        match (&record.metadata, kind) {
+            (Some(new_metadata), _) => metadata.update(kind, new_metadata, location),
+            (None, Kind::Entry) => metadata.last = Some(id),
+            (None, Kind::Vote) => metadata.vote = Some(record.body.to_vec()),
+            (None, _) => {}
+        }
+    }
 }
 
 /// The records and callbacks of one write.
@@ -75,25 +98,21 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(crate) fn new_metadata(log: Arc<Log>, tail: Tail) -> Self {
+    pub(crate) fn new(log: Arc<Log>, tail: Tail) -> Self {
         let ends_with_content = tail.end > 0;
         Self { log, tail, parts: Parts::default(), index_records: None, ends_with_content }
     }
 
     /// Writes until the log is closed and empty, or until the first error.
-    pub(crate) async fn run(mut self) {
-        let _guard = TaskGuard::new(&self.log);
+    pub(crate) async fn run(mut self) -> Result<()> {
         while let Some(mut ops) = self.next_ops().await {
             if let Err(error) = self.commit(&mut ops).await {
                 let error = self.log.fail(error).await;
-                for op in ops {
-                    if let Op::Callback(done) = op {
-                        done(Err(std_io::Error::other(error.to_string())));
-                    }
-                }
-                break;
+                fail_callbacks(ops, &error);
+                return Err(error);
             }
         }
+        Ok(())
     }
 
     /// Waits for the next operations to write. Returns `None` if the log has stopped, or is closed and has nothing
@@ -102,7 +121,7 @@ impl Writer {
         loop {
             let wakeup = self.log.wake_writer.notified();
             {
-                let mut state = self.log.lock();
+                let mut state = self.log.state.lock();
                 if state.stop_error.is_some() {
                     return None;
                 }
@@ -116,12 +135,12 @@ impl Writer {
             if !self.ends_with_content {
                 wakeup.await;
             } else if timeout(IDLE_WRITE_AFTER, wakeup).await.is_err() {
-                self.log.lock().enqueue(Op::Record(QueuedRecord::noop()));
+                self.log.state.lock().enqueue(Op::Record(QueuedRecord::noop()));
             }
         }
     }
 
-    async fn commit(&mut self, ops: &mut VecDeque<Op>) -> Result<(), StorageError> {
+    async fn commit(&mut self, ops: &mut VecDeque<Op>) -> Result<()> {
         while !ops.is_empty() {
             let mut write = self.build_write(ops);
             let result = match self.flush(&mut write).await {
@@ -129,9 +148,8 @@ impl Writer {
                 // Record the failure before any callback reports it, because the process may then exit immediately.
                 Err(error) => Err(self.log.fail(error).await),
             };
-            let error_text = result.as_ref().err().map(ToString::to_string);
             for done in write.callbacks {
-                done(error_text.clone().map_or(Ok(()), |error| Err(std_io::Error::other(error))));
+                done(result.as_ref().copied().map_err(|error| std::io::Error::other(error.to_string())));
             }
             result?;
             if matches!(ops.front(), Some(Op::Record(_))) {
@@ -149,17 +167,15 @@ impl Writer {
                 Op::Callback(done) => write.callbacks.push(done),
                 Op::Record(record) => {
                     let used_bytes = self.tail.end + self.parts.len() as u64;
-                    if used_bytes > 0 && used_bytes + record.size() > self.log.options.segment_bytes {
+                    if used_bytes > 0 && used_bytes + record.header.size() > self.log.options.segment_bytes {
                         ops.push_front(Op::Record(record));
                         break;
                     }
                     if used_bytes == 0 {
                         self.begin_segment(&mut write);
                     }
-                    self.put(&mut write, &record);
-                    let offset = write.last.map_or(self.tail.end, |last| last.offset);
-                    let location = Location { segment: self.tail.segment.number, offset };
-                    update_metadata(&mut self.tail.group_metadata, &record, location);
+                    let location = self.put(&mut write, &record);
+                    self.tail.update_metadata(&record, location);
                     write.records.push((record, location));
                 }
             }
@@ -179,27 +195,18 @@ impl Writer {
         }
     }
 
-    fn put(&mut self, write: &mut Write, record: &QueuedRecord) {
-        let header = Header {
-            kind: record.kind,
-            group: record.group,
-            id: record.id,
-            has_block: record.has_block,
-            len: record.len(),
-            body_crc: record.body_crc,
-            write_number: self.tail.write_number + 1,
-            ends_write: false,
-        };
+    /// Adds a record to the write and returns its location.
+    fn put(&mut self, write: &mut Write, record: &QueuedRecord) -> Location {
+        let header = Header { write_number: self.tail.write_number + 1, ..record.header };
         let offset = self.tail.end + self.parts.len() as u64;
         let buffer_offset = put(&mut self.parts, self.tail.segment, self.tail.end, &header, &record.body);
         write.last = Some(LastHeader { header, offset, buffer_offset });
-        if self.index_records.as_ref().is_some_and(|index_records| index_records.len() >= INDEX_RECORDS_MAX) {
-            self.index_records = None;
-        }
+        self.index_records.take_if(|index_records| index_records.len() >= INDEX_RECORDS_MAX);
         if let Some(index_records) = &mut self.index_records {
             let body = if header.kind.has_entry() { Bytes::new() } else { record.body.clone() };
             index_records.push(ScannedRecord { header, offset, body, is_damaged: false });
         }
+        Location { segment: self.tail.segment.number, offset }
     }
 
     /// Flags the last record of the write, so that a scan can tell a torn write from damage.
@@ -209,14 +216,12 @@ impl Writer {
         if let Some(header_bytes) = self.parts.inline().get_mut(buffer_offset..buffer_offset + HEADER_LEN) {
             header_bytes.copy_from_slice(&header.encode(self.tail.segment, offset));
         }
-        if let Some(index_records) =
-            self.index_records.as_mut().and_then(|index_records| index_records.last_mut())
-        {
-            index_records.header = header;
+        if let Some([.., last_record]) = self.index_records.as_deref_mut() {
+            last_record.header = header;
         }
     }
 
-    async fn flush(&mut self, write: &mut Write) -> Result<(), StorageError> {
+    async fn flush(&mut self, write: &mut Write) -> Result<()> {
         if write.last.is_none() {
             return Ok(());
         }
@@ -225,7 +230,7 @@ impl Writer {
         self.reserve(end).await;
         let (parts, buffer) = std::mem::take(&mut self.parts).into_parts();
         let start_time = Instant::now();
-        self.log.counters.begin_sync(start_time);
+        self.log.state.lock().sync_start = Some(start_time);
         let mut result = if simulation::bug_enabled("skip the fsync") {
             self.tail.file.write_at(self.tail.end, parts.concat().into()).await
         } else {
@@ -235,11 +240,10 @@ impl Writer {
             result = self.tail.file.sync().await;
         }
         result.map_err(io("writing", &self.tail.segment.path()))?;
-        self.log.counters.finish_sync(start_time.elapsed(), bytes);
         self.tail.end = end;
         self.tail.write_number += 1;
-        self.ends_with_content = write.records.iter().any(|(record, _)| record.kind != Kind::Noop);
-        self.mark_durable(write, bytes);
+        self.ends_with_content = write.records.iter().any(|(record, _)| record.header.kind != Kind::Noop);
+        self.mark_durable(write, bytes, start_time.elapsed());
         self.parts = Parts::reuse(buffer, IDLE_BUFFER_BYTES_MAX);
         Ok(())
     }
@@ -249,7 +253,7 @@ impl Writer {
         loop {
             let zeroed = self.log.prefill_done.notified();
             {
-                let mut state = self.log.lock();
+                let mut state = self.log.state.lock();
                 if !state.prefill.in_progress || end <= state.prefill.filled_to || state.stop_error.is_some()
                 {
                     state.prefill.writing_to = end;
@@ -261,20 +265,20 @@ impl Writer {
     }
 
     /// Updates the log's state after `write` has become durable, and wakes the maintenance task if it may have work.
-    fn mark_durable(&self, write: &mut Write, bytes: u64) {
+    fn mark_durable(&self, write: &mut Write, bytes: u64, sync_duration: Duration) {
         // The first write of a segment allows the previous segment to be retired.
         let mut may_free_space = self.tail.write_number == 1;
-        let mut state = self.log.lock();
-        if let Some(segment) = state.segments.get_mut(&self.tail.segment.number) {
-            segment.end = self.tail.end;
-        }
+        let mut state = self.log.state.lock();
+        state.sync_start = None;
+        state.counters.count_sync(sync_duration, bytes);
+        state.update_segment(self.tail.segment.number, |segment| segment.end = self.tail.end);
         if !state.prefill.in_progress {
             state.prefill.filled_to = state.prefill.filled_to.max(self.tail.end);
         }
         for (record, location) in &mut write.records {
             may_free_space |= !record.released.is_empty() || record.old_location.is_some();
-            if record.kind == Kind::Relocated {
-                self.log.counters.relocated_bytes.fetch_add(record.size(), Ordering::Relaxed);
+            if record.header.kind == Kind::Relocated {
+                state.counters.relocated_bytes += record.header.size();
             }
             state.mark_durable(record, *location);
         }
@@ -287,17 +291,17 @@ impl Writer {
             && state.prefill.filled_to < self.log.options.segment_bytes;
         drop(state);
         if may_free_space || needs_prefill {
-            self.log.wake_maintenance();
+            self.log.wake_maintenance.notify_one();
         }
     }
 
     /// Seals the active segment and starts the next one, reusing a spare file if there is one.
-    async fn rotate(&mut self) -> Result<(), StorageError> {
+    async fn rotate(&mut self) -> Result<()> {
         let next = SegmentId::new(self.tail.segment.number + 1, self.log.disk.random());
         let path = next.path();
         // The maintenance task may be writing zeros past the end of the old segment.
         self.reserve(self.tail.end.max(self.log.options.segment_bytes)).await;
-        let spare = self.log.lock().spares.pop();
+        let spare = self.log.state.lock().spares.pop();
         let file = match spare {
             Some(spare) => {
                 self.log.disk.rename(&spare.path, &path).await.map_err(io("renaming", &spare.path))?;
@@ -307,7 +311,7 @@ impl Writer {
         };
         let file_len = file.size().await.map_err(io("measuring", &path))?;
         self.log.disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
-        let mut state = self.log.lock();
+        let mut state = self.log.state.lock();
         if let Some(segment) = state.segments.get_mut(&self.tail.segment.number) {
             segment.is_sealed = true;
             let index_records = self.index_records.take();
@@ -318,41 +322,11 @@ impl Writer {
         let last_write_large = state.prefill.last_write_large;
         state.prefill = Prefill { filled_to: file_len, in_progress: false, writing_to: 0, last_write_large };
         drop(state);
-        self.tail.previous = Some((self.tail.segment.number, self.tail.end));
-        self.tail.segment = next;
-        self.tail.file = file;
-        self.tail.end = 0;
-        self.tail.write_number = 0;
+        let previous = Some((self.tail.segment.number, self.tail.end));
+        let group_metadata = std::mem::take(&mut self.tail.group_metadata);
+        self.tail = Tail { group_metadata, ..Tail::new(next, file, previous) };
         self.index_records = Some(Vec::new());
-        self.log.wake_maintenance();
+        self.log.wake_maintenance.notify_one();
         Ok(())
-    }
-}
-
-/// Applies `record` to the group metadata as of the tail. This copy lags behind the one in the log's state, which
-/// includes queued records.
-fn update_metadata(
-    group_metadata: &mut BTreeMap<GroupId, GroupMetadata>,
-    record: &QueuedRecord,
-    location: Location,
-) {
-    match record.kind {
-        Kind::Remove => {
-            group_metadata.remove(&record.group);
-            return;
-        }
-        // An empty record belongs to no group.
-        Kind::Noop => return,
-        _ => {}
-    }
-    let metadata = group_metadata.entry(record.group).or_default();
-    match (&record.metadata, record.kind) {
-        (Some(new_metadata), kind) => {
-            let last_install = if kind == Kind::Install { Some(location) } else { metadata.last_install };
-            *metadata = GroupMetadata { vote: metadata.vote.take(), last_install, ..new_metadata.clone() };
-        }
-        (None, Kind::Entry) => metadata.last = Some(record.id),
-        (None, Kind::Vote) => metadata.vote = Some(record.body.to_vec()),
-        (None, _) => {}
     }
 }

@@ -36,11 +36,7 @@ pub(crate) enum Key {
 impl Key {
     pub(crate) fn encode(self) -> Vec<u8> {
         let group_key = |group: GroupId, tag: u8, rest: &[u8]| {
-            let mut key = vec![GROUP];
-            key.extend_from_slice(&group.get().to_be_bytes());
-            key.push(tag);
-            key.extend_from_slice(rest);
-            key
+            [&[GROUP][..], &group.get().to_be_bytes(), &[tag], rest].concat()
         };
         match self {
             Self::Complete => [&[META][..], b"complete"].concat(),

@@ -67,9 +67,6 @@ pub trait Store: Send + Sync + 'static {
     /// Applies the changes atomically. Durable on return. If a key appears more than once, its last change wins.
     fn apply(&self, changes: Vec<Change>) -> StoreFuture<()>;
 
-    /// Returns the size of the store on disk in bytes.
-    fn size_bytes(&self) -> StoreFuture<u64>;
-
     /// Closes the store. Later calls fail.
     fn close(&self) -> StoreFuture<()>;
 }
@@ -92,6 +89,24 @@ pub trait OpenStore: Send + Sync + 'static {
 
 fn broken(error: impl std::fmt::Display) -> StoreError {
     StoreError::Broken { reason: error.to_string() }
+}
+
+/// Collects the result of [`Store::scan`] from `rows`, which begin at its lower bound.
+fn take_rows(
+    rows: impl Iterator<Item = Result<Pair, StoreError>>,
+    to: &[u8],
+    bytes_max: usize,
+) -> Result<Vec<Pair>, StoreError> {
+    let (mut taken, mut bytes) = (Vec::new(), 0);
+    for row in rows {
+        let (key, value) = row?;
+        bytes += key.len() + value.len();
+        if key.as_slice() >= to || (bytes > bytes_max && !taken.is_empty()) {
+            break;
+        }
+        taken.push((key, value));
+    }
+    Ok(taken)
 }
 
 /// Rejects oversized keys and values.

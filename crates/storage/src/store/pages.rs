@@ -23,7 +23,7 @@ pub(crate) type Page = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// A sled tree of pages. Each page holds the keys after the previous page's bound, up to and including its own. So a
 /// key can only be in the first page whose bound is not less than the key.
-pub(super) struct Pages(sled::Tree);
+pub(super) struct Pages(pub(super) sled::Tree);
 
 /// Page writes that are applied atomically.
 #[derive(Default)]
@@ -33,10 +33,6 @@ struct Batch {
 }
 
 impl Pages {
-    pub(super) fn new(tree: sled::Tree) -> Self {
-        Self(tree)
-    }
-
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let (_, mut page) = self.page_of(key)?;
         Ok(page.remove(key))
@@ -76,11 +72,10 @@ impl Pages {
                 batch.put(name, &page);
             }
         }
-        let Batch { pages, count } = batch;
-        if count > 0 {
-            self.0.apply_batch(pages).map_err(broken)?;
+        if batch.count > 0 {
+            self.0.apply_batch(batch.pages).map_err(broken)?;
         }
-        Ok(count)
+        Ok(batch.count)
     }
 
     /// Returns the name and the rows of the page that would hold `key`. The page may not exist yet.
@@ -163,7 +158,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn open() -> Pages {
-        Pages::new(sled::Config::new().temporary(true).open().unwrap().open_tree("rows").unwrap())
+        Pages(sled::Config::new().temporary(true).open().unwrap().open_tree("rows").unwrap())
     }
 
     /// Generates keys from a small set, so that keys repeat and share prefixes.

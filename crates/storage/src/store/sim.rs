@@ -1,13 +1,12 @@
 //! The simulated row store: an in-memory map with atomic batches, simulated crashes and injected failures.
 
-use super::{Change, OpenStore, Pair, Store, StoreError, StoreFuture, check_sizes};
-use crate::disk::Rng;
+use super::{Change, OpenStore, Pair, Store, StoreError, StoreFuture, broken, check_sizes, take_rows};
+use crate::disk::{Rng, wait_for_latency};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-
-type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// A test's handle to a simulated row store. A node uses the store through [`SimStore::mount`]. [`SimStore::crash`]
 /// invalidates all earlier mounts.
@@ -16,8 +15,9 @@ pub struct SimStore {
     state: Arc<Mutex<State>>,
 }
 
+#[derive(Default)]
 struct State {
-    rows: Rows,
+    rows: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Batches that have started but not completed. A crash either applies or discards each of them completely.
     in_flight: BTreeMap<u64, Vec<Change>>,
     next_batch: u64,
@@ -35,37 +35,19 @@ struct State {
 
 impl SimStore {
     /// Creates an empty store without faults or latency.
-    #[must_use]
     pub fn new(seed: u64) -> Self {
-        let state = State {
-            rows: Rows::new(),
-            in_flight: BTreeMap::new(),
-            next_batch: 0,
-            rng: Rng::new(seed),
-            epoch: 0,
-            is_broken: false,
-            applies_left: None,
-            latency_max: Duration::ZERO,
-            aside_count: 0,
-            times_set_aside: 0,
-        };
-        Self { state: Arc::new(Mutex::new(state)) }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        Self { state: Arc::new(Mutex::new(State { rng: Rng::new(seed), ..State::default() })) }
     }
 
     /// Returns the [`OpenStore`] for a node process. It is valid until the next crash.
-    #[must_use]
     pub fn mount(&self) -> Arc<dyn OpenStore> {
-        Arc::new(Mount { store: self.clone(), epoch: self.lock().epoch })
+        Arc::new(Mount { store: self.clone(), epoch: self.state.lock().epoch })
     }
 
     /// Simulates a power cut and invalidates all mounts. Each batch in flight is applied or lost, depending on the
     /// seed.
     pub fn crash(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for (_, changes) in std::mem::take(&mut state.in_flight) {
             if state.rng.one_in(2) {
                 state.apply_changes(changes);
@@ -77,24 +59,21 @@ impl SimStore {
 
     /// Replaces the store with an empty one and invalidates all mounts.
     pub fn wipe(&self) {
-        let mut state = self.lock();
-        state.rows.clear();
-        state.in_flight.clear();
-        state.is_broken = false;
+        let mut state = self.state.lock();
+        state.clear();
         state.aside_count = 0;
         state.epoch += 1;
-        state.applies_left = None;
     }
 
     /// Damages the store: every open, read and write fails until the store is moved aside.
     pub fn damage(&self) {
-        self.lock().is_broken = true;
+        self.state.lock().is_broken = true;
     }
 
     /// Flips a bit in the first non-empty value whose key starts with `prefix`. Returns false if there is no such
     /// value.
     pub fn flip_bit(&self, prefix: &[u8]) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let row = state.rows.iter_mut().find(|(key, value)| key.starts_with(prefix) && !value.is_empty());
         row.and_then(|(_, value)| value.first_mut()).map(|byte| *byte ^= 1).is_some()
     }
@@ -102,24 +81,31 @@ impl SimStore {
     /// Lets `applies` more batches succeed and fails the next one, as a full disk would. The store is damaged from then
     /// on.
     pub fn fail_apply_after(&self, applies: u64) {
-        self.lock().applies_left = Some(applies);
+        self.state.lock().applies_left = Some(applies);
     }
 
     /// Gives every call a random latency of at most `max`.
     pub fn set_latency(&self, max: Duration) {
-        self.lock().latency_max = max;
+        self.state.lock().latency_max = max;
     }
 
     /// Returns how many times the store was moved aside.
-    #[must_use]
     pub fn times_set_aside(&self) -> u64 {
-        self.lock().times_set_aside
+        self.state.lock().times_set_aside
     }
 }
 
 impl State {
     fn draw_latency(&mut self) -> Duration {
         self.rng.duration_below(self.latency_max)
+    }
+
+    /// Removes all rows and all faults.
+    fn clear(&mut self) {
+        self.rows.clear();
+        self.in_flight.clear();
+        self.is_broken = false;
+        self.applies_left = None;
     }
 
     fn apply_changes(&mut self, changes: Vec<Change>) {
@@ -135,22 +121,15 @@ impl State {
         if epoch != self.epoch {
             return Err(StoreError::Closed);
         }
-        if self.is_broken {
-            Err(StoreError::Broken { reason: "simulated damage".to_owned() })
-        } else {
-            Ok(())
-        }
+        if self.is_broken { Err(broken("simulated damage")) } else { Ok(()) }
     }
 
     fn begin_batch(&mut self, changes: Vec<Change>) -> Result<u64, StoreError> {
-        match &mut self.applies_left {
-            Some(0) => {
-                self.is_broken = true;
-                return Err(StoreError::Broken { reason: "simulated failure".to_owned() });
-            }
-            Some(left) => *left -= 1,
-            None => {}
+        if self.applies_left == Some(0) {
+            self.is_broken = true;
+            return Err(broken("simulated failure"));
         }
+        self.applies_left = self.applies_left.map(|left| left - 1);
         self.next_batch += 1;
         self.in_flight.insert(self.next_batch, changes);
         Ok(self.next_batch)
@@ -165,12 +144,8 @@ struct Mount {
 
 impl Mount {
     async fn pause(&self) {
-        let latency = self.store.lock().draw_latency();
-        if latency.is_zero() {
-            tokio::task::yield_now().await;
-        } else {
-            tokio::time::sleep(latency).await;
-        }
+        let latency = self.store.state.lock().draw_latency();
+        wait_for_latency(latency).await;
     }
 
     fn call<T, F>(&self, call: F) -> StoreFuture<T>
@@ -181,7 +156,7 @@ impl Mount {
         let mount = self.clone();
         Box::pin(async move {
             mount.pause().await;
-            let mut state = mount.store.lock();
+            let mut state = mount.store.state.lock();
             state.check_usable(mount.epoch)?;
             call(&mut state)
         })
@@ -203,35 +178,18 @@ impl OpenedStore {
             call
         }
     }
-
-    fn call<T: Send + 'static>(
-        &self,
-        call: impl FnOnce(&mut State) -> Result<T, StoreError> + Send + 'static,
-    ) -> StoreFuture<T> {
-        self.if_open(self.mount.call(call))
-    }
 }
 
 impl Store for OpenedStore {
     fn get(&self, key: Vec<u8>) -> StoreFuture<Option<Vec<u8>>> {
-        self.call(move |state| Ok(state.rows.get(&key).cloned()))
+        self.if_open(self.mount.call(move |state| Ok(state.rows.get(&key).cloned())))
     }
 
     fn scan(&self, from: Vec<u8>, to: Vec<u8>, bytes_max: usize) -> StoreFuture<Vec<Pair>> {
-        self.call(move |state| {
-            let (mut rows, mut bytes) = (Vec::new(), 0);
-            if from >= to {
-                return Ok(rows);
-            }
-            for (key, value) in state.rows.range(from..to) {
-                bytes += key.len() + value.len();
-                if bytes > bytes_max && !rows.is_empty() {
-                    break;
-                }
-                rows.push((key.clone(), value.clone()));
-            }
-            Ok(rows)
-        })
+        self.if_open(self.mount.call(move |state| {
+            let rows = state.rows.range(from..).map(|(key, value)| Ok((key.clone(), value.clone())));
+            take_rows(rows, &to, bytes_max)
+        }))
     }
 
     fn apply(&self, changes: Vec<Change>) -> StoreFuture<()> {
@@ -247,10 +205,6 @@ impl Store for OpenedStore {
             };
             mount.call(finish).await
         }))
-    }
-
-    fn size_bytes(&self) -> StoreFuture<u64> {
-        self.call(|state| Ok(state.rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()))
     }
 
     fn close(&self) -> StoreFuture<()> {
@@ -269,14 +223,11 @@ impl OpenStore for Mount {
         let mount = self.clone();
         Box::pin(async move {
             mount.pause().await;
-            let mut state = mount.store.lock();
+            let mut state = mount.store.state.lock();
             if mount.epoch != state.epoch {
                 return Err(StoreError::Closed);
             }
-            state.rows.clear();
-            state.in_flight.clear();
-            state.is_broken = false;
-            state.applies_left = None;
+            state.clear();
             state.aside_count += 1;
             state.times_set_aside += 1;
             Ok(())
@@ -284,12 +235,12 @@ impl OpenStore for Mount {
     }
 
     fn count_aside(&self) -> StoreFuture<usize> {
-        let count = self.store.lock().aside_count;
+        let count = self.store.state.lock().aside_count;
         Box::pin(async move { Ok(count) })
     }
 
     fn remove_aside(&self) -> StoreFuture<()> {
-        self.store.lock().aside_count = 0;
+        self.store.state.lock().aside_count = 0;
         Box::pin(async { Ok(()) })
     }
 }

@@ -2,9 +2,10 @@
 
 use crate::support::{GROUP, Host, append, block, body, entry, id, read_all, small_options, start_append};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_storage::{Checkpoint, Record, StorageError};
 use quorate_types::GroupId;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 crate::on_both!(
     entries_can_be_read_when_append_returns,
@@ -73,13 +74,13 @@ async fn callbacks_are_called_in_order(host: Host) {
             let (order, group) = (Arc::clone(&order), storage.group(GroupId::new(number)));
             let done = Box::new(move |result: std::io::Result<()>| {
                 result.unwrap();
-                order.lock().unwrap().push((number, index));
+                order.lock().push((number, index));
             });
             group.append(vec![entry(1, index, 80)], done).unwrap();
         }
     }
     storage.close().await;
-    let order = order.lock().unwrap();
+    let order = order.lock();
     let expected: Vec<_> = (0..200).flat_map(|index| (0..3).map(move |number| (number, index))).collect();
     assert_eq!(*order, expected);
 }

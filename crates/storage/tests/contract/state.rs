@@ -15,7 +15,7 @@ crate::on_both!(
     a_snapshot_without_its_blocks_is_refused,
     install_keeps_blocks_received_for_later_snapshot,
     an_install_keeps_only_entries_that_follow_it,
-    store_bytes_are_reported,
+    free_bytes_are_reported,
 );
 
 fn held(group: &GroupStorage) -> Vec<u64> {
@@ -206,8 +206,7 @@ async fn an_install_keeps_only_entries_that_follow_it(host: Host) {
     }
 }
 
-async fn store_bytes_are_reported(host: Host) {
+async fn free_bytes_are_reported(host: Host) {
     let storage = host.start(&small_options()).await;
-    assert!(storage.store_bytes().await.unwrap() > 0);
     assert!(storage.free_bytes().await.unwrap() > 0);
 }

@@ -26,7 +26,6 @@ async fn batch_survives_restart(host: Host) {
     let (_disk, opener) = host.mount();
     let store = opener.open().await.unwrap();
     store.apply(vec![put("a", "1"), put("b", "2"), ("c".into(), None)]).await.unwrap();
-    assert!(matches!(host, Host::Simulated(..)) || store.size_bytes().await.unwrap() > 0);
     store.close().await.unwrap();
     let store = opener.open().await.unwrap();
     assert_eq!(value(&store, "a").await, Some(b"1".to_vec()));

@@ -3,10 +3,11 @@
 
 use crate::model::{LogState, Model, Rows};
 use crate::support::{Rng, append, block, body, entry, id, start_append};
+use parking_lot::Mutex;
 use quorate_storage::{Checkpoint, GroupStorage, Row, Storage};
 use quorate_types::{GroupId, LogId};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 pub(crate) const GROUPS: usize = 3;
 
@@ -42,7 +43,7 @@ struct Driver {
 
 impl Driver {
     fn model<T>(&self, change: impl FnOnce(&mut Model) -> T) -> T {
-        change(&mut self.models.lock().unwrap()[self.number])
+        change(&mut self.models.lock()[self.number])
     }
 
     /// Appends without waiting, so that several appends are in flight at once.
@@ -69,7 +70,7 @@ impl Driver {
         let (models, number) = (Arc::clone(&self.models), self.number);
         let done = Box::new(move |result: std::io::Result<()>| {
             if result.is_ok() {
-                models.lock().unwrap()[number].confirm_log(step);
+                models.lock()[number].confirm_log(step);
             }
         });
         // An error means that the power has been cut.

@@ -16,11 +16,12 @@ mod support;
 
 use drive::{GROUPS, Shared, drive, observe};
 use model::Model;
+use parking_lot::Mutex;
 use quorate_fuzz::cases;
 use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
 use quorate_types::GroupId;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use support::{Rng, small_options};
 
 /// Number of times that the storage is started and crashed for each seed.
@@ -37,15 +38,14 @@ async fn crash_repeatedly(seed: u64, options: &StorageOptions) {
             let group = storage.group(GroupId::new(number as u64));
             let (log, rows) = observe(&group, &format!("seed {seed} life {life} group {number}")).await;
             let checked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-                models.lock().unwrap_or_else(std::sync::PoisonError::into_inner)[number]
-                    .check_after_crash(log, rows);
+                models.lock()[number].check_after_crash(log, rows);
             }));
             assert!(checked.is_ok(), "seed {seed} life {life} group {number}");
-            let alive = models.lock().unwrap()[number].live_blocks.clone();
+            let alive = models.lock()[number].live_blocks.clone();
             for (index, (term, len)) in alive {
                 let found = group.entry(index).await.unwrap();
                 let expected = support::body(term, index, len);
-                let dropping = models.lock().unwrap()[number].dropping.contains(&index);
+                let dropping = models.lock()[number].dropping.contains(&index);
                 let exists = found == Some(expected);
                 assert!(
                     exists || (dropping && found.is_none()),
@@ -53,7 +53,7 @@ async fn crash_repeatedly(seed: u64, options: &StorageOptions) {
                     found.map(|found| String::from_utf8_lossy(&found[..12.min(found.len())]).into_owned())
                 );
             }
-            models.lock().unwrap()[number].forget_dropped();
+            models.lock()[number].forget_dropped();
         }
         let driver = tokio::spawn(drive(storage.clone(), Arc::clone(&models), rng.below(u64::MAX)));
         if rng.below(2) == 0 {

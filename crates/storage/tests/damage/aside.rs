@@ -54,8 +54,8 @@ async fn all_storage_files_are_moved() {
     store.set_aside().await.unwrap();
     host.start(&small_options()).await.close().await;
     let markers = [
-        "left",
-        "left.tmp",
+        "departed-groups",
+        "departed-groups.tmp",
         "log.damaged",
         "log.damaged.tmp",
         "log.unsynced",

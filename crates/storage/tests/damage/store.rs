@@ -223,7 +223,6 @@ async fn call_after_close_does_not_cause_a_rebuild() {
     let storage = open(&disk, &store).await.unwrap();
     fill(&storage.group(GROUP)).await;
     storage.close().await;
-    assert!(matches!(storage.store_bytes().await, Err(StorageError::Closed)));
     assert!(matches!(storage.group(GROUP).recovered().await, Err(StorageError::Closed)));
     cut_power(&disk, &store);
     open(&disk, &store).await.unwrap();

@@ -3,11 +3,10 @@
 use super::files::{self, ClientFiles, Contents};
 use super::reload::{Loaded, Reloader};
 use super::{TlsError, protocols, provider};
-use crate::net::{AddressError, ChannelOptions, Connect, endpoint};
+use crate::net::{AddressError, ChannelOptions, Connect, channel};
 use crate::tcp::{self, TcpNet};
 use futures::future::BoxFuture;
 use http::Uri;
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::fmt;
@@ -32,16 +31,12 @@ impl ClientTls {
     /// # Errors
     /// [`TlsError`] if a file is unreadable or invalid.
     pub fn new(files: ClientFiles) -> Result<Self, TlsError> {
-        let reloader =
-            Arc::new(Reloader::new(files.paths(), move |contents| build_config(&files, contents))?);
-        reloader.spawn_watcher();
-        Ok(Self(reloader))
+        Reloader::start(files.paths(), move |contents| build_config(&files, contents)).map(Self)
     }
 }
 
 impl TlsNet {
     /// Creates a network that connects with these certificates.
-    #[must_use]
     pub fn new(tls: ClientTls) -> Self {
         Self(tls)
     }
@@ -54,13 +49,9 @@ impl fmt::Debug for TlsNet {
 }
 
 fn build_config(settings: &ClientFiles, contents: &Contents) -> Result<Loaded<ClientConfig>, TlsError> {
-    let unusable = |path: &std::path::Path, error: rustls::Error| TlsError::Unusable {
-        path: path.to_owned(),
-        why: error.to_string(),
-    };
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| unusable(&settings.ca, error))?
+        .map_err(|error| TlsError::unusable(&settings.ca, error))?
         .with_root_certificates(files::authorities(contents, &settings.ca)?);
     let (mut config, expiry) = match &settings.identity {
         None => (builder.with_no_client_auth(), None),
@@ -69,7 +60,7 @@ fn build_config(settings: &ClientFiles, contents: &Contents) -> Result<Loaded<Cl
             let expiry = files::expiry(&certificates);
             let config = builder
                 .with_client_auth_cert(certificates, files::key(contents, &identity.key)?)
-                .map_err(|error| unusable(&identity.cert, error))?;
+                .map_err(|error| TlsError::unusable(&identity.cert, error))?;
             (config, expiry)
         }
     };
@@ -80,8 +71,7 @@ fn build_config(settings: &ClientFiles, contents: &Contents) -> Result<Loaded<Cl
 impl Connect for TlsNet {
     fn channel(&self, address: &str, options: &ChannelOptions) -> Result<Channel, AddressError> {
         let tls = self.0.clone();
-        let dial = move |uri: Uri| dial(tls.clone(), uri);
-        Ok(endpoint(address, options)?.connect_with_connector_lazy(tower::service_fn(dial)))
+        channel(address, options, move |uri| dial(tls.clone(), uri))
     }
 
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {
@@ -89,19 +79,13 @@ impl Connect for TlsNet {
     }
 }
 
-async fn dial(tls: ClientTls, uri: Uri) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
+async fn dial(tls: ClientTls, uri: Uri) -> io::Result<TlsStream<TcpStream>> {
     let stream = tcp::dial(&uri).await?;
     let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']').to_owned();
     let name = ServerName::try_from(host).map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))?;
     let connector = TlsConnector::from(tls.0.current());
-    let stream = connector.connect(name, stream).await.map_err(|error| {
-        io::Error::new(
-            error.kind(),
-            format!(
-                "TLS handshake with {uri} failed: {error}",
-                uri = uri.authority().map_or("", |a| a.as_str())
-            ),
-        )
-    })?;
-    Ok(TokioIo::new(stream))
+    connector.connect(name, stream).await.map_err(|error| {
+        let authority = uri.authority().map_or("", |authority| authority.as_str());
+        io::Error::new(error.kind(), format!("TLS handshake with {authority} failed: {error}"))
+    })
 }

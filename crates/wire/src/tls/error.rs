@@ -1,14 +1,14 @@
 //! Errors from loading certificates and keys.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 /// A certificate or key cannot be used. The error messages never include key material.
 #[derive(Debug, Error)]
 pub enum TlsError {
     /// The file cannot be read.
-    #[error("cannot read {path}: {source}", path = path.display())]
+    #[error("cannot read {path}: {source}")]
     Unreadable {
         /// Path of the file.
         path: PathBuf,
@@ -16,19 +16,19 @@ pub enum TlsError {
         source: io::Error,
     },
     /// The file contains no certificate.
-    #[error("{path} contains no certificate: expected a PEM file with a BEGIN CERTIFICATE section", path = path.display())]
+    #[error("{path} contains no certificate: expected a PEM file with a BEGIN CERTIFICATE section")]
     NoCertificate {
         /// Path of the file.
         path: PathBuf,
     },
     /// The file contains no private key.
-    #[error("{path} contains no private key: expected a PEM file with a BEGIN PRIVATE KEY section", path = path.display())]
+    #[error("{path} contains no private key: expected a PEM file with a BEGIN PRIVATE KEY section")]
     NoKey {
         /// Path of the file.
         path: PathBuf,
     },
     /// A certificate cannot be parsed.
-    #[error("cannot parse a certificate in {path}: {why}", path = path.display())]
+    #[error("cannot parse a certificate in {path}: {why}")]
     Malformed {
         /// Path of the file.
         path: PathBuf,
@@ -36,11 +36,21 @@ pub enum TlsError {
         why: String,
     },
     /// The certificate does not match the key, or its type is not supported.
-    #[error("the certificate {path} cannot be used: {why}", path = path.display())]
+    #[error("the certificate {path} cannot be used: {why}")]
     Unusable {
         /// Path of the file.
         path: PathBuf,
         /// The error message from rustls.
         why: String,
     },
+}
+
+impl TlsError {
+    pub(super) fn malformed(path: &Path, why: impl ToString) -> Self {
+        Self::Malformed { path: path.to_owned(), why: why.to_string() }
+    }
+
+    pub(super) fn unusable(path: &Path, why: impl ToString) -> Self {
+        Self::Unusable { path: path.to_owned(), why: why.to_string() }
+    }
 }

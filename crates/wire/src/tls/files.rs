@@ -2,7 +2,7 @@
 
 use super::TlsError;
 use rustls::RootCertStore;
-use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -75,12 +75,12 @@ pub(super) fn certificates(
     contents: &Contents,
     path: &Path,
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let parsed: Result<Vec<_>, pem::Error> =
-        CertificateDer::pem_slice_iter(content(contents, path)).collect();
-    match parsed {
-        Ok(certificates) if certificates.is_empty() => Err(TlsError::NoCertificate { path: path.to_owned() }),
-        Ok(certificates) => Ok(certificates),
-        Err(error) => Err(TlsError::Malformed { path: path.to_owned(), why: error.to_string() }),
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(content(contents, path)).collect();
+    let certificates = certificates.map_err(|error| TlsError::malformed(path, error))?;
+    if certificates.is_empty() {
+        Err(TlsError::NoCertificate { path: path.to_owned() })
+    } else {
+        Ok(certificates)
     }
 }
 
@@ -93,9 +93,7 @@ pub(super) fn key(contents: &Contents, path: &Path) -> Result<PrivateKeyDer<'sta
 pub(super) fn authorities(contents: &Contents, path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(contents, path)? {
-        roots
-            .add(certificate)
-            .map_err(|error| TlsError::Malformed { path: path.to_owned(), why: error.to_string() })?;
+        roots.add(certificate).map_err(|error| TlsError::malformed(path, error))?;
     }
     Ok(roots)
 }

@@ -8,12 +8,9 @@ use super::{TlsError, protocols, provider};
 use crate::net::Connection;
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
-use std::fmt;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 
 /// The certificate of a port, and the client certificates that it accepts. Cheap to clone.
 #[derive(Clone)]
@@ -29,14 +26,11 @@ impl ServerTls {
     /// [`TlsError`] if a file is unreadable or invalid.
     pub fn new(files: ServerFiles) -> Result<Self, TlsError> {
         let names = Arc::new(files.names.clone());
-        let reloader =
-            Arc::new(Reloader::new(files.paths(), move |contents| build_config(&files, contents))?);
-        reloader.spawn_watcher();
+        let reloader = Reloader::start(files.paths(), move |contents| build_config(&files, contents))?;
         Ok(Self { reloader, names })
     }
 
     /// When the port's certificate expires, in seconds since 1970.
-    #[must_use]
     pub fn expiry(&self) -> Option<i64> {
         self.reloader.expiry()
     }
@@ -49,40 +43,29 @@ impl ServerTls {
         let remote = connection.info().remote;
         let connection = plaintext::require_tls(connection).await?;
         let stream = TlsAcceptor::from(self.reloader.current()).accept(connection).await?;
-        let names = client_names(&stream);
+        let (_, session) = stream.get_ref();
+        let names = session.peer_certificates().and_then(<[_]>::first).and_then(CertifiedNames::from_der);
         if !self.names.is_empty() && !names.as_ref().is_some_and(|names| names.matches_any(&self.names)) {
-            return Err(self.reject_names(remote, names.as_ref()));
+            let theirs: Vec<&str> = names.iter().flat_map(CertifiedNames::all).collect();
+            let text = "the client certificate has none of the allowed names";
+            tracing::warn!(%remote, ?theirs, ours = ?self.names, "{text}");
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
         }
         Ok(Connection::new(stream, remote).with_certified_names(names))
     }
-
-    fn reject_names(&self, remote: SocketAddr, names: Option<&CertifiedNames>) -> io::Error {
-        let theirs: Vec<&str> = names.iter().flat_map(|names| names.all()).collect();
-        tracing::warn!(%remote, ?theirs, ours = ?self.names, "the client certificate has none of the allowed names");
-        io::Error::new(
-            io::ErrorKind::PermissionDenied,
-            "the client certificate has none of the allowed names",
-        )
-    }
-}
-
-fn client_names(stream: &TlsStream<plaintext::PeekedConnection>) -> Option<CertifiedNames> {
-    let (_, session) = stream.get_ref();
-    session.peer_certificates().and_then(|chain| chain.first()).and_then(CertifiedNames::from_der)
 }
 
 fn build_config(settings: &ServerFiles, contents: &Contents) -> Result<Loaded<ServerConfig>, TlsError> {
-    let unusable = |path: &std::path::Path, why: String| TlsError::Unusable { path: path.to_owned(), why };
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| unusable(&settings.identity.cert, error.to_string()))?;
+        .map_err(|error| TlsError::unusable(&settings.identity.cert, error))?;
     let builder = match &settings.ca {
         None => builder.with_no_client_auth(),
         Some(ca) => {
             let roots = Arc::new(files::authorities(contents, ca)?);
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider());
             let verifier = if settings.required { verifier } else { verifier.allow_unauthenticated() };
-            let verifier = verifier.build().map_err(|error| unusable(ca, error.to_string()))?;
+            let verifier = verifier.build().map_err(|error| TlsError::unusable(ca, error))?;
             builder.with_client_cert_verifier(verifier)
         }
     };
@@ -90,13 +73,7 @@ fn build_config(settings: &ServerFiles, contents: &Contents) -> Result<Loaded<Se
     let expiry = files::expiry(&certificates);
     let mut config = builder
         .with_single_cert(certificates, files::key(contents, &settings.identity.key)?)
-        .map_err(|error| unusable(&settings.identity.cert, error.to_string()))?;
+        .map_err(|error| TlsError::unusable(&settings.identity.cert, error))?;
     config.alpn_protocols = protocols();
     Ok(Loaded { value: Arc::new(config), expiry })
-}
-
-impl fmt::Debug for ServerTls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServerTls").field("expiry", &self.expiry()).finish_non_exhaustive()
-    }
 }

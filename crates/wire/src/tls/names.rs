@@ -33,7 +33,6 @@ impl CertifiedNames {
     }
 
     /// Whether any name matches one of the patterns. A leading `*` label matches exactly one label.
-    #[must_use]
     pub fn matches_any(&self, patterns: &[String]) -> bool {
         self.all().any(|name| patterns.iter().any(|pattern| matches_pattern(name, pattern)))
     }

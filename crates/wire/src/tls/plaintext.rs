@@ -2,10 +2,8 @@
 
 use crate::net::Connection;
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 /// First byte of a TLS handshake (RFC 8446 §5.1, RFC 5246 §6.2.1).
@@ -21,10 +19,11 @@ const LINGER_BYTES_MAX: u64 = 64 << 10;
 const LINGER: Duration = Duration::from_secs(1);
 
 /// Returns the connection if it starts with a TLS handshake. Otherwise sends an error response and closes it.
-pub(super) async fn require_tls(mut connection: Connection) -> io::Result<PeekedConnection> {
+pub(super) async fn require_tls(mut connection: Connection) -> io::Result<Connection> {
     let first = connection.read_u8().await?;
     if first == HANDSHAKE {
-        return Ok(PeekedConnection { first: Some(first), connection });
+        connection.unread(first);
+        return Ok(connection);
     }
     let answer = if first == PREFACE { go_away() } else { bad_request() };
     // Best effort: the client may already have disconnected.
@@ -47,57 +46,7 @@ fn go_away() -> Vec<u8> {
 }
 
 fn bad_request() -> Vec<u8> {
-    format!(
-        "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{TEXT}\n",
-        TEXT.len() + 1
-    )
-    .into_bytes()
-}
-
-/// A connection whose first byte has already been read. Reading from it returns that byte first.
-pub(super) struct PeekedConnection {
-    first: Option<u8>,
-    connection: Connection,
-}
-
-impl AsyncRead for PeekedConnection {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if buf.remaining() > 0
-            && let Some(first) = self.first.take()
-        {
-            buf.put_slice(&[first]);
-            return Poll::Ready(Ok(()));
-        }
-        Pin::new(&mut self.connection).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for PeekedConnection {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.connection).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.connection).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.connection).poll_shutdown(cx)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.connection).poll_write_vectored(cx, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.connection.is_write_vectored()
-    }
+    let length = TEXT.len() + 1;
+    format!("HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{TEXT}\n")
+        .into()
 }

@@ -2,8 +2,9 @@
 
 use super::TlsError;
 use super::files::{Contents, read};
+use parking_lot::{Mutex, RwLock};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// How often the files are checked for changes. They are small, and a certificate is replaced long before it expires.
@@ -28,27 +29,26 @@ pub(super) struct Reloader<T> {
 }
 
 impl<T: Send + Sync + 'static> Reloader<T> {
-    /// Reads the files and builds the first configuration.
-    pub(super) fn new(
+    /// Reads the files and builds the first configuration. Spawns a task that checks the files periodically, until the
+    /// last reference to the reloader is dropped.
+    pub(super) fn start(
         paths: Vec<PathBuf>,
         build: impl Fn(&Contents) -> Result<Loaded<T>, TlsError> + Send + Sync + 'static,
-    ) -> Result<Self, TlsError> {
+    ) -> Result<Arc<Self>, TlsError> {
         let contents = read(&paths)?;
-        let loaded = build(&contents)?;
-        Ok(Self {
-            paths,
-            build: Box::new(build),
-            loaded: RwLock::new(loaded),
-            last_contents: Mutex::new(contents),
-        })
+        let loaded = RwLock::new(build(&contents)?);
+        let last_contents = Mutex::new(contents);
+        let reloader = Arc::new(Self { paths, build: Box::new(build), loaded, last_contents });
+        tokio::spawn(watch_files(Arc::downgrade(&reloader)));
+        Ok(reloader)
     }
 
     pub(super) fn current(&self) -> Arc<T> {
-        Arc::clone(&self.loaded.read().unwrap_or_else(PoisonError::into_inner).value)
+        Arc::clone(&self.loaded.read().value)
     }
 
     pub(super) fn expiry(&self) -> Option<i64> {
-        self.loaded.read().unwrap_or_else(PoisonError::into_inner).expiry
+        self.loaded.read().expiry
     }
 
     /// Reads the files, and rebuilds the configuration if they have changed.
@@ -58,7 +58,7 @@ impl<T: Send + Sync + 'static> Reloader<T> {
             // The file is often just being replaced. If not, the old certificate stays in use until it expires.
             Err(error) => return tracing::warn!(%error, "cannot check the certificate files for changes"),
         };
-        let mut last_contents = self.last_contents.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_contents = self.last_contents.lock();
         if *last_contents == contents {
             return;
         }
@@ -67,17 +67,12 @@ impl<T: Send + Sync + 'static> Reloader<T> {
         match loaded {
             Ok(loaded) => {
                 tracing::info!(paths = ?self.paths, expiry = loaded.expiry, "reloaded the certificates");
-                *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = loaded;
+                *self.loaded.write() = loaded;
             }
             Err(error) => {
                 tracing::warn!(%error, "the new certificates cannot be used; keeping the previous ones");
             }
         }
-    }
-
-    /// Spawns a task that checks the files periodically, until the last reference to `self` is dropped.
-    pub(super) fn spawn_watcher(self: &Arc<Self>) {
-        tokio::spawn(watch_files(Arc::downgrade(self)));
     }
 }
 

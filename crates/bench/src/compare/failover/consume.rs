@@ -3,10 +3,11 @@
 
 use super::{QUIET_PERIOD, STEP_TIMEOUT};
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use quorate_bench::{Consumer, Target};
 use quorate_client::{Client, ConsumerOptions};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -84,11 +85,11 @@ pub(super) async fn consume_quorate(
         };
         last_delivery = Instant::now();
         let number = tracker.record(&delivery.message.payload, delivery.attempt > 1)?;
-        after_ack += u64::from(committed.lock().unwrap_or_else(PoisonError::into_inner).contains(&number));
+        after_ack += u64::from(committed.lock().contains(&number));
         let (ack, committed) = (delivery.ack(), Arc::clone(&committed));
         tokio::spawn(async move {
             if ack.await.is_ok() {
-                committed.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
+                committed.lock().insert(number);
             }
         });
     }

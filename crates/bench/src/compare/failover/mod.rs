@@ -6,7 +6,7 @@
 mod consume;
 mod publish;
 
-use crate::brokers::{Binaries, Broker, Cluster};
+use crate::brokers::{Broker, Cluster, Paths};
 use crate::measure::command_line;
 use crate::results::Spread;
 use anyhow::{Context, Result};
@@ -15,11 +15,9 @@ use publish::{NewestConfirm, RetryingPublisher};
 use quorate_bench::{JetStream, Layout, Quorate, RabbitMq, RabbitMqKind, Target};
 use quorate_client::{Client, ClientOptions};
 use serde::{Deserialize, Serialize};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 const TOPIC: &str = "failover";
@@ -32,11 +30,17 @@ const QUIET_PERIOD: Duration = Duration::from_secs(2);
 const PAUSE_DURATION: Duration = Duration::from_secs(5);
 
 /// The parameters of the failover benchmark.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct Plan {
-    pub(crate) kills: u32,
-    pub(crate) pauses: u32,
-    pub(crate) per_second: u32,
+    /// Number of times that the leader is killed.
+    #[arg(long, default_value_t = 20)]
+    kills: u32,
+    /// Number of times that the leader is paused for five seconds.
+    #[arg(long, default_value_t = 5)]
+    pauses: u32,
+    /// Messages published per second.
+    #[arg(long, default_value_t = 1_000)]
+    rate: u32,
 }
 
 /// The result of the failover benchmark for one broker.
@@ -65,8 +69,7 @@ impl FailoverResult {
     pub(crate) fn summary_line(&self) -> String {
         let mut line = self.broker.title().to_owned();
         for (fault, durations) in [("killed", &self.killed_ms), ("paused", &self.paused_ms)] {
-            if let Some(spread) = Spread::of(durations.clone()) {
-                let Spread { median, min, max } = spread;
+            if let Some(Spread { median, min, max }) = Spread::of(durations.clone()) {
                 let times = durations.len();
                 line += &format!(
                     ", leader {fault} {times} times: confirms resume after {median:.0} ms ({min:.0}–{max:.0})"
@@ -89,38 +92,27 @@ impl FailoverResult {
 
 /// Starts a cluster, runs the benchmark and stops the cluster. Returns `None` if the broker is not installed or does
 /// not support the benchmark.
-pub(crate) async fn measure(
-    broker: Broker,
-    plan: Plan,
-    binaries: &Binaries,
-    data_root: &Path,
-) -> Result<Option<FailoverResult>> {
+pub(crate) async fn measure(broker: Broker, plan: Plan, paths: &Paths) -> Result<Option<FailoverResult>> {
     if broker.is_floor() || broker == Broker::RabbitmqStream {
         let why = "the broker has no elections or does not store consumer positions";
         eprintln!("SKIPPED: {}, failover: {why}", broker.title());
         return Ok(None);
     }
-    let dir = tempfile::Builder::new().prefix("quorate-failover-").tempdir_in(data_root)?;
-    let Some(mut cluster) = Cluster::start(broker, binaries, dir.path()).await? else { return Ok(None) };
+    let Some(mut cluster) = Cluster::start(broker, paths, "failover").await? else { return Ok(None) };
     let addresses = cluster.addresses.clone();
-    let (published_total, expected) = watch::channel(None);
     let outcome = match broker {
         Broker::Quorate | Broker::QuorateBaseline => {
             let client = Client::connect(&addresses, ClientOptions::default()).await?;
             let target = Arc::new(Quorate::new(vec![client.clone()]));
             target.prepare(&layout()).await?;
-            let consumer_task = tokio::spawn(consume::consume_quorate(client, subscription_name(), expected));
+            let consume = |expected| consume::consume_quorate(client, subscription_name(), expected);
             // Quorate's client finds the new leader and retries on its own, so it gets the long timeout.
-            run_failover(&mut cluster, plan, target, STEP_TIMEOUT, (consumer_task, published_total)).await
+            run_failover(&mut cluster, plan, target, STEP_TIMEOUT, consume).await
         }
         Broker::JetstreamAlways | Broker::Jetstream => {
-            let target = JetStream::new(addresses).with_message_ids();
-            run_peer_failover(&mut cluster, plan, target, (published_total, expected)).await
+            run_peer_failover(&mut cluster, plan, JetStream::new(addresses).with_message_ids()).await
         }
-        _ => {
-            let target = RabbitMq::new(addresses, RabbitMqKind::Quorum);
-            run_peer_failover(&mut cluster, plan, target, (published_total, expected)).await
-        }
+        _ => run_peer_failover(&mut cluster, plan, RabbitMq::new(addresses, RabbitMqKind::Quorum)).await,
     };
     cluster.stop().await?;
     outcome.with_context(|| format!("failover of {}", broker.title())).map(Some)
@@ -135,53 +127,40 @@ fn subscription_name() -> String {
     layout().all_subscriptions().next().unwrap_or_default()
 }
 
-/// The channel that passes the number of published messages to the consumer when publishing has finished.
-type PublishedTotalChannel = (watch::Sender<Option<u64>>, watch::Receiver<Option<u64>>);
-
 /// Runs the benchmark against a third-party broker.
 async fn run_peer_failover<T: Target + 'static>(
     cluster: &mut Cluster,
     plan: Plan,
     target: T,
-    (published_total, expected): PublishedTotalChannel,
 ) -> Result<FailoverResult> {
     let target = Arc::new(target);
     target.prepare(&layout()).await?;
-    let consumer_task =
-        tokio::spawn(consume::consume_peer(Arc::clone(&target), subscription_name(), expected));
-    run_failover(cluster, plan, target, publish::PEER_CONFIRM_TIMEOUT, (consumer_task, published_total)).await
+    let consume = |expected| consume::consume_peer(Arc::clone(&target), subscription_name(), expected);
+    run_failover(cluster, plan, Arc::clone(&target), publish::PEER_CONFIRM_TIMEOUT, consume).await
 }
 
-async fn run_failover<T: Target + 'static>(
+/// `consume` creates the consumer, with a channel that receives the number of messages when publishing has finished.
+async fn run_failover<T: Target + 'static, C: Future<Output = Result<DeliveryTracker>> + Send + 'static>(
     cluster: &mut Cluster,
     plan: Plan,
     target: Arc<T>,
     confirm_timeout: Duration,
-    (consumer_task, published_total): (JoinHandle<Result<DeliveryTracker>>, watch::Sender<Option<u64>>),
+    consume: impl FnOnce(watch::Receiver<Option<u64>>) -> C,
 ) -> Result<FailoverResult> {
+    let (published_total, expected) = watch::channel(None);
+    let consumer_task = tokio::spawn(consume(expected));
     let (newest_confirm, newest) =
         watch::channel(NewestConfirm { due: Instant::now(), confirmed_at: Instant::now() });
     let (stop, stopped) = watch::channel(false);
     let (publish_node, target_node) = watch::channel(0);
-    let publisher = RetryingPublisher {
-        target,
-        per_second: plan.per_second,
-        confirm_timeout,
-        newest_confirm,
-        stopped,
-        target_node,
-    };
-    let publisher_task = tokio::spawn(publisher.run());
+    let publisher = RetryingPublisher { target, confirm_timeout, newest_confirm };
+    let publisher_task = tokio::spawn(publisher.run(plan.rate, stopped, target_node));
     let mut downtimes_ms = [Vec::new(), Vec::new()];
     for fault in 0..plan.kills + plan.pauses {
         let is_pause = fault >= plan.kills;
         let downtime = inject_fault(cluster, &publish_node, newest.clone(), is_pause).await?;
-        eprintln!(
-            "{}, {} {}: confirms resume after {downtime:.0} ms",
-            cluster.broker.title(),
-            if is_pause { "pause" } else { "kill" },
-            fault + 1
-        );
+        let (title, kind) = (cluster.broker.title(), if is_pause { "pause" } else { "kill" });
+        eprintln!("{title}, {kind} {}: confirms resume after {downtime:.0} ms", fault + 1);
         downtimes_ms[usize::from(is_pause)].push(downtime);
     }
     cluster.wait_recovered(TOPIC, &subscription_name()).await?;
@@ -193,7 +172,7 @@ async fn run_failover<T: Target + 'static>(
     Ok(FailoverResult {
         command: command_line(),
         broker: cluster.broker,
-        per_second: plan.per_second,
+        per_second: plan.rate,
         killed_ms,
         paused_ms,
         confirmed,

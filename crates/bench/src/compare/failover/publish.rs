@@ -2,7 +2,7 @@
 //! node until it is confirmed.
 
 use super::STEP_TIMEOUT;
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use quorate_bench::{Producer, Target, ticks};
 use std::sync::Arc;
@@ -39,13 +39,9 @@ pub(super) struct NewestConfirm {
 /// Publishes numbered messages until it is stopped.
 pub(super) struct RetryingPublisher<T: Target> {
     pub(super) target: Arc<T>,
-    pub(super) per_second: u32,
     /// The timeout for connecting, sending and each confirm.
     pub(super) confirm_timeout: Duration,
     pub(super) newest_confirm: watch::Sender<NewestConfirm>,
-    pub(super) stopped: watch::Receiver<bool>,
-    /// The index of the node to publish to.
-    pub(super) target_node: watch::Receiver<usize>,
 }
 
 /// A message that is in flight.
@@ -57,13 +53,6 @@ struct InFlightMessage {
     connection: u64,
 }
 
-/// The result of one attempt to publish a message.
-enum AttemptResult {
-    Confirmed(Instant),
-    /// The message was refused or its confirm timed out.
-    Failed,
-}
-
 struct Connection<T: Target> {
     producer: T::Producer,
     node: usize,
@@ -73,9 +62,14 @@ struct Connection<T: Target> {
 
 impl<T: Target + 'static> RetryingPublisher<T> {
     /// Publishes until stopped and until every message is confirmed. Returns the number of messages.
-    pub(super) async fn run(mut self) -> Result<u64> {
-        let stopped = self.stopped.clone();
-        let period = Duration::from_secs(1) / self.per_second.max(1);
+    /// `target_node` is the index of the node to publish to.
+    pub(super) async fn run(
+        self,
+        per_second: u32,
+        stopped: watch::Receiver<bool>,
+        mut target_node: watch::Receiver<usize>,
+    ) -> Result<u64> {
+        let period = Duration::from_secs(1) / per_second.max(1);
         let mut connection = self.connect(0, 0).await?;
         let mut schedule = ticks(period, Duration::ZERO, Instant::now(), move |_, _| !*stopped.borrow());
         let mut in_flight = JoinSet::new();
@@ -84,8 +78,8 @@ impl<T: Target + 'static> RetryingPublisher<T> {
             tokio::select! {
                 biased;
                 Some(result) = in_flight.join_next() => match result? {
-                    (sent, AttemptResult::Confirmed(at)) => self.record_confirm(sent, at),
-                    (sent, AttemptResult::Failed) => {
+                    (sent, Some(confirmed_at)) => self.record_confirm(sent, confirmed_at),
+                    (sent, None) => {
                         // Reconnect only for the first failure on a connection.
                         if sent.connection == connection.number {
                             let next = connection.node + 1;
@@ -94,8 +88,8 @@ impl<T: Target + 'static> RetryingPublisher<T> {
                         self.send(&mut connection, &mut in_flight, sent).await?;
                     }
                 },
-                Ok(()) = self.target_node.changed() => {
-                    let node = *self.target_node.borrow_and_update();
+                Ok(()) = target_node.changed() => {
+                    let node = *target_node.borrow_and_update();
                     if node != connection.node {
                         self.reconnect(&mut connection, node).await?;
                     }
@@ -142,11 +136,12 @@ impl<T: Target + 'static> RetryingPublisher<T> {
         Ok(())
     }
 
-    /// Sends a message, and reconnects to the next node if sending fails.
+    /// Sends a message, and reconnects to the next node if sending fails. The task that is added to `in_flight` returns the
+    /// time of the confirm, or `None` if the message was refused or its confirm timed out.
     async fn send(
         &self,
         connection: &mut Connection<T>,
-        in_flight: &mut JoinSet<(InFlightMessage, AttemptResult)>,
+        in_flight: &mut JoinSet<(InFlightMessage, Option<Instant>)>,
         message: InFlightMessage,
     ) -> Result<()> {
         let payload = Bytes::copy_from_slice(&message.number.to_le_bytes());
@@ -157,32 +152,23 @@ impl<T: Target + 'static> RetryingPublisher<T> {
             if let Ok(Ok(confirm)) = timeout(confirm_timeout, sending).await {
                 let message = InFlightMessage { connection: connection.number, ..message };
                 in_flight.spawn(async move {
-                    let result = match timeout(confirm_timeout, confirm).await {
-                        Ok(Ok(())) => AttemptResult::Confirmed(Instant::now()),
-                        Ok(Err(_)) => {
-                            sleep(RETRY_DELAY).await;
-                            AttemptResult::Failed
-                        }
-                        Err(_) => AttemptResult::Failed,
-                    };
-                    (message, result)
+                    let is_confirmed =
+                        timeout(confirm_timeout, confirm).await.map(|confirmed| confirmed.is_ok());
+                    if is_confirmed == Ok(false) {
+                        sleep(RETRY_DELAY).await;
+                    }
+                    (message, (is_confirmed == Ok(true)).then(Instant::now))
                 });
                 return Ok(());
             }
-            (started_at.elapsed() < STEP_TIMEOUT)
-                .then_some(())
-                .context("timed out: no node accepted the message")?;
+            ensure!(started_at.elapsed() < STEP_TIMEOUT, "timed out: no node accepted the message");
             self.reconnect(connection, connection.node + 1).await?;
         }
     }
 
     fn record_confirm(&self, message: InFlightMessage, confirmed_at: Instant) {
-        self.newest_confirm.send_if_modified(|newest| {
-            let is_newer = message.due > newest.due;
-            if is_newer {
-                *newest = NewestConfirm { due: message.due, confirmed_at };
-            }
-            is_newer
-        });
+        if message.due > self.newest_confirm.borrow().due {
+            self.newest_confirm.send_replace(NewestConfirm { due: message.due, confirmed_at });
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Starts a cluster of three NATS servers with JetStream, and finds the leader of a stream.
 
-use super::{NODES, PeerCluster, PeerError, find_binary, make_directory, supervised_process, write_file};
+use super::{NODES, PeerCluster, find_binary, make_directory, supervised_process, write_file};
 use anyhow::{Context, Result};
 use async_nats::jetstream;
 use quorate_bench::{JetStream, Layout, Target};
@@ -30,15 +30,11 @@ pub(crate) enum NatsSync {
 /// should be empty.
 ///
 /// # Errors
-/// [`PeerError::NotInstalled`] if nats-server is not found, or another variant if the cluster fails to start.
-pub(crate) async fn start_nats(
-    root: Option<&Path>,
-    directory: &Path,
-    sync: NatsSync,
-) -> Result<PeerCluster, PeerError> {
+/// [`super::NotInstalled`] if nats-server is not found, or another error if the cluster fails to start.
+pub(crate) async fn start_nats(root: Option<&Path>, directory: &Path, sync: NatsSync) -> Result<PeerCluster> {
     let program = find_binary("nats-server", root)?;
     let ports = Ports::find_free(NODES)?;
-    let mut peers = PeerCluster { processes: Vec::new(), addresses: Vec::new(), rabbitmq: None };
+    let mut peers = PeerCluster::default();
     for (node, &node_ports) in (1..).zip(&ports) {
         let data = directory.join(format!("nats-{node}"));
         make_directory(&data)?;
@@ -48,20 +44,15 @@ pub(crate) async fn start_nats(
         // nats-server is linked statically, so it runs without a chroot.
         let command_line =
             [program.as_path(), Path::new("--config"), &file].map(|part| part.display().to_string());
-        peers.processes.push(supervised_process(
-            format!("nats-server {node}"),
-            command_line.into(),
-            Vec::new(),
-            log,
-        ));
+        let name = format!("nats-server {node}");
+        peers.processes.push(supervised_process(name, command_line.into(), Vec::new(), log));
         peers.addresses.push(format!("127.0.0.1:{}", node_ports.client));
     }
     let started_at = Instant::now();
-    peers.start_all()?;
-    peers.wait_listening(&peers.addresses.clone(), started_at).await?;
+    peers.start(started_at).await?;
     let target = JetStream::new(peers.addresses.clone());
     while let Err(state) = check_ready(&target).await {
-        peers.sleep_until_next_check(0, started_at, || state).await?;
+        peers.sleep_until_next_check(0, started_at, state).await?;
     }
     Ok(peers)
 }

@@ -1,9 +1,8 @@
 //! Starts a cluster of three RabbitMQ nodes without plugins, plus epmd, the daemon through which Erlang nodes find each
 //! other. If RabbitMQ is installed in a separate root directory, all processes run in a chroot.
 
-use super::{
-    NODES, PeerCluster, PeerError, READY_TIMEOUT, find_binary, make_directory, supervised_process, write_file,
-};
+use super::{NODES, PeerCluster, READY_TIMEOUT, find_binary, make_directory, supervised_process, write_file};
+use anyhow::{Context, Result};
 use quorate_processes::{Ports, Process, ProcessError};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -47,13 +46,11 @@ pub(crate) struct Installation {
 /// are written to `directory`, which should be empty. With a root, that directory is mounted into the chroot.
 ///
 /// # Errors
-/// [`PeerError::NotInstalled`] if RabbitMQ is not found, or another variant if the cluster fails to start.
-pub(crate) async fn start_rabbitmq(root: Option<&Path>, directory: &Path) -> Result<PeerCluster, PeerError> {
-    let [server, rabbitmqctl_path, epmd] = [
-        find_binary("rabbitmq-server", root)?,
-        find_binary("rabbitmqctl", root)?,
-        find_binary("epmd", root)?,
-    ];
+/// [`super::NotInstalled`] if RabbitMQ is not found, or another error if the cluster fails to start.
+pub(crate) async fn start_rabbitmq(root: Option<&Path>, directory: &Path) -> Result<PeerCluster> {
+    let server = find_binary("rabbitmq-server", root)?;
+    let rabbitmqctl_path = find_binary(RABBITMQCTL, root)?;
+    let epmd = find_binary("epmd", root)?;
     let installation = Installation {
         root: root.map(Path::to_owned),
         directory: directory.to_owned(),
@@ -61,20 +58,16 @@ pub(crate) async fn start_rabbitmq(root: Option<&Path>, directory: &Path) -> Res
         rabbitmqctl_path,
     };
     let started_at = Instant::now();
-    let daemon = installation.epmd_process(&epmd)?;
-    let mut epmd_only = PeerCluster { processes: vec![daemon], addresses: Vec::new(), rabbitmq: None };
-    epmd_only.start_all()?;
-    epmd_only.wait_listening(&[format!("127.0.0.1:{}", installation.epmd_port())], started_at).await?;
-    let addresses: Vec<String> =
-        installation.ports.iter().map(|p| format!("127.0.0.1:{}", p.client)).collect();
-    let mut processes = (1..=installation.ports.len())
-        .zip(&installation.ports)
-        .map(|(node, &node_ports)| installation.node_process(&server, node, node_ports))
-        .collect::<Result<Vec<_>, _>>()?;
-    processes.append(&mut epmd_only.processes);
-    let mut peers = PeerCluster { processes, addresses, rabbitmq: None };
-    peers.start_all()?;
-    peers.wait_listening(&peers.addresses.clone(), started_at).await?;
+    let (mut epmd_only, mut peers) = (PeerCluster::default(), PeerCluster::default());
+    epmd_only.processes.push(installation.epmd_process(&epmd)?);
+    epmd_only.addresses.push(format!("127.0.0.1:{}", installation.epmd_port()));
+    epmd_only.start(started_at).await?;
+    for (node, &node_ports) in (1..).zip(&installation.ports) {
+        peers.processes.push(installation.node_process(&server, node, node_ports)?);
+        peers.addresses.push(format!("127.0.0.1:{}", node_ports.client));
+    }
+    peers.processes.append(&mut epmd_only.processes);
+    peers.start(started_at).await?;
     installation.wait_formed().await?;
     peers.check_running()?;
     peers.rabbitmq = Some(installation);
@@ -85,8 +78,8 @@ impl Installation {
     /// Waits until all nodes have joined the cluster.
     ///
     /// # Errors
-    /// [`PeerError::Process`] if `rabbitmqctl` fails or times out.
-    pub(crate) async fn wait_formed(&self) -> Result<(), PeerError> {
+    /// If `rabbitmqctl` fails or times out.
+    pub(crate) async fn wait_formed(&self) -> Result<()> {
         let (nodes, timeout_seconds) = (self.ports.len().to_string(), READY_TIMEOUT.as_secs().to_string());
         self.run_rabbitmqctl(&["--timeout", &timeout_seconds, "await_online_nodes", &nodes]).await.map(drop)
     }
@@ -94,8 +87,8 @@ impl Installation {
     /// Returns the index, starting at 0, of the node that leads a quorum queue.
     ///
     /// # Errors
-    /// [`PeerError::Process`] if `rabbitmqctl` fails or reports no leader.
-    pub(crate) async fn leader(&self, queue: &str) -> Result<usize, PeerError> {
+    /// If `rabbitmqctl` fails or reports no leader.
+    pub(crate) async fn leader(&self, queue: &str) -> Result<usize> {
         // `list_queues` is unsuitable because it hangs on a node that has just restarted. The name of a queue's Raft
         // group consists of the virtual host (`/`, encoded as `%2F`) and the queue name.
         let expression = format!("ra_leaderboard:lookup_leader('%2F_{queue}').");
@@ -105,30 +98,26 @@ impl Installation {
     }
 
     /// Runs `rabbitmqctl` and returns its output.
-    async fn run_rabbitmqctl(&self, arguments: &[&str]) -> Result<String, PeerError> {
+    async fn run_rabbitmqctl(&self, arguments: &[&str]) -> Result<String> {
         let log = self.log(RABBITMQCTL);
         // Discard the output of the previous call.
         let _ = std::fs::remove_file(&log);
         let mut tool = self.rabbitmqctl_process(arguments);
         tool.start()?;
-        let succeeded = tool.wait(READY_TIMEOUT).await.is_some_and(quorate_processes::Exit::is_clean);
+        let succeeded = tool.wait(READY_TIMEOUT).await.is_some_and(|exit| exit.success());
         let output = std::fs::read_to_string(&log).unwrap_or_default();
         if succeeded { Ok(output) } else { Err(self.not_ready_error(output)) }
     }
 
-    fn not_ready_error(&self, state: String) -> PeerError {
+    fn not_ready_error(&self, state: String) -> anyhow::Error {
         let (name, log) = (RABBITMQCTL.to_owned(), self.log(RABBITMQCTL));
-        PeerError::Process(ProcessError::NotReady { name, waited: READY_TIMEOUT, state, log })
+        ProcessError::NotReady { name, waited: READY_TIMEOUT, state, log }.into()
     }
 
     /// Returns the path of a file in the cluster's directory as the RabbitMQ processes see it.
     fn visible_path(&self, name: &str) -> String {
-        self.root
-            .as_deref()
-            .map_or(self.directory.as_path(), |_| Path::new(MOUNT_POINT))
-            .join(name)
-            .display()
-            .to_string()
+        let directory = if self.root.is_some() { Path::new(MOUNT_POINT) } else { &self.directory };
+        directory.join(name).display().to_string()
     }
 
     fn log(&self, name: &str) -> PathBuf {
@@ -137,12 +126,9 @@ impl Installation {
 
     /// Builds the command line that runs a binary, inside the chroot if there is one.
     fn command_line(&self, program: &Path, arguments: &[&str]) -> Vec<String> {
-        let visible_program = match &self.root {
-            Some(root) => Path::new("/").join(program.strip_prefix(root).unwrap_or(program)),
-            None => program.to_owned(),
-        };
-        let mut line = Vec::new();
+        let (mut line, mut visible_program) = (Vec::new(), program.to_owned());
         if let Some(root) = &self.root {
+            visible_program = Path::new("/").join(program.strip_prefix(root).unwrap_or(program));
             let (root, directory) = (root.display().to_string(), self.directory.display().to_string());
             let chroot_prefix =
                 ["unshare", "--mount", "sh", "-e", "-c", CHROOT_SCRIPT, "sh", &root, &directory, MOUNT_POINT];
@@ -173,20 +159,20 @@ impl Installation {
         environment
     }
 
-    fn epmd_process(&self, program: &Path) -> Result<Process, PeerError> {
+    fn epmd_process(&self, program: &Path) -> Result<Process> {
         make_directory(&self.directory)?;
         let cookie = self.directory.join(".erlang.cookie");
         write_file(&cookie, COOKIE)?;
         // Erlang rejects a cookie file that other users can read.
         std::fs::set_permissions(&cookie, PermissionsExt::from_mode(0o400))
-            .map_err(|source| PeerError::Write { path: cookie, source })?;
+            .with_context(|| format!("cannot write {}", cookie.display()))?;
         let port = self.epmd_port().to_string();
         let line = self.command_line(program, &["-port", &port, "-address", "127.0.0.1"]);
         Ok(supervised_process("epmd".to_owned(), line, self.environment(), self.log("epmd")))
     }
 
     /// Writes the configuration files of a node and creates its process, without starting it.
-    fn node_process(&self, program: &Path, node: usize, node_ports: Ports) -> Result<Process, PeerError> {
+    fn node_process(&self, program: &Path, node: usize, node_ports: Ports) -> Result<Process> {
         let name = format!("rabbitmq-{node}");
         let directory = self.directory.join(&name);
         make_directory(&directory)?;
@@ -241,12 +227,8 @@ impl Installation {
         for bound in ["RABBITMQ_CTL_DIST_PORT_MIN", "RABBITMQ_CTL_DIST_PORT_MAX"] {
             environment.push((bound.to_owned(), port.clone()));
         }
-        supervised_process(
-            RABBITMQCTL.to_owned(),
-            self.command_line(&self.rabbitmqctl_path, &arguments),
-            environment,
-            self.log(RABBITMQCTL),
-        )
+        let line = self.command_line(&self.rabbitmqctl_path, &arguments);
+        supervised_process(RABBITMQCTL.to_owned(), line, environment, self.log(RABBITMQCTL))
     }
 }
 

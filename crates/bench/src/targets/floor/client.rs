@@ -5,9 +5,11 @@
 
 use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target};
 use bytes::{BufMut, Bytes, BytesMut};
+use futures::future::{MapErr, TryFutureExt};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -36,7 +38,6 @@ pub enum FloorError {
 
 impl Floor {
     /// Creates a target for the leader at `address`.
-    #[must_use]
     pub fn new(address: String) -> Self {
         Self { address }
     }
@@ -61,12 +62,7 @@ impl Target for Floor {
         Ok(FloorProducer { shared, window: Arc::new(Semaphore::new(window as usize)) })
     }
 
-    async fn consumer(
-        &self,
-        _subscription: &str,
-        _index: u32,
-        _credit: u32,
-    ) -> Result<NoConsumer, FloorError> {
+    async fn consumer(&self, _: &str, _: u32, _: u32) -> Result<NoConsumer, FloorError> {
         Err(FloorError::NoConsumers)
     }
 
@@ -91,13 +87,9 @@ struct Queue {
 }
 
 impl Shared {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Marks the connection as closed and fails all pending confirms.
     fn close(&self) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         queue.closed = true;
         queue.unconfirmed.clear();
     }
@@ -112,7 +104,7 @@ pub struct FloorProducer {
 
 impl Drop for FloorProducer {
     fn drop(&mut self) {
-        self.shared.queue().closed = true;
+        self.shared.queue.lock().closed = true;
         self.shared.wake_writer.notify_one();
     }
 }
@@ -125,7 +117,7 @@ impl Producer for FloorProducer {
         let permit =
             Arc::clone(&self.window).acquire_owned().await.map_err(|_| FloorError::ConnectionClosed)?;
         let (sender, receiver) = oneshot::channel();
-        let mut queue = self.shared.queue();
+        let mut queue = self.shared.queue.lock();
         if queue.closed {
             return Err(FloorError::ConnectionClosed);
         }
@@ -134,30 +126,18 @@ impl Producer for FloorProducer {
         queue.unconfirmed.push_back((sender, permit));
         drop(queue);
         self.shared.wake_writer.notify_one();
-        Ok(Confirm(receiver))
+        Ok(receiver.map_err(|_| FloorError::ConnectionClosed))
     }
 }
 
 /// Resolves when two of the three processes have synced the message.
-#[derive(Debug)]
-pub struct Confirm(oneshot::Receiver<()>);
-
-impl Future for Confirm {
-    type Output = Result<(), FloorError>;
-
-    fn poll(
-        mut self: std::pin::Pin<&mut Self>,
-        context: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Self::Output> {
-        std::pin::Pin::new(&mut self.0).poll(context).map_err(|_| FloorError::ConnectionClosed)
-    }
-}
+type Confirm = MapErr<oneshot::Receiver<()>, fn(oneshot::error::RecvError) -> FloorError>;
 
 async fn write_frames(mut output: OwnedWriteHalf, shared: Arc<Shared>) {
     loop {
         let wake_writer = shared.wake_writer.notified();
         let (bytes, closed) = {
-            let mut queue = shared.queue();
+            let mut queue = shared.queue.lock();
             (queue.bytes.split(), queue.closed && queue.unconfirmed.is_empty())
         };
         if bytes.is_empty() {
@@ -177,7 +157,7 @@ async fn read_confirms(mut input: OwnedReadHalf, shared: Arc<Shared>) {
         let newly_confirmed = usize::try_from(count.saturating_sub(confirmed_total)).unwrap_or(usize::MAX);
         confirmed_total = count;
         let confirmed: Vec<_> = {
-            let mut queue = shared.queue();
+            let mut queue = shared.queue.lock();
             let newly_confirmed = newly_confirmed.min(queue.unconfirmed.len());
             queue.unconfirmed.drain(..newly_confirmed).collect()
         };

@@ -3,13 +3,14 @@
 //! A *frame* is one length-prefixed message from a client. The leader combines all waiting frames into a *chunk*, which
 //! is the unit of replication and syncing. Chunks are numbered from 1.
 
+use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 
 /// The size of the log file, which is overwritten cyclically so that the disk does not fill up. The file is filled with
@@ -23,15 +24,19 @@ const WRITE_BYTES_MAX: usize = 8 << 20;
 const LEN_BYTES: usize = 4;
 
 /// The configuration of one floor process.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct FloorConfig {
     /// The address to listen on.
+    #[arg(long)]
     pub listen: SocketAddr,
     /// The addresses of the two followers if this process is the leader. Empty for a follower.
+    #[arg(long, value_delimiter = ',')]
     pub followers: Vec<SocketAddr>,
     /// The path of the log file.
+    #[arg(long)]
     pub file: PathBuf,
     /// Whether the file grows instead of being overwritten. A growing file is not filled with zeros first.
+    #[arg(long)]
     pub keep: bool,
 }
 
@@ -57,8 +62,7 @@ struct Log {
 
 impl Log {
     fn create(config: &FloorConfig) -> io::Result<Self> {
-        let mut options = OpenOptions::new();
-        let file = options.create(true).truncate(true).write(true).read(true).open(&config.file)?;
+        let file = File::create(&config.file)?;
         if config.keep {
             return Ok(Self { file, end: 0, wrap_offset: u64::MAX });
         }
@@ -110,12 +114,10 @@ struct Inbox {
 struct ReplicationState {
     /// The number of chunks that the leader has synced.
     leader_synced: u64,
-    /// The number of chunks that each follower has synced.
-    followers_synced: Vec<u64>,
+    /// The number of chunks that the fastest follower has synced.
+    follower_synced: u64,
     /// For each unconfirmed chunk, the number of its messages by connection number.
     chunks: BTreeMap<u64, BTreeMap<usize, u64>>,
-    /// The number of chunks whose messages have been confirmed.
-    confirmed_chunks: u64,
     /// Each client's connection and its total of confirmed messages, by connection number.
     clients: BTreeMap<usize, (TcpStream, u64)>,
 }
@@ -127,29 +129,22 @@ struct Shared {
     progress: Mutex<ReplicationState>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn run_leader(listener: &TcpListener, followers: &[SocketAddr], log: Log) -> io::Result<()> {
     let shared = Arc::new(Shared::default());
     let mut links = Vec::new();
-    for (index, address) in followers.iter().enumerate() {
+    for address in followers {
         let link = TcpStream::connect(address)?;
         link.set_nodelay(true)?;
-        lock(&shared.progress).followers_synced.push(0);
         let (link_reader, shared) = (link.try_clone()?, Arc::clone(&shared));
-        thread::spawn(move || read_follower_acks(link_reader, index, &shared));
+        thread::spawn(move || read_follower_acks(link_reader, &shared));
         links.push(link);
     }
-    {
-        let shared = Arc::clone(&shared);
-        thread::spawn(move || run_group_commit(log, links, &shared));
-    }
+    let committer = Arc::clone(&shared);
+    thread::spawn(move || run_group_commit(log, links, &committer));
     for (number, client) in listener.incoming().enumerate() {
         let client = client?;
         client.set_nodelay(true)?;
-        lock(&shared.progress).clients.insert(number, (client.try_clone()?, 0));
+        shared.progress.lock().clients.insert(number, (client.try_clone()?, 0));
         let shared = Arc::clone(&shared);
         thread::spawn(move || read_client_frames(client, number, &shared));
     }
@@ -162,7 +157,7 @@ fn read_client_frames(mut client: TcpStream, number: usize, shared: &Shared) -> 
     loop {
         let read = client.read(buffer.get_mut(filled_bytes..).unwrap_or_default())?;
         if read == 0 {
-            lock(&shared.progress).clients.remove(&number);
+            shared.progress.lock().clients.remove(&number);
             return Ok(());
         }
         filled_bytes += read;
@@ -179,7 +174,7 @@ fn read_client_frames(mut client: TcpStream, number: usize, shared: &Shared) -> 
         if messages == 0 {
             continue;
         }
-        let mut inbox = lock(&shared.inbox);
+        let mut inbox = shared.inbox.lock();
         inbox.bytes.extend_from_slice(buffer.get(..complete_bytes).unwrap_or_default());
         *inbox.messages.entry(number).or_default() += messages;
         drop(inbox);
@@ -192,15 +187,11 @@ fn read_client_frames(mut client: TcpStream, number: usize, shared: &Shared) -> 
 /// The leader's group commit loop: takes all waiting frames, sends them to the followers, then writes and syncs them.
 fn run_group_commit(mut log: Log, mut links: Vec<TcpStream>, shared: &Shared) -> io::Result<()> {
     for number in 1.. {
-        let chunk = {
-            let waiting = lock(&shared.inbox);
-            let mut inbox = shared
-                .inbox_not_empty
-                .wait_while(waiting, |inbox| inbox.bytes.is_empty())
-                .unwrap_or_else(PoisonError::into_inner);
-            std::mem::take(&mut *inbox)
-        };
-        lock(&shared.progress).chunks.insert(number, chunk.messages);
+        let mut inbox = shared.inbox.lock();
+        shared.inbox_not_empty.wait_while(&mut inbox, |inbox| inbox.bytes.is_empty());
+        let chunk = std::mem::take(&mut *inbox);
+        drop(inbox);
+        shared.progress.lock().chunks.insert(number, chunk.messages);
         for link in &mut links {
             link.write_all(&u32::try_from(chunk.bytes.len()).unwrap_or(u32::MAX).to_le_bytes())?;
             link.write_all(&chunk.bytes)?;
@@ -208,21 +199,19 @@ fn run_group_commit(mut log: Log, mut links: Vec<TcpStream>, shared: &Shared) ->
         for part in chunk.bytes.chunks(WRITE_BYTES_MAX) {
             log.append(part)?;
         }
-        let mut progress = lock(&shared.progress);
+        let mut progress = shared.progress.lock();
         progress.leader_synced = number;
         progress.send_confirms();
     }
     Ok(())
 }
 
-fn read_follower_acks(mut link_reader: TcpStream, index: usize, shared: &Shared) -> io::Result<()> {
+fn read_follower_acks(mut link_reader: TcpStream, shared: &Shared) -> io::Result<()> {
     loop {
         let mut count = [0; 8];
         link_reader.read_exact(&mut count)?;
-        let mut progress = lock(&shared.progress);
-        if let Some(synced) = progress.followers_synced.get_mut(index) {
-            *synced = u64::from_le_bytes(count);
-        }
+        let mut progress = shared.progress.lock();
+        progress.follower_synced = progress.follower_synced.max(u64::from_le_bytes(count));
         progress.send_confirms();
     }
 }
@@ -230,11 +219,10 @@ fn read_follower_acks(mut link_reader: TcpStream, index: usize, shared: &Shared)
 impl ReplicationState {
     /// Sends each client the number of its messages that the leader and at least one follower have synced.
     fn send_confirms(&mut self) {
-        let committed = self.leader_synced.min(self.followers_synced.iter().copied().max().unwrap_or(0));
+        let committed = self.leader_synced.min(self.follower_synced);
         let mut newly_confirmed = BTreeMap::new();
-        while self.confirmed_chunks < committed {
-            self.confirmed_chunks += 1;
-            for (client, messages) in self.chunks.remove(&self.confirmed_chunks).unwrap_or_default() {
+        while let Some(chunk) = self.chunks.first_entry().filter(|chunk| *chunk.key() <= committed) {
+            for (client, messages) in chunk.remove() {
                 *newly_confirmed.entry(client).or_insert(0) += messages;
             }
         }

@@ -46,15 +46,12 @@ pub(super) async fn run(dir: Option<&Path>, duration: Duration, output: Output) 
     let after = sample_usage(&cluster)?;
     spinner.finish_and_clear();
     let seconds = duration.as_secs_f64().max(f64::MIN_POSITIVE);
-    let nodes: Vec<IdleNode> = before
-        .iter()
-        .zip(&after)
-        .map(|((node, before), (_, after))| IdleNode {
-            node: *node,
-            cpu_percent: (after.cpu_seconds - before.cpu_seconds) / seconds * 100.0,
-            memory_megabytes: after.memory_bytes / 1e6,
-        })
-        .collect();
+    let idle_node = |((node, before), (_, after)): ((u64, Usage), (u64, Usage))| IdleNode {
+        node,
+        cpu_percent: (after.cpu_seconds - before.cpu_seconds) / seconds * 100.0,
+        memory_megabytes: after.memory_bytes / 1e6,
+    };
+    let nodes: Vec<IdleNode> = before.into_iter().zip(after).map(idle_node).collect();
     let report = IdleReport {
         cluster_start_seconds: cluster.startup_time.as_secs_f64(),
         node_start_seconds,

@@ -11,6 +11,7 @@ use crate::signals::Signals;
 use crate::temp_cluster::TempCluster;
 use clap::Args;
 use quorate_bench::{BenchError, Load, Pace, Progress, Quorate, Report, StageStats, StopCondition, Target};
+use quorate_types::NamespaceName;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -100,10 +101,10 @@ async fn measure(args: &BenchArgs, output: Output) -> Result<(), Failure> {
     if let Some(duration) = args.overload {
         return overload::run(args, duration, output).await;
     }
-    let report = with_cluster(args, output, async |target_cluster| {
-        measure_load(&requested_load(args), target_cluster, output).await
-    });
-    print_report(&report.await?, output)
+    let load = requested_load(args);
+    let report =
+        with_cluster(args, output, async |cluster| measure_load(&load, cluster, output).await).await?;
+    output.result(format_report(&report), &report)
 }
 
 /// Runs `work` on the cluster from `--nodes`, or on a temporary cluster.
@@ -143,14 +144,9 @@ fn requested_load(args: &BenchArgs) -> Load {
 }
 
 /// Creates the topics and subscriptions of `load`, measures the load, and deletes them again.
-async fn measure_load(
-    load: &Load,
-    target_cluster: &ClusterTarget,
-    output: Output,
-) -> Result<Report, Failure> {
-    let clients: Vec<_> = (0..target_cluster.nodes.len())
-        .map(|i| client_starting_at(target_cluster, i))
-        .collect::<Result<_, _>>()?;
+async fn measure_load(load: &Load, cluster: &ClusterTarget, output: Output) -> Result<Report, Failure> {
+    let clients = (0..cluster.nodes.len()).map(|i| client_starting_at(cluster, i, NamespaceName::DEFAULT));
+    let target = Quorate::new(clients.collect::<Result<Vec<_>, _>>()?);
     let is_message_count = matches!(load.until, StopCondition::Messages(_));
     let length = match load.until {
         StopCondition::Elapsed(duration) => u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
@@ -162,7 +158,6 @@ async fn measure_load(
         bar.set_position(if is_message_count { sample.confirmed } else { elapsed.min(length) });
         bar.set_message(format!("{} confirmed, {} delivered", sample.confirmed, sample.delivered));
     };
-    let target = Quorate::new(clients);
     let measurement = async {
         target.prepare(&load.layout()).await.map_err(BenchError::Prepare)?;
         quorate_bench::run(&target, load, progress).await
@@ -173,10 +168,7 @@ async fn measure_load(
     Ok(report?)
 }
 
-fn print_report(report: &Report, output: Output) -> Result<(), Failure> {
-    if output.is_json() {
-        return output.document(report);
-    }
+fn format_report(report: &Report) -> String {
     let row = |name: &str, stage: &StageStats| {
         let latency = &stage.latency_ms;
         let mut row = vec![
@@ -191,11 +183,9 @@ fn print_report(report: &Report, output: Output) -> Result<(), Failure> {
     let mut rows = vec![row("confirmed", &report.publish)];
     rows.extend(report.deliver.as_ref().map(|stage| row("delivered", stage)));
     let header = ["", "MESSAGES", "PER SECOND", "MB/S", "P50 MS", "P99 MS", "P99.9 MS", "MAX MS"];
-    output.text(format!(
-        "{} producer(s), window {}, {} bytes per message\n{}",
-        report.producers,
-        report.window,
-        report.message_bytes,
+    let Report { producers, window, message_bytes, .. } = report;
+    format!(
+        "{producers} producer(s), window {window}, {message_bytes} bytes per message\n{}",
         table(&header, rows)
-    ))
+    )
 }

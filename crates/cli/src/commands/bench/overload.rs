@@ -4,9 +4,10 @@ use super::{BenchArgs, measure_load, requested_load, with_cluster};
 use crate::access::ClusterTarget;
 use crate::clients::client_starting_at;
 use crate::failure::Failure;
-use crate::output::{Output, table};
+use crate::output::{Column, Output, table_of};
 use quorate_bench::{FloodStats, Load, Pace, Report, StopCondition};
 use quorate_client::Client;
+use quorate_types::NamespaceName;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,19 +74,19 @@ async fn overload(
         pace: Pace::Flood { per_second },
         ..requested_load(args)
     };
-    let client = client_starting_at(cluster, 0)?;
-    let before = sample_memory(&client).await.unwrap_or_default();
-    let (flood_report, memory_peaks) =
-        run_and_sample_memory(&flood, cluster, &client, duration, output).await?;
+    let client = client_starting_at(cluster, 0, NamespaceName::DEFAULT)?;
+    let before = sample_memory(&client).await;
+    let mut memory_peaks = [MemoryByNode::new(), MemoryByNode::new()];
+    let flood_report = tokio::select! {
+        biased;
+        flood_report = measure_load(&flood, cluster, output) => flood_report?,
+        () = track_memory(&client, Instant::now() + duration / 2, &mut memory_peaks) => return Err(Failure::Interrupted),
+    };
     Ok(report(&peak, &flood_report, &before, &memory_peaks, duration))
 }
 
 /// Truncates a rate to an integer of at least 1.
-#[expect(
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    reason = "rates are positive and far below 2^52"
-)]
+#[expect(clippy::cast_possible_truncation, reason = "rates are positive and far below 2^52")]
 fn rate_to_integer(rate: f64) -> u64 {
     rate.max(1.0) as u64
 }
@@ -93,43 +94,23 @@ fn rate_to_integer(rate: f64) -> u64 {
 /// Resident bytes by node id.
 type MemoryByNode = BTreeMap<u64, u64>;
 
-/// Returns the resident bytes of each reachable node.
-async fn sample_memory(client: &Client) -> Option<MemoryByNode> {
-    let nodes = client.stats(1).await.ok()?;
-    let reachable_nodes = nodes.into_iter().filter(|node| node.reachable);
-    Some(reachable_nodes.map(|node| (node.node, node.memory_used_bytes)).collect())
+/// Returns the resident bytes of each reachable node. The sample is empty if the cluster is too busy to answer.
+async fn sample_memory(client: &Client) -> MemoryByNode {
+    let nodes = client.stats(1).await.unwrap_or_default();
+    nodes.iter().filter(|node| node.reachable).map(|node| (node.node, node.memory_used_bytes)).collect()
 }
 
-/// Runs the overload. Returns its report, and each node's maximum memory use in the first and in the second half.
-async fn run_and_sample_memory(
-    flood: &Load,
-    cluster: &ClusterTarget,
-    client: &Client,
-    duration: Duration,
-    output: Output,
-) -> Result<(Report, [MemoryByNode; 2]), Failure> {
-    let mut memory_peaks = [MemoryByNode::new(), MemoryByNode::new()];
-    let started = Instant::now();
+/// Records each node's maximum memory use before and after `halftime`. Never returns.
+async fn track_memory(client: &Client, halftime: Instant, peaks: &mut [MemoryByNode; 2]) {
     let mut ticks = interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let sampling = async {
-        loop {
-            ticks.tick().await;
-            // If the node is too busy to answer, skip this sample.
-            let Some(sample) = sample_memory(client).await else { continue };
-            let half = &mut memory_peaks[usize::from(started.elapsed() > duration / 2)];
-            for (node, bytes) in sample {
-                let bytes_max = half.entry(node).or_default();
-                *bytes_max = bytes.max(*bytes_max);
-            }
+    loop {
+        ticks.tick().await;
+        for (node, bytes) in sample_memory(client).await {
+            let bytes_max = peaks[usize::from(Instant::now() > halftime)].entry(node).or_default();
+            *bytes_max = bytes.max(*bytes_max);
         }
-    };
-    let flood_report: Result<Report, Failure> = tokio::select! {
-        biased;
-        flood_report = measure_load(flood, cluster, output) => flood_report,
-        () = sampling => Err(Failure::Interrupted),
-    };
-    Ok((flood_report?, memory_peaks))
+    }
 }
 
 fn report(
@@ -164,11 +145,12 @@ fn report(
 }
 
 fn format_report(report: &OverloadReport) -> String {
-    let row = |m: &Memory| {
-        let cells = [m.before, m.first_half_max, m.second_half_max].map(|mb| format!("{mb:.0}"));
-        std::iter::once(m.node.to_string()).chain(cells).collect()
-    };
-    let header = ["NODE", "MEMORY MB BEFORE", "MAX IN FIRST HALF", "MAX IN SECOND HALF"];
+    let columns: &[Column<Memory>] = &[
+        ("NODE", |m| m.node.to_string()),
+        ("MEMORY MB BEFORE", |m| format!("{:.0}", m.before)),
+        ("MAX IN FIRST HALF", |m| format!("{:.0}", m.first_half_max)),
+        ("MAX IN SECOND HALF", |m| format!("{:.0}", m.second_half_max)),
+    ];
     format!(
         "peak {:.0} messages/s; offered {:.0}/s for {:.0} s; confirmed {:.0}/s ({:.0} % of the peak)\n\
          {} sent, {} failed; p99 {:.1} ms at the peak, {:.1} ms under overload\n{}",
@@ -181,6 +163,6 @@ fn format_report(report: &OverloadReport) -> String {
         report.flood.failed,
         report.p99_ms[0],
         report.p99_ms[1],
-        table(&header, report.nodes.iter().map(row).collect()),
+        table_of(columns, &report.nodes),
     )
 }

@@ -22,7 +22,7 @@ const CHECKS_TO_AGREE: u32 = 4;
 /// The node to drain or undrain.
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
-pub(super) struct Target {
+pub(crate) struct Target {
     /// The node's id.
     node: Option<u64>,
     /// Use the first node of --nodes, by default the local one.
@@ -31,7 +31,7 @@ pub(super) struct Target {
 }
 
 #[derive(Args, Debug)]
-pub(super) struct DrainArgs {
+pub(crate) struct DrainArgs {
     #[command(flatten)]
     target: Target,
     /// Time for the node to restart. Afterwards another node can be drained.
@@ -77,7 +77,7 @@ async fn connect_to(target: &Target, mut client: ClientArgs) -> Result<(Client, 
     if target.local {
         client.nodes.truncate(1);
     }
-    wait_until_reachable(&mut client).await?;
+    wait_until_reachable(client.clone()).await?;
     let cluster = connect(&client).await?;
     let node = match target.node {
         Some(node) => node,
@@ -88,25 +88,23 @@ async fn connect_to(target: &Target, mut client: ClientArgs) -> Result<(Client, 
 
 /// Connects in attempts of growing length, up to `--timeout`. A drain often has a timeout of many minutes, and retrying a
 /// certificate error for that long would only delay the stop and hide the reason.
-async fn wait_until_reachable(client: &mut ClientArgs) -> Result<(), Failure> {
+async fn wait_until_reachable(mut client: ClientArgs) -> Result<(), Failure> {
     let (timeout, started) = (client.timeout, Instant::now());
     let mut attempt_timeout = FIRST_CONNECT_TIMEOUT;
-    let result = loop {
+    loop {
         let remaining = timeout.saturating_sub(started.elapsed());
         client.timeout = attempt_timeout.min(remaining);
-        match connect(client).await {
+        match connect(&client).await {
             Err(Failure::TimedOut { last, .. }) if is_certificate_error(&last) => {
-                break Err(Failure::Certificate(last));
+                return Err(Failure::Certificate(last));
             }
             Err(Failure::TimedOut { .. }) if attempt_timeout < remaining => attempt_timeout *= 2,
             Err(Failure::TimedOut { nodes, last, .. }) => {
-                break Err(Failure::TimedOut { after: timeout, nodes, last });
+                return Err(Failure::TimedOut { after: timeout, nodes, last });
             }
-            connected => break connected.map(drop),
+            connected => return connected.map(drop),
         }
-    };
-    client.timeout = timeout;
-    result
+    }
 }
 
 /// Whether either side rejected the other's certificate. The transport passes on only the text of a TLS error.

@@ -34,18 +34,13 @@ async fn poll_until<T>(
 pub(super) async fn wait_until_joined(client: &Client, id: u64, time_limit: Duration) -> Result<(), Failure> {
     poll_until(time_limit, async || {
         let status = client.status().await?;
-        let node = status.nodes.iter().find(|node| node.id == id);
-        let Some(node) = node else {
-            return Ok(Err(format!(
+        Ok(match status.nodes.iter().find(|node| node.id == id) {
+            None => Err(format!(
                 "node {id} has not joined; start it with `quorate serve --node {id} --join --peers …`"
-            )));
-        };
-        Ok(match node {
-            v1::Node { reachable: false, .. } => Err(format!("node {id} is unreachable")),
-            v1::Node { not_ready_reason, .. } if !not_ready_reason.is_empty() => {
-                Err(format!("node {id}: {not_ready_reason}"))
-            }
-            _ => Ok(()),
+            )),
+            Some(node) if !node.reachable => Err(format!("node {id} is unreachable")),
+            Some(node) if node.not_ready_reason.is_empty() => Ok(()),
+            Some(node) => Err(format!("node {id}: {}", node.not_ready_reason)),
         })
     })
     .await

@@ -24,20 +24,11 @@ Examples:
   quorate cluster replace 3 4                replace the lost node 3 with the new node 4
   quorate cluster drain --local              prepare this machine's node to be stopped";
 
-#[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct ClusterArgs {
-    #[command(subcommand)]
-    command: ClusterCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum ClusterCommand {
+#[command(after_help = EXAMPLES)]
+pub(crate) enum ClusterCommand {
     /// Show nodes, leaders, replication lag and any problems.
-    Status {
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    Status(ClientArgs),
     /// Wait until a node started with `serve --join` is serving.
     Join {
         /// Id of the new node.
@@ -104,7 +95,7 @@ enum ClusterCommand {
 
 /// How long to wait for an operation that continues in the background.
 #[derive(Args, Clone, Copy, Debug)]
-struct WaitArgs {
+pub(crate) struct WaitArgs {
     /// How long to wait for completion.
     ///
     /// The operation continues in the background if the command times out.
@@ -112,23 +103,19 @@ struct WaitArgs {
     wait: Duration,
 }
 
-pub(crate) async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure> {
-    match args.command {
-        ClusterCommand::Status { client } => {
+pub(crate) async fn run(command: ClusterCommand, output: Output) -> Result<(), Failure> {
+    match command {
+        ClusterCommand::Status(client) => {
             let status = connect(&client).await?.status().await?;
-            if output.is_json() {
-                output.document(&status::document(&status))?;
-            } else {
-                output.text(status::text(&status))?;
-            }
+            output.result(status::text(&status), &status::document(&status))?;
             status::check_problems(&status)
         }
         ClusterCommand::Join { node, wait_args, mut client } => {
             // The cluster itself may still be starting.
             client.timeout = client.timeout.max(wait_args.wait);
             membership::wait_until_joined(&connect(&client).await?, node, wait_args.wait).await?;
-            output
-                .result(format!("node {node} has joined the cluster and is ready"), &json!({ "node": node }))
+            let text = format!("node {node} has joined the cluster and is ready");
+            output.result(text, &json!({ "node": node }))
         }
         ClusterCommand::Remove { node, wait_args, client } => {
             membership::remove(&connect(&client).await?, node, wait_args.wait).await?;

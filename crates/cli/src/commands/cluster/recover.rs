@@ -23,7 +23,7 @@ Without --yes the command shows what it would do, and changes nothing.";
 
 #[derive(Args, Debug)]
 #[command(after_help = DETAILS)]
-pub(super) struct RecoverArgs {
+pub(crate) struct RecoverArgs {
     /// Data directory of the surviving node, which must be stopped.
     #[arg(long, value_name = "PATH", env = "QUORATE_DATA_DIR")]
     data_dir: PathBuf,
@@ -39,11 +39,7 @@ pub(super) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure
     let environment = Environment::production(&args.data_dir, &Config::default())?;
     let recovery = Recovery::open(environment).await?;
     if !args.yes {
-        if output.is_json() {
-            output.document(&document(&recovery))?;
-        } else {
-            output.text(format_plan(&recovery))?;
-        }
+        output.result(format_plan(&recovery), &document(&recovery))?;
         recovery.close().await;
         return Err(Failure::Usage("nothing was changed: add --yes to recover the cluster".to_owned()));
     }
@@ -74,21 +70,19 @@ fn format_plan(recovery: &Recovery) -> String {
          - Messages whose ack did not reach this disk are delivered again.\n\
          - The other nodes must start with empty data directories. Data that exists only on their disks is lost."
     );
-    for RecoverableGroup { id, namespace, damaged_entries, cut_entries, .. } in
-        recovery.groups().iter().cloned()
-    {
+    for RecoverableGroup { id, namespace, damaged_entries, cut_entries, .. } in recovery.groups() {
         if id.get() != 0 && namespace.is_empty() {
             text += &format!(
                 "\n- Group {id} belongs to no namespace known to this node. It is deleted with all its messages."
             );
         }
-        if damaged_entries > 0 {
+        if *damaged_entries > 0 {
             text += &format!(
                 "\n- Group {id}: {damaged_entries} log entries are damaged. Their messages are delivered without content, with the header \
                  quorate-content-lost."
             );
         }
-        if cut_entries > 0 {
+        if *cut_entries > 0 {
             text += &format!(
                 "\n- Group {id}: the last {cut_entries} log entries are discarded, because the first of them is destroyed."
             );

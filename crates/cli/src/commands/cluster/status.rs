@@ -2,23 +2,22 @@
 //!
 //! A *group* is a Raft group. Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
+use crate::commands::time;
 use crate::failure::Failure;
 use crate::output::table;
 use quorate_client::v1;
 use serde_json::{Value, json};
-use std::time::Duration;
 
 pub(super) fn text(status: &v1::StatusResponse) -> String {
     let id = if status.cluster_id.is_empty() { "not formed yet" } else { &status.cluster_id };
     let nodes = status.nodes.iter().map(|n| {
         let if_reachable = |text: String| if n.reachable { text } else { String::new() };
-        let uptime = Duration::from_secs(n.uptime_ms / 1000);
         vec![
             n.id.to_string(),
             state_name(n).to_owned(),
             n.client_address.clone(),
             n.peer_address.clone(),
-            if_reachable(humantime::format_duration(uptime).to_string()),
+            if_reachable(time::format_duration(n.uptime_ms - n.uptime_ms % 1000)),
             if_reachable(format!("{} MB{}", n.free_bytes / 1_000_000, if n.disk_low { " LOW" } else { "" })),
             if_reachable(format_memory(n)),
             if_reachable(n.version.clone()),
@@ -42,12 +41,8 @@ pub(super) fn text(status: &v1::StatusResponse) -> String {
         })
     });
     let header = ["GROUP", "NAMESPACE", "NODE", "ROLE", "TERM", "APPLIED", "LAG", "STATE HASH"];
-    format!(
-        "cluster {id}, as seen by node {}\n\n{nodes}\n\n{}\n\n{}",
-        status.node,
-        table(&header, replicas.collect()),
-        problems_text(status)
-    )
+    let (replicas, problems) = (table(&header, replicas.collect()), problems_text(status));
+    format!("cluster {id}, as seen by node {}\n\n{nodes}\n\n{replicas}\n\n{problems}", status.node)
 }
 
 /// Formats each problem with its advice.
@@ -117,62 +112,42 @@ fn role_name(role: v1::Role) -> &'static str {
 }
 
 pub(super) fn document(status: &v1::StatusResponse) -> Value {
-    let nodes: Vec<Value> = status
-        .nodes
-        .iter()
-        .map(|n| {
-            json!({
-                "id": n.id,
-                "incarnation": n.incarnation,
-                "reachable": n.reachable,
-                "client_address": n.client_address,
-                "peer_address": n.peer_address,
-                "version": n.version,
-                "uptime_ms": n.uptime_ms,
-                "free_bytes": n.free_bytes,
-                "disk_low": n.disk_low,
-                "memory_used_bytes": n.memory_used_bytes,
-                "memory_limit_bytes": n.memory_limit_bytes,
-                "memory_high": n.memory_high,
-                "machine_version": n.machine_version,
-                "zone": n.zone,
-                "leaving": n.leaving,
-                "draining": n.draining,
-                "unready": n.not_ready_reason,
-                "silent_ms": n.since_last_contact_ms,
-                "data_lost": n.data_lost,
-            })
-        })
-        .collect();
-    let groups: Vec<Value> = status.groups.iter().map(group_document).collect();
     let problem = |p: &v1::Problem| json!({ "severity": severity_name(p.severity()), "code": p.code, "text": p.text, "advice": p.advice });
-    let problems: Vec<Value> = status.problems.iter().map(problem).collect();
     json!({
         "cluster_id": status.cluster_id,
         "node": status.node,
         "namespaces": status.namespaces,
-        "nodes": nodes,
-        "groups": groups,
-        "problems": problems,
+        "nodes": status.nodes.iter().map(node_document).collect::<Value>(),
+        "groups": status.groups.iter().map(group_document).collect::<Value>(),
+        "problems": status.problems.iter().map(problem).collect::<Value>(),
+    })
+}
+
+fn node_document(node: &v1::Node) -> Value {
+    json!({
+        "id": node.id,
+        "incarnation": node.incarnation,
+        "reachable": node.reachable,
+        "client_address": node.client_address,
+        "peer_address": node.peer_address,
+        "version": node.version,
+        "uptime_ms": node.uptime_ms,
+        "free_bytes": node.free_bytes,
+        "disk_low": node.disk_low,
+        "memory_used_bytes": node.memory_used_bytes,
+        "memory_limit_bytes": node.memory_limit_bytes,
+        "memory_high": node.memory_high,
+        "machine_version": node.machine_version,
+        "zone": node.zone,
+        "leaving": node.leaving,
+        "draining": node.draining,
+        "unready": node.not_ready_reason,
+        "silent_ms": node.since_last_contact_ms,
+        "data_lost": node.data_lost,
     })
 }
 
 fn group_document(group: &v1::Group) -> Value {
-    let replicas: Vec<Value> = group
-        .replicas
-        .iter()
-        .map(|r| {
-            json!({
-                "node": r.node,
-                "role": role_name(r.role()),
-                "last_index": r.last_index,
-                "applied_index": r.applied_index,
-                "lag": r.lag,
-                "state_hash": format!("{:016x}", r.state_hash),
-                "snapshot_index": r.snapshot_index,
-            })
-        })
-        .collect();
     json!({
         "id": group.id,
         "namespace": group.namespace,
@@ -183,7 +158,19 @@ fn group_document(group: &v1::Group) -> Value {
         "target_voters": group.target_voters,
         "moving": group.moving,
         "time_ahead_ms": group.time_ahead_ms,
-        "replicas": replicas,
+        "replicas": group.replicas.iter().map(replica_document).collect::<Value>(),
+    })
+}
+
+fn replica_document(replica: &v1::Replica) -> Value {
+    json!({
+        "node": replica.node,
+        "role": role_name(replica.role()),
+        "last_index": replica.last_index,
+        "applied_index": replica.applied_index,
+        "lag": replica.lag,
+        "state_hash": format!("{:016x}", replica.state_hash),
+        "snapshot_index": replica.snapshot_index,
     })
 }
 

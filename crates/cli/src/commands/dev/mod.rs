@@ -3,9 +3,9 @@
 mod auth;
 
 use crate::failure::{Failure, describe_process_error};
-use crate::output::Output;
+use crate::output::{Output, counted};
 use crate::signals::Signals;
-use crate::temp_cluster::current_binary;
+use crate::temp_cluster::{READY_TIMEOUT, STOP_TIMEOUT, current_binary};
 use auth::AuthFiles;
 use clap::Args;
 use quorate_processes::{ClusterSpec, LocalCluster, Ports, ProcessError};
@@ -15,12 +15,6 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// Time limit for the nodes to become ready. A cluster forms in a second or two, but a busy machine needs longer.
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Time after which a stopping node is killed. A node needs up to 10 s for a graceful shutdown.
-const STOP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// How often to check whether a node has exited.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -71,13 +65,12 @@ pub(crate) async fn run(args: DevArgs, output: Output) -> Result<(), Failure> {
     arguments.extend(auth.iter().flat_map(AuthFiles::node_arguments));
     let spec = ClusterSpec { binary: current_binary()?, directory: args.dir.clone(), ports, arguments };
     let mut processes = LocalCluster::new(&spec);
-    let noun = if count == 1 { "node" } else { "nodes" };
-    output.note(format!("starting {count} {noun} in {}", args.dir.display()));
+    output.note(format!("starting {} in {}", counted(count, "node"), args.dir.display()));
     processes.start_all()?;
     let result = tokio::select! {
         biased;
-        signal = signals.wait() => Ok(signal),
-        result = supervise(&mut processes, &args, auth.as_ref(), output) => result.map(|()| "an error"),
+        _ = signals.wait() => Ok(()),
+        result = supervise(&mut processes, &args, auth.as_ref(), output) => result,
     };
     signals.exit_on_next();
     let stop_result = stop(&mut processes, output).await;
@@ -219,15 +212,12 @@ fn print_welcome(
 async fn stop(processes: &mut LocalCluster, output: Output) -> Result<(), Failure> {
     output.note("\nstopping");
     for report in processes.stop_all(STOP_TIMEOUT).await? {
-        match report.exit {
-            Some(exit) if exit.is_clean() => output.note(format!("  node {} stopped", report.node)),
-            Some(exit) => output.note(format!("  node {} exited ({exit})", report.node)),
-            None => output.note(format!(
-                "  node {} did not stop within {} s and was killed",
-                report.node,
-                STOP_TIMEOUT.as_secs()
-            )),
-        }
+        let outcome = match report.exit {
+            Some(exit) if exit.success() => "stopped".to_owned(),
+            Some(exit) => format!("exited ({exit})"),
+            None => format!("did not stop within {} s and was killed", STOP_TIMEOUT.as_secs()),
+        };
+        output.note(format!("  node {} {outcome}", report.node));
     }
     Ok(())
 }

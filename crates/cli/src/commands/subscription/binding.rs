@@ -11,7 +11,7 @@ use std::borrow::Cow;
 pub(in crate::commands) const MATCH_ALL: &str = "#";
 
 #[derive(Args, Debug)]
-pub(super) struct Binding {
+pub(crate) struct Binding {
     /// Name of the subscription.
     pub(super) subscription: String,
     /// Name of the topic.

@@ -10,6 +10,7 @@ mod show;
 use super::inspect::{self, PeekArgs};
 use crate::args::ClientArgs;
 use crate::clients::connect;
+use crate::counters::counters_of;
 use crate::failure::Failure;
 use crate::output::{Output, counted};
 use binding::{Binding, MATCH_ALL};
@@ -43,15 +44,9 @@ Examples:
   quorate subscription peek packing --state leased
   quorate subscription peek packing --state dead        dead letters; see `quorate redrive`";
 
-#[derive(Args, Debug)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct SubscriptionArgs {
-    #[command(subcommand)]
-    command: SubscriptionCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum SubscriptionCommand {
+#[command(after_help = EXAMPLES)]
+pub(crate) enum SubscriptionCommand {
     /// Create a subscription, and optionally bind it to a topic.
     Create {
         /// Name of the subscription.
@@ -72,10 +67,7 @@ enum SubscriptionCommand {
         client: ClientArgs,
     },
     /// List the subscriptions of the namespace.
-    List {
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    List(ClientArgs),
     /// Show a subscription's settings, bindings, consumers and counters.
     Describe {
         /// Name of the subscription.
@@ -167,7 +159,7 @@ enum SubscriptionCommand {
 
 /// The settings of a new subscription. Some cannot be changed later.
 #[derive(Args, Debug)]
-struct InitialSettings {
+pub(crate) struct InitialSettings {
     #[command(flatten)]
     changeable: Settings,
     /// Deliver messages with a higher priority first.
@@ -212,14 +204,15 @@ impl Kind {
     }
 }
 
-pub(crate) async fn run(args: SubscriptionArgs, output: Output) -> Result<(), Failure> {
-    match args.command {
-        SubscriptionCommand::Create { subscription, topic, filter, settings, start, client } => {
+pub(crate) async fn run(command: SubscriptionCommand, output: Output) -> Result<(), Failure> {
+    match command {
+        SubscriptionCommand::Create { subscription: name, topic, filter, settings, start, client } => {
             let client = connect(&client).await?;
             let bound = topic.as_deref().map(|topic| (topic, filter.as_str()));
-            create(&client, &subscription, bound, (settings.config(), start), output).await
+            client.create_subscription_from(&name, settings.config(), bound.as_slice(), start).await?;
+            report_created(&name, bound, output)
         }
-        SubscriptionCommand::List { client } => show::list(&connect(&client).await?, output).await,
+        SubscriptionCommand::List(client) => show::list(&connect(&client).await?, output).await,
         SubscriptionCommand::Describe { subscription, client } => {
             show::describe(&connect(&client).await?, &subscription, output).await
         }
@@ -237,10 +230,8 @@ pub(crate) async fn run(args: SubscriptionArgs, output: Output) -> Result<(), Fa
                 None => client.bind_from(topic, subscription, filter, start).await?,
                 Some(headers) => client.bind_headers(topic, subscription, (filter, &headers), start).await?,
             }
-            output.result(
-                format!("added binding {topic} {} -> {subscription}", binding.text()),
-                &binding.document(),
-            )
+            let text = format!("added binding {topic} {} -> {subscription}", binding.text());
+            output.result(text, &binding.document())
         }
         SubscriptionCommand::Unbind { binding, client } => {
             let (Binding { subscription, topic, filter, .. }, client) = (&binding, connect(&client).await?);
@@ -278,8 +269,7 @@ pub(crate) async fn run(args: SubscriptionArgs, output: Output) -> Result<(), Fa
 
 /// Refuses to delete a subscription that has dead letters.
 async fn check_dead_letters(client: &Client, name: &str) -> Result<(), Failure> {
-    let description = client.describe_subscription(name).await?;
-    let dead = description.subscription.and_then(|s| s.counters).map_or(0, |counters| counters.dead);
+    let dead = counters_of(&client.describe_subscription(name).await?).dead;
     if dead == 0 {
         return Ok(());
     }
@@ -288,19 +278,12 @@ async fn check_dead_letters(client: &Client, name: &str) -> Result<(), Failure> 
     )))
 }
 
-async fn create(
-    client: &Client,
-    name: &str,
-    bound: Option<(&str, &str)>,
-    (config, start): (v1::SubscriptionConfig, Start),
-    output: Output,
-) -> Result<(), Failure> {
-    client.create_subscription_from(name, config, bound.as_slice(), start).await?;
+fn report_created(name: &str, bound: Option<(&str, &str)>, output: Output) -> Result<(), Failure> {
+    let suffix = match bound {
+        Some((topic, filter)) => format!(" and receives {filter} from {topic}"),
+        None => format!("; to receive messages, run `quorate subscription bind {name} TOPIC`"),
+    };
     let (topic, filter) = bound.unzip();
-    let bound = bound.map_or_else(
-        || format!("; to receive messages, run `quorate subscription bind {name} TOPIC`"),
-        |(topic, filter)| format!(" and receives {filter} from {topic}"),
-    );
     let document = json!({ "subscription": name, "topic": topic, "filter": filter });
-    output.result(format!("subscription {name} is ready{bound}"), &document)
+    output.result(format!("subscription {name} is ready{suffix}"), &document)
 }

@@ -3,6 +3,7 @@
 //! After a seek, the cluster routes the retained messages of each bound topic to the subscription again. This is called
 //! a *backfill*.
 
+use crate::counters::{counters_of, unsettled};
 use crate::failure::Failure;
 use crate::output::Output;
 use quorate_client::{Client, SeekTo, v1};
@@ -66,20 +67,10 @@ impl Goal {
         let to_remove =
             self.routed_before.saturating_sub(counters.routed.saturating_sub(unsettled(&counters)));
         let to_route = current.backfills.iter().filter_map(|cursor| {
-            let end = self
-                .backfill_ends
-                .iter()
-                .find(|end| (&end.topic, end.shard) == (&cursor.topic, cursor.shard))?;
+            let mut ends = self.backfill_ends.iter();
+            let end = ends.find(|end| end.topic == cursor.topic && end.shard == cursor.shard)?;
             Some(end.next_offset.saturating_sub(cursor.offset))
         });
         to_remove + to_route.sum::<u64>()
     }
-}
-
-fn counters_of(description: &v1::DescribeSubscriptionResponse) -> v1::SubscriptionCounters {
-    description.subscription.as_ref().and_then(|subscription| subscription.counters).unwrap_or_default()
-}
-
-fn unsettled(counters: &v1::SubscriptionCounters) -> u64 {
-    counters.ready + counters.leased + counters.delayed
 }

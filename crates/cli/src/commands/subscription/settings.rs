@@ -4,7 +4,9 @@ use super::backlog::{self, WhenFull};
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::commands::backoff;
-use crate::commands::configure::{Confirmation, OrNone, nothing_to_change, or_none, suggest_yes};
+use crate::commands::configure::{
+    Confirmation, OrNone, nothing_to_change, or_none, set_if_given, suggest_yes,
+};
 use crate::failure::Failure;
 use crate::output::Output;
 use clap::Args;
@@ -56,45 +58,29 @@ pub(super) struct Settings {
 impl From<Settings> for SubscriptionSettings {
     fn from(args: Settings) -> Self {
         let mut settings = Self::default();
-        if let Some(value) = args.lease_timeout {
-            settings.lease_timeout(value);
-        }
+        set_if_given(&mut settings, args.lease_timeout, Self::lease_timeout);
         if let Some(OrNone(value)) = args.max_attempts {
             settings.max_attempts(value.map(NonZeroU32::get));
         }
-        if let Some(value) = args.backoff {
-            settings.backoff(value);
-        }
+        set_if_given(&mut settings, args.backoff, Self::backoff);
         if let Some(OrNone(value)) = args.dead_letter_topic {
             settings.dead_letter_topic(value.as_deref());
         }
-        if let Some(value) = args.dead_letter_expired {
-            settings.dead_letter_expired(value);
-        }
-        if let Some(value) = args.dead_letter_age {
-            settings.dead_letter_age(value);
-        }
-        if let Some(value) = args.dead_letter_messages_max {
-            settings.dead_letter_messages_max(value);
-        }
-        if let Some(value) = args.dead_letter_bytes_max {
-            settings.dead_letter_bytes_max(value);
-        }
+        set_if_given(&mut settings, args.dead_letter_expired, Self::dead_letter_expired);
+        set_if_given(&mut settings, args.dead_letter_age, Self::dead_letter_age);
+        set_if_given(&mut settings, args.dead_letter_messages_max, Self::dead_letter_messages_max);
+        set_if_given(&mut settings, args.dead_letter_bytes_max, Self::dead_letter_bytes_max);
         if let Some(OrNone(value)) = args.backlog_messages_max {
             settings.backlog_messages_max(value.map(NonZeroU64::get));
         }
-        if let Some(OrNone(value)) = args.backlog_bytes_max {
-            settings.backlog_bytes_max(value);
-        }
-        if let Some(value) = args.when_full {
-            settings.when_full(value.to_proto());
-        }
+        set_if_given(&mut settings, args.backlog_bytes_max.map(OrNone::get), Self::backlog_bytes_max);
+        set_if_given(&mut settings, args.when_full.map(WhenFull::to_proto), Self::when_full);
         settings
     }
 }
 
 #[derive(Args, Debug)]
-pub(super) struct ConfigureArgs {
+pub(crate) struct ConfigureArgs {
     /// Name of the subscription.
     subscription: String,
     #[command(flatten)]

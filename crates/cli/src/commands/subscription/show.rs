@@ -4,19 +4,12 @@ use super::backlog;
 use super::binding::{binding_text, bindings_document};
 use crate::commands::{backoff, time};
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Column, Output};
 use quorate_client::{Client, v1};
 use serde_json::{Value, json};
-use std::time::Duration;
 
 pub(super) async fn list(client: &Client, output: Output) -> Result<(), Failure> {
-    let subscriptions = client.subscriptions().await?;
-    let header = ["SUBSCRIPTION", "READY", "LEASED", "DEAD", "ACKED", "REDELIVERED", "CONSUMERS", "GROUP"];
-    output.table(
-        &header,
-        subscriptions.iter().map(row).collect(),
-        &subscriptions.iter().map(document).collect::<Vec<_>>(),
-    )
+    output.list(&client.subscriptions().await?, COLUMNS, document)
 }
 
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
@@ -31,59 +24,60 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         (None, Some(since)) => format!("some messages{since}"),
         (None, None) => "none".to_owned(),
     };
-    let mut text = format!(
-        "subscription   {}\nkind           {}\nconsumers      {}\nlease timeout  {}\nunsettled      {oldest}\ngroup          {}",
-        subscription.name,
-        kind_name(&subscription),
-        subscription.consumers,
-        humantime::format_duration(Duration::from_millis(config.lease_timeout_ms)),
-        subscription.group,
-    );
-    text += &format!(
-        "\nmax attempts   {}\nbackoff        {}\ndead letters   {}",
-        config.max_attempts.map_or("unlimited".to_owned(), |n| n.to_string()),
-        backoff::format_backoff(config.backoff.as_ref()),
-        dead_letters_text(&config, &subscription.dead_letters.unwrap_or_default()),
-    );
-    text +=
-        if config.dead_letter_expired { "\nexpired        dead letters" } else { "\nexpired        dropped" };
-    text += &format!(
-        "\nbacklog        {}",
-        backlog::format_limit(config.backlog.as_ref(), subscription.backlog_bytes)
-    );
-    text += if config.priorities { "\npriorities     yes" } else { "\npriorities     no" };
+    let mut lines = Vec::new();
+    let mut line = |label: &str, value: String| lines.push(format!("{label:<15}{value}"));
+    line("subscription", subscription.name.clone());
+    line("kind", kind_name(&subscription).to_owned());
+    line("consumers", subscription.consumers.to_string());
+    line("lease timeout", time::format_duration(config.lease_timeout_ms));
+    line("unsettled", oldest);
+    line("group", subscription.group.to_string());
+    line("max attempts", config.max_attempts.map_or("unlimited".to_owned(), |n| n.to_string()));
+    line("backoff", backoff::format_backoff(config.backoff.as_ref()));
+    line("dead letters", dead_letters_text(&config, &subscription.dead_letters.unwrap_or_default()));
+    line("expired", if config.dead_letter_expired { "dead letters" } else { "dropped" }.to_owned());
+    line("backlog", backlog::format_limit(config.backlog.as_ref(), subscription.backlog_bytes));
+    line("priorities", if config.priorities { "yes" } else { "no" }.to_owned());
     for (label, count) in named_counters(&counters) {
-        text += &format!("\n{label:<15}{count}");
+        line(label, count.to_string());
     }
     for binding in &description.bindings {
-        text += &format!("\nbinding        {} {}", binding.topic, binding_text(binding));
+        line("binding", format!("{} {}", binding.topic, binding_text(binding)));
     }
-    let shard_suffix = shard_suffix_formatter(&subscription);
-    text += &positions_text(&description, &subscription, &shard_suffix);
+    for shard in &subscription.shards {
+        line(&format!("shard {}", shard.shard), shard_text(shard));
+    }
+    let is_sharded = !subscription.shards.is_empty();
+    let on_shard = |name: &str, shard: u32| {
+        if is_sharded { format!("{name} on shard {shard}") } else { name.to_owned() }
+    };
+    // A backfill routes retained messages after a bind or seek. A mark is a saved position.
+    for v1::Backfill { topic, shard, offset, next_offset, .. } in &description.backfills {
+        line("catching up", format!("{} from {offset} to {next_offset}", on_shard(topic, *shard)));
+    }
+    for mark in &description.marks {
+        let offsets = mark.topics.iter().map(|t| format!("{} {}", on_shard(&t.topic, t.shard), t.offset));
+        line("mark", format!("{}: {}", mark.name, offsets.collect::<Vec<_>>().join(", ")));
+    }
     for consumer in &description.consumers {
+        let v1::AttachedConsumer { node, outstanding, credit, priority, .. } = consumer;
+        let name = on_shard(&consumer.consumer, consumer.shard);
         let active = if consumer.active { ", active" } else { "" };
-        text += &format!(
-            "\nconsumer       {}{} on node {}: holds {} of {}, priority {}{active}",
-            consumer.consumer,
-            shard_suffix(consumer.shard),
-            consumer.node,
-            consumer.outstanding,
-            consumer.credit,
-            consumer.priority
-        );
+        let state = format!("holds {outstanding} of {credit}, priority {priority}{active}");
+        line("consumer", format!("{name} on node {node}: {state}"));
     }
     let mut document = document(&subscription);
     document["catching_up"] = description.backfills.iter().map(backfill_document).collect();
     document["marks"] = description.marks.iter().map(mark_document).collect();
     document["attached"] = description.consumers.iter().map(consumer_document).collect();
     document["bindings"] = bindings_document(&description.bindings);
-    output.result(text, &document)
+    output.result(lines.join("\n"), &document)
 }
 
 /// Describes where dead letters are stored and how long they are retained.
 fn dead_letters_text(config: &v1::SubscriptionConfig, dead_letters: &v1::DeadLetterStats) -> String {
     let limits = config.dead_letters.unwrap_or_default();
-    let age = humantime::format_duration(Duration::from_millis(limits.age_ms()));
+    let age = time::format_duration(limits.age_ms());
     let (messages_max, bytes_max) = (limits.messages_max(), limits.bytes_max());
     let local_policy = match messages_max {
         0 => "dropped".to_owned(),
@@ -102,45 +96,14 @@ fn dead_letters_text(config: &v1::SubscriptionConfig, dead_letters: &v1::DeadLet
     text
 }
 
-/// Returns a function that formats " on shard N", or an empty string if the subscription has a single shard.
-fn shard_suffix_formatter(subscription: &v1::Subscription) -> impl Fn(u32) -> String + use<> {
-    let is_sharded = !subscription.shards.is_empty();
-    move |shard| if is_sharded { format!(" on shard {shard}") } else { String::new() }
-}
-
-/// Formats the counters of each shard, the progress of backfills (the routing of retained messages after a bind or
-/// seek), and the marks (saved positions).
-fn positions_text(
-    description: &v1::DescribeSubscriptionResponse,
-    subscription: &v1::Subscription,
-    shard_suffix: &impl Fn(u32) -> String,
-) -> String {
-    let mut text = String::new();
-    for shard in &subscription.shards {
-        let counters = shard.counters.unwrap_or_default();
-        let oldest =
-            shard.oldest_unsettled.map_or("none".to_owned(), |position| format!("from position {position}"));
-        text += &format!(
-            "\nshard {:<9}routed {}, ready {}, leased {}, acked {}; unsettled {oldest}; group {}",
-            shard.shard, counters.routed, counters.ready, counters.leased, counters.acked, shard.group
-        );
-    }
-    for backfill in &description.backfills {
-        let (topic, shard_suffix) = (&backfill.topic, shard_suffix(backfill.shard));
-        text += &format!(
-            "\ncatching up    {topic}{shard_suffix} from {} to {}",
-            backfill.offset, backfill.next_offset
-        );
-    }
-    for mark in &description.marks {
-        let offsets = mark
-            .topics
-            .iter()
-            .map(|t| format!("{}{} {}", t.topic, shard_suffix(t.shard), t.offset))
-            .collect::<Vec<_>>();
-        text += &format!("\nmark           {}: {}", mark.name, offsets.join(", "));
-    }
-    text
+fn shard_text(shard: &v1::SubscriptionShard) -> String {
+    let v1::SubscriptionCounters { routed, ready, leased, acked, .. } = shard.counters.unwrap_or_default();
+    let oldest =
+        shard.oldest_unsettled.map_or("none".to_owned(), |position| format!("from position {position}"));
+    let group = shard.group;
+    format!(
+        "routed {routed}, ready {ready}, leased {leased}, acked {acked}; unsettled {oldest}; group {group}"
+    )
 }
 
 fn kind_name(subscription: &v1::Subscription) -> &'static str {
@@ -190,19 +153,16 @@ fn named_counters(counters: &v1::SubscriptionCounters) -> [(&'static str, u64); 
     ]
 }
 
-fn row(subscription: &v1::Subscription) -> Vec<String> {
-    let counters = subscription.counters.unwrap_or_default();
-    vec![
-        subscription.name.clone(),
-        counters.ready.to_string(),
-        counters.leased.to_string(),
-        counters.dead.to_string(),
-        counters.acked.to_string(),
-        counters.redelivered.to_string(),
-        subscription.consumers.to_string(),
-        subscription.group.to_string(),
-    ]
-}
+const COLUMNS: &[Column<v1::Subscription>] = &[
+    ("SUBSCRIPTION", |subscription| subscription.name.clone()),
+    ("READY", |subscription| subscription.counters.unwrap_or_default().ready.to_string()),
+    ("LEASED", |subscription| subscription.counters.unwrap_or_default().leased.to_string()),
+    ("DEAD", |subscription| subscription.counters.unwrap_or_default().dead.to_string()),
+    ("ACKED", |subscription| subscription.counters.unwrap_or_default().acked.to_string()),
+    ("REDELIVERED", |subscription| subscription.counters.unwrap_or_default().redelivered.to_string()),
+    ("CONSUMERS", |subscription| subscription.consumers.to_string()),
+    ("GROUP", |subscription| subscription.group.to_string()),
+];
 
 fn document(subscription: &v1::Subscription) -> Value {
     let config = subscription.config.clone().unwrap_or_default();

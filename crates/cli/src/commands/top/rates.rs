@@ -4,6 +4,7 @@
 //! newer sample.
 
 use quorate_client::v1::{self, NodeStats, Role};
+use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// The rows of one update of the display.
@@ -32,13 +33,15 @@ pub(super) struct NodeRow {
     pub(super) fsync_ms: f64,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+/// The field names are also the keys of the JSON output.
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct GroupRow {
     pub(super) group: u64,
     pub(super) namespace: String,
     /// Id of the leader, or 0 if no node reports itself as the leader.
     pub(super) leader: u64,
     pub(super) term: u64,
+    #[serde(rename = "entries_per_second")]
     pub(super) entries: f64,
     /// Number of committed entries that the slowest replica has not applied.
     pub(super) lag: u64,
@@ -93,11 +96,15 @@ impl Frame {
             groups: group_rows(before, current, interval_seconds),
             ..Self::default()
         };
-        let topics = topics_by_key(before);
-        let subscriptions = subscriptions_by_key(before);
-        for (node, group) in leader_stats(current) {
+        let previous_leaders = leader_stats(before);
+        for (node, group) in leader_stats(current).into_values() {
+            let old_group = previous_leaders.get(&group.group).map(|(_, group)| *group);
+            let topics: BTreeMap<_, _> =
+                old_group.iter().flat_map(|old| &old.topics).map(|t| (&t.name, t.published)).collect();
+            let subscriptions: BTreeMap<_, _> =
+                old_group.iter().flat_map(|old| &old.subscriptions).map(|s| (&s.name, s)).collect();
             for topic in &group.topics {
-                let published = topics.get(&(group.group, topic.name.as_str())).copied();
+                let published = topics.get(&topic.name).copied();
                 frame.topics.push(TopicRow {
                     group: group.group,
                     namespace: group.namespace.clone(),
@@ -106,7 +113,7 @@ impl Frame {
                 });
             }
             for stats in &group.subscriptions {
-                let previous = subscriptions.get(&(group.group, stats.name.as_str())).copied();
+                let previous = subscriptions.get(&stats.name).copied();
                 frame.subscriptions.push(SubscriptionRow {
                     group: group.group,
                     namespace: group.namespace.clone(),
@@ -152,7 +159,7 @@ fn node_row(before: Option<&NodeStats>, current: &NodeStats) -> NodeRow {
 }
 
 /// Returns each group's statistics from its leader. If two nodes claim to lead, the one with the higher term wins.
-fn leader_stats(nodes: &[NodeStats]) -> impl Iterator<Item = (&NodeStats, &v1::GroupStats)> {
+fn leader_stats(nodes: &[NodeStats]) -> BTreeMap<u64, (&NodeStats, &v1::GroupStats)> {
     let mut leaders: BTreeMap<u64, (&NodeStats, &v1::GroupStats)> = BTreeMap::new();
     for node in nodes {
         for group in node.groups.iter().filter(|group| group.role() == Role::Leader) {
@@ -162,50 +169,40 @@ fn leader_stats(nodes: &[NodeStats]) -> impl Iterator<Item = (&NodeStats, &v1::G
             }
         }
     }
-    leaders.into_values()
+    leaders
 }
 
 /// Returns a row for each group. `interval_seconds` is the time between the two samples.
 fn group_rows(before: &[NodeStats], current: &[NodeStats], interval_seconds: f64) -> Vec<GroupRow> {
-    let committed = |nodes: &[NodeStats]| {
-        let mut newest: BTreeMap<u64, u64> = BTreeMap::new();
-        for group in nodes.iter().flat_map(|node| &node.groups) {
-            let commit_index = newest.entry(group.group).or_default();
-            *commit_index = group.commit_index.max(*commit_index);
-        }
-        newest
-    };
-    let (previous, newest) = (committed(before), committed(current));
-    let leaders: BTreeMap<u64, _> =
-        leader_stats(current).map(|(node, group)| (group.group, (node, group))).collect();
-    let row = |(id, commit): (&u64, &u64)| {
-        let replicas = || current.iter().flat_map(|node| &node.groups).filter(|group| group.group == *id);
-        let leader = leaders.get(id);
-        let replica =
-            leader.map(|(_, group)| *group).or_else(|| replicas().max_by_key(|g| g.applied_index))?;
+    let (leaders, previous) = (leader_stats(current), replicas_by_group(before));
+    let committed =
+        |replicas: &Vec<&v1::GroupStats>| replicas.iter().map(|replica| replica.commit_index).max();
+    let row = |(id, replicas): (u64, Vec<&v1::GroupStats>)| {
+        let commit = committed(&replicas)?;
+        let leader = leaders.get(&id);
+        let most_advanced = replicas.iter().max_by_key(|replica| replica.applied_index)?;
+        let replica = leader.map_or(*most_advanced, |(_, group)| *group);
+        let applied_min = replicas.iter().map(|replica| replica.applied_index).min()?;
         Some(GroupRow {
-            group: *id,
+            group: id,
             namespace: replica.namespace.clone(),
             leader: leader.map_or(0, |(node, _)| node.node),
             term: replica.term,
-            entries: rate(previous.get(id).copied(), *commit, interval_seconds),
-            lag: replicas().map(|g| commit.saturating_sub(g.applied_index)).max().unwrap_or_default(),
+            entries: rate(previous.get(&id).and_then(committed), commit, interval_seconds),
+            lag: commit.saturating_sub(applied_min),
             unsettled: replica.unsettled,
             consumers: replica.consumers,
         })
     };
-    newest.iter().filter_map(row).collect()
+    replicas_by_group(current).into_iter().filter_map(row).collect()
 }
 
-fn topics_by_key(before: &[NodeStats]) -> BTreeMap<(u64, &str), u64> {
-    let topics = leader_stats(before).flat_map(|(_, group)| group.topics.iter().map(|t| (group.group, t)));
-    topics.map(|(group, topic)| ((group, topic.name.as_str()), topic.published)).collect()
-}
-
-fn subscriptions_by_key(before: &[NodeStats]) -> BTreeMap<(u64, &str), &v1::SubscriptionStats> {
-    let all =
-        leader_stats(before).flat_map(|(_, group)| group.subscriptions.iter().map(|s| (group.group, s)));
-    all.map(|(group, s)| ((group, s.name.as_str()), s)).collect()
+fn replicas_by_group(nodes: &[NodeStats]) -> BTreeMap<u64, Vec<&v1::GroupStats>> {
+    let mut groups: BTreeMap<u64, Vec<_>> = BTreeMap::new();
+    for replica in nodes.iter().flat_map(|node| &node.groups) {
+        groups.entry(replica.group).or_default().push(replica);
+    }
+    groups
 }
 
 #[cfg(test)]

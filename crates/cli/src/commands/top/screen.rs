@@ -2,7 +2,7 @@
 
 use super::rates::{Frame, GroupRow, NodeRow, SubscriptionRow, TopicRow};
 use crate::failure::Failure;
-use crate::output::{Output, table};
+use crate::output::{Column, Output, table, table_of};
 use crate::terminal;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
@@ -55,45 +55,11 @@ impl Drop for Screen {
 }
 
 fn text(frame: &Frame, rows: usize) -> String {
-    let nodes = frame.nodes.iter().map(node_cells).collect();
-    let header = [
-        "NODE",
-        "LEADS",
-        "PUB/S",
-        "MB/S",
-        "REFUSED/S",
-        "DELIV/S",
-        "SETTLED/S",
-        "FSYNC/S",
-        "FSYNC MS",
-        "CLIENTS",
-        "CONSUMERS",
-        "QUEUE",
-        "MEMORY",
-        "DISK FREE",
-        "LOG",
-    ];
-    let nodes = table(&header, nodes);
-    let groups = frame.groups.iter().map(group_cells).collect();
-    let header = ["GROUP", "NAMESPACE", "LEADER", "TERM", "ENTRIES/S", "LAG", "UNSETTLED", "CONSUMERS"];
-    let groups = table(&header, groups);
-    let topics = frame.topics.iter().take(rows).map(topic_cells).collect();
-    let topics = table(&["TOPIC", "NAMESPACE", "GROUP", "PUB/S", "PUBLISHED", "RETAINED", "MB"], topics);
-    let subscriptions = frame.subscriptions.iter().take(rows).map(subscription_cells).collect();
-    let header = [
-        "SUBSCRIPTION",
-        "NAMESPACE",
-        "GROUP",
-        "CONSUMERS",
-        "IN/S",
-        "ACKED/S",
-        "REDELIV/S",
-        "READY",
-        "LEASED",
-        "DELAYED",
-        "OLDEST",
-    ];
-    let subscriptions = table(&header, subscriptions);
+    let header: Vec<&str> = NODE_COLUMNS.iter().map(|(heading, _)| *heading).collect();
+    let nodes = table(&header, frame.nodes.iter().map(node_cells).collect());
+    let groups = table_of(GROUP_COLUMNS, &frame.groups);
+    let topics = table_of(TOPIC_COLUMNS, frame.topics.iter().take(rows));
+    let subscriptions = table_of(SUBSCRIPTION_COLUMNS, frame.subscriptions.iter().take(rows));
     format!("{nodes}\n\n{groups}\n\n{topics}\n\n{subscriptions}")
 }
 
@@ -111,70 +77,64 @@ fn with_flag(text: String, is_flagged: bool, word: &str) -> String {
 }
 
 fn node_cells(row: &NodeRow) -> Vec<String> {
-    let stats = &row.stats;
-    if !stats.reachable {
-        return vec![stats.node.to_string(), "UNREACHABLE".to_owned()];
+    if !row.stats.reachable {
+        return vec![row.stats.node.to_string(), "UNREACHABLE".to_owned()];
     }
-    let queue_percent = 100 * stats.pending_bytes / stats.pending_bytes_max.max(1);
-    vec![
-        stats.node.to_string(),
-        row.groups_led.to_string(),
-        format_rate(row.published),
-        format_rate(row.published_bytes / 1e6),
-        format_rate(row.refused),
-        format_rate(row.delivered),
-        format_rate(row.settled),
-        format_rate(row.fsyncs),
-        format!("{:.2}", row.fsync_ms),
-        stats.client_connections.to_string(),
-        stats.consumers.to_string(),
-        format!("{queue_percent} %"),
-        with_flag(megabytes(stats.memory_used_bytes), stats.memory_high, "HIGH"),
-        with_flag(megabytes(stats.disk_free_bytes), stats.disk_low, "LOW"),
-        megabytes(stats.log_bytes),
-    ]
+    NODE_COLUMNS.iter().map(|(_, cell)| cell(row)).collect()
 }
 
-fn group_cells(row: &GroupRow) -> Vec<String> {
-    vec![
-        row.group.to_string(),
-        if row.group == 0 { "(system)".to_owned() } else { row.namespace.clone() },
-        if row.leader == 0 { "NONE".to_owned() } else { row.leader.to_string() },
-        row.term.to_string(),
-        format_rate(row.entries),
-        row.lag.to_string(),
-        row.unsettled.to_string(),
-        row.consumers.to_string(),
-    ]
-}
+const NODE_COLUMNS: &[Column<NodeRow>] = &[
+    ("NODE", |row| row.stats.node.to_string()),
+    ("LEADS", |row| row.groups_led.to_string()),
+    ("PUB/S", |row| format_rate(row.published)),
+    ("MB/S", |row| format_rate(row.published_bytes / 1e6)),
+    ("REFUSED/S", |row| format_rate(row.refused)),
+    ("DELIV/S", |row| format_rate(row.delivered)),
+    ("SETTLED/S", |row| format_rate(row.settled)),
+    ("FSYNC/S", |row| format_rate(row.fsyncs)),
+    ("FSYNC MS", |row| format!("{:.2}", row.fsync_ms)),
+    ("CLIENTS", |row| row.stats.client_connections.to_string()),
+    ("CONSUMERS", |row| row.stats.consumers.to_string()),
+    ("QUEUE", |row| format!("{} %", 100 * row.stats.pending_bytes / row.stats.pending_bytes_max.max(1))),
+    ("MEMORY", |row| with_flag(megabytes(row.stats.memory_used_bytes), row.stats.memory_high, "HIGH")),
+    ("DISK FREE", |row| with_flag(megabytes(row.stats.disk_free_bytes), row.stats.disk_low, "LOW")),
+    ("LOG", |row| megabytes(row.stats.log_bytes)),
+];
 
-fn topic_cells(row: &TopicRow) -> Vec<String> {
-    vec![
-        row.stats.name.clone(),
-        row.namespace.clone(),
-        row.group.to_string(),
-        format_rate(row.published),
-        row.stats.published.to_string(),
-        row.stats.messages.to_string(),
-        format!("{:.1}", row.stats.bytes as f64 / 1e6),
-    ]
-}
+const GROUP_COLUMNS: &[Column<GroupRow>] = &[
+    ("GROUP", |row| row.group.to_string()),
+    ("NAMESPACE", |row| if row.group == 0 { "(system)".to_owned() } else { row.namespace.clone() }),
+    ("LEADER", |row| if row.leader == 0 { "NONE".to_owned() } else { row.leader.to_string() }),
+    ("TERM", |row| row.term.to_string()),
+    ("ENTRIES/S", |row| format_rate(row.entries)),
+    ("LAG", |row| row.lag.to_string()),
+    ("UNSETTLED", |row| row.unsettled.to_string()),
+    ("CONSUMERS", |row| row.consumers.to_string()),
+];
 
-fn subscription_cells(row: &SubscriptionRow) -> Vec<String> {
-    vec![
-        row.stats.name.clone(),
-        row.namespace.clone(),
-        row.group.to_string(),
-        row.stats.consumers.to_string(),
-        format_rate(row.routed),
-        format_rate(row.acked),
-        format_rate(row.redelivered),
-        row.stats.ready.to_string(),
-        row.stats.leased.to_string(),
-        row.stats.delayed.to_string(),
-        row.age_seconds.map_or_else(|| "-".to_owned(), |seconds| format!("{seconds} s")),
-    ]
-}
+const TOPIC_COLUMNS: &[Column<TopicRow>] = &[
+    ("TOPIC", |row| row.stats.name.clone()),
+    ("NAMESPACE", |row| row.namespace.clone()),
+    ("GROUP", |row| row.group.to_string()),
+    ("PUB/S", |row| format_rate(row.published)),
+    ("PUBLISHED", |row| row.stats.published.to_string()),
+    ("RETAINED", |row| row.stats.messages.to_string()),
+    ("MB", |row| format!("{:.1}", row.stats.bytes as f64 / 1e6)),
+];
+
+const SUBSCRIPTION_COLUMNS: &[Column<SubscriptionRow>] = &[
+    ("SUBSCRIPTION", |row| row.stats.name.clone()),
+    ("NAMESPACE", |row| row.namespace.clone()),
+    ("GROUP", |row| row.group.to_string()),
+    ("CONSUMERS", |row| row.stats.consumers.to_string()),
+    ("IN/S", |row| format_rate(row.routed)),
+    ("ACKED/S", |row| format_rate(row.acked)),
+    ("REDELIV/S", |row| format_rate(row.redelivered)),
+    ("READY", |row| row.stats.ready.to_string()),
+    ("LEASED", |row| row.stats.leased.to_string()),
+    ("DELAYED", |row| row.stats.delayed.to_string()),
+    ("OLDEST", |row| row.age_seconds.map_or_else(|| "-".to_owned(), |seconds| format!("{seconds} s"))),
+];
 
 fn document(frame: &Frame, rows: usize) -> Value {
     let node = |row: &NodeRow| {
@@ -198,18 +158,6 @@ fn document(frame: &Frame, rows: usize) -> Value {
             "disk_free_bytes": stats.disk_free_bytes,
             "disk_low": stats.disk_low,
             "log_bytes": stats.log_bytes,
-        })
-    };
-    let group = |row: &GroupRow| {
-        json!({
-            "group": row.group,
-            "namespace": row.namespace,
-            "leader": row.leader,
-            "term": row.term,
-            "entries_per_second": row.entries,
-            "lag": row.lag,
-            "unsettled": row.unsettled,
-            "consumers": row.consumers,
         })
     };
     let topic = |row: &TopicRow| {
@@ -240,7 +188,7 @@ fn document(frame: &Frame, rows: usize) -> Value {
     };
     json!({
         "nodes": frame.nodes.iter().map(node).collect::<Vec<_>>(),
-        "groups": frame.groups.iter().map(group).collect::<Vec<_>>(),
+        "groups": frame.groups,
         "topics": frame.topics.iter().take(rows).map(topic).collect::<Vec<_>>(),
         "subscriptions": frame.subscriptions.iter().take(rows).map(subscription).collect::<Vec<_>>(),
     })

@@ -43,7 +43,7 @@ pub fn marker(name: &str) -> Bytes {
 
 /// Proposes an entry to `group` and waits for its replies.
 pub async fn commit(group: &Group, bytes: Bytes, block: bool) -> Result<(LogId, Vec<Reply>), ProposeError> {
-    let unknown = ProposeError::Unknown { group: group.id() };
+    let unknown = ProposeError::Unknown(group.id());
     let proposal = group.propose(bytes, block).await?;
     tokio::time::timeout(COMMIT_TIMEOUT, proposal.outcome).await.unwrap_or(Err(unknown))
 }

@@ -3,12 +3,12 @@
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use hyper_util::rt::TokioIo;
-use quorate_wire::{AddressError, ChannelOptions, Connect, Connection, endpoint};
+use parking_lot::Mutex;
+use quorate_wire::{AddressError, ChannelOptions, Connect, Connection, channel};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tonic::transport::Channel;
@@ -26,7 +26,7 @@ impl MemoryNetwork {
     /// Listens on an address, replacing any previous listener.
     pub fn listen(&self, address: &str) -> BoxStream<'static, io::Result<Connection>> {
         let (listener, connections) = unbounded_channel();
-        self.listeners.lock().unwrap().insert(address.to_owned(), listener);
+        self.listeners.lock().insert(address.to_owned(), listener);
         futures::stream::unfold(connections, |mut connections| async move {
             connections.recv().await.map(|connection| (connection, connections))
         })
@@ -34,12 +34,12 @@ impl MemoryNetwork {
     }
 
     pub fn close(&self, address: &str) {
-        self.listeners.lock().unwrap().remove(address);
+        self.listeners.lock().remove(address);
     }
 
     fn dial(&self, address: &str) -> io::Result<DuplexStream> {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
-        let listeners = self.listeners.lock().unwrap();
+        let listeners = self.listeners.lock();
         let listener = listeners.get(address).ok_or_else(refused)?;
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         let from = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
@@ -51,11 +51,7 @@ impl MemoryNetwork {
 impl Connect for MemoryNetwork {
     fn channel(&self, address: &str, options: &ChannelOptions) -> Result<Channel, AddressError> {
         let (hub, to) = (self.clone(), address.to_owned());
-        let dial = tower::service_fn(move |_| {
-            let dialled = hub.dial(&to).map(TokioIo::new);
-            async move { dialled }
-        });
-        Ok(endpoint(address, options)?.connect_with_connector_lazy(dial))
+        channel(address, options, move |_| std::future::ready(hub.dial(&to)))
     }
 
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {

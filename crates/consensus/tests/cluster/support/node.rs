@@ -2,11 +2,12 @@
 //! writes.
 
 use super::{CLUSTER, GROUP, MemoryNetwork};
+use parking_lot::Mutex;
 use quorate_consensus::{ConsensusOptions, EffectSink, Group, GroupEvent, Registry, StartError};
 use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
 use quorate_types::Voter;
 use quorate_wire::{ServerOptions, server};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
@@ -16,13 +17,13 @@ pub struct Events(Arc<Mutex<Vec<GroupEvent>>>);
 
 impl EffectSink for Events {
     fn emit(&self, event: GroupEvent) {
-        self.0.lock().unwrap().push(event);
+        self.0.lock().push(event);
     }
 }
 
 impl Events {
     pub fn all(&self) -> Vec<GroupEvent> {
-        self.0.lock().unwrap().clone()
+        self.0.lock().clone()
     }
 }
 

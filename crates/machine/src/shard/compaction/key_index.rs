@@ -150,16 +150,10 @@ impl Topic {
             }
         }
         if let Some((first, block)) = self.block_at(first_offset) {
-            let index = block.index;
-            ctx.compaction_updates.insert((self.id, first, index));
+            ctx.compaction_updates.insert((self.id, first, block.index));
         }
         // Tombstones may have been added or removed, so their timer must be rescheduled.
         ctx.changed_topics.insert(self.id);
-    }
-
-    /// The block that contains `offset`, with its first offset.
-    fn block_at(&self, offset: u64) -> Option<(u64, &Block)> {
-        self.blocks_in(offset, offset.saturating_add(1)).next()
     }
 
     /// Updates the counts after the message at `offset` became (`delta` is 1) or stopped being (-1) the newest of its
@@ -212,7 +206,7 @@ impl Topic {
 
     /// The offset of the next message to remove from the index, and when; time 0 means immediately. A tombstone stays
     /// until all messages that it may delete have been removed.
-    fn next_expiring_key(&self) -> Option<(u64, Millis)> {
+    pub(crate) fn next_expiring_key(&self) -> Option<(u64, Millis)> {
         if !self.is_compacted() {
             return self.key_index.by_offset.keys().next().map(|offset| (*offset, Millis::new(0)));
         }
@@ -224,11 +218,6 @@ impl Topic {
         self.block_at(offset).map(|(_, block)| (offset, block.timestamp.after(self.tombstone_retention())))
     }
 
-    /// When [`Shard::expire_keys`] next has work.
-    pub(crate) fn next_key_expiry(&self) -> Option<Millis> {
-        self.next_expiring_key().map(|(_, expiry)| expiry)
-    }
-
     /// Loads a page of the key index; the blocks must already be loaded. Returns `false` if the page contradicts them
     /// or an earlier page.
     pub(crate) fn load_key_index_page(&mut self, page: u64, row: Vec<(u16, LatestEntry)>) -> bool {
@@ -237,11 +226,9 @@ impl Topic {
             let Some(offset) = begin.checked_add(u64::from(index_in_page)) else { return false };
             let Some(first) = self.block_at(offset).map(|(first, _)| first) else { return false };
             let Some(block) = self.blocks.get_mut(&first) else { return false };
-            let is_duplicate = self.key_index.by_offset.contains_key(&offset);
-            if u64::from(index_in_page) >= OFFSETS_PER_PAGE
-                || is_duplicate
-                || self.key_index.insert(offset, entry).is_some()
-            {
+            let is_free = !self.key_index.by_offset.contains_key(&offset);
+            let is_in_page = u64::from(index_in_page) < OFFSETS_PER_PAGE;
+            if !is_in_page || !is_free || self.key_index.insert(offset, entry).is_some() {
                 return false;
             }
             self.newest_bytes -= block.newest_bytes();
@@ -258,17 +245,17 @@ impl Shard {
     /// topic that is no longer compacted.
     pub(crate) fn expire_keys(&mut self, id: TopicId, ctx: &mut Context<'_>) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
-        while let Some((offset, _)) = topic.next_expiring_key().filter(|(_, expiry)| *expiry <= ctx.now) {
-            if !ctx.spend() {
-                return;
-            }
+        while let Some((offset, expiry)) = topic.next_expiring_key()
+            && expiry <= ctx.now
+            && ctx.spend()
+        {
             topic.key_index.remove(offset);
             topic.change_newest_count(offset, -1, ctx);
         }
     }
 
     /// Checks that the keys of a publish, together with those in `claimed`, fit the key limit of every compacted topic
-    /// that it reaches. `routing` is `None` if the topic does not exist yet.
+    /// that it reaches, and adds the new keys to `claimed`. `routing` is `None` if the topic does not exist yet.
     pub(crate) fn check_key_limits(
         &self,
         runs: Runs<'_>,
@@ -277,34 +264,22 @@ impl Shard {
         limits: &Limits,
     ) -> Result<(), OpError> {
         let Some(routing) = routing.filter(|_| !self.compacted_topics.is_empty()) else { return Ok(()) };
-        let compacted = |reached: &TopicRouting| self.topics.get(&reached.topic).filter(|t| t.is_compacted());
-        let compacted = routing.topics.iter().filter_map(|reached| Some((compacted(reached)?, reached)));
         let mut runs_by_number = None;
-        for (topic, TopicRouting { received, .. }) in compacted {
+        for TopicRouting { topic, received, .. } in &routing.topics {
+            let Some(topic) = self.topics.get(topic).filter(|topic| topic.is_compacted()) else { continue };
             let runs = runs_by_number.get_or_insert_with(|| NumberedRuns::new(runs));
-            for range in received {
-                claim_keys(topic, runs.in_range(*range).map(|(_, run)| run.options.key), claimed, limits)?;
+            let claimed = claimed.entry(topic.id).or_default();
+            let keys =
+                received.iter().flat_map(|range| runs.in_range(*range)).map(|(_, run)| run.options.key);
+            for key in keys.filter(|key| key.is_some()) {
+                let is_new = !topic.key_index.by_key.contains_key(&key) && claimed.insert(key);
+                if is_new && topic.key_index.count() + claimed.len() as u64 > u64::from(limits.keys_max) {
+                    return Err(Limit::Keys { topic: topic.name.clone(), max: limits.keys_max }.into());
+                }
             }
         }
         Ok(())
     }
-}
-
-/// Adds the new keys to `claimed`, and refuses them if the topic would exceed its key limit.
-fn claim_keys(
-    topic: &Topic,
-    keys: impl Iterator<Item = KeyHash>,
-    claimed: &mut ClaimedKeys,
-    limits: &Limits,
-) -> Result<(), OpError> {
-    let claimed = claimed.entry(topic.id).or_default();
-    for key in keys.filter(|key| key.is_some()) {
-        let is_new = !topic.key_index.by_key.contains_key(&key) && claimed.insert(key);
-        if is_new && topic.key_index.count() + claimed.len() as u64 > u64::from(limits.keys_max) {
-            return Err(Limit::Keys { topic: topic.name.clone(), max: limits.keys_max }.into());
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

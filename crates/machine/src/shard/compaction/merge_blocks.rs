@@ -82,16 +82,11 @@ impl Topic {
         }
         (merged.index, merged.entry_bytes) = (ctx.id.index, ctx.block_bytes);
         (merged.fragment, merged.bytes) = (fragment, bytes);
-        self.bytes += u64::from(bytes);
-        self.messages += u64::from(merged.count);
-        if merged.unsettled == 0 {
-            self.settled_blocks.insert(first);
-        }
         ctx.touch(RowKey::Block(self.id, first));
         ctx.touch(RowKey::Timestamps(self.id, first));
         // The time at which retention removes the oldest settled block may have changed.
         ctx.changed_topics.insert(self.id);
-        self.blocks.insert(first, merged);
+        self.insert_block(first, merged);
         self.mark_block_superseded(first, superseded_since, ctx);
         true
     }
@@ -145,7 +140,6 @@ impl MergeGroup {
 
 impl Shard {
     /// Number of log entries that have retained blocks.
-    #[must_use]
     pub fn retained_entries(&self) -> u64 {
         self.blocks_per_entry.len() as u64
     }
@@ -155,7 +149,6 @@ impl Shard {
     ///
     /// Visits at most `visits_max` blocks starting at `from`. Also returns where to continue, or `None` if the search
     /// reached the end.
-    #[must_use]
     pub fn find_small_blocks(
         &self,
         from: Option<(TopicId, u64)>,

@@ -15,12 +15,14 @@ pub(super) mod sparse;
 pub(super) mod superseded;
 
 use super::query::view::BlockSlice;
+use super::sets::wrapping_after;
+use super::topic::origin::Origin;
 use super::topic::{Block, Topic};
 use super::{Context, MessageRange, Shard, union};
 use crate::op::{RetainedRun, RunRef};
+use crate::rows::RowKey;
 use quorate_types::{Millis, TopicId, simulation};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Unbounded};
 
 /// Tracks log entries with *key-only* blocks: blocks that are fully settled but have the newest message of some key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -132,12 +134,11 @@ impl Topic {
         ctx.changed_topics.insert(self.id);
         let part_count = u32::try_from(parts.len()).unwrap_or(u32::MAX);
         for (offset, part) in parts {
-            self.mark_block_superseded(
-                offset,
-                superseded_since.filter(|_| part.newest_count < part.count),
-                ctx,
-            );
-            self.insert_part(offset, part, ctx);
+            let since = superseded_since.filter(|_| part.newest_count < part.count);
+            self.mark_block_superseded(offset, since, ctx);
+            ctx.touch(RowKey::Block(self.id, offset));
+            ctx.compaction_updates.insert((self.id, offset, part.index));
+            self.insert_block(offset, part);
         }
         part_count
     }
@@ -165,10 +166,8 @@ impl Topic {
                 timestamp: piece.timestamp,
                 has_timed_messages: block.has_timed_messages,
                 byte_accounted: block.byte_accounted,
-                origin: block
-                    .origin
-                    .as_deref()
-                    .map(|origin| Box::new(origin.skip(skipped).at_fragment_start())),
+                // The copies start a new fragment.
+                origin: block.origin.as_ref().map(|o| Box::new(Origin { slot: 0, ..o.skip(skipped) })),
                 newest_count: u32::try_from(self.key_index.range(offset, end).count()).ok()?,
                 ..Block::new(byte_position, count, bytes, ctx)
             };
@@ -187,15 +186,6 @@ impl Topic {
         let newest_count: u32 = parts.values().map(|part| part.newest_count).sum();
         ((unsettled_count, newest_count) == (block.unsettled, block.newest_count)).then_some(parts)
     }
-
-    fn insert_part(&mut self, first: u64, block: Block, ctx: &mut Context<'_>) {
-        self.bytes += u64::from(block.bytes);
-        self.messages += u64::from(block.count);
-        self.newest_bytes += block.newest_bytes();
-        ctx.touch(crate::rows::RowKey::Block(self.id, first));
-        ctx.compaction_updates.insert((self.id, first, block.index));
-        self.blocks.insert(first, block);
-    }
 }
 
 /// Whether the runs are in order, do not overlap, lie in the block, and have fragments that can hold them.
@@ -212,7 +202,6 @@ fn runs_fit_block(runs: &[RetainedRun], (first, count): (u64, u32)) -> bool {
 
 impl Shard {
     /// Bytes of log entries that compaction would free, including entries that retention still covers.
-    #[must_use]
     pub fn compactable_bytes(&self) -> u64 {
         self.compaction.wasted_bytes
     }
@@ -221,23 +210,18 @@ impl Shard {
     ///
     /// Visits at most `entries_max` entries, starting with the first after the log index `after` and wrapping around,
     /// so that no entry starves. The blocks of an entry are returned all together or not at all.
-    #[must_use]
     pub fn compactable_blocks(
         &self,
         after: Option<u64>,
         entries_max: usize,
         now: Millis,
     ) -> (Vec<CompactableBlock>, Option<u64>) {
-        let sparse = &self.compaction.sparse;
-        let later = sparse.range((after.map_or(Unbounded, Excluded), Unbounded));
-        let wrapped = after.into_iter().flat_map(|after| sparse.range(..=after));
         let (mut compactable, mut last) = (Vec::new(), None);
-        for index in later.chain(wrapped).take(entries_max) {
-            last = Some(*index);
-            let key_only = self.compaction.key_only.get(index).into_iter().flat_map(|r| r.blocks.keys());
-            let blocks: Option<Vec<CompactableBlock>> = key_only
-                .map(|(topic, first)| self.compactable_block((*topic, *first), Vec::new(), now))
-                .collect();
+        for index in wrapping_after(&self.compaction.sparse, after).take(entries_max) {
+            last = Some(index);
+            let key_only = self.compaction.key_only.get(&index).into_iter().flat_map(|r| r.blocks.keys());
+            let blocks: Option<Vec<CompactableBlock>> =
+                key_only.map(|block| self.compactable_block(*block, Vec::new(), now)).collect();
             compactable.extend(blocks.unwrap_or_default());
         }
         (compactable, last)
@@ -245,15 +229,11 @@ impl Shard {
 
     /// Returns up to `max` blocks that prevent the removal of tombstones that have expired at `now`. They are worth
     /// compacting no matter how few bytes that frees.
-    #[must_use]
     pub fn blocks_delaying_tombstones(&self, max: usize, now: Millis) -> Vec<CompactableBlock> {
         let topics = self.compacted_topics.iter().filter_map(|id| self.topics.get(id));
         let delaying = topics
             .flat_map(|topic| topic.blocks_delaying_tombstones(now).map(move |first| (topic.id, first)));
-        delaying
-            .filter_map(|(topic, first)| self.compactable_block((topic, first), Vec::new(), now))
-            .take(max)
-            .collect()
+        delaying.filter_map(|block| self.compactable_block(block, Vec::new(), now)).take(max).collect()
     }
 
     /// The needed messages of a block. `None` if it cannot be compacted now, or if `unsettled` lacks a run with its messages.
@@ -271,13 +251,17 @@ impl Shard {
         self.backlogs_after_copy((topic, first), &unsettled, |(begin, count)| {
             2 * block.byte_share(begin - first, count)
         })?;
-        needed.extend(
-            topic_state.key_index.range(first, first + u64::from(block.count)).map(|(offset, _)| (offset, 1)),
-        );
+        let newest = topic_state.key_index.range(first, first + u64::from(block.count));
+        needed.extend(newest.map(|(offset, _)| (offset, 1)));
         let needed = Some(union(needed)).filter(|needed| !needed.is_empty())?;
         let slices = needed.iter().flat_map(|(offset, count)| self.locate(topic, *offset, *count)).collect();
         let bytes = block.byte_share(0, needed.iter().map(|(_, count)| count).sum());
         Some(CompactableBlock { topic, first, index: block.index, unsettled, slices, bytes })
+    }
+
+    /// Number of blocks of all topics in a log entry.
+    fn block_count(&self, index: u64) -> u32 {
+        self.blocks_per_entry.get(&index).copied().unwrap_or(0)
     }
 
     /// Updates the compaction index for blocks that became or stopped being key-only, and for `entries`, which gained
@@ -294,7 +278,7 @@ impl Shard {
             return;
         }
         for index in entries {
-            self.compaction.update_sparse(index, self.blocks_per_entry.get(&index).copied().unwrap_or(0));
+            self.compaction.update_sparse(index, self.block_count(index));
         }
     }
 
@@ -308,9 +292,7 @@ impl Shard {
             }
         }
         let entries: Vec<u64> = rebuilt.key_only.keys().copied().collect();
-        entries.iter().for_each(|index| {
-            rebuilt.update_sparse(*index, self.blocks_per_entry.get(index).copied().unwrap_or(0))
-        });
+        entries.into_iter().for_each(|index| rebuilt.update_sparse(index, self.block_count(index)));
         rebuilt
     }
 }

@@ -6,8 +6,7 @@
 //! Replicas check that the named runs still add up to the block's count.
 
 use crate::op::{RunLocation, RunRef};
-use crate::shard::subscription::Run;
-use crate::shard::{Block, CompactableBlock, MessageRange, Shard, Subscription};
+use crate::shard::{Block, CompactableBlock, MessageRange, ReadyRun, Shard, Subscription};
 use quorate_types::{Millis, SubscriptionId, TopicId};
 use std::collections::BTreeMap;
 
@@ -49,7 +48,6 @@ struct Candidate {
 impl SparseSearch {
     /// Creates a search for entries whose messages were stored no later than `stored_until`. More than half of an
     /// entry's bytes, and at least `waste_bytes_min`, must be unneeded.
-    #[must_use]
     pub fn new(stored_until: Millis, waste_bytes_min: u64) -> Self {
         Self {
             stored_until,
@@ -104,11 +102,7 @@ impl SparseSearch {
             entry.blocks.push((topic.id, first));
             entry.needed_bytes += needed_bytes;
             entry.has_unsettled |= block.unsettled > 0;
-            if shard
-                .blocks_per_entry
-                .get(&block.index)
-                .is_some_and(|total| entry.blocks.len() < *total as usize)
-            {
+            if entry.blocks.len() < shard.block_count(block.index) as usize {
                 self.incomplete.insert(block.index, entry);
             } else if entry.has_unsettled && is_sparse(entry.needed_bytes) {
                 self.runs.extend(entry.blocks.iter().map(|block| (*block, Vec::new())));
@@ -122,7 +116,7 @@ impl SparseSearch {
         let mut visits = 0;
         for (&id, subscription) in shard.subscriptions.range(from.subscription..) {
             let first = if id == from.subscription { from.location } else { RunLocation::Queued(0) };
-            for (location, Run { topic, offset, count, .. }) in subscription.runs_from(first) {
+            for (location, ReadyRun { topic, offset, count, .. }) in subscription.located_runs(first) {
                 let run_ref = RunRef { subscription: id, location };
                 if visits >= visits_max {
                     return Phase::Runs(run_ref);
@@ -141,16 +135,15 @@ impl SparseSearch {
 
 impl Subscription {
     /// The runs that begin at `from` or later: first the queued runs, then the dead letters.
-    fn runs_from(&self, from: RunLocation) -> impl Iterator<Item = (RunLocation, Run)> {
+    fn located_runs(&self, from: RunLocation) -> impl Iterator<Item = (RunLocation, ReadyRun)> {
         let (position, number) = match from {
-            RunLocation::Queued(position) => (self.next_run_start(position), 0),
+            RunLocation::Queued(position) => (Some(position), 0),
             RunLocation::Dead(number) => (None, number),
         };
-        let positions = std::iter::successors(position, |position| self.next_run_start(position + 1));
-        let queued =
-            positions.filter_map(|position| Some((RunLocation::Queued(position), self.run_at(position)?)));
+        let queued = position.into_iter().flat_map(|position| self.runs_from(position));
+        let queued = queued.map(|(position, run)| (RunLocation::Queued(position), run.messages()));
         let dead = self.dead_letters.starting_in(number, u64::MAX);
-        queued.chain(dead.map(|(number, dead_run)| (RunLocation::Dead(number), Run::from(&dead_run.run))))
+        queued.chain(dead.map(|(number, dead_run)| (RunLocation::Dead(number), dead_run.run)))
     }
 }
 
@@ -198,7 +191,7 @@ impl Shard {
     /// The messages of a block that lie in a run. `None` if the run no longer exists or lies outside the block.
     fn overlap(&self, (topic, first): BlockId, block: &Block, run_ref: &RunRef) -> Option<MessageRange> {
         let (location, run) =
-            self.subscriptions.get(&run_ref.subscription)?.runs_from(run_ref.location).next()?;
+            self.subscriptions.get(&run_ref.subscription)?.located_runs(run_ref.location).next()?;
         let (begin, end) =
             (run.offset.max(first), (run.offset + run.count).min(first + u64::from(block.count)));
         (location == run_ref.location && run.topic == topic && begin < end).then(|| (begin, end - begin))

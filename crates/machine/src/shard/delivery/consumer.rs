@@ -10,9 +10,10 @@ use std::collections::BTreeSet;
 /// How many messages a consumer has held at once since it last held none.
 ///
 /// A crash or an expired lease can be blamed on a message only if the consumer held no other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Holding {
     /// At most one message.
+    #[default]
     One,
     /// One message without attempts left. The consumer receives no other until that lease ends.
     Isolated,
@@ -20,24 +21,29 @@ pub(crate) enum Holding {
     Several,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Stored as one row, so the order of the fields must not change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Consumer {
+    /// Stored in the key of the row.
+    #[serde(skip)]
     pub(crate) id: ConsumerId,
     pub(crate) node: NodeId,
     pub(crate) subscription: SubscriptionId,
     /// The most messages that the consumer may hold at once.
     pub(crate) credit: u32,
+    /// Total number of messages ever granted to the consumer.
+    pub(crate) granted: u64,
+    pub(crate) holding: Holding,
     /// Consumers with a higher priority are served first.
     pub(crate) priority: i32,
     /// Order in which the consumer attached to the subscription. A consumer that reconnects keeps its number.
     pub(crate) attach_order: u64,
     pub(crate) identity: Option<ConsumerIdentity>,
-    /// Total number of messages ever granted to the consumer.
-    pub(crate) granted: u64,
-    pub(crate) holding: Holding,
     /// Number of messages that the consumer holds. Rebuilt on load.
+    #[serde(skip)]
     pub(crate) outstanding: u64,
     /// First positions of the consumer's leases. Rebuilt on load.
+    #[serde(skip)]
     pub(crate) lease_starts: BTreeSet<u64>,
 }
 
@@ -50,20 +56,7 @@ impl Consumer {
         (priority, attach_order): (i32, u64),
         identity: Option<ConsumerIdentity>,
     ) -> Self {
-        let (granted, holding, outstanding, lease_starts) = (0, Holding::One, 0, BTreeSet::new());
-        Self {
-            id,
-            node,
-            subscription,
-            credit,
-            priority,
-            attach_order,
-            identity,
-            granted,
-            holding,
-            outstanding,
-            lease_starts,
-        }
+        Self { id, node, subscription, credit, priority, attach_order, identity, ..Self::default() }
     }
 
     /// Number of additional messages that the consumer may be granted.

@@ -9,9 +9,7 @@ use super::consumer::{Consumer, Holding};
 use super::requeue::LeaseEndReason;
 use crate::op::applied::LeaseRun;
 use crate::rows::RowKey;
-use crate::shard::Shard;
-use crate::shard::context::Context;
-use crate::shard::subscription::{Lease, Subscription};
+use crate::shard::{Context, Lease, LeasePart, QueuedRun, Shard, Subscription};
 use quorate_types::simulation;
 use quorate_types::{ConsumerId, SubscriptionId};
 use std::collections::BTreeMap;
@@ -53,11 +51,8 @@ impl Shard {
         let Some(front) = front.filter(|front| !is_deleted(front)) else { return false };
         let idle = idle.get_or_insert_with(|| self.idle_consumers(subscription).into_iter());
         let Some(consumer_id) = idle.find(|consumer| self.is_idle(*consumer)) else { return false };
-        let (Some(subscription), Some(consumer)) =
-            (self.subscriptions.get_mut(&id), self.consumers.get_mut(&consumer_id))
-        else {
-            return false;
-        };
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
+        let Some(consumer) = self.consumers.get_mut(&consumer_id) else { return false };
         lease_run(subscription, consumer, (front, 1), ctx) > 0
     }
 
@@ -102,44 +97,30 @@ impl Shard {
             true => grantable_active_consumer(subscription, &self.consumers),
             false => subscription.with_credit.next(subscription.last_served),
         };
-        let Some(consumer_id) = consumer_id else { return false };
-        let Some(credit) = self.consumers.get(&consumer_id).map(Consumer::available_credit) else {
-            return false;
-        };
+        let Some(consumer) = consumer_id.and_then(|id| self.consumers.get(&id)) else { return false };
+        let (consumer_id, credit) = (consumer.id, consumer.available_credit());
         let mut remaining = subscription.counters.ready.div_ceil(turns).min(credit);
         while remaining > 0 {
-            if !self.purge_deleted_front(id, ctx) {
+            let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
+            let Some(consumer) = self.consumers.get_mut(&consumer_id) else { return false };
+            let Some(front) = subscription.front() else { return false };
+            // Messages of a deleted topic are purged instead of granted.
+            if !self.deleting_topics.is_empty()
+                && subscription.ready.get(&front).is_some_and(|run| self.deleting_topics.contains(&run.topic))
+            {
+                if !self.purge_ready(id, front, u64::MAX, ctx) {
+                    return false;
+                }
+                continue;
+            }
+            if subscription.must_isolate(front) {
                 return false;
             }
-            let (Some(subscription), Some(consumer)) =
-                (self.subscriptions.get_mut(&id), self.consumers.get_mut(&consumer_id))
-            else {
-                return false;
-            };
-            let front = subscription.front().filter(|front| !subscription.must_isolate(*front));
-            let Some(front) = front else { return false };
             let granted = lease_run(subscription, consumer, (front, remaining), ctx);
             if granted == 0 {
                 return false;
             }
             remaining -= granted;
-        }
-        true
-    }
-
-    /// Purges messages of deleted topics from the front of the queue. Returns `false` if the entry's budget ran out.
-    fn purge_deleted_front(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) -> bool {
-        while !self.deleting_topics.is_empty() {
-            let front = self.subscriptions.get(&id).and_then(|s| Some((s.front()?, s)));
-            let run = front.and_then(|(position, s)| s.ready.get(&position).map(|run| (position, *run)));
-            let Some((position, run)) = run else { return true };
-            if !self.deleting_topics.contains(&run.topic) {
-                return true;
-            }
-            let count = run.count;
-            if !self.purge_ready(id, position, count, ctx) {
-                return false;
-            }
         }
         true
     }
@@ -160,12 +141,12 @@ impl Shard {
         }
         for position in std::mem::take(&mut consumer.lease_starts) {
             let state = self.subscriptions.get_mut(&subscription);
-            let Some(lease) = state.and_then(|state| state.remove_lease(position, ctx)) else { continue };
+            let Some(part) = state.and_then(|state| state.take_lease(position, ctx)) else { continue };
             if simulation::bug_enabled("leases of a detached consumer are dropped") {
                 continue;
             }
-            let sent_count = written.saturating_sub(lease.granted_before);
-            self.requeue((subscription, position), &lease, sent_count, LeaseEndReason::Detached, ctx);
+            let sent_count = written.saturating_sub(part.lease.granted_before);
+            self.requeue((subscription, position), &part.lease, sent_count, LeaseEndReason::Detached, ctx);
         }
         // Remove the consumer last, because `requeue` checks how many messages it held.
         self.consumers.remove(&id);
@@ -181,32 +162,23 @@ impl Shard {
         ctx: &mut Context<'_>,
     ) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-        let Some(lease) = subscription.remove_lease(position, ctx) else { return };
-        self.requeue((id, position), &lease, lease.count, reason, ctx);
-        self.restore_credit((id, lease.consumer), Some(position), None, lease.count);
+        let Some(part) = subscription.take_lease(position, ctx) else { return };
+        self.requeue((id, position), &part.lease, part.lease.count, reason, ctx);
+        self.restore_credit(id, &part);
     }
 
-    /// Returns `count` messages of credit to a consumer. A lease no longer starts at `removed_start`, and one now
-    /// starts at `added_start`.
+    /// Returns the credit for the removed part of a lease to its consumer.
     ///
     /// Does nothing if the consumer has left the subscription: its ID may have been reused for another one.
-    pub(crate) fn restore_credit(
-        &mut self,
-        (subscription, id): (SubscriptionId, ConsumerId),
-        removed_start: Option<u64>,
-        added_start: Option<u64>,
-        count: u64,
-    ) {
-        let consumer = self.consumers.get_mut(&id).filter(|c| c.subscription == subscription);
-        let Some(consumer) = consumer else { return };
-        if let Some(removed_start) = removed_start {
-            consumer.lease_starts.remove(&removed_start);
-        }
-        consumer.lease_starts.extend(added_start);
-        consumer.outstanding = consumer.outstanding.saturating_sub(count);
+    pub(crate) fn restore_credit(&mut self, subscription: SubscriptionId, part: &LeasePart) {
+        let consumer = self.consumers.get_mut(&part.lease.consumer);
+        let Some(consumer) = consumer.filter(|c| c.subscription == subscription) else { return };
+        consumer.lease_starts.remove(&part.position);
+        consumer.lease_starts.extend(part.added_start);
+        consumer.outstanding = consumer.outstanding.saturating_sub(part.lease.count);
         if consumer.available_credit() > 0
             && let Some(subscription) = self.subscriptions.get_mut(&subscription)
-            && subscription.consumers.contains(&id)
+            && subscription.consumers.contains(&consumer.id)
         {
             subscription.with_credit.insert(consumer);
         }
@@ -232,7 +204,7 @@ pub(crate) fn lease_run(
     (position, max): (u64, u64),
     ctx: &mut Context<'_>,
 ) -> u64 {
-    let Some(run) = subscription.take_ready(position, max, ctx) else { return 0 };
+    let Some(run) = subscription.take_from_run(position, (0, max), ctx) else { return 0 };
     let lease = Lease {
         topic: run.topic,
         offset: run.offset,
@@ -262,20 +234,14 @@ pub(crate) fn lease_run(
     }
     ctx.touch(consumer.row_key());
     ctx.deliver(consumer.node, consumer.id, lease.to_lease_run(position));
-    subscription.put_lease(position, lease, ctx);
+    subscription.put(position, QueuedRun::Leased(lease), ctx);
     run.count
 }
 
 impl Lease {
     /// The lease in the form that the delivery code uses.
     pub(crate) fn to_lease_run(self, position: u64) -> LeaseRun {
-        LeaseRun {
-            position,
-            topic: self.topic,
-            offset: self.offset,
-            count: self.count,
-            attempt: self.attempt,
-            granted_before: self.granted_before,
-        }
+        let Self { topic, offset, count, attempt, granted_before, .. } = self;
+        LeaseRun { position, topic, offset, count, attempt, granted_before }
     }
 }

@@ -40,7 +40,7 @@ impl Shard {
     ) -> bool {
         loop {
             let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
-            let Some(position) = subscription.keys.next_grantable(consumer_id) else { return false };
+            let Some(position) = subscription.indexes.keys.next_grantable(consumer_id) else { return false };
             let Some(run) = subscription.ready.get(&position).copied() else { return false };
             if self.deleting_topics.contains(&run.topic) {
                 if !self.purge_ready(id, position, run.count, ctx) {
@@ -65,7 +65,7 @@ impl Shard {
     /// Whether a consumer with credit could be granted a message now.
     pub(crate) fn can_grant_by_key(&self, subscription: &Subscription) -> bool {
         subscription.with_credit.priority_groups(None).into_iter().flatten().any(|consumer| {
-            let position = subscription.keys.next_grantable(consumer);
+            let position = subscription.indexes.keys.next_grantable(consumer);
             position.is_some_and(|next| !subscription.must_isolate(next) || self.is_idle(consumer))
         })
     }

@@ -8,6 +8,7 @@
 //! The holder of a key is derived from the leases, so no table of holders has to be stored, rebalanced or limited.
 
 use crate::message::options::KeyHash;
+use crate::shard::sets::set_member;
 use quorate_types::{ConsumerId, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyAffinity {
     keys: BTreeMap<KeyHash, KeyState>,
-    /// Runs that any consumer may be granted: the first of each key that no consumer holds, and all runs without a key.
-    unclaimed: BTreeSet<u64>,
-    /// For each consumer, the first ready run of each key that it holds.
-    by_holder: BTreeMap<ConsumerId, BTreeSet<u64>>,
+    /// The first ready run of each key with the key's holder, and all runs without a key. Any consumer may be granted a
+    /// run that has no holder.
+    grantable: BTreeSet<(Option<ConsumerId>, u64)>,
     /// The first requeued position of each key since the last [`Self::take_out_of_order`]. Later leases of the key must
     /// be revoked.
     requeued: BTreeMap<KeyHash, u64>,
@@ -32,7 +32,7 @@ struct KeyState {
     /// Requeued runs that wait for their backoff to end.
     delayed: BTreeSet<u64>,
     holder: Option<ConsumerId>,
-    /// The key's current entry in `unclaimed` (if it has no holder) or in `by_holder`.
+    /// The key's current entry in `grantable`.
     indexed: Option<(Option<ConsumerId>, u64)>,
 }
 
@@ -51,57 +51,29 @@ impl KeyState {
 }
 
 impl KeyAffinity {
-    pub(crate) fn insert_ready(&mut self, key: KeyHash, position: u64) {
+    /// Adds or removes a ready run.
+    pub(crate) fn set_ready(&mut self, key: KeyHash, position: u64, is_ready: bool) {
         if key.is_some() {
-            self.change(key, |state| {
-                state.ready.insert(position);
-            });
+            self.change(key, |state| _ = set_member(&mut state.ready, position, is_ready));
         } else {
-            self.unclaimed.insert(position);
+            set_member(&mut self.grantable, (None, position), is_ready);
         }
     }
 
-    pub(crate) fn remove_ready(&mut self, key: KeyHash, position: u64) {
+    /// Adds a lease of `consumer`, or removes the lease if `consumer` is `None`.
+    pub(crate) fn set_leased(&mut self, key: KeyHash, position: u64, consumer: Option<ConsumerId>) {
         if key.is_some() {
             self.change(key, |state| {
-                state.ready.remove(&position);
-            });
-        } else {
-            self.unclaimed.remove(&position);
-        }
-    }
-
-    pub(crate) fn insert_leased(&mut self, key: KeyHash, position: u64, consumer: ConsumerId) {
-        if key.is_some() {
-            self.change(key, |state| {
-                state.leased.insert(position);
-                state.holder = Some(consumer);
+                set_member(&mut state.leased, position, consumer.is_some());
+                state.holder = consumer.or(state.holder).filter(|_| !state.leased.is_empty());
             });
         }
     }
 
-    pub(crate) fn remove_leased(&mut self, key: KeyHash, position: u64) {
+    /// Adds or removes a run in backoff.
+    pub(crate) fn set_delayed(&mut self, key: KeyHash, position: u64, is_delayed: bool) {
         if key.is_some() {
-            self.change(key, |state| {
-                state.leased.remove(&position);
-                state.holder = state.holder.filter(|_| !state.leased.is_empty());
-            });
-        }
-    }
-
-    pub(crate) fn insert_delayed(&mut self, key: KeyHash, position: u64) {
-        if key.is_some() {
-            self.change(key, |state| {
-                state.delayed.insert(position);
-            });
-        }
-    }
-
-    pub(crate) fn remove_delayed(&mut self, key: KeyHash, position: u64) {
-        if key.is_some() {
-            self.change(key, |state| {
-                state.delayed.remove(&position);
-            });
+            self.change(key, |state| _ = set_member(&mut state.delayed, position, is_delayed));
         }
     }
 
@@ -125,8 +97,11 @@ impl KeyAffinity {
 
     /// Position of the first run that the consumer may be granted.
     pub(crate) fn next_grantable(&self, consumer: ConsumerId) -> Option<u64> {
-        let first_held = self.by_holder.get(&consumer).and_then(BTreeSet::first);
-        first_held.into_iter().chain(self.unclaimed.first()).min().copied()
+        // Runs without a holder sort first.
+        let unclaimed = self.grantable.first().filter(|(holder, _)| holder.is_none());
+        let own = Some(consumer);
+        let held = self.grantable.range((own, 0)..).next().filter(|(holder, _)| *holder == own);
+        held.into_iter().chain(unclaimed).map(|(_, position)| *position).min()
     }
 
     /// Applies `change` to the state of a key, and moves the key's index entry to match.
@@ -138,31 +113,11 @@ impl KeyAffinity {
         if state.is_empty() {
             self.keys.remove(&key);
         }
-        if old_entry == new_entry {
-            return;
-        }
-        match old_entry {
-            Some((Some(consumer), position)) => {
-                if let Some(positions) = self.by_holder.get_mut(&consumer) {
-                    positions.remove(&position);
-                    if positions.is_empty() {
-                        self.by_holder.remove(&consumer);
-                    }
-                }
+        if old_entry != new_entry {
+            if let Some(old_entry) = old_entry {
+                self.grantable.remove(&old_entry);
             }
-            Some((None, position)) => {
-                self.unclaimed.remove(&position);
-            }
-            None => {}
-        }
-        match new_entry {
-            Some((Some(consumer), position)) => {
-                self.by_holder.entry(consumer).or_default().insert(position);
-            }
-            Some((None, position)) => {
-                self.unclaimed.insert(position);
-            }
-            None => {}
+            self.grantable.extend(new_entry);
         }
     }
 }
@@ -182,22 +137,22 @@ mod tests {
         let mut keys = KeyAffinity::default();
         [(a, 1), (b, 2), (a, 3), (KeyHash::NONE, 4)]
             .iter()
-            .for_each(|(key, at)| keys.insert_ready(*key, *at));
+            .for_each(|(key, at)| keys.set_ready(*key, *at, true));
         assert_eq!([1, 2].map(|n| keys.next_grantable(consumer(n))), [Some(1), Some(1)]);
-        keys.remove_ready(a, 1);
-        keys.insert_leased(a, 1, consumer(1));
+        keys.set_ready(a, 1, false);
+        keys.set_leased(a, 1, Some(consumer(1)));
         assert_eq!([1, 2].map(|n| keys.next_grantable(consumer(n))), [Some(2), Some(2)]);
-        keys.remove_ready(b, 2);
-        keys.insert_leased(b, 2, consumer(2));
+        keys.set_ready(b, 2, false);
+        keys.set_leased(b, 2, Some(consumer(2)));
         assert_eq!([1, 2].map(|n| keys.next_grantable(consumer(n))), [Some(3), Some(4)]);
-        keys.remove_leased(a, 1);
+        keys.set_leased(a, 1, None);
         assert_eq!(keys.next_grantable(consumer(2)), Some(3), "the key no longer has a holder");
-        keys.insert_delayed(a, 1);
+        keys.set_delayed(a, 1, true);
         assert_eq!([1, 2].map(|n| keys.next_grantable(consumer(n))), [Some(4), Some(4)]);
-        keys.remove_delayed(a, 1);
-        keys.remove_ready(a, 3);
-        keys.remove_leased(b, 2);
-        keys.remove_ready(KeyHash::NONE, 4);
+        keys.set_delayed(a, 1, false);
+        keys.set_ready(a, 3, false);
+        keys.set_leased(b, 2, None);
+        keys.set_ready(KeyHash::NONE, 4, false);
         assert_eq!(keys, KeyAffinity::default(), "no state remains for removed runs");
     }
 
@@ -207,8 +162,8 @@ mod tests {
         let mut keys = KeyAffinity::default();
         [(a, 1), (b, 2), (a, 3), (a, 5), (b, 6)]
             .iter()
-            .for_each(|(key, at)| keys.insert_leased(*key, *at, consumer(1)));
-        keys.remove_leased(a, 3);
+            .for_each(|(key, at)| keys.set_leased(*key, *at, Some(consumer(1))));
+        keys.set_leased(a, 3, None);
         keys.record_requeue(a, 3);
         keys.record_requeue(KeyHash::NONE, 9);
         assert_eq!(keys.take_out_of_order(), [5]);

@@ -2,9 +2,8 @@
 //! dead-lettered after their last attempt.
 
 use crate::message::provenance::DeathReason;
-use crate::shard::subscription::delayed::DelayedRun;
 use crate::shard::timers::first_due;
-use crate::shard::{Context, Holding, Lease, ReadyRun, Shard};
+use crate::shard::{Context, DelayedRun, Holding, Lease, QueuedRun, Shard};
 use quorate_types::SubscriptionId;
 use quorate_types::simulation;
 use std::time::Duration;
@@ -54,12 +53,12 @@ impl Shard {
         };
         let is_last = subscription.config.is_last_attempt(lease.attempt) && caused_failure && !will_be_purged;
         if subscription.config.kind.has_sticky_keys() && (sent_count == 0 || !is_last) {
-            subscription.keys.record_requeue(lease.label.key, position);
+            subscription.indexes.keys.record_requeue(lease.label.key, position);
         }
         if sent_count > 0 && !is_last {
             subscription.counters.redelivered += sent_count;
             let uncounted = u32::from(simulation::bug_enabled("an attempt is not counted"));
-            let run = to_ready_run(&failed, lease.attempt.saturating_sub(uncounted));
+            let run = failed.to_ready(lease.attempt.saturating_sub(uncounted));
             let delay = match reason {
                 LeaseEndReason::Failed | LeaseEndReason::TimedOut => {
                     subscription.config.backoff.delay_after(lease.attempt)
@@ -71,12 +70,13 @@ impl Shard {
                 subscription.put_ready(position, run, ctx);
             } else {
                 simulation::reached("message delayed");
-                subscription.put_delayed(position, DelayedRun { run, due: ctx.now.after(delay) }, ctx);
+                let due = ctx.now.after(delay);
+                subscription.put(position, QueuedRun::Delayed(DelayedRun { run, due }), ctx);
             }
         }
         if sent_count < lease.count {
             simulation::reached("unsent grant requeued");
-            let run = to_ready_run(&unsent, lease.attempt.saturating_sub(1));
+            let run = unsent.to_ready(lease.attempt.saturating_sub(1));
             subscription.put_ready(position + sent_count, run, ctx);
         }
         ctx.touch_subscription(id);
@@ -93,33 +93,26 @@ impl Shard {
         if !subscription.config.kind.has_sticky_keys() {
             return;
         }
-        for position in subscription.keys.take_out_of_order() {
+        for position in subscription.indexes.keys.take_out_of_order() {
             simulation::reached("out-of-order lease revoked");
             self.end_lease(id, position, LeaseEndReason::OutOfOrder, ctx);
         }
         // Requeuing the revoked leases recorded them too, but all later leases of their keys are already revoked.
         if let Some(subscription) = self.subscriptions.get_mut(&id) {
-            subscription.keys.take_out_of_order();
+            subscription.indexes.keys.take_out_of_order();
         }
     }
 
     /// Makes messages ready whose delay has ended, within the entry's budget.
     pub(crate) fn end_delays(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
-        while let Some(subscription) = self.subscriptions.get_mut(&id) {
-            let Some(position) = first_due(&subscription.delay_times, ctx.now) else { return };
-            if !ctx.spend() {
-                return;
-            }
-            if let Some(delayed) = subscription.remove_delayed(position, ctx) {
-                subscription.put_ready(position, delayed.run, ctx);
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        while let Some(position) = first_due(&subscription.indexes.delay_times, ctx.now)
+            && ctx.spend()
+        {
+            if let Some(run) = subscription.take_from_run(position, (0, u64::MAX), ctx) {
+                subscription.put_ready(position, run, ctx);
             }
             ctx.touch_subscription(id);
         }
     }
-}
-
-/// The messages of a lease as a ready run.
-pub(crate) fn to_ready_run(lease: &Lease, attempts: u32) -> ReadyRun {
-    let Lease { topic, offset, count, label, .. } = *lease;
-    ReadyRun { topic, offset, count, attempts, label }
 }

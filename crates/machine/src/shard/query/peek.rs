@@ -3,10 +3,9 @@
 
 use crate::message::provenance::DeathReason;
 use crate::op_error::{Invalid, OpError};
-use crate::shard::subscription::{Lease, ReadyRun};
-use crate::shard::{DeadRun, DelayedRun, Shard, Subscription, to_ready_run};
+use crate::shard::subscription::queue::first_messages_from;
+use crate::shard::{DeadRun, QueuedRun, ReadyRun, Shard, Subscription};
 use quorate_types::{ConsumerId, Millis, NodeId, SubscriptionName, TopicId, TopicName};
-use std::collections::BTreeMap;
 
 /// The most runs that one peek visits, to bound its cost.
 const RUNS_MAX: u32 = 10_000;
@@ -107,11 +106,9 @@ impl Shard {
             return Err(Invalid::PeekDeadWithOthers.into());
         }
         let (mut runs, mut position, mut remaining) = (Vec::new(), from, limit);
-        let Some(subscription) = self.subscriptions.get(&id) else {
-            return Ok(PeekPage { runs, next: None });
-        };
+        let subscription = self.subscriptions.get(&id);
         for _ in 0..RUNS_MAX {
-            let Some(mut run) = self.next_peeked(subscription, position, states) else {
+            let Some(mut run) = subscription.and_then(|s| self.next_peeked(s, position, states)) else {
                 return Ok(PeekPage { runs, next: None });
             };
             if remaining == 0 {
@@ -133,75 +130,43 @@ impl Shard {
     /// The first run of messages at or after position `from` that is in one of `states`.
     fn next_peeked(&self, subscription: &Subscription, from: u64, states: PeekStates) -> Option<PeekedRun> {
         if states.dead {
-            let (number, dead_run) = subscription.dead_letters.next_in(from, u64::MAX)?;
-            return self.peek_dead(subscription, number, &dead_run);
+            return self.peek_dead(subscription, from, u64::MAX);
         }
-        let (unleased_from, leased_from) =
-            (from.max(subscription.purge_end(false)), from.max(subscription.purge_end(true)));
-        let ready =
-            states.ready.then(|| first_run_from(&subscription.ready, |r| r.count, unleased_from)).flatten();
-        let leased =
-            states.leased.then(|| first_run_from(&subscription.leases, |l| l.count, leased_from)).flatten();
-        let delayed = states
-            .delayed
-            .then(|| first_run_from(&subscription.delayed, |d| d.run.count, unleased_from))
-            .flatten();
+        let unleased_from = from.max(subscription.purge_end(false));
+        let leased_from = from.max(subscription.purge_end(true));
         let candidates = [
-            ready.map(|(position, skip, run)| self.peek_run((position, skip), run, PeekedState::Ready)),
-            leased.map(|(position, skip, lease)| self.peek_lease((position, skip), lease)),
-            delayed.map(|(position, skip, delayed)| self.peek_delayed((position, skip), delayed)),
+            (states.ready, first_messages_from(&subscription.ready, QueuedRun::Ready, unleased_from)),
+            (states.leased, first_messages_from(&subscription.leases, QueuedRun::Leased, leased_from)),
+            (states.delayed, first_messages_from(&subscription.delayed, QueuedRun::Delayed, unleased_from)),
         ];
-        candidates.into_iter().flatten().flatten().min_by_key(|run| run.position)
+        let wanted = candidates.into_iter().filter_map(|(is_wanted, run)| run.filter(|_| is_wanted));
+        wanted.filter_map(|(position, run)| self.peek_queued(position, run)).min_by_key(|run| run.position)
     }
 
-    /// Describes `run` without its first `skip` messages. `position` is that of the first remaining message.
-    pub(crate) fn peek_run(
-        &self,
-        (position, skip): (u64, u64),
-        run: &ReadyRun,
-        state: PeekedState,
-    ) -> Option<PeekedRun> {
-        let topic_name = self.topics.get(&run.topic)?.name.clone();
-        let (offset, count) = (run.offset + skip, run.count - skip);
-        Some(PeekedRun {
-            position,
-            topic: run.topic,
-            topic_name,
-            offset,
-            count,
-            attempts: run.attempts,
-            state,
-        })
+    /// Describes a run of the queue.
+    pub(super) fn peek_queued(&self, position: u64, queued: QueuedRun) -> Option<PeekedRun> {
+        let state = match queued {
+            QueuedRun::Ready(_) => PeekedState::Ready,
+            QueuedRun::Leased(lease) => {
+                let node = self.consumers.get(&lease.consumer).map(|consumer| consumer.node);
+                PeekedState::Leased { consumer: lease.consumer, node, until: lease.deadline }
+            }
+            QueuedRun::Delayed(delayed) => PeekedState::Delayed { until: delayed.due },
+        };
+        self.peek_run(position, queued.messages(), state)
     }
 
-    pub(crate) fn peek_lease(&self, start: (u64, u64), lease: &Lease) -> Option<PeekedRun> {
-        let node = self.consumers.get(&lease.consumer).map(|consumer| consumer.node);
-        let state = PeekedState::Leased { consumer: lease.consumer, node, until: lease.deadline };
-        self.peek_run(start, &to_ready_run(lease, lease.attempt), state)
+    /// Describes the first run of dead letters among the numbers `first..=last`.
+    pub(super) fn peek_dead(&self, subscription: &Subscription, first: u64, last: u64) -> Option<PeekedRun> {
+        let (number, dead_run) = subscription.dead_letters.next_in(first, last)?;
+        let DeadRun { run, reason, dead_lettered_at, .. } = dead_run;
+        let until = dead_lettered_at.after(subscription.config.dead_letters.age);
+        self.peek_run(number, run, PeekedState::Dead { reason, dead_lettered_at, until })
     }
 
-    pub(crate) fn peek_delayed(&self, start: (u64, u64), delayed: &DelayedRun) -> Option<PeekedRun> {
-        self.peek_run(start, &delayed.run, PeekedState::Delayed { until: delayed.due })
+    fn peek_run(&self, position: u64, run: ReadyRun, state: PeekedState) -> Option<PeekedRun> {
+        let ReadyRun { topic, offset, count, attempts, .. } = run;
+        let topic_name = self.topic_name(topic)?.clone();
+        Some(PeekedRun { position, topic, topic_name, offset, count, attempts, state })
     }
-
-    pub(crate) fn peek_dead(
-        &self,
-        subscription: &Subscription,
-        number: u64,
-        dead_run: &DeadRun,
-    ) -> Option<PeekedRun> {
-        let until = dead_run.dead_lettered_at.after(subscription.config.dead_letters.age);
-        let state =
-            PeekedState::Dead { reason: dead_run.reason, dead_lettered_at: dead_run.dead_lettered_at, until };
-        self.peek_run((number, 0), &dead_run.run, state)
-    }
-}
-
-/// The first run with messages at or after `from`: the position of the first such message, how many messages of the run
-/// precede it, and the run.
-fn first_run_from<T>(map: &BTreeMap<u64, T>, count: impl Fn(&T) -> u64, from: u64) -> Option<(u64, u64, &T)> {
-    let overlapping = map.range(..from).next_back().filter(|(first, entry)| *first + count(entry) > from);
-    overlapping
-        .map(|(first, entry)| (from, from - first, entry))
-        .or_else(|| map.range(from..).next().map(|(first, entry)| (*first, 0, entry)))
 }

@@ -66,28 +66,23 @@ pub struct SubscriptionStats {
 impl Shard {
     /// Returns the shard's statistics, with details for at most `topics_max` topics and `subscriptions_max`
     /// subscriptions.
-    #[must_use]
     pub fn stats(&self, topics_max: usize, subscriptions_max: usize) -> ShardStats {
-        let topics = self.topics.values().filter(|topic| !topic.is_deleting());
         let mut stats = ShardStats {
-            topics: topics.take(topics_max).map(topic_stats).collect(),
-            topics_total: self.topic_names.ids().count(),
-            subscriptions: Vec::new(),
+            topics: self.live_topics().take(topics_max).map(topic_stats).collect(),
+            topics_total: self.topic_names.len(),
             subscriptions_total: self.subscription_names.len(),
-            unsettled: 0,
-            violations: 0,
             consumers: self.consumers.len(),
             live_blocks: self.blocks_per_entry.len(),
             compactable_bytes: self.compactable_bytes(),
+            ..ShardStats::default()
         };
         for subscription in self.subscriptions.values() {
             // Skip deleted subscriptions that are still being emptied. A new subscription may already use the name.
             if self.subscription_names.get(&subscription.name) != Some(&subscription.id) {
                 continue;
             }
-            let counters = &subscription.counters;
-            stats.unsettled += counters.ready + counters.leased + counters.delayed;
-            stats.violations += usize::from(!counters.is_conserved());
+            stats.unsettled += subscription.backlog();
+            stats.violations += usize::from(!subscription.counters.is_conserved());
             if stats.subscriptions.len() < subscriptions_max {
                 stats.subscriptions.push(self.subscription_stats(subscription));
             }

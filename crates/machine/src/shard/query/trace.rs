@@ -1,9 +1,9 @@
 //! Message tracing: the current state of one message in each subscription, and its outcome if the node still remembers
 //! it.
 
-use super::peek::{PeekedRun, PeekedState};
+use super::peek::PeekedRun;
 use crate::message::finished::FinishedRun;
-use crate::shard::{Shard, Subscription};
+use crate::shard::{Block, Shard, Subscription};
 use quorate_types::{Selector, SubscriptionName, TopicId};
 use std::collections::BTreeMap;
 
@@ -32,7 +32,6 @@ pub struct TraceRoute {
 impl Shard {
     /// Traces a message through the subscriptions that are bound to its topic, have it unsettled, or have an outcome
     /// for it, ordered by name. Visits up to 100,000 runs. `outcomes` are the remembered outcomes of the message.
-    #[must_use]
     pub fn trace(
         &self,
         topic: TopicId,
@@ -43,11 +42,9 @@ impl Shard {
         let Some(topic_state) = self.topics.get(&topic).filter(|topic| !topic.is_deleting()) else {
             return Vec::new();
         };
-        let block = topic_state.blocks_in(offset, offset.saturating_add(1)).next().map(|(_, block)| block);
+        let block = topic_state.block_at(offset).map(|(_, block)| block);
         // The routing subject of a dead letter is the name of the subscription that dead-lettered it.
-        let origin = block.and_then(|block| block.origin.as_deref());
-        let death = origin.and_then(|origin| origin.provenance.death());
-        let subject = death.map_or(subject, |death| death.subscription.as_str());
+        let subject = block.and_then(Block::death).map_or(subject, |death| death.subscription.as_str());
         let has_unsettled = block.is_some_and(|block| block.unsettled > 0);
         let mut visits_left = RUNS_MAX;
         let names =
@@ -66,13 +63,11 @@ impl Shard {
             let bound = bindings.into_iter().flat_map(BTreeMap::iter);
             let selects = |s: &Selector| block.is_some() && s.matches(subject, headers.iter().copied());
             let selectors = bound.filter(|(selector, b)| b.from <= offset && selects(selector));
+            let backfill = topic_state.backfills.get(&subscription.id);
             Some(TraceRoute {
                 subscription: name.clone(),
                 selectors: selectors.map(|(selector, _)| selector.clone()).collect(),
-                awaits_backfill: topic_state
-                    .backfills
-                    .get(&subscription.id)
-                    .is_some_and(|backfill| backfill.cursor <= offset),
+                awaits_backfill: backfill.is_some_and(|backfill| backfill.cursor <= offset),
                 unsettled,
                 outcomes,
                 is_complete,
@@ -89,35 +84,21 @@ impl Shard {
         visits_left: &mut u32,
     ) -> (Vec<PeekedRun>, bool) {
         let mut occurrences = Vec::new();
-        let mut next = subscription.next_run_start(0);
-        while let Some(position) = next {
-            let Some(run) = subscription.run_at(position) else { break };
+        for (start, queued) in subscription.runs_from(0) {
             if *visits_left == 0 {
                 return (occurrences, false);
             }
             *visits_left -= 1;
-            let end = run.offset.saturating_add(run.count);
-            if run.topic == topic && (run.offset..end).contains(&offset) {
-                let message_position = position + (offset - run.offset);
-                let is_not_purged = message_position >= subscription.purge_end(run.is_leased);
-                let peeked = self.peek_at(subscription, position, offset - run.offset);
-                occurrences.extend(peeked.filter(|_| is_not_purged));
+            let run = queued.messages();
+            if run.topic == topic
+                && let Some(skipped) = offset.checked_sub(run.offset).filter(|skipped| *skipped < run.count)
+                && start + skipped >= subscription.purge_end(queued.is_leased())
+            {
+                occurrences.extend(self.peek_queued(start + skipped, queued.part(skipped, 1)));
             }
-            next = subscription.next_run_start(position.saturating_add(run.count));
         }
         let dead = subscription.dead_letters.next_from_topic(topic, (offset, offset.saturating_add(1)));
-        let dead = dead.and_then(|(number, _)| subscription.dead_letters.next_in(number, number));
-        occurrences
-            .extend(dead.and_then(|(number, dead_run)| self.peek_dead(subscription, number, &dead_run)));
+        occurrences.extend(dead.and_then(|(number, _)| self.peek_dead(subscription, number, number)));
         (occurrences, true)
-    }
-
-    /// Describes the message that follows the first `skip` messages of the run at `position`.
-    fn peek_at(&self, subscription: &Subscription, position: u64, skip: u64) -> Option<PeekedRun> {
-        let start = (position + skip, skip);
-        let ready = || self.peek_run(start, subscription.ready.get(&position)?, PeekedState::Ready);
-        let leased = || self.peek_lease(start, subscription.leases.get(&position)?);
-        let delayed = || self.peek_delayed(start, subscription.delayed.get(&position)?);
-        ready().or_else(leased).or_else(delayed).map(|peeked| PeekedRun { count: 1, ..peeked })
     }
 }

@@ -162,22 +162,19 @@ pub struct BlockSlice {
 
 impl Shard {
     /// Looks up a topic by name.
-    #[must_use]
     pub fn topic(&self, name: &TopicName) -> Option<TopicView> {
-        let topic = self.topic_names.get(name.as_str()).and_then(|id| self.topics.get(&id))?;
+        let topic = self.find_topic(name.as_str())?;
         let dead_letters =
             self.subscriptions.values().map(|s| s.dead_letters.count_from_topic(topic.id)).sum();
         Some(self.view_topic(topic, dead_letters))
     }
 
     /// The name of a topic, even if it is being deleted.
-    #[must_use]
     pub fn topic_name(&self, id: TopicId) -> Option<&TopicName> {
         self.topics.get(&id).map(|t| &t.name)
     }
 
     /// All topics, ordered by name.
-    #[must_use]
     pub fn topics(&self) -> Vec<TopicView> {
         let topics = self.topic_names.ids().filter_map(|id| self.topics.get(&id));
         let mut dead_letters: BTreeMap<TopicId, u64> = BTreeMap::new();
@@ -188,21 +185,18 @@ impl Shard {
     }
 
     /// Looks up a subscription by name.
-    #[must_use]
     pub fn subscription(&self, name: &SubscriptionName) -> Option<SubscriptionView> {
         let id = self.subscription_names.get(name)?;
         self.subscriptions.get(id).map(|s| self.view_subscription(s))
     }
 
     /// All subscriptions, ordered by name.
-    #[must_use]
     pub fn subscriptions(&self) -> Vec<SubscriptionView> {
         let subscriptions = self.subscription_names.values().filter_map(|id| self.subscriptions.get(id));
         subscriptions.map(|s| self.view_subscription(s)).collect()
     }
 
     /// Locations of the retained messages in `offset..offset + count`, in order of offset.
-    #[must_use]
     pub fn locate(&self, topic: TopicId, offset: u64, count: u64) -> Vec<BlockSlice> {
         let Some(topic) = self.topics.get(&topic) else { return Vec::new() };
         let end = offset.saturating_add(count);
@@ -223,25 +217,21 @@ impl Shard {
     }
 
     /// The first retained offset with a timestamp at or after `time`, or the next offset if there is none.
-    #[must_use]
     pub fn offset_at(&self, topic: TopicId, time: Millis) -> u64 {
         self.topics.get(&topic).map_or(0, |topic| topic.offset_at(time))
     }
 
     /// Offset of the oldest of a topic's newest `count` retained messages. Searches at most 10,000 blocks.
-    #[must_use]
     pub fn offset_of_newest(&self, topic: TopicId, count: u64) -> u64 {
         self.topics.get(&topic).map_or(0, |topic| topic.offset_of_newest(count))
     }
 
     /// Whether the shard has any consumer, including consumers of ended sessions that still hold leases.
-    #[must_use]
     pub fn has_consumers(&self) -> bool {
         !self.consumers.is_empty()
     }
 
     /// The consumers that are attached to a node, ordered by ID. Excludes consumers of ended sessions.
-    #[must_use]
     pub fn consumers_on_node(&self, node: NodeId) -> Vec<ConsumerView> {
         let on_node = self.consumers.values().filter(|c| c.node == node);
         let view = |c: &Consumer| {
@@ -253,7 +243,6 @@ impl Shard {
 
     /// The consumers that are attached to a subscription: ordered by rank if only one is active at a time, otherwise by
     /// ID.
-    #[must_use]
     pub fn consumers_of_subscription(&self, name: &SubscriptionName) -> Vec<ConsumerView> {
         let id = self.subscription_names.get(name);
         let Some(subscription) = id.and_then(|id| self.subscriptions.get(id)) else { return Vec::new() };
@@ -269,16 +258,12 @@ impl Shard {
         let first = subscription.active_consumer()?;
         let holds_messages = |id: &&ConsumerId| self.consumers.get(*id).is_some_and(|c| c.outstanding > 0);
         let is_idle = self.consumers.get(&first).is_none_or(|c| c.outstanding == 0);
-        let former = subscription
-            .consumers
-            .iter()
-            .find(holds_messages)
-            .filter(|_| is_idle && subscription.counters.leased > 0);
+        let former = subscription.consumers.iter().find(holds_messages);
+        let former = former.filter(|_| is_idle && subscription.counters.leased > 0);
         Some(former.copied().unwrap_or(first))
     }
 
     /// A consumer's leases, in order of position.
-    #[must_use]
     pub fn leases_of(&self, consumer: ConsumerId) -> Vec<LeaseRun> {
         let Some(consumer) = self.consumers.get(&consumer) else { return Vec::new() };
         let Some(subscription) = self.subscriptions.get(&consumer.subscription) else { return Vec::new() };
@@ -288,7 +273,6 @@ impl Shard {
 
     /// The parts of a granted run that the consumer still holds in the same attempt, in order of position. Empty if a
     /// seek has revoked the leases.
-    #[must_use]
     pub fn still_leased(&self, consumer: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun> {
         let Some(state) = self.consumers.get(&consumer) else { return Vec::new() };
         let subscription = self.subscriptions.get(&state.subscription).filter(|s| !s.leases_revoked);
@@ -315,18 +299,13 @@ impl Shard {
     }
 
     /// The lease timeout of a consumer's subscription. `None` if the consumer is not attached.
-    #[must_use]
     pub fn lease_timeout(&self, consumer: ConsumerId) -> Option<std::time::Duration> {
         let subscription = self.subscriptions.get(&self.consumers.get(&consumer)?.subscription)?;
         Some(subscription.config.lease_timeout)
     }
 
     fn view_topic(&self, topic: &Topic, dead_letters: u64) -> TopicView {
-        let selectors = topic.bindings.iter().flat_map(|(id, all)| all.keys().map(move |s| (id, s)));
-        let binding = |(id, selector): (&SubscriptionId, &Selector)| {
-            let subscription = self.subscriptions.get(id)?.name.clone();
-            Some(BindingView { topic: topic.name.clone(), subscription, selector: selector.clone() })
-        };
+        let subscriptions = topic.bindings.keys().filter_map(|id| self.subscriptions.get(id));
         let filters = topic.topic_bindings.iter().flat_map(|(id, all)| all.keys().map(move |f| (id, f)));
         let topic_binding = |(id, filter): (&TopicId, &Filter)| {
             let to = self.topics.get(id)?.name.clone();
@@ -345,27 +324,19 @@ impl Shard {
             newest_bytes: topic.newest_bytes,
             message_ids: topic.message_ids.count(),
             dead_letters,
-            bindings: selectors.filter_map(binding).collect(),
+            bindings: subscriptions.flat_map(|subscription| view_bindings(topic, subscription)).collect(),
             topic_bindings: filters.filter_map(topic_binding).collect(),
         }
     }
 
     pub(crate) fn oldest_stored(&self, subscription: &Subscription) -> Option<Millis> {
-        let run = subscription.run_at(subscription.oldest_unsettled()?)?;
+        let run = subscription.next_run(0)?.1.messages();
         let mut pieces = self.topics.get(&run.topic)?.pieces(run.offset, run.offset.saturating_add(1));
         pieces.next().map(|piece| piece.timestamp)
     }
 
     fn view_subscription(&self, subscription: &Subscription) -> SubscriptionView {
         let topics = self.bound_topics(subscription);
-        let bindings = topics.iter().flat_map(|topic| {
-            let selectors = topic.bindings.get(&subscription.id).into_iter().flat_map(BTreeMap::keys);
-            selectors.map(|selector| BindingView {
-                topic: topic.name.clone(),
-                subscription: subscription.name.clone(),
-                selector: selector.clone(),
-            })
-        });
         let backfills = topics.iter().filter_map(|topic| {
             // A backfill that selects by headers never ends, so report it only while it is behind.
             let backfill =
@@ -381,10 +352,10 @@ impl Shard {
             active: self.active_consumer(subscription),
             counters: subscription.counters,
             backlog_bytes: subscription.tracks_bytes().then_some(subscription.backlog_bytes),
-            oldest_unsettled: subscription.oldest_unsettled(),
+            oldest_unsettled: subscription.next_run(0).map(|(position, _)| position),
             oldest_stored: self.oldest_stored(subscription),
             dead_letters: subscription.view_dead_letters(),
-            bindings: bindings.collect(),
+            bindings: topics.iter().flat_map(|topic| view_bindings(topic, subscription)).collect(),
             backfills: backfills.collect(),
             marks: subscription.marks.iter().map(|(name, mark)| self.view_mark(name, mark)).collect(),
         }
@@ -395,12 +366,18 @@ impl Shard {
             let topic = self.topics.get(id).filter(|topic| !topic.is_deleting())?;
             Some((topic.name.clone(), *offset))
         };
-        MarkView {
-            name: name.clone(),
-            at: mark.at,
-            offsets: mark.offsets.iter().filter_map(if_exists).collect(),
-        }
+        let offsets = mark.offsets.iter().filter_map(if_exists).collect();
+        MarkView { name: name.clone(), at: mark.at, offsets }
     }
+}
+
+fn view_bindings(topic: &Topic, subscription: &Subscription) -> impl Iterator<Item = BindingView> {
+    let selectors = topic.bindings.get(&subscription.id).into_iter().flat_map(BTreeMap::keys);
+    selectors.map(|selector| BindingView {
+        topic: topic.name.clone(),
+        subscription: subscription.name.clone(),
+        selector: selector.clone(),
+    })
 }
 
 fn view_consumer(consumer: &Consumer, subscription: &Subscription) -> ConsumerView {

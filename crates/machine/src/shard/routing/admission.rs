@@ -50,12 +50,8 @@ impl Shard {
         }
         for (id, BacklogDelta { added, removed, is_published, .. }) in projection.0 {
             let Some(subscription) = self.subscriptions.get(&id).filter(|_| is_published) else { continue };
-            let current = (subscription.backlog(), subscription.backlog_bytes);
-            let project = |current: u64, decrease: u64, increase: u64| {
-                current.saturating_sub(decrease).saturating_add(increase)
-            };
-            let messages = project(current.0, removed.0, added.0);
-            let bytes = project(current.1, removed.1, added.1);
+            let messages = subscription.backlog().saturating_sub(removed.0).saturating_add(added.0);
+            let bytes = subscription.backlog_bytes.saturating_sub(removed.1).saturating_add(added.1);
             let limit = subscription.config.backlog;
             let is_full = limit.exceeded_by(messages, bytes).is_some();
             if is_full && !simulation::bug_enabled("a full backlog accepts publishes") {
@@ -88,39 +84,31 @@ impl Shard {
         steps_left: &mut u64,
         ctx: &Context<'_>,
     ) {
-        let Some(subscription) = self.subscriptions.get(&id).filter(|_| self.backlog_limits.rejecting > 0)
-        else {
-            return;
-        };
+        let subscription = self.subscriptions.get(&id).filter(|_| self.backlog_limits.rejecting > 0);
+        let Some(subscription) = subscription else { return };
         for position in self.candidate_leases(consumer, settlement.first, settlement.last) {
             let Some(lease) = subscription.leases.get(&position) else { continue };
-            let (begin, end) = (
-                settlement.first.max(position),
-                settlement.last.saturating_add(1).min(position + lease.count),
-            );
+            let begin = settlement.first.max(position);
+            let end = settlement.last.saturating_add(1).min(position + lease.count);
             if begin >= end {
                 continue;
             }
-            let death = match settlement.verdict {
-                Verdict::Ack => None,
-                Verdict::Reject => Some(DeathReason::Rejected),
-                Verdict::Nack | Verdict::NackAfter { .. }
-                    if subscription.config.is_last_attempt(lease.attempt) =>
-                {
-                    Some(DeathReason::MaxAttempts)
-                }
+            let removed = RemovedRun::from(&lease.part(begin - position, end - begin));
+            let mut fail =
+                |reason| self.project_dead_letters(id, &removed, reason, projection, steps_left, ctx);
+            let is_last = subscription.config.is_last_attempt(lease.attempt);
+            let count = match settlement.verdict {
+                Verdict::Ack => removed.count,
+                Verdict::Reject => fail(DeathReason::Rejected),
+                Verdict::Nack | Verdict::NackAfter { .. } if is_last => fail(DeathReason::MaxAttempts),
                 Verdict::Nack | Verdict::NackAfter { .. } | Verdict::Extend | Verdict::Release => continue,
             };
-            let removed = RemovedRun::from(&lease.part(begin - position, end - begin));
-            let count = death.map_or(removed.count, |reason| {
-                self.project_dead_letters(id, &removed, reason, projection, steps_left, ctx)
-            });
             if subscription.config.backlog.rejects_publishes() {
                 let delta = projection.0.entry(id).or_default();
                 delta.removed.0 += count;
-                let weighed = self.topics.get(&removed.topic).filter(|_| subscription.tracks_bytes());
-                delta.removed.1 +=
-                    weighed.map_or(0, |topic| topic.bytes_in_range(removed.offset, count, u32::MAX));
+                if subscription.tracks_bytes() {
+                    delta.removed.1 += self.message_bytes(removed.topic, removed.offset, count);
+                }
             }
         }
     }
@@ -137,23 +125,19 @@ impl Shard {
         ctx: &Context<'_>,
     ) -> u64 {
         let Some(subscription) = self.subscriptions.get(&id) else { return 0 };
-        let target = self.dead_letter_topic(id);
-        let dead_letters =
-            target.map_or_else(Vec::new, |_| self.dead_letter_blocks(id, removed, reason, ctx.now));
         let mut stored = 0;
-        for (block, run) in dead_letters {
-            let routing =
-                target.and_then(|target| self.route_dead_letters(target, &[run], &block, steps_left));
-            let Some(routing) = routing else { continue };
-            stored += u64::from(block.count);
-            self.project_block(projection, &routing, (block.bytes, block.count), Some(&block));
+        if let Some(target) = self.dead_letter_topic(id) {
+            for (run, block) in self.dead_letter_blocks(id, removed, reason, ctx.now) {
+                if let Some(routing) = self.route_dead_letters(target, &[run], &block, steps_left) {
+                    stored += u64::from(block.count);
+                    self.project_block(projection, &routing, (block.bytes, block.count), Some(&block));
+                }
+            }
         }
         if !subscription.retains_dead_letters() || stored == removed.count {
             return removed.count;
         }
-        let bytes = |count| {
-            self.topics.get(&removed.topic).map_or(0, |t| t.bytes_in_range(removed.offset, count, u32::MAX))
-        };
+        let bytes = |count| self.message_bytes(removed.topic, removed.offset, count);
         let delta = projection.0.entry(id).or_default();
         let rest = removed.count - stored;
         let retained = subscription.room_for_dead_letters((rest, bytes(rest)), delta.dead_lettered);
@@ -181,9 +165,7 @@ impl Shard {
                     continue;
                 }
                 let piece_count = received.partition_point(|(begin, _)| begin <= start);
-                let Some(piece) = piece_count.checked_sub(1).and_then(|index| received.get(index)) else {
-                    continue;
-                };
+                let Some(piece) = received[..piece_count].last() else { continue };
                 // In a downstream topic, each forwarded range is a separate block with its share of the bytes.
                 let bytes = byte_share(block, 0, piece.1);
                 let to_u32 = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);

@@ -16,13 +16,16 @@
 use crate::message::options::MessageOptions;
 use crate::rows::RowKey;
 use crate::shard::context::Context;
+use crate::shard::sets::wrapping_after;
 use crate::shard::timers::TimerTask;
 use crate::shard::topic::Piece;
 use crate::shard::{ReadyRun, Shard, Topic};
 use quorate_types::{Selector, SubscriptionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Unbounded};
+
+/// Identifies a backfill by its topic and subscription.
+type BackfillId = (TopicId, SubscriptionId);
 
 /// Progress of a subscription's backfill from one topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,8 +59,8 @@ enum BackfillStep {
     End,
     /// No message below this offset is both retained and selected.
     Gap(u64),
-    /// All messages below this offset are selected.
-    All(u64),
+    /// All messages in this range of offsets, from the cursor to the end of the topic, are selected.
+    All(u64, u64),
     /// The leader must scan the payloads up to this offset.
     NeedsPayloadScan(u64),
 }
@@ -105,35 +108,25 @@ impl Topic {
         } else if block.has_timed_messages {
             BackfillStep::NeedsPayloadScan(end.min(first + u64::from(block.count)))
         } else {
-            BackfillStep::All(self.next_offset)
+            BackfillStep::All(cursor, self.next_offset)
         })
     }
 }
 
 impl Shard {
-    fn next_backfill_step(&self, (topic, subscription): (TopicId, SubscriptionId)) -> Option<BackfillStep> {
+    fn next_backfill_step(&self, (topic, subscription): BackfillId) -> Option<BackfillStep> {
         let needs_options = self.subscriptions.get(&subscription)?.config.routes_by_options();
         self.topics.get(&topic)?.next_backfill_step(subscription, needs_options)
     }
 
     /// Returns up to `max` scans for the leader. Starts with the first after `after` and wraps around, so that no
     /// backfill starves.
-    #[must_use]
     pub fn scans(&self, after: Option<(TopicId, SubscriptionId)>, max: usize) -> Vec<Scan> {
-        let later = self.pending_scans.range((after.map_or(Unbounded, Excluded), Unbounded));
-        let wrapped = after.into_iter().flat_map(|after| self.pending_scans.range(..=after));
-        let pairs = later.chain(wrapped).take(max);
-        pairs.filter_map(|(topic, subscription)| self.scan_for(*topic, *subscription)).collect()
-    }
-
-    /// The first of [`Self::scans`], or `None` if no scan is pending.
-    #[must_use]
-    pub fn scan(&self) -> Option<Scan> {
-        self.scans(None, 1).pop()
+        let pending = wrapping_after(&self.pending_scans, after).take(max);
+        pending.filter_map(|(topic, subscription)| self.scan_for(topic, subscription)).collect()
     }
 
     /// Whether any scan is pending.
-    #[must_use]
     pub fn has_scan(&self) -> bool {
         !self.pending_scans.is_empty()
     }
@@ -154,7 +147,7 @@ impl Shard {
     /// scans in flight.
     pub(crate) fn start_backfill(
         &mut self,
-        (topic, subscription): (TopicId, SubscriptionId),
+        (topic, subscription): BackfillId,
         from: u64,
         ctx: &mut Context<'_>,
     ) {
@@ -183,7 +176,7 @@ impl Shard {
     /// started later.
     pub(crate) fn restart_backfill(
         &mut self,
-        (topic, subscription): (TopicId, SubscriptionId),
+        (topic, subscription): BackfillId,
         from: u64,
         ctx: &mut Context<'_>,
     ) {
@@ -200,7 +193,7 @@ impl Shard {
     }
 
     /// Updates the backfill after one selector was unbound while others remain.
-    pub(crate) fn update_backfill(&mut self, pair: (TopicId, SubscriptionId), ctx: &mut Context<'_>) {
+    pub(crate) fn update_backfill(&mut self, pair: BackfillId, ctx: &mut Context<'_>) {
         let needs_backfill =
             |topic: &Topic| topic.backfills.contains_key(&pair.1) || topic.selects_by_headers(pair.1);
         if self.topics.get(&pair.0).is_some_and(needs_backfill) {
@@ -211,13 +204,13 @@ impl Shard {
 
     /// Advances the backfill as far as the entry's budget and the filters allow. Ticks or the leader's scans do the
     /// rest.
-    pub(crate) fn resume_backfill(&mut self, pair: (TopicId, SubscriptionId), ctx: &mut Context<'_>) {
+    pub(crate) fn resume_backfill(&mut self, pair: BackfillId, ctx: &mut Context<'_>) {
         self.run_task(TimerTask::Backfill(pair.0, pair.1), ctx);
         self.schedule(TimerTask::Backfill(pair.0, pair.1));
     }
 
     /// Advances the cursor until the budget is exhausted, the leader has to scan, or the end is reached.
-    pub(crate) fn advance_backfill(&mut self, pair: (TopicId, SubscriptionId), ctx: &mut Context<'_>) {
+    pub(crate) fn advance_backfill(&mut self, pair: BackfillId, ctx: &mut Context<'_>) {
         while let Some(step) = self.next_backfill_step(pair) {
             match step {
                 BackfillStep::NeedsPayloadScan(_) => return,
@@ -227,10 +220,8 @@ impl Shard {
                     ctx.spend();
                     self.move_backfill_cursor(pair, end, ctx);
                 }
-                BackfillStep::All(end) => {
-                    let from =
-                        self.topics.get(&pair.0).and_then(|t| t.backfills.get(&pair.1)).map(|c| c.cursor);
-                    let cursor = self.route_retained(pair, (from.unwrap_or(end), end), None, ctx);
+                BackfillStep::All(from, end) => {
+                    let cursor = self.route_retained(pair, (from, end), None, ctx);
                     self.move_backfill_cursor(pair, cursor, ctx);
                 }
             }
@@ -238,22 +229,21 @@ impl Shard {
     }
 
     /// Returns whether the state machine has work for this backfill, and whether the leader has.
-    pub(crate) fn pending_backfill_work(&self, pair: (TopicId, SubscriptionId)) -> (bool, bool) {
+    pub(crate) fn pending_backfill_work(&self, pair: BackfillId) -> (bool, bool) {
         match self.next_backfill_step(pair) {
             None => (false, false),
             Some(BackfillStep::NeedsPayloadScan(_)) => (false, true),
-            Some(BackfillStep::End | BackfillStep::Gap(_) | BackfillStep::All(_)) => (true, false),
+            Some(BackfillStep::End | BackfillStep::Gap(_) | BackfillStep::All(..)) => (true, false),
         }
     }
 
     pub(crate) fn move_backfill_cursor(
         &mut self,
-        (topic, subscription): (TopicId, SubscriptionId),
+        (topic, subscription): BackfillId,
         to: u64,
         ctx: &mut Context<'_>,
     ) {
-        let backfill = self.topics.get_mut(&topic).and_then(|t| t.backfills.get_mut(&subscription));
-        if let Some(backfill) = backfill {
+        if let Some(backfill) = self.topics.get_mut(&topic).and_then(|t| t.backfills.get_mut(&subscription)) {
             backfill.cursor = to;
             ctx.touch(RowKey::Backfill(topic, subscription));
             // Blocks below the cursor can now be pruned.
@@ -270,7 +260,7 @@ impl Shard {
     }
 
     /// Ends the backfill, or parks the cursor at the end of the topic if the subscription selects by headers.
-    fn end_or_park_backfill(&mut self, pair: (TopicId, SubscriptionId), ctx: &mut Context<'_>) {
+    fn end_or_park_backfill(&mut self, pair: BackfillId, ctx: &mut Context<'_>) {
         match self.topics.get(&pair.0).filter(|topic| topic.selects_by_headers(pair.1)) {
             Some(topic) => self.move_backfill_cursor(pair, topic.next_offset, ctx),
             None => self.end_backfill(pair, ctx),
@@ -278,7 +268,7 @@ impl Shard {
     }
 
     /// Ends a completed or cancelled backfill. From now on publishes route directly by the bindings.
-    pub(crate) fn end_backfill(&mut self, pair: (TopicId, SubscriptionId), ctx: &mut Context<'_>) {
+    pub(crate) fn end_backfill(&mut self, pair: BackfillId, ctx: &mut Context<'_>) {
         let Some(topic) = self.topics.get_mut(&pair.0) else { return };
         if topic.backfills.remove(&pair.1).is_some() {
             ctx.touch(RowKey::Backfill(pair.0, pair.1));
@@ -291,50 +281,39 @@ impl Shard {
     /// reached. If `options` is `None`, stops at the first block whose message options matter.
     pub(crate) fn route_retained(
         &mut self,
-        (topic, subscription): (TopicId, SubscriptionId),
+        (topic, subscription): BackfillId,
         (from, end): (u64, u64),
         options: Option<&MessageOptions>,
         ctx: &mut Context<'_>,
     ) -> u64 {
         let mut offset = from;
         while offset < end {
-            let (Some(topic), Some(state)) =
-                (self.topics.get_mut(&topic), self.subscriptions.get_mut(&subscription))
-            else {
-                return end;
-            };
-            let Some(Piece { first, block, begin, count, timestamp }) = topic.pieces(offset, end).next()
-            else {
-                return end;
-            };
+            let Some(topic) = self.topics.get_mut(&topic) else { break };
+            let Some(state) = self.subscriptions.get_mut(&subscription) else { break };
+            let piece = topic.pieces(offset, end).next();
+            let Some(Piece { first, block, begin, count, timestamp }) = piece else { break };
             let needs_options = state.config.routes_by_options() && !block.is_dead_letter();
             if ((block.has_timed_messages || needs_options) && options.is_none()) || !ctx.spend() {
                 return begin;
             }
-            let (piece_end, ttl) = (begin + count, topic.config.ttl);
+            offset = begin + count;
             if block.is_cycle(&state.name) {
-                offset = piece_end;
                 continue;
             }
-            let tracks_bytes = state.tracks_bytes();
-            if tracks_bytes {
-                let share = block.byte_share(begin - first, piece_end - begin);
+            if state.tracks_bytes() {
+                let share = block.byte_share(begin - first, count);
                 state.backlog_bytes = state.backlog_bytes.saturating_add(share);
             }
             if state.config.backlog.evicts_oldest() {
                 // These messages may have to be evicted one by one at the end of the entry.
-                ctx.spend_many(u32::try_from(piece_end - begin).unwrap_or(u32::MAX));
+                ctx.spend_many(u32::try_from(count).unwrap_or(u32::MAX));
             }
-            topic.add_unsettled(first, piece_end - begin, tracks_bytes, ctx);
+            topic.add_unsettled(first, count, state.tracks_bytes(), ctx);
             let options = options.copied().unwrap_or_default();
-            let (label, due) =
-                (state.relevant_label(options.label(timestamp, ttl)), options.delivery_time(timestamp));
-            let run =
-                ReadyRun { topic: topic.id, offset: begin, count: piece_end - begin, attempts: 0, label };
-            let (routed, id) = ((topic.id, begin, piece_end), state.id);
-            state.enqueue(run, due, ctx);
-            self.remove_rerouted_dead_letters(id, routed, ctx);
-            offset = piece_end;
+            let label = state.relevant_label(options.label(timestamp, topic.config.ttl));
+            let run = ReadyRun { topic: topic.id, offset: begin, count, attempts: 0, label };
+            state.enqueue(run, options.delivery_time(timestamp), ctx);
+            self.remove_rerouted_dead_letters(subscription, (run.topic, begin, offset), ctx);
         }
         end
     }

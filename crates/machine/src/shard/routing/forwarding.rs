@@ -78,13 +78,8 @@ impl Shard {
             let forwarded_part = starting_within(forwarded, |(begin, _)| *begin, (start, count)).iter();
             let forwarded_part: Vec<MessageRange> =
                 forwarded_part.map(|(begin, n)| (begin - start, *n)).collect();
-            let appended = self.append_and_route(
-                *topic,
-                Runs::Listed(&part),
-                reference,
-                (&routes, &forwarded_part),
-                ctx,
-            );
+            let part = Runs::Listed(&part);
+            let appended = self.append_and_route(*topic, part, reference, (&routes, &forwarded_part), ctx);
             retained.extend(not_discarded((start, count), &appended.discarded));
             ctx.spend_many(1);
         }
@@ -102,9 +97,8 @@ impl Shard {
     ) -> Vec<MessageRange> {
         let mut retained = Vec::new();
         for reached in &routing.topics {
-            let (Some(topic), received) = (self.topics.get(&reached.topic), &reached.received) else {
-                continue;
-            };
+            let Some(topic) = self.topics.get(&reached.topic) else { continue };
+            let received = &reached.received;
             if topic.has_retention() {
                 retained.extend_from_slice(received);
                 continue;
@@ -120,10 +114,7 @@ impl Shard {
 
     /// Whether routing these dead letters to the subscription would form a dead-letter cycle.
     pub(crate) fn is_cycle(&self, dead_letters: Option<&Block>, id: SubscriptionId) -> bool {
-        let subscription = dead_letters.and_then(|_| self.subscriptions.get(&id));
-        dead_letters
-            .zip(subscription)
-            .is_some_and(|(dead_letters, subscription)| dead_letters.is_cycle(&subscription.name))
+        dead_letters.is_some_and(|block| self.subscriptions.get(&id).is_some_and(|s| block.is_cycle(&s.name)))
     }
 
     /// Refuses a publish if one of its messages would be discarded. `routing` is `None` if the topic does not exist
@@ -133,14 +124,9 @@ impl Shard {
         publish: &PublishView<'_>,
         routing: Option<&Routing>,
     ) -> Result<(), OpError> {
-        let retained =
-            routing.map(|routing| self.certainly_retained(routing, publish.runs, None)).unwrap_or_default();
-        let all_messages = (0, publish.count());
-        let Some((number, _)) = difference(&[all_messages], &retained).first().copied() else {
-            return Ok(());
-        };
-        let (topic, subject) = (publish.topic, subject_of(publish, number));
-        Err(OpError::WouldDiscard { topic: topic.to_owned(), index: number, subject: subject.to_owned() })
+        let retained = routing.map(|routing| self.certainly_retained(routing, publish.runs, None));
+        let Some((index, subject)) = first_message_outside(publish, retained) else { return Ok(()) };
+        Err(OpError::WouldDiscard { topic: publish.topic.to_owned(), index, subject })
     }
 
     /// Refuses a mandatory publish if one of its messages matches no subscription. `routing` is `None` if the topic
@@ -149,12 +135,10 @@ impl Shard {
         publish: &PublishView<'_>,
         routing: Option<&Routing>,
     ) -> Result<(), OpError> {
-        let all_messages = (0, publish.count());
-        let routed = routing.map(Routing::routed).unwrap_or_default();
-        let Some((number, _)) = difference(&[all_messages], &routed).first().copied() else { return Ok(()) };
+        let routed = routing.map(Routing::routed);
+        let Some((index, subject)) = first_message_outside(publish, routed) else { return Ok(()) };
         simulation::reached("mandatory publish refused");
-        let (topic, subject) = (publish.topic, subject_of(publish, number));
-        Err(OpError::Unroutable { topic: topic.to_owned(), index: number, subject: subject.to_owned() })
+        Err(OpError::Unroutable { topic: publish.topic.to_owned(), index, subject })
     }
 
     /// The alternate topic, if one is configured. It cannot be deleted while it is in use.
@@ -236,44 +220,35 @@ impl Shard {
 
     /// Finds a topic that uses `name` as its alternate topic.
     pub(crate) fn topic_using_alternate(&self, name: &TopicName) -> Option<&TopicName> {
-        let mut topics = self.topics.values().filter(|topic| !topic.is_deleting());
-        topics.find(|topic| topic.config.alternate_topic.as_ref() == Some(name)).map(|topic| &topic.name)
+        self.live_topics().find(|t| t.config.alternate_topic.as_ref() == Some(name)).map(|t| &t.name)
     }
 
     /// Finds a topic whose alternate topic does not exist, which violates an invariant.
     pub(crate) fn missing_alternate(&self) -> Option<TopicId> {
-        let mut topics = self.topics.values().filter(|topic| !topic.is_deleting());
         let lacks_alternate = |topic: &&Topic| {
             topic.config.alternate_topic.is_some() && self.alternate_topic_id(&topic.config).is_none()
         };
-        topics.find(lacks_alternate).map(|topic| topic.id)
+        self.live_topics().find(lacks_alternate).map(|topic| topic.id)
     }
 
     /// Finds a topic that forwards in a loop or to a deleted topic, which violates an invariant.
     pub(crate) fn find_invalid_forwarding(&self) -> Option<TopicId> {
-        let mut topics = self.topics.values().filter(|topic| topic.forwards());
+        let is_live = |id: &TopicId| self.topics.get(id).is_some_and(|topic| !topic.is_deleting());
         let is_invalid = |topic: &&Topic| {
-            let exists = |id: TopicId| self.topics.get(&id).is_some_and(|topic| !topic.is_deleting());
-            let mut next = self.next_topics(topic);
-            let has_dead_target = topic.topic_bindings.keys().any(|id| !exists(*id));
-            !topic.is_deleting()
-                && (has_dead_target || next.any(|next| self.downstream_topics(next).contains(&topic.id)))
+            !topic.topic_bindings.keys().all(is_live)
+                || self.next_topics(topic).any(|next| self.downstream_topics(next).contains(&topic.id))
         };
-        topics.find(is_invalid).map(|topic| topic.id)
+        self.live_topics().find(is_invalid).map(|topic| topic.id)
     }
 
     /// Removes all topic-to-topic bindings from and to a deleted topic.
     pub(crate) fn unbind_topics(&mut self, id: TopicId, ctx: &mut Context<'_>) {
-        let targets: Vec<TopicId> =
-            self.topics.get(&id).into_iter().flat_map(|t| t.topic_bindings.keys().copied()).collect();
-        for (from, to) in targets.into_iter().map(|to| (id, to)) {
-            let removed =
-                self.topics.get_mut(&from).map(|topic| topic.unbind_topic_all(to)).unwrap_or_default();
-            removed.values().for_each(|number| ctx.touch(RowKey::TopicBinding(from, to, *number)));
-        }
-        for topic in self.topics.values_mut().filter(|topic| topic.topic_bindings.contains_key(&id)) {
-            let removed = topic.unbind_topic_all(id);
-            removed.values().for_each(|number| ctx.touch(RowKey::TopicBinding(topic.id, id, *number)));
+        for topic in self.topics.values_mut() {
+            let targets = topic.topic_bindings.keys().copied().filter(|to| topic.id == id || *to == id);
+            for to in targets.collect::<Vec<_>>() {
+                let removed = topic.unbind_topic_all(to);
+                removed.values().for_each(|number| ctx.touch(RowKey::TopicBinding(topic.id, to, *number)));
+            }
         }
     }
 }
@@ -284,6 +259,12 @@ fn not_discarded((start, count): MessageRange, discarded: &[Discarded]) -> Vec<M
     difference(&[(start, count)], &discarded.collect::<Vec<MessageRange>>())
 }
 
-fn subject_of<'a>(publish: &PublishView<'a>, number: u64) -> &'a str {
-    NumberedRuns::new(publish.runs).in_range((number, 1)).next().map_or("", |(_, run)| run.subject)
+/// The number and subject of the first message of a publish that is in none of the ranges.
+fn first_message_outside(
+    publish: &PublishView<'_>,
+    ranges: Option<Vec<MessageRange>>,
+) -> Option<(u64, String)> {
+    let (number, _) = *difference(&[(0, publish.count())], &ranges.unwrap_or_default()).first()?;
+    let run = NumberedRuns::new(publish.runs).in_range((number, 1)).next();
+    Some((number, run.map_or("", |(_, run)| run.subject).to_owned()))
 }

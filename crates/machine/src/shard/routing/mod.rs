@@ -49,25 +49,6 @@ pub(crate) struct TopicRouting {
 #[derive(Clone, Debug)]
 pub(crate) struct Routing {
     pub(crate) topics: Vec<TopicRouting>,
-    /// Cost of computing the routing and storing the messages.
-    pub(crate) steps: u64,
-}
-
-/// The publish would exceed its step limit.
-#[derive(Clone, Copy, Debug)]
-struct TooManySteps;
-
-/// Counts steps against a limit.
-struct StepCounter {
-    taken: u64,
-    max: u64,
-}
-
-impl StepCounter {
-    fn take(&mut self, steps: u64) -> Result<(), TooManySteps> {
-        self.taken = self.taken.saturating_add(steps);
-        if self.taken > self.max { Err(TooManySteps) } else { Ok(()) }
-    }
 }
 
 impl TopicRouting {
@@ -102,8 +83,7 @@ impl TopicRouting {
 impl Routing {
     /// The routing of `count` messages to a topic without bindings.
     pub(crate) fn without_bindings(topic: TopicId, count: u64) -> Self {
-        let reached = TopicRouting::new(topic, vec![(0, count)], &[], Vec::new());
-        Self { topics: vec![reached], steps: STEPS_PER_ROUTE }
+        Self { topics: vec![TopicRouting::new(topic, vec![(0, count)], &[], Vec::new())] }
     }
 
     /// All messages that go to a subscription.
@@ -113,15 +93,15 @@ impl Routing {
 }
 
 impl Shard {
-    /// Computes the routing of a publish to the topic `source`.
-    fn compute_routing(
+    /// Computes the routing of a publish to the topic `source`, and subtracts the steps for computing it and storing the
+    /// messages from `steps_left`. If they do not suffice, returns `None` and sets `steps_left` to 0.
+    pub(crate) fn route_within(
         &self,
         source: TopicId,
         runs: Runs<'_>,
-        steps_max: u64,
-    ) -> Result<Routing, TooManySteps> {
-        let mut steps = StepCounter { taken: 0, max: steps_max };
-        steps.take(1)?;
+        steps_left: &mut u64,
+    ) -> Option<Routing> {
+        take_steps(steps_left, 1)?;
         let all_messages = vec![(0, runs.counts().map(u64::from).sum())];
         let mut topics = Vec::with_capacity(1);
         match self.topics.get(&source) {
@@ -130,37 +110,24 @@ impl Shard {
                 for topic in self.downstream_topics(source) {
                     let Some(state) = self.topics.get(&topic) else { continue };
                     // `downstream_topics` followed every topic binding, whether or not it matches.
-                    steps.take(1 + state.topic_bindings.len() as u64)?;
+                    take_steps(steps_left, 1 + state.topic_bindings.len() as u64)?;
                     let Some(received) = pending.remove(&topic) else { continue };
                     let stores_twice =
                         simulation::bug_enabled("a message forwarded by two paths is stored twice");
                     let received = if stores_twice { received } else { union(received) };
                     if !received.is_empty() {
-                        topics.push(self.route_in_topic(state, received, runs, &mut pending, &mut steps)?);
+                        topics.push(self.route_in_topic(state, received, runs, &mut pending, steps_left)?);
                     }
                 }
             }
             Some(state) => {
-                let selected = state.select(runs, &all_messages, &mut steps)?;
+                let selected = state.select(runs, &all_messages, steps_left)?;
                 topics.push(TopicRouting::new(source, all_messages, &selected, Vec::new()));
             }
             None => {}
         }
-        self.count_storage_steps(&topics, runs, &mut steps)?;
-        Ok(Routing { topics, steps: steps.taken })
-    }
-
-    /// Routes messages within `steps_left`, and subtracts the steps taken. If they do not suffice, returns `None` and
-    /// sets `steps_left` to 0.
-    pub(crate) fn route_within(
-        &self,
-        source: TopicId,
-        runs: Runs<'_>,
-        steps_left: &mut u64,
-    ) -> Option<Routing> {
-        let routing = self.compute_routing(source, runs, *steps_left).ok();
-        *steps_left = routing.as_ref().map_or(0, |routing| *steps_left - routing.steps);
-        routing
+        self.count_storage_steps(&topics, runs, steps_left)?;
+        Some(Routing { topics })
     }
 
     /// Estimates the steps of a publish with `runs` runs if every binding matches. Does not compare subjects.
@@ -185,9 +152,9 @@ impl Shard {
         received: Vec<MessageRange>,
         runs: Runs<'_>,
         pending: &mut BTreeMap<TopicId, Vec<MessageRange>>,
-        steps: &mut StepCounter,
-    ) -> Result<TopicRouting, TooManySteps> {
-        let selected = state.select(runs, &received, steps)?;
+        steps_left: &mut u64,
+    ) -> Option<TopicRouting> {
+        let selected = state.select(runs, &received, steps_left)?;
         let mut forwarded = Vec::new();
         for &(target, range) in &selected {
             if let Target::Topic(to) = target {
@@ -201,7 +168,7 @@ impl Shard {
             forwarded.extend_from_slice(&rest);
             pending.entry(alternate).or_default().extend(rest);
         }
-        Ok(TopicRouting::new(state.id, received, &selected, union(forwarded)))
+        Some(TopicRouting::new(state.id, received, &selected, union(forwarded)))
     }
 
     /// Counts the steps for storing the messages. A route costs once per run if the messages have options that matter
@@ -210,8 +177,8 @@ impl Shard {
         &self,
         topics: &[TopicRouting],
         runs: Runs<'_>,
-        steps: &mut StepCounter,
-    ) -> Result<(), TooManySteps> {
+        steps_left: &mut u64,
+    ) -> Option<()> {
         let needs_options = |id| self.subscriptions.get(id).is_some_and(|s| s.config.routes_by_options());
         let is_plain = runs.into_iter().all(|run| run.options.is_default());
         let has_timing = !is_plain && runs.into_iter().any(|run| run.options.has_timing());
@@ -227,9 +194,9 @@ impl Shard {
                     1
                 };
             }
-            steps.take(pieces * STEPS_PER_ROUTE)?;
+            take_steps(steps_left, pieces * STEPS_PER_ROUTE)?;
         }
-        Ok(())
+        Some(())
     }
 }
 
@@ -240,15 +207,15 @@ impl Topic {
         &self,
         runs: Runs<'_>,
         received: &[MessageRange],
-        steps: &mut StepCounter,
-    ) -> Result<Vec<(Target, MessageRange)>, TooManySteps> {
+        steps_left: &mut u64,
+    ) -> Option<Vec<(Target, MessageRange)>> {
         let match_all = self.index.match_all_targets();
         // Each publish also wakes the topic's backfills.
-        steps.take(self.backfills.len() as u64 + match_all.len() as u64 * received.len() as u64)?;
+        take_steps(steps_left, self.backfills.len() as u64 + match_all.len() as u64 * received.len() as u64)?;
         let mut selected: Vec<(Target, MessageRange)> =
             match_all.flat_map(|target| received.iter().map(move |range| (target, *range))).collect();
         if self.index.subject_filters() == 0 {
-            return Ok(selected);
+            return Some(selected);
         }
         let (mut matches, mut buffers) = (Vec::new(), SearchBuffers::default());
         let mut rest = received;
@@ -263,11 +230,19 @@ impl Topic {
                 continue;
             }
             matches.clear();
-            steps.take(self.index.search(subject, steps.max - steps.taken, &mut buffers, &mut matches))?;
+            let steps = self.index.search(subject, *steps_left, &mut buffers, &mut matches);
+            take_steps(steps_left, steps)?;
             selected.extend(matches.iter().map(|target| (*target, range)));
         }
-        Ok(union_by_owner(selected))
+        Some(union_by_owner(selected))
     }
+}
+
+/// Subtracts steps from `steps_left`. If they do not suffice, returns `None` and sets `steps_left` to 0.
+fn take_steps(steps_left: &mut u64, steps: u64) -> Option<()> {
+    let is_enough = steps <= *steps_left;
+    *steps_left = steps_left.saturating_sub(steps);
+    is_enough.then_some(())
 }
 
 /// The number of the first message after each run.

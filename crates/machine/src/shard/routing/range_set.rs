@@ -53,12 +53,8 @@ pub(crate) fn difference(left: &[MessageRange], right: &[MessageRange]) -> Vec<M
     let end = left.last().map_or(0, |(start, count)| start + count);
     let begins = std::iter::once(0).chain(right.iter().map(|(start, count)| start + count));
     let ends = right.iter().map(|(start, _)| *start).chain([end]);
-    let gaps: Vec<MessageRange> = begins
-        .zip(ends)
-        .filter(|(begin, end)| begin < end)
-        .map(|(begin, end)| (begin, end - begin))
-        .collect();
-    intersection(left, &gaps)
+    let gaps = begins.zip(ends).filter(|(begin, end)| begin < end).map(|(begin, end)| (begin, end - begin));
+    intersection(left, &gaps.collect::<Vec<_>>())
 }
 
 /// The elements that start within the given range. `all` must be sorted by start.

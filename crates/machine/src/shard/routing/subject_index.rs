@@ -80,11 +80,10 @@ impl SubjectIndex {
         if filter.matches_all() {
             self.all.remove(target);
         } else if is_literal(filter) {
-            if let Some(targets) = self.literal.get_mut(filter.as_str()) {
-                targets.remove(target);
-                if targets.0.is_empty() {
-                    self.literal.remove(filter.as_str());
-                }
+            let Some(targets) = self.literal.get_mut(filter.as_str()) else { return };
+            targets.remove(target);
+            if targets.0.is_empty() {
+                self.literal.remove(filter.as_str());
             }
         } else {
             self.patterns.remove(&mut words(filter.as_str()), target);
@@ -138,11 +137,10 @@ impl Targets {
     }
 
     fn remove(&mut self, target: Target) {
-        if let Ok(index) = self.0.binary_search_by_key(&target, |(target, _)| *target) {
-            self.0[index].1 -= 1;
-            if self.0[index].1 == 0 {
-                self.0.remove(index);
-            }
+        let Ok(index) = self.0.binary_search_by_key(&target, |(target, _)| *target) else { return };
+        self.0[index].1 -= 1;
+        if self.0[index].1 == 0 {
+            self.0.remove(index);
         }
     }
 
@@ -195,10 +193,8 @@ impl Node {
         };
         if let Some(node) = branch {
             node.remove(words, target);
-            if node.is_empty() {
-                *branch = None;
-            }
         }
+        branch.take_if(|node| node.is_empty());
     }
 
     /// Implements [`SubjectIndex::search`] for the trie: advances the set of reached nodes by one word at a time.
@@ -237,11 +233,8 @@ impl Node {
 impl<'a> SearchState<'a> {
     /// Adds this node and the `#` nodes that follow it, because `#` can match zero words.
     fn add_to(self, reached: &mut Vec<Self>) {
-        let mut current = Some(self);
-        while let Some(state) = current {
-            reached.push(state);
-            current = state.node.hash.as_deref().map(|node| Self { node, repeats: true });
-        }
+        let next = |state: &Self| state.node.hash.as_deref().map(|node| Self { node, repeats: true });
+        reached.extend(std::iter::successors(Some(self), next));
     }
 
     /// Adds the nodes that are reached by consuming one more word.

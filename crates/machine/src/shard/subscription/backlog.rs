@@ -9,13 +9,12 @@
 //! dead-letter topic at most once. A subscription that overflows again in the same entry sends messages there only
 //! within a budget. Messages that these rules exclude stay in the subscription as dead letters.
 
-use super::Run;
 use crate::config::SubscriptionConfig;
 use crate::config::backlog::WhenFull;
 use crate::message::finished::Outcome;
 use crate::message::provenance::DeathReason;
 use crate::shard::topic::Block;
-use crate::shard::{Context, LeasePart, RemovedRun, Shard, Subscription, Topic};
+use crate::shard::{Context, ReadyRun, RemovedRun, Shard, Subscription, Topic};
 use quorate_types::{SubscriptionId, simulation};
 
 /// Number of subscriptions with each kind of limit. Publishes skip the corresponding work if a count is zero.
@@ -35,9 +34,8 @@ impl BacklogLimitCounts {
     }
 
     pub(crate) fn remove(&mut self, config: &SubscriptionConfig) {
-        self.rejecting = self.rejecting.saturating_sub(u32::from(
-            config.backlog.rejects_publishes() || config.rejects_at_dead_letter_limit(),
-        ));
+        let is_rejecting = config.backlog.rejects_publishes() || config.rejects_at_dead_letter_limit();
+        self.rejecting = self.rejecting.saturating_sub(u32::from(is_rejecting));
         self.tracking_bytes = self.tracking_bytes.saturating_sub(u32::from(config.backlog.tracks_bytes()));
     }
 }
@@ -55,10 +53,8 @@ impl Subscription {
 
     /// Adds the bytes of new messages to the backlog, if the subscription counts bytes.
     pub(crate) fn add_backlog_bytes(&mut self, topic: Option<&Topic>, (offset, count): (u64, u64)) {
-        let bytes = topic
-            .filter(|_| self.tracks_bytes())
-            .map_or(0, |topic| topic.bytes_in_range(offset, count, u32::MAX));
-        self.backlog_bytes = self.backlog_bytes.saturating_add(bytes);
+        let Some(topic) = topic.filter(|_| self.tracks_bytes()) else { return };
+        self.backlog_bytes = self.backlog_bytes.saturating_add(topic.bytes_in_range(offset, count, u32::MAX));
     }
 
     /// The number of messages and bytes that must be evicted. `None` for a deleted subscription, which drops all
@@ -69,26 +65,28 @@ impl Subscription {
         }
         self.config.backlog.exceeded_by(self.backlog(), self.backlog_bytes)
     }
-
-    /// Removes the first `count` messages of the ready, delayed or leased run at `position`.
-    fn take_first(
-        &mut self,
-        position: u64,
-        count: u64,
-        ctx: &mut Context<'_>,
-    ) -> Option<(RemovedRun, Option<LeasePart>)> {
-        if let Some(run) = self.take_ready(position, count, ctx) {
-            return Some(((&run).into(), None));
-        }
-        if let Some(run) = self.take_delayed(position, count, ctx) {
-            return Some(((&run).into(), None));
-        }
-        let lease_part = self.take_lease_part(position, (position, position + (count - 1)), ctx)?;
-        Some(((&lease_part.lease).into(), Some(lease_part)))
-    }
 }
 
 impl Shard {
+    /// Removes up to `count` messages from the start of the run at `position`. If they were leased, their consumer gets
+    /// its credit back.
+    pub(crate) fn take_first(
+        &mut self,
+        (id, position): (SubscriptionId, u64),
+        count: u64,
+        ctx: &mut Context<'_>,
+    ) -> Option<RemovedRun> {
+        let subscription = self.subscriptions.get_mut(&id)?;
+        ctx.touch_subscription(id);
+        if let Some(run) = subscription.take_from_run(position, (0, count), ctx) {
+            return Some(RemovedRun::from(&run));
+        }
+        let last = position.saturating_add(count - 1);
+        let part = subscription.take_lease_part(position, (position, last), ctx)?;
+        self.restore_credit(id, &part);
+        Some(RemovedRun::from(&part.lease))
+    }
+
     /// Evicts the oldest messages until the backlog is within its limit, or the entry's eviction budget is exhausted.
     /// `is_repeat` is set if this function already ran for the subscription in this entry.
     pub(crate) fn enforce_backlog_limit(
@@ -100,40 +98,33 @@ impl Shard {
         let Some(end) = self.subscriptions.get(&id).map(|s| s.next_position) else { return };
         while let Some(subscription) = self.subscriptions.get_mut(&id) {
             let Some(excess) = subscription.excess() else { return };
-            if simulation::bug_enabled("a full backlog does not evict") || !ctx.spend_eviction() {
+            if simulation::bug_enabled("a full backlog does not evict") || !ctx.eviction_budget.spend() {
                 return;
             }
             let is_repeat = is_repeat || subscription.next_position != end;
-            let Some(position) = subscription.oldest_unsettled() else { return };
-            let Some(Run { topic, offset, count, is_leased }) = subscription.run_at(position) else { return };
-            let Some(state) = self.topics.get(&topic) else { return };
-            let Some((first, block)) = state.blocks_in(offset, offset.saturating_add(count)).next() else {
-                return;
-            };
-            let Some(skipped) = offset.checked_sub(first) else { return };
+            let Some((position, oldest)) = subscription.next_run(0) else { return };
+            let ReadyRun { topic, offset, count, .. } = oldest.messages();
+            let block = self.topics.get(&topic).and_then(|topic| topic.block_at(offset));
+            let Some((first, block)) = block else { return };
+            let skipped = offset - first;
             let excess_count = excess.0.max(block.messages_for_bytes(skipped, excess.1));
             let mut count = count.min(u64::from(block.count) - skipped).min(excess_count);
             // Messages that a purge covers count as purged, so stop at the end of the purge.
-            let purged_count = subscription.purge_end(is_leased).saturating_sub(position);
+            let purged_count = subscription.purge_end(oldest.is_leased()).saturating_sub(position);
             if purged_count > 0 {
                 count = count.min(purged_count);
             }
             let should_dead_letter = subscription.config.backlog.when_full == WhenFull::DeadLetterOldest;
-            let was_evicted_before = block.was_dead_lettered_for(DeathReason::BacklogFull);
-            let Some((removed, lease_part)) = subscription.take_first(position, count, ctx) else { return };
-            ctx.touch_subscription(id);
-            if let Some(lease_part) = lease_part {
+            let was_evicted_before =
+                block.death().is_some_and(|last| last.reason == DeathReason::BacklogFull);
+            let Some(removed) = self.take_first((id, position), count, ctx) else { return };
+            if oldest.is_leased() {
                 simulation::reached("leased message evicted");
-                self.restore_credit(
-                    (id, lease_part.lease.consumer),
-                    lease_part.removed_start,
-                    lease_part.added_start,
-                    lease_part.lease.count,
-                );
             }
             if purged_count > 0 || self.deleting_topics.contains(&topic) {
                 self.finish_messages(id, removed, Outcome::Purged, ctx);
-            } else if should_dead_letter && !was_evicted_before && (!is_repeat || ctx.spend_overflow()) {
+            } else if should_dead_letter && !was_evicted_before && (!is_repeat || ctx.overflow_budget.spend())
+            {
                 simulation::reached("oldest message dead-lettered");
                 self.dead_letter_or_drop((id, position), removed, DeathReason::BacklogFull, ctx);
             } else if should_dead_letter {

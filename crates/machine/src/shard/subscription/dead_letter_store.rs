@@ -42,7 +42,7 @@ impl DeadRun {
             let bytes = u128::from(self.bytes) * u128::from(messages) / u128::from(self.run.count.max(1));
             u64::try_from(bytes).unwrap_or(u64::MAX)
         };
-        let run = ReadyRun { offset: self.run.offset + skipped, count, ..self.run };
+        let run = self.run.part(skipped, count);
         Self { run, bytes: bytes_before(skipped + count) - bytes_before(skipped), ..*self }
     }
 }
@@ -66,10 +66,6 @@ pub(crate) struct DeadLetters {
 impl DeadLetters {
     pub(crate) fn with_next_number(next_number: u64) -> Self {
         Self { next_number, ..Self::default() }
-    }
-
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
     }
 
     pub(crate) fn runs(&self) -> impl Iterator<Item = (u64, &DeadRun)> {
@@ -151,7 +147,7 @@ pub struct DeadLettersView {
 impl Subscription {
     pub(crate) fn view_dead_letters(&self) -> DeadLettersView {
         DeadLettersView {
-            bytes: self.dead_letters.bytes(),
+            bytes: self.dead_letters.bytes,
             next_expiry: self.dead_letters.next_expiry(&self.config.dead_letters),
             is_full: self.retains_dead_letters() && self.dead_letters_are_full(),
         }
@@ -165,7 +161,7 @@ impl Subscription {
     /// Whether the dead letters have reached their message or byte limit.
     pub(crate) fn dead_letters_are_full(&self) -> bool {
         let limits = &self.config.dead_letters;
-        self.counters.dead >= limits.messages_max || self.dead_letters.bytes() >= limits.bytes_max
+        self.counters.dead >= limits.messages_max || self.dead_letters.bytes >= limits.bytes_max
     }
 
     /// How many of `count` messages, with `bytes` in total, fit within the dead-letter limits. `reserved` are messages
@@ -174,7 +170,7 @@ impl Subscription {
     pub(crate) fn room_for_dead_letters(&self, (count, bytes): (u64, u64), reserved: (u64, u64)) -> u64 {
         let limits = &self.config.dead_letters;
         let messages = count.min(limits.messages_max.saturating_sub(self.counters.dead + reserved.0));
-        let bytes_left = limits.bytes_max.saturating_sub(self.dead_letters.bytes() + reserved.1);
+        let bytes_left = limits.bytes_max.saturating_sub(self.dead_letters.bytes + reserved.1);
         if bytes_left >= bytes {
             return if bytes_left > 0 { messages } else { 0 };
         }
@@ -182,21 +178,18 @@ impl Subscription {
         messages.min(u64::try_from(fitting).unwrap_or(u64::MAX))
     }
 
-    fn push_dead_letters(&mut self, dead_run: DeadRun, ctx: &mut Context<'_>) {
-        let number = self.dead_letters.next_number;
+    fn push_dead_letters(&mut self, mut dead_run: DeadRun, ctx: &mut Context<'_>) {
+        let mut first = self.dead_letters.next_number;
         self.dead_letters.next_number += dead_run.run.count;
         self.counters.dead += dead_run.run.count;
-        let last = self.dead_letters.runs.last_key_value().map(|(first, last)| (*first, *last));
-        let joined =
-            last.filter(|(first, last)| first + last.run.count == number && last.is_continued_by(&dead_run));
-        let (first, dead_run) = match joined {
-            Some((first, DeadRun { run, bytes, .. })) => {
-                self.dead_letters.remove(first);
-                let run = ReadyRun { count: run.count + dead_run.run.count, ..run };
-                (first, DeadRun { run, bytes: bytes + dead_run.bytes, ..dead_run })
-            }
-            None => (number, dead_run),
-        };
+        if let Some((&last_first, &last)) = self.dead_letters.runs.last_key_value()
+            && last_first + last.run.count == first
+            && last.is_continued_by(&dead_run)
+        {
+            self.dead_letters.remove(last_first);
+            let run = ReadyRun { count: last.run.count + dead_run.run.count, ..last.run };
+            (first, dead_run) = (last_first, DeadRun { run, bytes: last.bytes + dead_run.bytes, ..last });
+        }
         self.dead_letters.insert(first, dead_run);
         ctx.touch(self.dead_letter_page_key(first));
         ctx.touch_subscription(self.id);
@@ -226,7 +219,6 @@ impl Subscription {
 
 impl Shard {
     /// Names of up to `max` subscriptions whose dead letters are at their limit.
-    #[must_use]
     pub fn subscriptions_at_dead_letter_limit(&self, max: usize) -> Vec<&SubscriptionName> {
         let full = self.subscriptions.values().filter(|s| !s.deleting && s.view_dead_letters().is_full);
         full.map(|subscription| &subscription.name).take(max).collect()
@@ -240,19 +232,14 @@ impl Shard {
         reason: DeathReason,
         ctx: &mut Context<'_>,
     ) {
-        let (Some(subscription), Some(topic)) =
-            (self.subscriptions.get_mut(&id), self.topics.get(&removed.topic))
-        else {
-            return;
-        };
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        let Some(topic) = self.topics.get(&removed.topic) else { return };
         let bytes = topic.bytes_in_range(removed.offset, removed.count, u32::MAX);
         if subscription.tracks_bytes() {
             subscription.backlog_bytes = subscription.backlog_bytes.saturating_sub(bytes);
         }
-        subscription.push_dead_letters(
-            DeadRun { run: removed.to_ready(), reason, dead_lettered_at: ctx.now, bytes },
-            ctx,
-        );
+        let dead_run = DeadRun { run: removed.to_ready(), reason, dead_lettered_at: ctx.now, bytes };
+        subscription.push_dead_letters(dead_run, ctx);
     }
 
     /// Drops up to `count` dead letters starting at `number`, from one run and within the entry's budget. Returns how
@@ -281,15 +268,11 @@ impl Shard {
 
     /// Drops expired dead letters, within the entry's budget.
     pub(crate) fn expire_dead_letters(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
-        while let Some(subscription) = self.subscriptions.get(&id) {
-            let expiry = subscription.dead_letters.next_expiry(&subscription.config.dead_letters);
-            let first = subscription
-                .dead_letters
-                .runs
-                .first_key_value()
-                .filter(|_| expiry.is_some_and(|at| at <= ctx.now));
-            let Some((&number, dead_run)) = first else { return };
-            let count = dead_run.run.count;
+        while let Some(Subscription { dead_letters, config, .. }) = self.subscriptions.get(&id)
+            && dead_letters.next_expiry(&config.dead_letters).is_some_and(|at| at <= ctx.now)
+            && let Some((&number, oldest)) = dead_letters.runs.first_key_value()
+        {
+            let count = oldest.run.count;
             if self.drop_dead_letters(id, (number, count), |reason| Outcome::Dropped { reason }, ctx) < count
             {
                 return;
@@ -322,11 +305,10 @@ impl Shard {
         (topic, from, end): (TopicId, u64, u64),
         ctx: &mut Context<'_>,
     ) {
-        while let Some(subscription) = self.subscriptions.get_mut(&id) {
-            let Some((number, count)) = subscription.dead_letters.next_from_topic(topic, (from, end)) else {
-                return;
-            };
-            let Some(dead_run) = subscription.take_dead_letters(number, count, ctx) else { return };
+        while let Some(subscription) = self.subscriptions.get_mut(&id)
+            && let Some((number, count)) = subscription.dead_letters.next_from_topic(topic, (from, end))
+            && let Some(dead_run) = subscription.take_dead_letters(number, count, ctx)
+        {
             ctx.spend();
             self.release_messages((id, (&dead_run.run).into()), Outcome::Purged, u32::MAX, ctx);
         }
@@ -399,6 +381,6 @@ mod tests {
         assert_eq!([messages(0, 50), messages(0, 51)], [None, Some((10, 1))]);
         assert_eq!([messages(101, 200), messages(103, 200)], [Some((5, 2)), None]);
         assert_eq!(dead.next_from_topic(TopicId::new(2), (0, u64::MAX)), None);
-        assert_eq!((dead.count_from_topic(TopicId::new(1)), dead.bytes()), (5, 50));
+        assert_eq!((dead.count_from_topic(TopicId::new(1)), dead.bytes), (5, 50));
     }
 }

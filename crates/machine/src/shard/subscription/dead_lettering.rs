@@ -6,8 +6,8 @@ use crate::message::options::MessageOptions;
 use crate::message::provenance::{Death, DeathReason};
 use crate::op::PublishRun;
 use crate::op::publishes::Runs;
-use crate::shard::topic::{Block, Piece};
-use crate::shard::{Context, DelayedRun, ReadyRun, RemovedRun, Routing, STEPS_PER_ROUTE, Shard, Topic};
+use crate::shard::topic::Block;
+use crate::shard::{Context, DelayedRun, QueuedRun, ReadyRun, RemovedRun, Routing, STEPS_PER_ROUTE, Shard};
 use quorate_types::simulation;
 use quorate_types::{Millis, Subject, SubscriptionId, TopicId};
 use std::time::Duration;
@@ -36,7 +36,7 @@ impl Shard {
             return self.dead_letter_in_place((id, position), &removed, reason, ctx);
         };
         let mut handled = 0;
-        for (block, run) in self.dead_letter_blocks(id, &removed, reason, ctx.now) {
+        for (run, block) in self.dead_letter_blocks(id, &removed, reason, ctx.now) {
             let part = removed.part(handled, u64::from(run.count));
             let start = (id, position + handled);
             handled += part.count;
@@ -45,9 +45,8 @@ impl Shard {
             let routing = ctx.with_steps_left(|left| self.route_dead_letters(target, &runs, &block, left));
             // Routing also uses up the entry's budget, so that timeouts and expiry leave their remaining work to later
             // entries.
-            ctx.spend_many(
-                u32::try_from((steps_before - ctx.steps_left()) / STEPS_PER_ROUTE).unwrap_or(u32::MAX),
-            );
+            let routes = (steps_before - ctx.steps_left()) / STEPS_PER_ROUTE;
+            ctx.spend_many(u32::try_from(routes).unwrap_or(u32::MAX));
             let Some(routing) = routing else {
                 simulation::reached("dead-letter topic stores nothing");
                 self.dead_letter_in_place(start, &part, reason, ctx);
@@ -82,9 +81,7 @@ impl Shard {
         let retained = match reason {
             DeathReason::Expired | DeathReason::BacklogFull => removed.count,
             DeathReason::Rejected | DeathReason::MaxAttempts => {
-                let topic = self.topics.get(&removed.topic);
-                let bytes =
-                    topic.map_or(0, |topic| topic.bytes_in_range(removed.offset, removed.count, u32::MAX));
+                let bytes = self.message_bytes(removed.topic, removed.offset, removed.count);
                 subscription.room_for_dead_letters((removed.count, bytes), (0, 0))
             }
         };
@@ -93,11 +90,8 @@ impl Shard {
         }
         if retained < removed.count {
             simulation::reached("no room for a dead letter");
-            self.retry_later(
-                (id, position + retained),
-                &removed.part(retained, removed.count - retained),
-                ctx,
-            );
+            let rest = removed.part(retained, removed.count - retained);
+            self.retry_later((id, position + retained), rest, ctx);
         }
     }
 
@@ -105,17 +99,17 @@ impl Shard {
     fn retry_later(
         &mut self,
         (id, position): (SubscriptionId, u64),
-        removed: &RemovedRun,
+        removed: RemovedRun,
         ctx: &mut Context<'_>,
     ) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         if subscription.config.kind.has_sticky_keys() {
-            subscription.keys.record_requeue(removed.label.key, position);
+            subscription.indexes.keys.record_requeue(removed.label.key, position);
         }
         subscription.counters.redelivered += removed.count;
         let due = ctx.now.after(subscription.config.backoff.longest_delay().max(RETRY_DELAY_MIN));
         let run = ReadyRun { label: removed.label, ..removed.to_ready() };
-        subscription.put_delayed(position, DelayedRun { run, due }, ctx);
+        subscription.put(position, QueuedRun::Delayed(DelayedRun { run, due }), ctx);
         ctx.touch_subscription(id);
     }
 
@@ -140,19 +134,17 @@ impl Shard {
         (!self.certainly_retained(&routing, runs, Some(block)).is_empty()).then_some(routing)
     }
 
-    /// Builds the blocks to append to the dead-letter topic: one for each source block of the messages.
+    /// Builds the blocks to append to the dead-letter topic: one for each source block of the messages. They refer to
+    /// the original payloads.
     pub(crate) fn dead_letter_blocks(
         &self,
         id: SubscriptionId,
         removed: &RemovedRun,
         reason: DeathReason,
         now: Millis,
-    ) -> Vec<(Block, PublishRun)> {
-        let (Some(subscription), Some(origin)) =
-            (self.subscriptions.get(&id), self.topics.get(&removed.topic))
-        else {
-            return Vec::new();
-        };
+    ) -> Vec<(PublishRun, Block)> {
+        let Some(subscription) = self.subscriptions.get(&id) else { return Vec::new() };
+        let Some(origin) = self.topics.get(&removed.topic) else { return Vec::new() };
         // The state machine does not know the original subjects, so dead letters are routed by the subscription's name.
         let subject = Subject::parse(subscription.name.as_str()).unwrap_or_default();
         let death = Death {
@@ -164,19 +156,8 @@ impl Shard {
             topic: origin.name.clone(),
         };
         let run = |count| PublishRun { subject: subject.clone(), count, options: MessageOptions::default() };
-        let blocks = reference_blocks(origin, removed, &death, now).into_iter();
-        blocks
-            .map(|block| {
-                let run = run(block.count);
-                (block, run)
-            })
-            .collect()
+        let pieces = origin.pieces(removed.offset, removed.offset.saturating_add(removed.count));
+        let blocks = pieces.filter_map(|piece| piece.reference(&origin.name, Some(&death), now));
+        blocks.map(|block| (run(block.count), block)).collect()
     }
-}
-
-/// Builds blocks that refer to the messages' original payloads.
-fn reference_blocks(origin: &Topic, run: &RemovedRun, death: &Death, now: Millis) -> Vec<Block> {
-    let end = run.offset.saturating_add(run.count);
-    let reference = |piece: Piece<'_>| piece.reference(&origin.name, Some(death), now);
-    origin.pieces(run.offset, end).filter_map(reference).collect()
 }

@@ -1,39 +1,18 @@
 //! Message TTLs: ready and delayed messages expire. A message does not expire while it is leased.
 
-use super::Subscription;
 use crate::message::finished::Outcome;
-use crate::message::options::Label;
 use crate::message::provenance::DeathReason;
 use crate::shard::timers::first_due;
 use crate::shard::{Context, Shard};
-use quorate_types::{Millis, SubscriptionId, simulation};
-
-impl Subscription {
-    pub(crate) fn index_expiry(&mut self, label: Label, position: u64) {
-        if label.expires > Millis::default() {
-            self.expiry_times.insert((label.expires, position));
-        }
-    }
-
-    pub(crate) fn unindex_expiry(&mut self, label: Label, position: u64) {
-        if label.expires > Millis::default() {
-            self.expiry_times.remove(&(label.expires, position));
-        }
-    }
-
-    /// Whether the queue has expired messages. Grants wait until they are removed.
-    pub(crate) fn has_expired(&self, now: Millis) -> bool {
-        first_due(&self.expiry_times, now).is_some()
-    }
-}
+use quorate_types::{SubscriptionId, simulation};
 
 impl Shard {
     /// Removes expired messages within the entry's budget. Ticks remove the rest.
     pub(crate) fn expire_messages(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
         while let Some(subscription) = self.subscriptions.get_mut(&id) {
-            let Some(position) = first_due(&subscription.expiry_times, ctx.now) else { return };
+            let Some(position) = first_due(&subscription.indexes.expiry_times, ctx.now) else { return };
             if simulation::bug_enabled("deliver expired messages") {
-                subscription.expiry_times.pop_first();
+                subscription.indexes.expiry_times.pop_first();
                 continue;
             }
             if !ctx.spend() {
@@ -42,9 +21,7 @@ impl Shard {
             // Messages that a purge covers count as purged, not as expired, so stop at the end of the purge.
             let purged_count = subscription.purge_below.saturating_sub(position);
             let count = if purged_count > 0 { purged_count } else { u64::MAX };
-            let expired = subscription.take_ready(position, count, ctx);
-            let expired = expired.or_else(|| Some(subscription.remove_delayed(position, ctx)?.run));
-            let Some(run) = expired else { return };
+            let Some(run) = subscription.take_from_run(position, (0, count), ctx) else { return };
             ctx.touch_subscription(id);
             simulation::reached("message expired");
             if purged_count > 0 || self.deleting_topics.contains(&run.topic) {

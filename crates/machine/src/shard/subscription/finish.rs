@@ -3,6 +3,7 @@
 
 use crate::message::finished::{FinishedRun, Outcome};
 use crate::message::options::Label;
+use crate::message::provenance::Death;
 use crate::shard::{Context, Lease, ReadyRun, Shard, Subscription};
 use quorate_types::{ConsumerId, SubscriptionId, TopicId};
 
@@ -92,17 +93,13 @@ impl Shard {
     ) -> (u64, u32) {
         let (mut finished, mut blocks) = (0, 0);
         while finished < removed.count && blocks < blocks_max {
-            let (Some(subscription), Some(topic)) =
-                (self.subscriptions.get(&id), self.topics.get(&removed.topic))
-            else {
-                break;
-            };
+            let Some(subscription) = self.subscriptions.get(&id) else { break };
+            let Some(topic) = self.topics.get(&removed.topic) else { break };
             let (offset, end) = (removed.offset + finished, removed.offset + removed.count);
             let Some((first, block)) = topic.blocks_in(offset, end).next() else { break };
             let part = removed.part(finished, end.min(first + u64::from(block.count)) - offset);
-            let death = block.origin.as_deref().and_then(|origin| origin.provenance.death());
-            match death.filter(|death| death.subscription == subscription.name).map(|death| death.reason) {
-                Some(reason) => self.retain_dead_letters(id, &part, reason, ctx),
+            match block.death().filter(|death| death.subscription == subscription.name) {
+                Some(&Death { reason, .. }) => self.retain_dead_letters(id, &part, reason, ctx),
                 None => _ = self.remove_from_backlog((id, part), Outcome::Purged, u32::MAX, ctx),
             }
             (finished, blocks) = (finished + part.count, blocks + 1);
@@ -140,10 +137,8 @@ impl Shard {
     ) -> (u64, u32) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return (0, 0) };
         let RemovedRun { topic, offset, count, attempts, consumer, .. } = removed;
-        let (mut finished, mut blocks) = (count, 0);
-        if let Some(state) = self.topics.get_mut(&topic) {
-            (finished, blocks) = state.release(offset, count, blocks_max, ctx);
-        }
+        let state = self.topics.get_mut(&topic);
+        let (count, blocks) = state.map_or((count, 0), |state| state.release(offset, count, blocks_max, ctx));
         let counters = &mut subscription.counters;
         let counter = match outcome {
             Outcome::Acked => &mut counters.acked,
@@ -152,20 +147,12 @@ impl Shard {
             Outcome::Dropped { .. } => &mut counters.dropped,
             Outcome::Purged => &mut counters.purged,
         };
-        *counter += finished;
-        if finished > 0 {
-            let at = ctx.now;
-            ctx.record_finished(FinishedRun {
-                subscription: id,
-                topic,
-                offset,
-                count: finished,
-                outcome,
-                attempts,
-                consumer,
-                at,
-            });
+        *counter += count;
+        if count > 0 {
+            let (subscription, at) = (id, ctx.now);
+            let run = FinishedRun { subscription, topic, offset, count, outcome, attempts, consumer, at };
+            ctx.record_finished(run);
         }
-        (finished, blocks)
+        (count, blocks)
     }
 }

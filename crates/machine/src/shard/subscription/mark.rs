@@ -71,26 +71,24 @@ impl Shard {
         let mut oldest_by_topic: BTreeMap<TopicId, (u64, bool)> =
             topics.iter().map(|topic| (topic.id, (u64::MAX, false))).collect();
         let mut unresolved = oldest_by_topic.len();
-        let mut from = 0;
+        let mut runs = subscription.runs_from(0);
         let mut scanned_all = true;
         while unresolved > 0 {
-            let Some(position) = subscription.next_run_start(from) else { break };
-            let Some(run) = subscription.run_at(position) else { break };
-            if !ctx.spend_mark_visit() {
+            let Some((position, queued)) = runs.next() else { break };
+            if !ctx.mark_budget.spend() {
                 scanned_all = false;
                 break;
             }
-            from = position.saturating_add(run.count);
-            let purge_end = subscription.purge_end(run.is_leased);
-            if from <= purge_end {
+            let run = queued.messages();
+            let end = position.saturating_add(run.count);
+            let purge_end = subscription.purge_end(queued.is_leased());
+            if end <= purge_end {
                 continue;
             }
             let offset = run.offset + purge_end.saturating_sub(position);
-            if let Some((oldest, is_final)) =
-                oldest_by_topic.get_mut(&run.topic).filter(|(_, is_final)| !*is_final)
-            {
+            if let Some((oldest, is_final @ false)) = oldest_by_topic.get_mut(&run.topic) {
                 *oldest = offset.min(*oldest);
-                *is_final = from > subscription.last_rewind_position;
+                *is_final = end > subscription.last_rewind_position;
                 unresolved -= usize::from(*is_final);
             }
         }

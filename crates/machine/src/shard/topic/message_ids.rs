@@ -29,14 +29,8 @@ impl MessageIdRecord {
     /// The reply to a later publish with the same ID.
     pub(crate) fn duplicate_reply(&self) -> Appended {
         simulation::reached("duplicate detected by message ID");
-        let duplicate_of = Some(self.log_id);
-        Appended {
-            first_offset: self.offset,
-            count: 1,
-            routed: self.routed,
-            duplicate_of,
-            discarded: Vec::new(),
-        }
+        let Self { offset: first_offset, routed, log_id, .. } = *self;
+        Appended { first_offset, count: 1, routed, duplicate_of: Some(log_id), discarded: Vec::new() }
     }
 }
 
@@ -212,13 +206,8 @@ impl Shard {
             }
         }
         let (offset, routed) = (appended.first_offset, appended.routed);
-        let page = state.message_ids.push(MessageIdRecord {
-            id,
-            stored_at: ctx.now,
-            offset,
-            routed,
-            log_id: ctx.id,
-        });
+        let record = MessageIdRecord { id, stored_at: ctx.now, offset, routed, log_id: ctx.id };
+        let page = state.message_ids.push(record);
         ctx.touch(RowKey::MessageIds(topic, page));
         ctx.touch(RowKey::Topic(topic));
         self.schedule(TimerTask::ExpireMessageIds(topic));

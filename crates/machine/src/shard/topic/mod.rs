@@ -34,7 +34,7 @@ use timestamps::Timestamps;
 const BLOCKS_MAX: usize = 10_000;
 
 /// Consecutive messages of one topic whose payloads are adjacent in one log entry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Block {
     /// Index of the log entry.
     pub(crate) index: u64,
@@ -68,21 +68,8 @@ pub(crate) struct Block {
 impl Block {
     /// Creates a block in the current entry. `fragment` is the byte position of its first fragment.
     pub(crate) fn new(fragment: u32, count: u32, bytes: u32, ctx: &Context<'_>) -> Self {
-        Self {
-            index: ctx.id.index,
-            fragment,
-            count,
-            bytes,
-            bytes_before: 0,
-            timestamp: ctx.now,
-            unsettled: 0,
-            has_timed_messages: false,
-            byte_accounted: false,
-            origin: None,
-            entry_bytes: ctx.block_bytes,
-            newest_count: 0,
-            timestamps: None,
-        }
+        let (index, timestamp, entry_bytes) = (ctx.id.index, ctx.now, ctx.block_bytes);
+        Self { index, fragment, count, bytes, timestamp, entry_bytes, ..Self::default() }
     }
 
     /// Splits the offsets `begin..end` of the block by timestamp. `first` is the block's first offset.
@@ -108,8 +95,7 @@ impl Block {
                 self.timestamp == next.timestamp
                     && self.fragment.checked_add(self.bytes) == Some(next.fragment)
             }
-            (Some(origin), Some(other)) => self.reference_is_continued_by(origin, next, other),
-            _ => false,
+            _ => self.reference_is_continued_by(next),
         };
         let byte_accounted = self.byte_accounted || next.byte_accounted;
         let has_timestamps = self.timestamps.is_some() || next.timestamps.is_some();
@@ -247,14 +233,14 @@ impl Topic {
     /// `true` if a block was added.
     pub(crate) fn append(&mut self, first: u64, mut block: Block, dirty: &mut DirtyRows) -> bool {
         block.bytes_before = self.appended_bytes;
-        let bytes = u64::from(block.bytes);
-        (self.appended_bytes, self.bytes) = (self.appended_bytes + bytes, self.bytes + bytes);
-        self.messages += u64::from(block.count);
+        self.appended_bytes += u64::from(block.bytes);
         if let Some((&start, last)) = self.blocks.iter_mut().next_back()
             && last.is_continued_by(&block)
             && start + u64::from(last.count) == first
             && let Some(count) = last.count.checked_add(block.count)
         {
+            self.bytes += u64::from(block.bytes);
+            self.messages += u64::from(block.count);
             self.newest_bytes -= last.newest_bytes();
             (last.count, last.bytes) = (count, last.bytes.saturating_add(block.bytes));
             self.newest_bytes += last.newest_bytes();
@@ -265,20 +251,32 @@ impl Topic {
             dirty.insert(RowKey::Block(self.id, start));
             return false;
         }
-        if block.unsettled == 0 {
-            self.settled_blocks.insert(first);
-        }
-        self.blocks.insert(first, block);
+        self.insert_block(first, block);
         dirty.insert(RowKey::Block(self.id, first));
         true
     }
 
+    /// Adds a block and updates the derived fields. Does not mark its row as changed.
+    pub(super) fn insert_block(&mut self, first: u64, block: Block) {
+        self.bytes += u64::from(block.bytes);
+        self.messages += u64::from(block.count);
+        if block.newest_count > 0 {
+            self.newest_bytes += block.newest_bytes();
+        } else if block.unsettled == 0 {
+            self.settled_blocks.insert(first);
+        }
+        self.blocks.insert(first, block);
+    }
+
+    /// The block that contains `offset`, with its first offset.
+    pub(crate) fn block_at(&self, offset: u64) -> Option<(u64, &Block)> {
+        let (&first, block) = self.blocks.range(..=offset).next_back()?;
+        (first + u64::from(block.count) > offset).then_some((first, block))
+    }
+
     /// First offset of the block that contains `offset`, or `offset` itself if no block contains it.
     pub(super) fn block_start(&self, offset: u64) -> u64 {
-        let candidate = self.blocks.range(..=offset).next_back();
-        candidate
-            .filter(|(first, b)| *first + u64::from(b.count) > offset)
-            .map_or(offset, |(first, _)| *first)
+        self.block_at(offset).map_or(offset, |(first, _)| first)
     }
 
     /// Records that one subscription has settled `count` messages starting at `offset`. Stops after `blocks_max`
@@ -340,15 +338,14 @@ impl Topic {
         byte_accounted: bool,
         ctx: &mut Context<'_>,
     ) {
-        if let Some(block) = self.blocks.get_mut(&first) {
-            block.unsettled += count;
-            block.byte_accounted |= byte_accounted;
-            self.settled_blocks.remove(&first);
-            if block.newest_count > 0 {
-                ctx.compaction_updates.insert((self.id, first, block.index));
-            }
-            ctx.touch(RowKey::Block(self.id, first));
+        let Some(block) = self.blocks.get_mut(&first) else { return };
+        block.unsettled += count;
+        block.byte_accounted |= byte_accounted;
+        self.settled_blocks.remove(&first);
+        if block.newest_count > 0 {
+            ctx.compaction_updates.insert((self.id, first, block.index));
         }
+        ctx.touch(RowKey::Block(self.id, first));
     }
 
     /// Records that another subscription now has these retained messages too. `byte_accounted`: that subscription
@@ -360,10 +357,9 @@ impl Topic {
         ctx: &mut Context<'_>,
     ) {
         let end = offset.saturating_add(count);
-        let blocks: Vec<(u64, u64)> = self
-            .blocks_in(offset, end)
-            .map(|(first, block)| (first, end.min(first + u64::from(block.count)) - offset.max(first)))
-            .collect();
+        let overlap = |first: u64, block: &Block| end.min(first + u64::from(block.count)) - offset.max(first);
+        let blocks: Vec<_> =
+            self.blocks_in(offset, end).map(|(first, b)| (first, overlap(first, b))).collect();
         blocks.into_iter().for_each(|(first, count)| self.add_unsettled(first, count, byte_accounted, ctx));
     }
 
@@ -382,23 +378,13 @@ impl Topic {
     /// Removes settled blocks that retention no longer covers, oldest first, within the entry's budget.
     pub(crate) fn prune(&mut self, ctx: &mut Context<'_>) {
         let backfill_from = self.lowest_backfill_cursor();
-        while let Some(first) = self.next_prunable(ctx.now, backfill_from) {
-            if !ctx.spend() {
-                return;
-            }
+        while let Some((first, due)) = self.next_prunable(backfill_from)
+            && due <= ctx.now
+            && ctx.spend()
+        {
             self.settled_blocks.remove(&first);
             self.remove(first, ctx);
         }
-    }
-
-    /// The oldest settled block, if it can be removed at `now`. If it cannot, neither can any newer block: a newer
-    /// block is younger, fewer bytes follow it, and a backfill that needs the oldest block needs it too.
-    fn next_prunable(&self, now: Millis, backfill_from: Option<u64>) -> Option<u64> {
-        let first = *self.settled_blocks.first()?;
-        let block = self.blocks.get(&first)?;
-        let is_needed =
-            self.retains(&self.config, block, now) || block.is_needed_by_backfill(first, backfill_from);
-        (!is_needed || self.is_deleting()).then_some(first)
     }
 
     /// Whether a block is within the retention limits of `config` at `now`.
@@ -408,49 +394,49 @@ impl Topic {
 
     /// When retention stops keeping a block; 0 if it does not keep it. `None` if only further publishes end its retention.
     fn retention_end(&self, config: &TopicConfig, block: &Block) -> Option<Millis> {
-        let exceeds_size = config
-            .retention_bytes
-            .is_some_and(|max| self.appended_bytes.saturating_sub(block.bytes_before) > max);
-        if exceeds_size || !config.has_retention() {
+        let bytes_since = self.appended_bytes.saturating_sub(block.bytes_before);
+        if config.retention_bytes.is_some_and(|max| bytes_since > max) || !config.has_retention() {
             return Some(Millis::new(0));
         }
         config.retention_age.map(|age| block.timestamp.after(age))
     }
 
-    /// When [`Self::prune`] next has work; 0 means immediately. `None` if only a publish (retention by size) or a
-    /// backfill can release the oldest settled block.
+    /// The oldest settled block, and when it can be removed; 0 means immediately. `None` if only a publish (retention
+    /// by size) or a backfill can release it. `backfill_from` is [`Self::lowest_backfill_cursor`].
+    ///
+    /// No newer block can be removed earlier: it is younger, fewer bytes follow it, and a backfill that needs the
+    /// oldest block needs it too.
     ///
     /// The result depends on the state only, never on the current time. Timer tasks run in the order of these times,
     /// which must be the same on a replica that loaded a snapshot.
-    pub(crate) fn next_prune_time(&self) -> Option<Millis> {
+    pub(crate) fn next_prunable(&self, backfill_from: Option<u64>) -> Option<(u64, Millis)> {
         let first = *self.settled_blocks.first()?;
         let block = self.blocks.get(&first)?;
         if self.is_deleting() {
-            return Some(Millis::new(0));
+            return Some((first, Millis::new(0)));
         }
-        self.retention_end(&self.config, block)
-            .filter(|_| !block.is_needed_by_backfill(first, self.lowest_backfill_cursor()))
+        let due = self.retention_end(&self.config, block)?;
+        (!block.is_needed_by_backfill(first, backfill_from)).then_some((first, due))
     }
 
     pub(super) fn remove(&mut self, first: u64, ctx: &mut Context<'_>) {
-        if let Some(block) = self.blocks.remove(&first) {
-            if block.newest_count > 0 {
-                self.newest_bytes -= block.newest_bytes();
-                ctx.compaction_updates.insert((self.id, first, block.index));
-            }
-            self.bytes -= u64::from(block.bytes);
-            self.messages -= u64::from(block.count);
-            ctx.touch(RowKey::Block(self.id, first));
-            if block.timestamps.is_some() {
-                ctx.touch(RowKey::Timestamps(self.id, first));
-            }
-            if self.superseded.remove(first).is_some() {
-                ctx.touch(RowKey::Superseded(self.id, first));
-                // Tombstones may have been waiting for this block to be removed.
-                ctx.changed_topics.insert(self.id);
-            }
-            ctx.entries_with_removed_blocks.push(block.index);
+        let Some(block) = self.blocks.remove(&first) else { return };
+        if block.newest_count > 0 {
+            self.newest_bytes -= block.newest_bytes();
+            ctx.compaction_updates.insert((self.id, first, block.index));
         }
+        self.bytes -= u64::from(block.bytes);
+        self.messages -= u64::from(block.count);
+        ctx.touch(RowKey::Block(self.id, first));
+        if block.timestamps.is_some() {
+            ctx.touch(RowKey::Timestamps(self.id, first));
+        }
+        if self.superseded.remove(first).is_some() {
+            ctx.touch(RowKey::Superseded(self.id, first));
+            // Tombstones may have been waiting for this block to be removed.
+            ctx.changed_topics.insert(self.id);
+        }
+        ctx.entries_with_removed_blocks.push(block.index);
     }
 
     /// The retained blocks that overlap `offset..end`.

@@ -43,10 +43,8 @@ impl TopicNames {
     pub(crate) fn remove(&mut self, name: &TopicName) {
         self.by_name.remove(name);
         for slot in candidate_slots(name.as_str(), self.by_hash.len()) {
-            if let Some(taken) =
-                self.by_hash.get_mut(slot).filter(|p| p.as_ref().is_some_and(|(n, _)| n == name))
-            {
-                *taken = None;
+            if let Some(cached) = self.by_hash.get_mut(slot) {
+                cached.take_if(|(cached_name, _)| cached_name == name);
             }
         }
     }

@@ -6,7 +6,7 @@
 //! with the block and added when they are read.
 
 use super::{Block, Piece};
-use crate::message::provenance::{Death, DeathReason, Provenance};
+use crate::message::provenance::{Death, Provenance};
 use quorate_types::{Millis, SubscriptionName, TopicName};
 use serde::{Deserialize, Serialize};
 
@@ -25,11 +25,6 @@ impl Origin {
         let offset = self.provenance.offset.saturating_add(u64::from(skipped));
         let provenance = Provenance { offset, ..self.provenance.clone() };
         Self { slot: self.slot.saturating_add(skipped), provenance }
-    }
-
-    /// The origin after the messages were copied to the start of a new fragment.
-    pub(crate) fn at_fragment_start(self) -> Self {
-        Self { slot: 0, ..self }
     }
 
     /// Whether `next` describes the messages that directly follow `count` messages of this origin.
@@ -67,28 +62,20 @@ impl Piece<'_> {
             fragment: block.fragment,
             count,
             bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
-            bytes_before: 0,
             timestamp: now,
-            unsettled: 0,
             // Dead letters lose their own delay and TTL.
             has_timed_messages: block.has_timed_messages && origin.provenance.deaths.is_empty(),
-            byte_accounted: false,
             origin: Some(Box::new(origin)),
             entry_bytes: block.entry_bytes,
-            newest_count: 0,
-            timestamps: None,
+            ..Block::default()
         })
     }
 }
 
 impl Block {
-    /// Whether the reference block `next` directly follows this reference block in the same log entry.
-    pub(crate) fn reference_is_continued_by(
-        &self,
-        origin: &Origin,
-        next: &Self,
-        next_origin: &Origin,
-    ) -> bool {
+    /// Whether both are reference blocks, and `next` directly follows this block in the same log entry.
+    pub(crate) fn reference_is_continued_by(&self, next: &Self) -> bool {
+        let (Some(origin), Some(next_origin)) = (&self.origin, &next.origin) else { return false };
         let is_adjacent = if self.fragment == next.fragment {
             origin.slot.checked_add(self.count) == Some(next_origin.slot)
         } else {
@@ -101,10 +88,9 @@ impl Block {
         is_adjacent && self.timestamp == next.timestamp && origin.is_continued_by(next_origin, self.count)
     }
 
-    /// Whether the messages were most recently dead-lettered for this reason.
-    pub(crate) fn was_dead_lettered_for(&self, reason: DeathReason) -> bool {
-        let death = self.origin.as_ref().and_then(|origin| origin.provenance.death());
-        death.is_some_and(|death| death.reason == reason)
+    /// The most recent time that the messages were dead-lettered.
+    pub(crate) fn death(&self) -> Option<&Death> {
+        self.origin.as_ref()?.provenance.death()
     }
 
     /// Whether the messages are dead letters, whose original publish options no longer apply.

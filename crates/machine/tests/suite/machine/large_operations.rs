@@ -253,7 +253,7 @@ fn large_backfill_proceeds_in_steps_and_keeps_order() {
     driver.run_ok(session, common::create_subscription("z", SubscriptionConfig::default()));
     driver.run_ok(session, bind_from("t", "z", &["a"], Start::Offset(0)));
     let mut steps = 0;
-    while let Some(scan) = driver.state().scan() {
+    while let Some(scan) = driver.state().scans(None, 1).pop() {
         let (reply, _) = driver.run_leader(route_by_subject(&scan, u64::MAX, |_| "a"));
         assert_eq!(reply, Ok(Answer::Done));
         driver.check();
@@ -318,7 +318,7 @@ fn seek_and_purge_during_a_seek_leave_consistent_counters() {
     driver.check();
     while driver.state().has_scan() || driver.machine.next_due().is_some_and(|at| at.get() <= driver.time) {
         finish_timer_tasks(&mut driver);
-        if let Some(scan) = driver.state().scan() {
+        if let Some(scan) = driver.state().scans(None, 1).pop() {
             drop(driver.run_leader(route_by_subject(
                 &scan,
                 5_000,

@@ -108,7 +108,7 @@ impl Pair {
                 self.sent.push(step);
             }
             Action::Scan(count) => {
-                let Some(scan) = self.driver.state().scan() else { return };
+                let Some(scan) = self.driver.state().scans(None, 1).pop() else { return };
                 let op = common::route_by_message(&scan, *count, |offset| {
                     let message = self.model.message(scan.topic, offset);
                     (&message.subject, message.has_header.then_some(("k", "v")), message.options)

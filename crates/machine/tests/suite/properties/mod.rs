@@ -52,7 +52,7 @@ fn header_at(offset: u64) -> Option<(&'static str, &'static [u8])> {
 /// Applies a tick and, if a backfill needs it, the leader's scan of up to `count` messages.
 fn advance_backfill(driver: &mut Driver, stored: &[&str], count: u64) {
     drop(driver.run_leader(Op::Tick));
-    if let Some(scan) = driver.state().scan() {
+    if let Some(scan) = driver.state().scans(None, 1).pop() {
         let header = |offset| header_at(offset).map(|_| ("k", "v"));
         let op = common::route_by_message(&scan, count, |offset| {
             (stored[usize::try_from(offset).unwrap()], header(offset), MessageOptions::default())

@@ -257,7 +257,7 @@ impl ScenarioRunner {
                 return lead(Op::OpenNodeSession { node: NodeId::new(*node), boot: BootId::new(*boot) });
             }
             Action::Scan(count, every) => {
-                let scan = self.driver.state().scan()?;
+                let scan = self.driver.state().scans(None, 1).pop()?;
                 let op = common::route_by_message(&scan, *count, |offset| {
                     let options = options(usize::try_from(offset).unwrap());
                     match offset % every {

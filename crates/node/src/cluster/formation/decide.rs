@@ -62,7 +62,6 @@ pub(crate) enum Decision {
 ///
 /// `reports` has the answers of the other nodes; a listed node without an entry has not answered. If `may_form` is
 /// false, the node only joins an existing cluster.
-#[must_use]
 pub(crate) fn decide(
     me: &NodeRecord,
     peer_list: &PeerList,
@@ -78,9 +77,8 @@ pub(crate) fn decide(
         return enter_existing(me, cluster, reports);
     }
     if !may_form {
-        return Decision::Wait(
-            "waiting to join: none of the listed nodes belongs to a cluster yet".to_owned(),
-        );
+        let text = "waiting to join: none of the listed nodes belongs to a cluster yet";
+        return Decision::Wait(text.to_owned());
     }
     let mut records = vec![me.clone()];
     for (node, address) in peer_list.iter().filter(|(node, _)| **node != me.node) {
@@ -122,19 +120,15 @@ fn clusters(reports: &BTreeMap<NodeId, PeerState>) -> BTreeSet<ClusterId> {
 /// Decides how to enter an existing cluster: as a founder if it was formed with this incarnation, otherwise as a
 /// learner.
 fn enter_existing(me: &NodeRecord, cluster: ClusterId, reports: &BTreeMap<NodeId, PeerState>) -> Decision {
-    let founders = reports.values().find_map(|s| match s {
-        PeerState::Formed { founders, cluster: peer_cluster, .. }
-            if *peer_cluster == cluster
-                && founders.iter().any(|r| r.node == me.node && r.incarnation == me.incarnation) =>
+    for peer in reports.values() {
+        if let PeerState::Formed { founders, cluster: peer_cluster, .. } = peer
+            && *peer_cluster == cluster
+            && founders.iter().any(|founder| founder.voter() == me.voter())
         {
-            Some(founders.clone())
+            return Decision::Adopt { cluster, founders: founders.clone() };
         }
-        _ => None,
-    });
-    match founders {
-        Some(founders) => Decision::Adopt { cluster, founders },
-        None => Decision::Join { cluster },
     }
+    Decision::Join { cluster }
 }
 
 #[cfg(test)]

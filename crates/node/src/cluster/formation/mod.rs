@@ -80,7 +80,6 @@ pub(crate) async fn find_cluster(
 }
 
 /// Formats the list as `id=address` strings, the form in which peers exchange it.
-#[must_use]
 pub(crate) fn format_peer_list(peer_list: &PeerList) -> Vec<String> {
     peer_list.iter().map(|(node, address)| format!("{node}={address}")).collect()
 }
@@ -113,20 +112,14 @@ pub(crate) async fn wait_for_foreign_peer(
 ) -> ForeignPeer {
     loop {
         let reports = identify_all(me, peer_list, pool).await;
-        let foreign = reports.iter().find_map(|(node, s)| match s {
-            PeerState::Formed { cluster, former_ids, .. }
-                if *cluster != own_cluster && !own_former_ids.contains(cluster) =>
+        for (node, state) in &reports {
+            if let PeerState::Formed { cluster, former_ids, .. } = state
+                && *cluster != own_cluster
+                && !own_former_ids.contains(cluster)
             {
-                Some(ForeignPeer {
-                    node: *node,
-                    cluster: *cluster,
-                    is_recovered: former_ids.contains(&own_cluster),
-                })
+                let is_recovered = former_ids.contains(&own_cluster);
+                return ForeignPeer { node: *node, cluster: *cluster, is_recovered };
             }
-            _ => None,
-        });
-        if let Some(foreign) = foreign {
-            return foreign;
         }
         let have_all_answered = reports.values().all(|s| *s != PeerState::Unreachable);
         sleep(if have_all_answered { RECOVERY_CHECK_INTERVAL } else { FOREIGN_CHECK_INTERVAL }).await;
@@ -163,7 +156,6 @@ fn parse_peer_state(answer: IdentifyResponse) -> PeerState {
 }
 
 /// Converts a node record to its protobuf form.
-#[must_use]
 pub(crate) fn record_to_proto(record: &NodeRecord) -> Peer {
     Peer {
         member: Some(quorate_wire::member(record.voter())),
@@ -173,7 +165,6 @@ pub(crate) fn record_to_proto(record: &NodeRecord) -> Peer {
 }
 
 /// Converts a protobuf peer to a node record. Returns `None` if the `member` field is missing.
-#[must_use]
 pub(crate) fn record_from_proto(peer: &Peer) -> Option<NodeRecord> {
     let member = peer.member.as_ref()?;
     Some(NodeRecord {

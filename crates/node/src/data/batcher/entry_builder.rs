@@ -17,41 +17,18 @@ pub(super) struct Size {
     pub(super) messages: u64,
 }
 
-impl Size {
-    fn plus(self, other: Self) -> Self {
-        Self {
-            bytes: self.bytes.saturating_add(other.bytes),
-            messages: self.messages.saturating_add(other.messages),
-        }
-    }
-
-    fn is_within(self, max: Self) -> bool {
-        self.bytes <= max.bytes && self.messages <= max.messages
-    }
-}
-
 /// An operation that the batcher has accepted and not yet proposed.
 pub(super) struct QueuedOp {
     pub(super) submission: Submission,
-    size: Size,
+    pub(super) size: Size,
     /// The operation's share of the batcher's byte budget.
-    permit: OwnedSemaphorePermit,
+    pub(super) permit: OwnedSemaphorePermit,
     /// The trace spans of the operation's sampled messages.
-    spans: Spans,
+    pub(super) spans: Spans,
 }
 
-impl QueuedOp {
-    pub(super) fn new(submission: Submission, permit: OwnedSemaphorePermit, spans: Spans) -> Self {
-        let size = Size { bytes: submission.bytes(), messages: message_count(&submission.envelope.op) };
-        Self { submission, size, permit, spans }
-    }
-
-    fn is_latency_sensitive(&self) -> bool {
-        !matches!(self.submission.envelope.op, Op::Settle { .. })
-    }
-}
-
-fn message_count(op: &Op) -> u64 {
+/// Returns the number of messages that an operation counts for in [`Size`].
+pub(super) fn message_count(op: &Op) -> u64 {
     match op {
         Op::Publish(publish) => publish.count().max(1),
         Op::PublishEach(publishes) => publishes.messages().max(publishes.count()).max(1),
@@ -69,8 +46,8 @@ fn message_count(op: &Op) -> u64 {
 pub(super) struct EntryBuilder {
     queued: Vec<QueuedOp>,
     size: Size,
-    /// Number of queued operations that are not settlements.
-    latency_sensitive_ops: usize,
+    /// Set if a queued operation is not a settlement.
+    is_latency_sensitive: bool,
     /// The first operation that did not fit. It starts the following entry.
     overflow: Option<QueuedOp>,
     /// Set if `queued` starts with operations that exceeded the previous entry's `entry_steps_max`. The next
@@ -92,10 +69,11 @@ pub(super) struct EntryContents {
 impl EntryBuilder {
     /// Appends an operation. The caller must have checked [`Self::is_full`] first.
     pub(super) fn push(&mut self, queued: QueuedOp, max: Size) {
-        let size = self.size.plus(queued.size);
-        if size.is_within(max) || self.queued.is_empty() {
-            self.size = size;
-            self.latency_sensitive_ops += usize::from(queued.is_latency_sensitive());
+        let bytes = self.size.bytes.saturating_add(queued.size.bytes);
+        let messages = self.size.messages.saturating_add(queued.size.messages);
+        if (bytes <= max.bytes && messages <= max.messages) || self.queued.is_empty() {
+            self.size = Size { bytes, messages };
+            self.is_latency_sensitive |= !matches!(queued.submission.envelope.op, Op::Settle { .. });
             self.queued.push(queued);
         } else {
             self.overflow = Some(queued);
@@ -115,7 +93,7 @@ impl EntryBuilder {
     /// Returns whether only settlements (such as acks) are queued. They may be delayed: no publisher waits for
     /// them, and a consumer waits only if it has used up its credit.
     pub(super) fn can_linger(&self) -> bool {
-        self.latency_sensitive_ops == 0
+        !self.is_latency_sensitive
     }
 
     /// The operations for the next entry, in order.

@@ -39,21 +39,15 @@ pub(crate) trait Proposer: Send + Sync + 'static {
 
 /// The [`Proposer`] for a real Raft group.
 pub(crate) struct GroupProposer {
-    group: Group,
-    clock: LeaderClock,
-    me: NodeId,
-}
-
-impl GroupProposer {
-    /// Creates a proposer for `group` that takes its timestamps from `clock`.
-    pub(crate) fn new(group: Group, clock: LeaderClock, me: NodeId) -> Self {
-        Self { group, clock, me }
-    }
+    pub(crate) group: Group,
+    /// Provides the timestamps.
+    pub(crate) clock: LeaderClock,
+    pub(crate) me: NodeId,
 }
 
 /// Converts a Raft proposal error to a retryable refusal.
-pub(crate) fn propose_error_to_refusal(error: &ProposeError) -> Refusal {
-    let reason = match error {
+fn to_refusal(error: ProposeError) -> Refusal {
+    let reason = match &error {
         ProposeError::NotLeader { .. } => Reason::NotLeader,
         ProposeError::Unknown { .. } | ProposeError::NoQuorum { .. } => Reason::NoQuorum,
         ProposeError::Stopped { .. } => Reason::Unavailable,
@@ -81,12 +75,9 @@ impl Proposer for GroupProposer {
 
     fn propose(&self, entry: Bytes, has_block: bool) -> BoxFuture<'_, Result<Proposed, Refusal>> {
         Box::pin(async move {
-            let proposal =
-                self.group.propose(entry, has_block).await.map_err(|e| propose_error_to_refusal(&e))?;
-            let raft_outcome = proposal.outcome;
-            let outcome = async move {
-                raft_outcome.await.map(|(_, replies)| replies).map_err(|e| propose_error_to_refusal(&e))
-            };
+            let proposal = self.group.propose(entry, has_block).await.map_err(to_refusal)?;
+            let outcome =
+                async move { proposal.outcome.await.map(|(_, replies)| replies).map_err(to_refusal) };
             Ok(Proposed { flushed: proposal.flushed, outcome: Box::pin(outcome) })
         })
     }

@@ -3,11 +3,11 @@
 //! A *settlement* is a consumer's ack, nack, reject or release. An operation's message payloads are its *fragment*, and
 //! the fragments of one entry form the entry's *block*.
 
-use super::entry_builder::{EntryBuilder, EntryContents, QueuedOp, Size, Waiters};
+use super::entry_builder::{EntryBuilder, EntryContents, QueuedOp, Size, Waiters, message_count};
 use super::{Outcome, Proposed, Proposer, ReplyTo};
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::{Kind, Spans, Traces};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesOrdered, StreamExt};
 use quorate_machine::{Envelope, Reply, entry};
 use quorate_types::{Reason, Refusal, Rope};
@@ -72,13 +72,6 @@ pub(crate) struct Submission {
     pub(crate) reply: ReplyTo,
 }
 
-impl Submission {
-    /// The bytes that this operation counts towards the batcher's budget and the size of an entry.
-    pub(super) fn bytes(&self) -> usize {
-        self.fragment.len() + self.envelope.op.heap_bytes() + OP_OVERHEAD_BYTES
-    }
-}
-
 /// Handle of a group's batcher.
 #[derive(Clone)]
 pub(crate) struct Batcher {
@@ -138,14 +131,16 @@ impl Batcher {
             return submission.reply.send(Outcome::Retry(refusal));
         }
         let spans = self.start_spans(&submission);
-        let bytes = submission.bytes();
+        let op = &submission.envelope.op;
+        let bytes = submission.fragment.len() + op.heap_bytes() + OP_OVERHEAD_BYTES;
+        let size = Size { bytes, messages: message_count(op) };
         // The services limit an operation to far less than u32::MAX bytes. Ask for at most the whole budget, because a
         // larger request would wait forever.
         let permit_bytes = u32::try_from(bytes.min(self.budget_bytes)).unwrap_or(u32::MAX);
         let Ok(permit) = Arc::clone(&self.budget).acquire_many_owned(permit_bytes).await else {
             return submission.reply.send(Outcome::Retry(stopping()));
         };
-        let queued = QueuedOp::new(submission, permit, spans);
+        let queued = QueuedOp { submission, size, permit, spans };
         if let Err(mpsc::error::SendError(queued)) = self.tx.send(queued).await {
             queued.submission.reply.send(Outcome::Retry(stopping()));
         }
@@ -185,7 +180,8 @@ impl Task {
                 biased;
                 () = stop.cancelled() => break,
                 Some(result) = self.in_flight.next(), if !self.in_flight.is_empty() => self.answer(result),
-                () = wait_flushed(&mut self.flushing), if self.flushing.is_some() => self.flushing = None,
+                // A dropped sender counts as flushed, because the entry's outcome reports any failure.
+                Some(_) = OptionFuture::from(self.flushing.as_mut()) => self.flushing = None,
                 queued = self.rx.recv(), if !self.is_full() => match queued {
                     Some(queued) => self.enqueue(queued),
                     None => break,
@@ -202,10 +198,11 @@ impl Task {
     /// Adds an operation, and all others already in the channel, to the next entry, so that one wake-up makes one
     /// entry.
     fn enqueue(&mut self, queued: QueuedOp) {
-        let mut next = Some(queued);
-        while let Some(queued) = next {
+        self.builder.push(queued, self.options.entry_max());
+        while !self.is_full()
+            && let Ok(queued) = self.rx.try_recv()
+        {
             self.builder.push(queued, self.options.entry_max());
-            next = if self.is_full() { None } else { self.rx.try_recv().ok() };
         }
     }
 
@@ -250,7 +247,7 @@ impl Task {
                 self.flushing = Some(flushed);
                 self.in_flight.push_back(Box::pin(async move { (waiters, outcome.await) }));
             }
-            Err(refusal) => answer_all(waiters, &Outcome::Retry(refusal)),
+            Err(refusal) => refuse_all(waiters, &refusal),
         }
     }
 
@@ -265,25 +262,16 @@ impl Task {
             }
             // The state machine returns one reply per operation. If the counts differ, replies must not go to the wrong
             // operations.
-            Ok(_) => answer_all(waiters, &Outcome::Retry(outcome_unknown())),
-            Err(refusal) => answer_all(waiters, &Outcome::Retry(refusal)),
+            Ok(_) => refuse_all(waiters, &outcome_unknown()),
+            Err(refusal) => refuse_all(waiters, &refusal),
         }
     }
 }
 
-fn answer_all(waiters: Waiters, outcome: &Outcome) {
+fn refuse_all(waiters: Waiters, refusal: &Refusal) {
     for (reply, _permit, spans) in waiters {
-        if let Outcome::Retry(refusal) = outcome {
-            spans.end(Some(refusal));
-        }
-        reply.send(outcome.clone());
-    }
-}
-
-/// Waits for the flush. A dropped sender counts as flushed, because the entry's outcome reports any failure.
-async fn wait_flushed(flushing: &mut Option<oneshot::Receiver<()>>) {
-    if let Some(flushed) = flushing {
-        drop(flushed.await);
+        spans.end(Some(refusal));
+        reply.send(Outcome::Retry(refusal.clone()));
     }
 }
 

@@ -3,13 +3,13 @@ use super::*;
 use crate::data::batcher::LinkResponse;
 use bytes::Bytes;
 use futures::FutureExt;
+use parking_lot::Mutex;
 use quorate_machine::{Answer, MessageOptions, Op, Origin, Publish, PublishRun, Start};
 use quorate_storage::BODY_BYTES_MAX;
 use quorate_types::{
     ConsumerId, Filter, HeaderMatch, MatchRule, Millis, Selector, SessionId, Subject, SubscriptionName,
     TopicName,
 };
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -43,7 +43,7 @@ struct FakeProposer {
 
 impl Proposer for FakeProposer {
     fn check_leader(&self) -> Result<(), Refusal> {
-        self.refuse.lock().unwrap().clone().map_or(Ok(()), Err)
+        self.refuse.lock().clone().map_or(Ok(()), Err)
     }
 
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
@@ -323,7 +323,7 @@ async fn lost_leadership_fails_every_operation_of_the_entry() {
 #[tokio::test(start_paused = true)]
 async fn non_leader_refuses_at_once() {
     let mut fixture = Fixture::new(BatcherOptions::default());
-    *fixture.proposer.refuse.lock().unwrap() = Some(Refusal::new(Reason::NotLeader, "test"));
+    *fixture.proposer.refuse.lock() = Some(Refusal::new(Reason::NotLeader, "test"));
     fixture.tick(1);
     assert!(matches!(fixture.answer().await, (1, Outcome::Retry(r)) if r.reason == Reason::NotLeader));
 }

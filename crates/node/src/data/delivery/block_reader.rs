@@ -1,18 +1,19 @@
 //! Reads encoded messages from the blocks of a replica. A block holds the message payloads of one log entry.
 
 use super::MessageSource;
-use crate::net::{Admission, Charge};
+use crate::net::Admission;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::{BlockSlice, block};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::v1;
 use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Messages share the memory of a block up to this size, because copying them would save little.
-const SHARED_BLOCK_BYTES_MAX: usize = 16 << 10;
+const SHARED_BLOCK_BYTES_MAX: usize = 1 << 10;
 /// Messages also share the memory of a block that is at most this many times their total size.
-const SHARED_BLOCK_RATIO_MAX: usize = 8;
+const SHARED_BLOCK_RATIO_MAX: usize = 4;
 
 /// Returns the encoded placeholder for a message whose content was lost in `quorate cluster recover`. Consumers can
 /// settle it like any other message, so it does not block a subscription.
@@ -21,29 +22,25 @@ pub(crate) fn lost_message() -> Bytes {
     v1::Message { headers: vec![header], ..v1::Message::default() }.encode_to_vec().into()
 }
 
-/// Reads encoded messages. Caches the last block, because consecutive messages usually share one.
+/// Reads encoded messages. Keeps the last block, because consecutive messages usually share one.
 pub(crate) struct BlockReader {
-    messages: Arc<dyn MessageSource>,
-    cached_block: Option<(u64, Bytes)>,
-    /// The connection whose memory limits apply, with the charge for the cached block.
-    client: Option<(Arc<Admission>, Charge)>,
+    /// The replica that the blocks are read from.
+    pub(super) messages: Arc<dyn MessageSource>,
+    last_block: Option<(u64, Bytes)>,
+    /// The connection whose user's limit on concurrent disk reads applies.
+    pub(super) admission: Option<Arc<Admission>>,
+    /// Held from the first disk read until [`BlockReader::release`].
+    read_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl BlockReader {
     pub(crate) fn new(messages: Arc<dyn MessageSource>) -> Self {
-        Self { messages, cached_block: None, client: None }
+        Self { messages, last_block: None, admission: None, read_permit: None }
     }
 
-    /// Applies the limits of a client's connection: on the number of blocks that are being read, and on the memory of the
-    /// cached one.
-    pub(crate) fn limit_to(&mut self, admission: Arc<Admission>) {
-        let charge = admission.charge(0);
-        self.client = Some((admission, charge));
-    }
-
-    /// The replica that the blocks are read from.
-    pub(crate) fn messages(&self) -> &dyn MessageSource {
-        &*self.messages
+    /// Frees the last block, and lets another call of the same user read from disk.
+    pub(crate) fn release(&mut self) {
+        (self.last_block, self.read_permit) = (None, None);
     }
 
     /// Returns the encoded messages of `slice`, a range of messages in one block. Returns `None` if the block was
@@ -62,22 +59,26 @@ impl BlockReader {
     }
 
     async fn block(&mut self, index: u64) -> Result<Option<Bytes>, Refusal> {
-        match &self.cached_block {
-            Some((cached_index, bytes)) if *cached_index == index => Ok(Some(bytes.clone())),
-            _ => {
-                let block = match &mut self.client {
-                    Some((admission, charge)) => {
-                        let _permit = admission.read_permit().await;
-                        let block = self.messages.block(index).await?;
-                        charge.set(block.as_ref().map_or(0, Bytes::len));
-                        block
-                    }
-                    None => self.messages.block(index).await?,
-                };
-                self.cached_block = block.clone().map(|bytes| (index, bytes));
-                Ok(block)
-            }
+        if let Some((last_index, block)) = &self.last_block
+            && *last_index == index
+        {
+            return Ok(Some(block.clone()));
         }
+        let mut block = self.messages.cached_block(index);
+        if block.is_none()
+            && self.read_permit.is_none()
+            && let Some(admission) = &self.admission
+        {
+            self.last_block = None;
+            self.read_permit = admission.read_permit().await;
+            // Another call may have read the block during the wait.
+            block = self.messages.cached_block(index);
+        }
+        if block.is_none() {
+            block = self.messages.block(index).await?;
+        }
+        self.last_block = block.clone().map(|block| (index, block));
+        Ok(block)
     }
 }
 

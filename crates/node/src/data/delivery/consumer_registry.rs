@@ -6,7 +6,7 @@
 
 use quorate_machine::LeaseRun;
 use quorate_types::{ConsumerId, Limits, Reason, Refusal, SessionId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -34,14 +34,6 @@ struct Entry {
     seen_in_state: bool,
     /// Set when the connection has ended: the number of messages that were written to it.
     written_at_disconnect: Option<u64>,
-}
-
-/// The result of reconciling with the replicated state.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Differences {
-    /// Consumers that the state lists but that have no connection, each with the number of messages written to it. They
-    /// must be detached.
-    pub(super) detach: Vec<(ConsumerId, u64)>,
 }
 
 /// This node's consumers in one group, by consumer number.
@@ -148,7 +140,7 @@ impl ConsumerRegistry {
 
     /// Reconciles the connected consumers with `listed_consumers`, the consumers in the replicated state. Queues missed
     /// leases, closes consumers that the state no longer lists, and returns the listed consumers that have no
-    /// connection.
+    /// connection, each with the number of messages written to it. They must be detached.
     ///
     /// The state includes every operation confirmed before `current_as_of`. So a consumer that attached before then and
     /// is not listed has been removed, even if this replica never saw it: an installed snapshot may cover both its
@@ -158,15 +150,15 @@ impl ConsumerRegistry {
         listed_consumers: &[ConsumerId],
         current_as_of: Option<Instant>,
         leases: impl Fn(ConsumerId) -> Vec<LeaseRun>,
-    ) -> Differences {
-        let Some(session) = self.session else { return Differences::default() };
+    ) -> Vec<(ConsumerId, u64)> {
+        let Some(session) = self.session else { return Vec::new() };
         let current_consumers = || listed_consumers.iter().filter(|c| c.session == session);
-        let mut differences = Differences::default();
+        let mut unconnected = Vec::new();
         for &consumer in current_consumers() {
             match self.entries.get_mut(&consumer.number) {
-                None => differences.detach.push((consumer, 0)),
+                None => unconnected.push((consumer, 0)),
                 Some(Entry { written_at_disconnect: Some(written), .. }) => {
-                    differences.detach.push((consumer, *written))
+                    unconnected.push((consumer, *written))
                 }
                 Some(entry) => {
                     entry.seen_in_state = true;
@@ -174,7 +166,8 @@ impl ConsumerRegistry {
                 }
             }
         }
-        let is_listed = |number: u64| current_consumers().any(|c| c.number == number);
+        let listed_numbers: BTreeSet<u64> = current_consumers().map(|c| c.number).collect();
+        let is_listed = |number: u64| listed_numbers.contains(&number);
         let must_be_listed =
             |p: &Entry| p.session.is_some() && (p.seen_in_state || p.attached_at < current_as_of);
         for (_, entry) in self.entries.iter_mut().filter(|(n, p)| must_be_listed(p) && !is_listed(**n)) {
@@ -182,7 +175,7 @@ impl ConsumerRegistry {
             entry.close(&Refusal::new(Reason::ConsumerNotFound, text));
         }
         self.entries.retain(|number, entry| entry.written_at_disconnect.is_none() || is_listed(*number));
-        differences
+        unconnected
     }
 }
 

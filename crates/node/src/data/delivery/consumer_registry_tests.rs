@@ -61,7 +61,7 @@ fn missed_grant_is_detected_and_recovered_by_reconciling() {
     assert!(!registry.deliver(consumer(1), &[run(0, 2)]));
     assert!(registry.deliver(consumer(1), &[run(5, 2)]));
     let leases = |_| vec![run(0, 2), run(2, 3), run(5, 2)];
-    assert_eq!(registry.reconcile(&[consumer(1)], None, leases), Differences::default());
+    assert_eq!(registry.reconcile(&[consumer(1)], None, leases), []);
     assert_eq!(received(&mut channel), [run(0, 2), run(2, 3), run(5, 2)]);
 }
 
@@ -81,9 +81,9 @@ fn consumer_without_connection_is_detached_with_written_count() {
     let mut registry = ConsumerRegistry::default();
     let _channel = attach(&mut registry, 1);
     registry.record_disconnect(1, 42);
-    let differences = registry.reconcile(&[consumer(1), consumer(2)], None, no_leases);
-    assert_eq!(differences.detach, [(consumer(1), 42), (consumer(2), 0)]);
-    assert_eq!(registry.reconcile(&[], None, no_leases), Differences::default());
+    let unconnected = registry.reconcile(&[consumer(1), consumer(2)], None, no_leases);
+    assert_eq!(unconnected, [(consumer(1), 42), (consumer(2), 0)]);
+    assert_eq!(registry.reconcile(&[], None, no_leases), []);
     assert!(registry.entries.is_empty());
 }
 
@@ -92,7 +92,7 @@ fn consumers_of_other_sessions_are_not_detached() {
     let mut registry = ConsumerRegistry::default();
     registry.session_changed(Some(SESSION));
     let former = ConsumerId { session: SessionId::new(3), number: 1 };
-    assert_eq!(registry.reconcile(&[former], None, no_leases), Differences::default());
+    assert_eq!(registry.reconcile(&[former], None, no_leases), []);
 }
 
 #[test]
@@ -150,4 +150,16 @@ fn queue_of_a_stalled_connection_is_bounded() {
     // Once the connection reads again, reconciling queues the rest.
     registry.reconcile(&[consumer(1)], None, |_| runs.clone());
     assert_eq!(received(&mut channel).len(), 10);
+}
+
+#[test]
+fn reconcile_keeps_many_listed_consumers() {
+    let mut registry = ConsumerRegistry::default();
+    for number in 0..50_000 {
+        drop(attach(&mut registry, number));
+        registry.record_disconnect(number, 0);
+    }
+    let listed: Vec<ConsumerId> = (1..50_000).map(consumer).collect();
+    assert_eq!(registry.reconcile(&listed, None, no_leases).len(), listed.len());
+    assert_eq!(registry.entries.len(), listed.len());
 }

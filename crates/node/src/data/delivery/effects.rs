@@ -2,42 +2,35 @@
 //! that the state machine asks a node to perform, such as sending messages to a consumer.
 
 use super::Delivery;
+use parking_lot::Mutex;
 use quorate_consensus::{EffectSink, GroupEvent};
 use quorate_machine::Effect;
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Receives the events of all groups on this node. It is created before the groups, which register their deliveries as
 /// they start and stop.
+#[derive(Default)]
 pub(crate) struct EffectRouter {
-    deliveries: Mutex<BTreeMap<GroupId, Delivery>>,
+    deliveries: Mutex<BTreeMap<GroupId, Arc<Delivery>>>,
     placement: watch::Sender<u64>,
 }
 
 impl EffectRouter {
-    /// Creates a router with no deliveries.
-    pub(crate) fn new() -> Self {
-        Self { deliveries: Mutex::default(), placement: watch::Sender::new(0) }
-    }
-
     /// Returns a watch that is notified when nodes, namespaces, placement, users, roles or quotas change in group 0, or
     /// a snapshot replaces its state.
     pub(crate) fn placement_changed(&self) -> watch::Receiver<u64> {
         self.placement.subscribe()
     }
 
-    pub(crate) fn add(&self, group: GroupId, delivery: Delivery) {
-        self.lock().insert(group, delivery);
+    pub(crate) fn add(&self, group: GroupId, delivery: Arc<Delivery>) {
+        self.deliveries.lock().insert(group, delivery);
     }
 
     pub(crate) fn remove(&self, group: GroupId) {
-        self.lock().remove(&group);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, Delivery>> {
-        self.deliveries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deliveries.lock().remove(&group);
     }
 }
 
@@ -52,7 +45,7 @@ impl EffectSink for EffectRouter {
         if has_system_changed {
             self.placement.send_modify(|n| *n += 1);
         }
-        let delivery = self.lock().get(&event.group()).cloned();
+        let delivery = self.deliveries.lock().get(&event.group()).cloned();
         if let Some(delivery) = delivery {
             delivery.handle_event(event);
         }

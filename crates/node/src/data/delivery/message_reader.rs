@@ -60,12 +60,16 @@ impl MessageReader {
         Self { reader: BlockReader::new(messages), subscription: None }
     }
 
-    /// Applies the memory limits of a client's connection. `admission` is `None` if another node proxied the call.
-    pub(crate) fn for_client(mut self, admission: Option<Arc<Admission>>) -> Self {
-        if let Some(admission) = admission {
-            self.reader.limit_to(admission);
-        }
+    /// Applies the limit on concurrent disk reads of a connection's user.
+    pub(crate) fn for_client(mut self, admission: Arc<Admission>) -> Self {
+        self.reader.admission = Some(admission);
         self
+    }
+
+    /// Frees the memory and the read permit of the last reads. Call this whenever a response is complete, because the client
+    /// may take any time to read it.
+    pub(crate) fn release(&mut self) {
+        self.reader.release();
     }
 
     /// Makes the reader serve consumers of `subscription`. Messages that this subscription dead-lettered and that are
@@ -87,15 +91,13 @@ impl MessageReader {
         bytes_max: usize,
     ) -> Result<ReadResult, Refusal> {
         let mut result = ReadResult { runs: Vec::new(), end: offset.saturating_add(count) };
-        let Some((name, slices)) = self.locate(topic, offset, result.end) else { return Ok(result) };
-        let (mut slices, mut remaining_bytes, mut last_missing) = (slices, bytes_max, None);
+        let Some((name, mut slices)) = self.locate(topic, offset, result.end) else { return Ok(result) };
+        let (mut remaining_bytes, mut last_missing) = (bytes_max, None);
         while let Some(slice) = slices.pop_front() {
             let Some(mut message_run) = self.read_run(&name, &slice).await? else {
                 // The block may have been rewritten into another entry since it was located. Locate it again, once.
                 if last_missing.replace((slice.index, slice.offset)) != Some((slice.index, slice.offset)) {
-                    slices = self
-                        .locate(topic, slice.offset, result.end)
-                        .map_or(VecDeque::new(), |(_, slices)| slices);
+                    (_, slices) = self.locate(topic, slice.offset, result.end).unwrap_or_default();
                 }
                 continue;
             };
@@ -120,7 +122,7 @@ impl MessageReader {
 
     /// Returns the topic's name and the block slices that hold its messages in `offset..end`.
     fn locate(&self, topic: TopicId, offset: u64, end: u64) -> Option<(Arc<str>, VecDeque<BlockSlice>)> {
-        let locations = self.reader.messages().locate(topic, offset, end.saturating_sub(offset));
+        let locations = self.reader.messages.locate(topic, offset, end.saturating_sub(offset));
         Some((locations.topic?, locations.slices.into()))
     }
 

@@ -6,6 +6,7 @@
 //! granted before it, so a missed grant is detected. Delivery then *reconciles*: it compares the replicated leases with
 //! the live connections. It also reconciles after a snapshot, and periodically.
 
+mod block_cache;
 mod block_reader;
 mod consumer_registry;
 mod effects;
@@ -14,6 +15,7 @@ mod origin_headers;
 mod replica;
 mod task;
 
+pub(crate) use block_cache::BlockCache;
 pub(crate) use block_reader::{BlockReader, lost_message};
 pub(crate) use consumer_registry::ConsumerChannel;
 pub(crate) use effects::EffectRouter;
@@ -21,4 +23,4 @@ pub(crate) use message_reader::{MessageReader, MessageRun};
 #[cfg(test)]
 pub(crate) use replica::MessageLocations;
 pub(crate) use replica::{GroupReplica, MessageSource};
-pub(crate) use task::{Delivery, DeliveryParts};
+pub(crate) use task::Delivery;

@@ -1,7 +1,7 @@
 //! Adds headers that describe the origin of dead letters and forwarded messages, when they are delivered or read.
 
 use bytes::Bytes;
-use quorate_machine::{BlockSlice, Death, Provenance};
+use quorate_machine::{BlockSlice, Provenance};
 use quorate_wire::{add_headers, v1};
 
 /// Appends origin headers to messages that came from another topic. Other messages are left unchanged.
@@ -13,27 +13,17 @@ pub(super) fn append(messages: &mut [Bytes], slice: &BlockSlice) {
 }
 
 fn headers(provenance: &Provenance, offset: u64, timestamp_ms: u64) -> Vec<v1::Header> {
-    match provenance.death() {
-        Some(death) => dead_letter_headers(provenance, death, offset, timestamp_ms),
-        None => [("topic", provenance.topic.to_string()), ("offset", offset.to_string())]
-            .map(|(name, value)| v1::Header { name: format!("quorate-origin-{name}"), value: value.into() })
-            .to_vec(),
-    }
-}
-
-fn dead_letter_headers(
-    provenance: &Provenance,
-    death: &Death,
-    offset: u64,
-    timestamp_ms: u64,
-) -> Vec<v1::Header> {
+    let kind = if provenance.death().is_some() { "dead-letter" } else { "origin" };
     let header = |name: &str, value: String| v1::Header {
-        name: format!("quorate-dead-letter-{name}"),
+        name: format!("quorate-{kind}-{name}"),
         value: value.into(),
     };
+    let (topic, offset) =
+        (header("topic", provenance.topic.to_string()), header("offset", offset.to_string()));
+    let Some(death) = provenance.death() else { return vec![topic, offset] };
     vec![
-        header("topic", provenance.topic.to_string()),
-        header("offset", offset.to_string()),
+        topic,
+        offset,
         header("subscription", death.subscription.to_string()),
         header("reason", death.reason.code().to_owned()),
         header("attempts", death.attempts.to_string()),
@@ -46,7 +36,7 @@ fn dead_letter_headers(
 mod tests {
     use super::*;
     use prost::Message as _;
-    use quorate_machine::DeathReason;
+    use quorate_machine::{Death, DeathReason};
     use quorate_types::{Millis, SubscriptionName, TopicName};
 
     #[test]

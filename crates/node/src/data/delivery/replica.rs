@@ -3,6 +3,7 @@
 //! A *block* holds the message payloads of one log entry. A *run* ([`LeaseRun`]) is consecutive messages that are
 //! leased to one consumer.
 
+use super::BlockCache;
 use crate::cluster::liveness::Liveness;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -29,6 +30,11 @@ pub(crate) trait MessageSource: Send + Sync + 'static {
 
     /// Reads the block of a log entry. Returns `None` if the entry was removed.
     fn block(&self, index: u64) -> BoxFuture<'_, Result<Option<Bytes>, Refusal>>;
+
+    /// Returns the block of a log entry if it is in memory.
+    fn cached_block(&self, _index: u64) -> Option<Bytes> {
+        None
+    }
 }
 
 /// Read access to the consumers and leases of a replica.
@@ -62,6 +68,8 @@ pub(crate) struct GroupReplica {
     pub(crate) me: NodeId,
     /// Tracks whether the leader answers this node's heartbeats.
     pub(crate) liveness: Liveness,
+    /// The blocks that were last read from disk.
+    pub(crate) block_cache: BlockCache,
 }
 
 impl MessageSource for GroupReplica {
@@ -77,20 +85,33 @@ impl MessageSource for GroupReplica {
         Box::pin(async move {
             let read = self.group.entry(index).await;
             let bytes = read.map_err(|e| Refusal::new(Reason::StorageFailed, e.to_string()))?;
-            Ok(bytes.and_then(|bytes| entry::block_of(&bytes)))
+            Ok(bytes.as_ref().and_then(block_of).map(|block| self.block_cache.insert(index, block)))
         })
     }
+
+    fn cached_block(&self, index: u64) -> Option<Bytes> {
+        match self.group.cached_entry(index) {
+            Some(bytes) => block_of(&bytes),
+            None => self.block_cache.get(index),
+        }
+    }
+}
+
+/// Returns the block of a log entry. A block that is less than half of its entry is copied, because a slice would keep the
+/// whole entry in memory.
+fn block_of(entry: &Bytes) -> Option<Bytes> {
+    let block = entry::block_of(entry)?;
+    Some(if 2 * block.len() < entry.len() { Bytes::copy_from_slice(&block) } else { block })
 }
 
 impl Replica for GroupReplica {
     fn consumers(&self) -> Vec<ConsumerId> {
-        let read_consumers = |m: &quorate_machine::Machine| m.shard().map(|s| s.consumers_on_node(self.me));
-        self.group.read(read_consumers).unwrap_or_default().iter().map(|view| view.consumer).collect()
+        let consumers = self.group.read(|m| m.shard().map(|s| s.consumers_on_node(self.me)));
+        consumers.unwrap_or_default().iter().map(|view| view.consumer).collect()
     }
 
     fn leases(&self, consumer: ConsumerId) -> Vec<LeaseRun> {
-        let read_leases = |m: &quorate_machine::Machine| m.shard().map(|s| s.leases_of(consumer));
-        let mut runs = self.group.read(read_leases).unwrap_or_default();
+        let mut runs = self.group.read(|m| m.shard().map(|s| s.leases_of(consumer))).unwrap_or_default();
         runs.sort_unstable_by_key(|run| run.granted_before);
         runs
     }

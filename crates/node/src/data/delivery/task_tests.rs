@@ -6,7 +6,7 @@ use crate::data::forwarder::test_support::{FakeLink, Fixture as ForwarderFixture
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_machine::{Deliver, LeaseRun};
-use quorate_types::{GroupId, LogId, TopicId};
+use quorate_types::{GroupId, LogId, SessionId, TopicId};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::timeout;
 
@@ -29,11 +29,11 @@ impl MessageSource for Fake {
 
 impl Replica for Fake {
     fn consumers(&self) -> Vec<ConsumerId> {
-        self.consumers.lock().unwrap().clone()
+        self.consumers.lock().clone()
     }
 
     fn leases(&self, _: ConsumerId) -> Vec<LeaseRun> {
-        self.leases.lock().unwrap().clone()
+        self.leases.lock().clone()
     }
 
     fn still_leased(&self, _: ConsumerId, run: &LeaseRun) -> Vec<LeaseRun> {
@@ -54,7 +54,7 @@ impl Replica for Fake {
 }
 
 struct Fixture {
-    delivery: Delivery,
+    delivery: Arc<Delivery>,
     replica: Arc<Fake>,
     link: FakeLink,
     _forwarder: ForwarderFixture,
@@ -77,9 +77,7 @@ impl Fixture {
         let stop = CancellationToken::new();
         let mut session = forwarder.forwarder.session();
         timeout(TEST_TIMEOUT, session.wait_for(Option::is_some)).await.unwrap().unwrap();
-        let parts =
-            DeliveryParts { me: ME, replica: replica.clone(), forwarder: forwarder.forwarder.clone() };
-        let delivery = Delivery::spawn(parts, stop.clone());
+        let delivery = Delivery::spawn(ME, replica.clone(), forwarder.forwarder.clone(), stop.clone());
         Self { delivery, replica, link, _forwarder: forwarder, stop }
     }
 
@@ -128,8 +126,8 @@ async fn leases_reach_the_consumers_of_this_node_only() {
 async fn missed_effect_is_recovered_from_replicated_leases() {
     let fixture = Fixture::new().await;
     let mut channel = fixture.attach(1);
-    *fixture.replica.consumers.lock().unwrap() = vec![consumer(1)];
-    *fixture.replica.leases.lock().unwrap() = vec![run(0, 5), run(5, 2)];
+    *fixture.replica.consumers.lock() = vec![consumer(1)];
+    *fixture.replica.leases.lock() = vec![run(0, 5), run(5, 2)];
     fixture.delivery.handle_event(granted(ME, 1, vec![run(5, 2)]));
     for expected in [run(0, 5), run(5, 2)] {
         assert_eq!(timeout(TEST_TIMEOUT, channel.runs.recv()).await.unwrap(), Some(expected));
@@ -139,7 +137,7 @@ async fn missed_effect_is_recovered_from_replicated_leases() {
 #[tokio::test(start_paused = true)]
 async fn a_consumer_without_a_connection_is_detached() {
     let mut fixture = Fixture::new().await;
-    *fixture.replica.consumers.lock().unwrap() = vec![consumer(9)];
+    *fixture.replica.consumers.lock() = vec![consumer(9)];
     fixture.delivery.handle_event(GroupEvent::Installed { group: GroupId::new(1), at: LogId::default() });
     let request = fixture.link.request().await;
     assert_eq!(request.envelope.op, Op::Detach { consumer: consumer(9), written: 0 });

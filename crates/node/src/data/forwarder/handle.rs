@@ -97,6 +97,9 @@ pub(crate) struct Answer {
     pub(crate) reply: RenderedReply,
 }
 
+/// The receiver of an operation's answer, or the reason why the operation was not queued.
+type Submitted = Result<oneshot::Receiver<Answer>, Refusal>;
+
 /// A submitted operation, as the handle sends it to the forwarder's task.
 pub(super) struct Command {
     pub(super) operation: Operation,
@@ -167,7 +170,7 @@ impl Forwarder {
     ///
     /// # Errors
     /// `OVERLOADED` if the queue or the node's budget is full; `UNAVAILABLE` if the group has stopped on this node.
-    pub(crate) fn submit(&self, operation: Operation) -> Result<oneshot::Receiver<Answer>, Refusal> {
+    pub(crate) fn submit(&self, operation: Operation) -> Submitted {
         self.enqueue(operation, OnCallerGone::Send)
     }
 
@@ -176,18 +179,11 @@ impl Forwarder {
     ///
     /// # Errors
     /// As `submit`.
-    pub(crate) fn submit_while_awaited(
-        &self,
-        operation: Operation,
-    ) -> Result<oneshot::Receiver<Answer>, Refusal> {
+    pub(crate) fn submit_while_awaited(&self, operation: Operation) -> Submitted {
         self.enqueue(operation, OnCallerGone::Discard)
     }
 
-    fn enqueue(
-        &self,
-        operation: Operation,
-        on_caller_gone: OnCallerGone,
-    ) -> Result<oneshot::Receiver<Answer>, Refusal> {
+    fn enqueue(&self, operation: Operation, on_caller_gone: OnCallerGone) -> Submitted {
         let bytes = operation.fragment.len() + operation.op.heap_bytes() + OP_OVERHEAD_BYTES;
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let acquire = |budget: &Arc<Semaphore>| {
@@ -235,18 +231,16 @@ pub(crate) async fn wait_for_answer(
     group: GroupId,
 ) -> Answer {
     // On a busy connection the answer has usually arrived already, so avoid starting a timer.
-    match answer.try_recv() {
+    let refusal = match answer.try_recv() {
         Ok(answer) => return answer,
-        Err(oneshot::error::TryRecvError::Closed) => {
-            return Answer { session: SessionId::NONE, reply: Err(stopped(group)) };
-        }
-        Err(oneshot::error::TryRecvError::Empty) => {}
-    }
-    match tokio::time::timeout_at(deadline, answer).await {
-        Ok(Ok(answer)) => answer,
-        Ok(Err(_)) => Answer { session: SessionId::NONE, reply: Err(stopped(group)) },
-        Err(_) => Answer { session: SessionId::NONE, reply: Err(no_quorum(group)) },
-    }
+        Err(oneshot::error::TryRecvError::Closed) => stopped(group),
+        Err(oneshot::error::TryRecvError::Empty) => match tokio::time::timeout_at(deadline, answer).await {
+            Ok(Ok(answer)) => return answer,
+            Ok(Err(_)) => stopped(group),
+            Err(_) => no_quorum(group),
+        },
+    };
+    Answer { session: SessionId::NONE, reply: Err(refusal) }
 }
 
 fn overloaded(group: GroupId) -> Refusal {

@@ -21,4 +21,4 @@ pub(crate) mod test_support;
 pub(crate) use handle::{
     Answer, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation, wait_for_answer,
 };
-pub(crate) use routes::GroupRoutes;
+pub(crate) use routes::{GroupRoutes, reply_from_peer};

@@ -10,11 +10,12 @@ use crate::data::batcher::{Batcher, BatcherOptions, Proposed, Proposer};
 use crate::observe::metrics::DataMetrics;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use quorate_consensus::Leadership;
 use quorate_machine::{Answer, Machine, MessageOptions, Op, Publish, PublishRun, entry};
 use quorate_types::{BootId, GroupId, LogId, Millis, NodeId, Reason, Refusal, Subject, TopicName};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -39,7 +40,7 @@ impl Proposer for SlowLeader {
     }
 
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
-        self.machine.lock().unwrap().operations_within(ops, steps_max)
+        self.machine.lock().operations_within(ops, steps_max)
     }
 
     fn timestamp(&self) -> Millis {
@@ -48,8 +49,8 @@ impl Proposer for SlowLeader {
 
     fn propose(&self, bytes: Bytes, _: bool) -> BoxFuture<'_, Result<Proposed, Refusal>> {
         let batch = entry::decode(bytes).unwrap();
-        *self.written.lock().unwrap() += batch.block.len();
-        let mut machine = self.machine.lock().unwrap();
+        *self.written.lock() += batch.block.len();
+        let mut machine = self.machine.lock();
         let index = machine.applied().map_or(1, |id| id.index + 1);
         let replies = machine.apply(LogId { term: 1, index }, &batch).replies;
         let (flush_tx, flushed) = oneshot::channel();
@@ -158,6 +159,6 @@ async fn overload_causes_no_duplicate_writes_or_starvation() {
     // Each publisher's messages are in order, and neither publisher had to wait for the other to finish.
     assert!(one.is_sorted() && other.is_sorted());
     assert!(one[0] < other[MESSAGES - 1] && other[0] < one[MESSAGES - 1]);
-    let (written, payload) = (*leader.written.lock().unwrap(), 2 * MESSAGES * MESSAGE_BYTES);
+    let (written, payload) = (*leader.written.lock(), 2 * MESSAGES * MESSAGE_BYTES);
     assert!(written * 2 <= payload * 3, "{written} bytes were written for {payload}");
 }

@@ -7,35 +7,24 @@
 use super::handle::{Answer, Command, Numbering, OnCallerGone};
 use crate::data::batcher::Outcome;
 use quorate_machine::{Envelope, Op, Origin, RenderedReply};
-use quorate_types::simulation;
-use quorate_types::{ConsumerId, Reason, Refusal, Rope, SessionId};
+use quorate_types::{Reason, Refusal, Rope, SessionId, simulation};
 use std::collections::VecDeque;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// An operation in the queue.
 struct QueuedOp {
-    sequence: Sequence,
+    numbering: Numbering,
+    /// For [`Numbering::Gateway`]: the sequence number, assigned when the operation is first sent in that session.
+    gateway_sequence: Option<u64>,
     op: Op,
     fragment: Rope,
+    /// `None` once the operation is answered. It stays in the queue until all earlier operations are answered too.
     caller: Option<oneshot::Sender<Answer>>,
     on_caller_gone: OnCallerGone,
     /// The operation was sent on a link that was lost, so it may or may not have been applied.
     outcome_unknown: bool,
-    /// The operation has been answered. It stays in the queue until all earlier operations are answered too.
-    is_answered: bool,
     /// The operation's shares of the forwarder's and the node's byte budgets. `None` once it is answered.
     permits: Option<[OwnedSemaphorePermit; 2]>,
-}
-
-/// The session and sequence number of a queued operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sequence {
-    /// In the gateway's session. The number is assigned when the operation is first sent in that session.
-    Gateway(Option<u64>),
-    /// Numbered by a client.
-    Client { session: SessionId, sequence: u64 },
-    /// Not numbered.
-    Unnumbered,
 }
 
 /// The forwarder's next action after a response.
@@ -65,19 +54,14 @@ impl Queue {
     /// Appends an operation.
     pub(super) fn push(&mut self, command: Command) {
         let Command { operation, on_caller_gone, caller, permits } = command;
-        let origin = match operation.numbering {
-            Numbering::Gateway => Sequence::Gateway(None),
-            Numbering::Client { session, sequence } => Sequence::Client { session, sequence },
-            Numbering::None => Sequence::Unnumbered,
-        };
         self.ops.push_back(QueuedOp {
-            sequence: origin,
+            numbering: operation.numbering,
+            gateway_sequence: None,
             op: operation.op,
             fragment: operation.fragment,
             caller: Some(caller),
             on_caller_gone,
             outcome_unknown: false,
-            is_answered: false,
             permits: Some(permits),
         });
     }
@@ -98,13 +82,13 @@ impl Queue {
 
     /// Marks the next operation as sent on the current link, and returns its ID, envelope and fragment.
     pub(super) fn send_next(&mut self) -> Option<(u64, Envelope, Rope)> {
-        let (session, _) = self.session?;
+        let (session, next_sequence) = self.session?;
         loop {
             let index = self.sent_count;
             let id = self.first_id + index as u64;
             let queued_op = self.ops.get_mut(index)?;
             self.sent_count += 1;
-            if queued_op.is_answered {
+            if queued_op.is_answered() {
                 continue;
             }
             if queued_op.is_discardable() {
@@ -118,15 +102,16 @@ impl Queue {
                 self.trim();
                 continue;
             }
-            let origin = match &mut queued_op.sequence {
-                Sequence::Gateway(number) => {
-                    let sequence = *number.get_or_insert_with(|| next_sequence(&mut self.session));
+            let origin = match queued_op.numbering {
+                Numbering::Gateway => {
+                    let sequence = *queued_op.gateway_sequence.get_or_insert_with(|| {
+                        self.session = Some((session, next_sequence + 1));
+                        next_sequence
+                    });
                     Origin::Session { session, sequence }
                 }
-                Sequence::Client { session, sequence } => {
-                    Origin::Session { session: *session, sequence: *sequence }
-                }
-                Sequence::Unnumbered => Origin::Leader,
+                Numbering::Client { session, sequence } => Origin::Session { session, sequence },
+                Numbering::None => Origin::Leader,
             };
             let op = with_session(&queued_op.op, session);
             return Some((id, Envelope { origin, op }, queued_op.fragment.clone()));
@@ -135,74 +120,60 @@ impl Queue {
 
     /// Handles a response from the current link.
     pub(super) fn answer(&mut self, id: u64, outcome: Outcome) -> NextStep {
-        let Some(index) = id.checked_sub(self.first_id).and_then(|i| usize::try_from(i).ok()) else {
-            return NextStep::Continue;
-        };
-        if self.ops.get(index).is_none_or(|op| op.is_answered) {
-            return NextStep::Continue;
-        }
-        match outcome {
-            Outcome::Retry(refusal) => NextStep::Resend(refusal),
-            Outcome::Replied(reply) => self.handle_reply(index, reply),
+        let index = id.checked_sub(self.first_id).and_then(|index| usize::try_from(index).ok());
+        let unanswered = index.filter(|index| self.ops.get(*index).is_some_and(|op| !op.is_answered()));
+        match (unanswered, outcome) {
+            (None, _) => NextStep::Continue,
+            (Some(_), Outcome::Retry(refusal)) => NextStep::Resend(refusal),
+            (Some(index), Outcome::Replied(reply)) => self.handle_reply(index, reply),
         }
     }
 
     fn handle_reply(&mut self, index: usize, reply: RenderedReply) -> NextStep {
-        let is_gateway_op = matches!(self.ops[index].sequence, Sequence::Gateway(_));
-        match reply.as_ref().map_err(|r| r.reason) {
+        let QueuedOp { numbering, outcome_unknown, .. } = self.ops[index];
+        let reply = match reply.as_ref().map_err(|r| r.reason) {
             Err(Reason::SequenceGap) if self.has_predecessor(index) => {
                 let text = "an earlier operation of the session was lost in transit";
                 return NextStep::Resend(Refusal::new(Reason::SequenceGap, text));
             }
             // Earlier operations used up the entry's work budget. This one did not consume its sequence number.
             Err(Reason::Overloaded) => {
-                return NextStep::Resend(Refusal::new(
-                    Reason::Overloaded,
-                    "the log entry reached its work limit",
-                ));
+                let text = "the log entry reached its work limit";
+                return NextStep::Resend(Refusal::new(Reason::Overloaded, text));
             }
             // No earlier operation can fill this gap in the gateway's own sequence, so start a new session.
-            Err(Reason::SequenceGap | Reason::SessionNotFound) if is_gateway_op => {
+            Err(Reason::SequenceGap | Reason::SessionNotFound) if numbering == Numbering::Gateway => {
                 return NextStep::OpenSession;
             }
             // The operation may have been applied before its session ended, so the client must be told that the
             // outcome is unknown.
             Err(reason)
                 if reason.ends_session()
-                    && self.ops[index].outcome_unknown
-                    && matches!(self.ops[index].sequence, Sequence::Client { .. }) =>
+                    && outcome_unknown
+                    && matches!(numbering, Numbering::Client { .. }) =>
             {
                 let text = "the session ended before the operation was answered; its outcome is unknown";
-                let unknown = Err(Refusal::new(Reason::NoQuorum, text));
-                self.complete_at(index, unknown);
-                return NextStep::Continue;
+                Err(Refusal::new(Reason::NoQuorum, text))
             }
-            _ => {}
-        }
-        self.complete_at(index, reply);
-        NextStep::Continue
-    }
-
-    fn complete_at(&mut self, index: usize, reply: RenderedReply) {
+            _ => reply,
+        };
         let session = self.session.map_or(SessionId::NONE, |(session, _)| session);
         self.ops[index].complete(session, reply);
         self.trim();
+        NextStep::Continue
     }
 
     /// Returns whether an earlier operation of the same session is unanswered. If so, resending it can fill a sequence
     /// gap.
     fn has_predecessor(&self, index: usize) -> bool {
-        let origin = self.ops[index].sequence;
-        self.ops.iter().take(index).any(|earlier| {
-            !earlier.is_answered
-                && match (earlier.sequence, origin) {
-                    (Sequence::Gateway(_), Sequence::Gateway(_)) => true,
-                    (
-                        Sequence::Client { session: a, sequence: n },
-                        Sequence::Client { session: b, sequence: m },
-                    ) => a == b && n < m,
-                    _ => false,
-                }
+        let mut unanswered = self.ops.iter().take(index).filter(|earlier| !earlier.is_answered());
+        unanswered.any(|earlier| match (earlier.numbering, self.ops[index].numbering) {
+            (Numbering::Gateway, Numbering::Gateway) => true,
+            (
+                Numbering::Client { session: a, sequence: n },
+                Numbering::Client { session: b, sequence: m },
+            ) => a == b && n < m,
+            _ => false,
         })
     }
 
@@ -222,8 +193,8 @@ impl Queue {
     pub(super) fn session_lost(&mut self) {
         let old_session = self.session.take().map_or(SessionId::NONE, |(session, _)| session);
         let sent_count = std::mem::take(&mut self.sent_count);
-        for (index, op) in self.ops.iter_mut().enumerate().filter(|(_, op)| !op.is_answered) {
-            if !matches!(op.sequence, Sequence::Gateway(_)) {
+        for (index, op) in self.ops.iter_mut().enumerate().filter(|(_, op)| !op.is_answered()) {
+            if op.numbering != Numbering::Gateway {
                 // Not in the gateway's session. If it was sent, its answer may have been in transit.
                 op.outcome_unknown |= index < sent_count;
             } else if op.outcome_unknown {
@@ -231,7 +202,7 @@ impl Queue {
                 let text = "the node's session with the group ended; the outcome of the operation is unknown";
                 op.complete(old_session, Err(Refusal::new(Reason::NoQuorum, text)));
             } else {
-                op.sequence = Sequence::Gateway(None);
+                op.gateway_sequence = None;
             }
         }
         self.trim();
@@ -244,7 +215,7 @@ impl Queue {
     pub(super) fn discard_abandoned(&mut self) {
         let session = self.session.map_or(SessionId::NONE, |(session, _)| session);
         let is_abandoned = |op: &&mut QueuedOp| {
-            op.is_discardable() || (matches!(op.sequence, Sequence::Client { .. }) && !op.is_awaited())
+            op.is_discardable() || (matches!(op.numbering, Numbering::Client { .. }) && !op.is_awaited())
         };
         let unsent_ops = self.ops.iter_mut().skip(self.sent_count);
         unsent_ops.filter(is_abandoned).for_each(|op| op.complete(session, Err(discarded())));
@@ -253,7 +224,7 @@ impl Queue {
         let (mut visited, sent_count) = (0, self.sent_count);
         self.ops.retain(|op| {
             visited += 1;
-            visited <= sent_count || !op.is_answered
+            visited <= sent_count || !op.is_answered()
         });
         self.trim();
     }
@@ -268,7 +239,7 @@ impl Queue {
 
     /// Removes answered operations from the front.
     fn trim(&mut self) {
-        while self.ops.front().is_some_and(|op| op.is_answered) {
+        while self.ops.front().is_some_and(|op| op.is_answered()) {
             self.ops.pop_front();
             self.first_id += 1;
             self.sent_count = self.sent_count.saturating_sub(1);
@@ -277,21 +248,21 @@ impl Queue {
 }
 
 impl QueuedOp {
+    fn is_answered(&self) -> bool {
+        self.caller.is_none()
+    }
+
     fn is_awaited(&self) -> bool {
         self.caller.as_ref().is_some_and(|caller| !caller.is_closed())
     }
 
     /// Returns whether the operation can be discarded: it was never sent, and its caller has stopped waiting.
     fn is_discardable(&self) -> bool {
-        let is_numbered = matches!(self.sequence, Sequence::Gateway(Some(_)));
-        self.on_caller_gone == OnCallerGone::Discard
-            && !self.is_awaited()
-            && !self.outcome_unknown
-            && !is_numbered
+        let was_sent = self.outcome_unknown || self.gateway_sequence.is_some();
+        self.on_caller_gone == OnCallerGone::Discard && !self.is_awaited() && !was_sent
     }
 
     fn complete(&mut self, session: SessionId, reply: RenderedReply) {
-        self.is_answered = true;
         // Free the operation's memory together with its share of the budgets.
         (self.op, self.fragment, self.permits) = (Op::Tick, Rope::new(), None);
         if let Some(caller) = self.caller.take() {
@@ -302,29 +273,6 @@ impl QueuedOp {
 
 fn discarded() -> Refusal {
     Refusal::new(Reason::Unavailable, "the operation was discarded because its caller stopped waiting")
-}
-
-fn next_sequence(session: &mut Option<(SessionId, u64)>) -> u64 {
-    match session {
-        Some((_, next)) => {
-            let sequence = *next;
-            *next += 1;
-            sequence
-        }
-        // Unreachable, because nothing is sent without a session. The state machine would refuse the invalid number 0.
-        None => 0,
-    }
-}
-
-/// Returns the consumer that an operation refers to, if any.
-fn consumer_of(op: &Op) -> Option<ConsumerId> {
-    match op {
-        Op::Attach { consumer, .. }
-        | Op::Detach { consumer, .. }
-        | Op::SetCredit { consumer, .. }
-        | Op::Settle { consumer, .. } => Some(*consumer),
-        _ => None,
-    }
 }
 
 /// Fills in the session of an attach: a consumer belongs to the session in which its attach is sent.
@@ -339,17 +287,14 @@ fn with_session(op: &Op, session: SessionId) -> Op {
 /// Returns the reply to an operation whose consumer ended with an earlier session. The group would give the same reply,
 /// so the operation need not be sent.
 fn reply_for_stale_consumer(op: &Op, session: SessionId) -> Option<RenderedReply> {
-    let consumer = consumer_of(op)?;
-    if consumer.session == session || matches!(op, Op::Attach { .. }) {
-        return None;
-    }
-    Some(match op {
-        Op::Detach { .. } => Ok(quorate_machine::Answer::Done),
-        _ => {
+    match op {
+        Op::Detach { consumer, .. } if consumer.session != session => Some(Ok(quorate_machine::Answer::Done)),
+        Op::SetCredit { consumer, .. } | Op::Settle { consumer, .. } if consumer.session != session => {
             let text = format!("consumer {consumer} ended with its node's session: attach again");
-            Err(Refusal::new(Reason::ConsumerNotFound, text))
+            Some(Err(Refusal::new(Reason::ConsumerNotFound, text)))
         }
-    })
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 use super::*;
 use crate::data::forwarder::Operation;
 use quorate_machine::Answer as Done;
+use quorate_types::ConsumerId;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -226,7 +227,8 @@ fn an_attach_belongs_to_the_session_in_which_it_is_sent() {
         Op::Attach { consumer, subscription, credit: 1, priority: 0, identity: None },
     );
     let (id, envelope, _) = queue.send_next().unwrap();
-    assert_eq!(consumer_of(&envelope.op), Some(ConsumerId { session: SESSION, number: 4 }));
+    let Op::Attach { consumer, .. } = envelope.op else { panic!("{envelope:?}") };
+    assert_eq!(consumer, ConsumerId { session: SESSION, number: 4 });
     queue.answer(id, done());
     assert_eq!(answer.try_recv().unwrap().session, SESSION);
 }

@@ -3,14 +3,12 @@
 //! Before it can send, the task opens a [`Link`] to the leader, and the *gateway's session*: this node's own session
 //! with the group, which makes resending safe.
 
-use super::handle::{Command, ForwarderOptions, ForwarderParts, stopped};
-use super::link::{Link, LinkEvents, Request, Route, Routes, link_lost};
+use super::handle::{Command, ForwarderParts, stopped};
+use super::link::{Link, LinkEvents, Request, Route, link_lost};
 use super::queue::{NextStep, Queue};
-use crate::cluster::identity::BootCounter;
 use crate::data::batcher::{LinkResponse, Outcome};
-use crate::observe::metrics::DataMetrics;
-use quorate_machine::{Answer, Envelope, Op, Origin, RenderedReply};
-use quorate_types::{GroupId, NodeId, Reason, Refusal, Rope, SessionId};
+use quorate_machine::{Answer, Envelope, Op, Origin};
+use quorate_types::{Reason, Refusal, Rope, SessionId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -28,12 +26,7 @@ const DISCARD_INTERVAL: Duration = Duration::from_secs(1);
 const EVENTS_PER_WAKE_MAX: usize = 1_024;
 
 pub(super) struct Task {
-    group: GroupId,
-    me: NodeId,
-    boots: BootCounter,
-    routes: Arc<dyn Routes>,
-    options: ForwarderOptions,
-    metrics: DataMetrics,
+    parts: ForwarderParts,
     commands: mpsc::Receiver<Command>,
     session: watch::Sender<Option<SessionId>>,
     renew: watch::Receiver<Option<SessionId>>,
@@ -66,12 +59,7 @@ impl Task {
         let (answers_tx, answers) = mpsc::unbounded_channel();
         let (broken_tx, broken) = mpsc::unbounded_channel();
         Self {
-            group: parts.group,
-            me: parts.me,
-            boots: parts.boots,
-            routes: parts.routes,
-            options: parts.options,
-            metrics: parts.metrics,
+            parts,
             commands,
             session,
             renew,
@@ -91,10 +79,10 @@ impl Task {
     }
 
     pub(super) async fn run(mut self, stop: CancellationToken) {
-        let mut leadership = self.routes.changed();
+        let mut leadership = self.parts.routes.changed();
         loop {
             self.send_pending();
-            let answer_deadline = self.last_progress + self.options.answer_timeout;
+            let answer_deadline = self.last_progress + self.parts.options.answer_timeout;
             let discard_at = self.quiet_since + DISCARD_INTERVAL;
             tokio::select! {
                 biased;
@@ -116,7 +104,7 @@ impl Task {
                     self.queue.discard_abandoned();
                     self.quiet_since = Instant::now();
                 }
-                command = self.commands.recv(), if self.queue.len() < self.options.ops_max => match command {
+                command = self.commands.recv(), if self.queue.len() < self.parts.options.ops_max => match command {
                     Some(command) => self.on_command(command),
                     None => break,
                 },
@@ -132,7 +120,7 @@ impl Task {
         while let Ok(command) = self.commands.try_recv() {
             self.queue.push(command);
         }
-        self.queue.abandon(&stopped(self.group));
+        self.queue.abandon(&stopped(self.parts.group));
         self.pending_operations.store(0, Ordering::Relaxed);
     }
 
@@ -142,21 +130,17 @@ impl Task {
         }
         self.queue.push(command);
         for _ in 0..EVENTS_PER_WAKE_MAX {
-            if self.queue.len() >= self.options.ops_max {
+            if self.queue.len() >= self.parts.options.ops_max {
                 break;
             }
-            match self.commands.try_recv() {
-                Ok(command) => self.queue.push(command),
-                Err(_) => break,
-            }
+            let Ok(command) = self.commands.try_recv() else { break };
+            self.queue.push(command);
         }
     }
 
     fn on_leadership(&mut self) {
-        let route = self.routes.route();
-        let is_same_route =
-            matches!((&self.link, &route), (Some((current, _)), Some(route)) if current == route);
-        if !is_same_route {
+        let route = self.parts.routes.route();
+        if self.link.as_ref().is_none_or(|(current, _)| Some(current) != route.as_ref()) {
             self.drop_link();
         }
         // Skip the backoff: a leadership change is the likeliest moment for a retry to succeed.
@@ -182,84 +166,69 @@ impl Task {
 
     /// Opens a link and a session if needed, then sends queued operations up to the in-flight limit.
     fn send_pending(&mut self) {
-        if self.wait_until.is_some() {
-            return;
-        }
-        if self.link.is_none() && !self.open_link() {
+        if self.wait_until.is_some() || (self.link.is_none() && !self.open_link()) {
             return;
         }
         if self.session.borrow().is_none() {
             if !self.is_session_requested {
                 self.is_session_requested = true;
-                if let Some(newest) = self.routes.newest_boot() {
+                if let Some(newest) = self.parts.routes.newest_boot() {
                     // The group may know a higher boot ID than this disk, if the disk was lost and the wall clock went
                     // back.
-                    self.boots.raise_above(newest);
+                    self.parts.boots.raise_above(newest);
                 }
-                let op = Op::OpenNodeSession { node: self.me, boot: self.boots.next() };
+                let op = Op::OpenNodeSession { node: self.parts.me, boot: self.parts.boots.next() };
                 self.send(OPEN_SESSION_ID, Envelope { origin: Origin::Leader, op }, Rope::new());
             }
             return;
         }
-        while self.link.is_some() && self.queue.in_flight() < self.options.in_flight_ops_max {
+        while self.link.is_some() && self.queue.in_flight() < self.parts.options.in_flight_ops_max {
             let was_idle = self.queue.in_flight() == 0;
-            match self.queue.send_next() {
-                Some((id, envelope, fragment)) => {
-                    if was_idle {
-                        self.last_progress = Instant::now();
-                    }
-                    self.send(id, envelope, fragment);
-                }
-                None => break,
+            let Some((id, envelope, fragment)) = self.queue.send_next() else { break };
+            if was_idle {
+                self.last_progress = Instant::now();
             }
+            self.send(id, envelope, fragment);
         }
         self.update_pending_operations();
     }
 
     fn open_link(&mut self) -> bool {
-        let Some(route) = self.routes.route() else { return false };
+        let Some(route) = self.parts.routes.route() else { return false };
         self.link_number += 1;
         self.last_progress = Instant::now();
-        match self.routes.open(&route, self.link_number, self.events.clone()) {
-            Ok(link) => {
-                self.link = Some((route, link));
-                true
-            }
-            Err(refusal) => {
-                self.lose_link(&refusal);
-                false
-            }
+        match self.parts.routes.open(&route, self.link_number, self.events.clone()) {
+            Ok(link) => self.link = Some((route, link)),
+            Err(refusal) => self.lose_link(&refusal),
         }
+        self.link.is_some()
     }
 
     fn send(&mut self, id: u64, envelope: Envelope, fragment: Rope) {
-        let result = match &self.link {
-            Some((_, link)) => link.send(Request { id, envelope, fragment }),
-            None => Ok(()),
-        };
-        if let Err(refusal) = result {
+        if let Some((_, link)) = &self.link
+            && let Err(refusal) = link.send(Request { id, envelope, fragment })
+        {
             self.lose_link(&refusal);
         }
     }
 
     fn on_answers(&mut self, first: LinkResponse) {
-        let mut handled = 1;
-        let mut next = Some(first);
-        while let Some(response) = next {
-            if response.link == self.link_number && self.link.is_some() {
-                self.last_progress = Instant::now();
-                if matches!(response.outcome, Outcome::Replied(_)) {
-                    self.quiet_since = self.last_progress;
-                }
-                self.on_answer(response.id, response.outcome);
-            }
-            handled += 1;
-            next = if handled > EVENTS_PER_WAKE_MAX { None } else { self.answers.try_recv().ok() };
+        self.on_answer(first);
+        for _ in 1..EVENTS_PER_WAKE_MAX {
+            let Ok(response) = self.answers.try_recv() else { break };
+            self.on_answer(response);
         }
         self.update_pending_operations();
     }
 
-    fn on_answer(&mut self, id: u64, outcome: Outcome) {
+    fn on_answer(&mut self, LinkResponse { link, id, outcome, .. }: LinkResponse) {
+        if link != self.link_number || self.link.is_none() {
+            return;
+        }
+        self.last_progress = Instant::now();
+        if matches!(outcome, Outcome::Replied(_)) {
+            self.quiet_since = self.last_progress;
+        }
         if id == OPEN_SESSION_ID {
             return self.on_session_answer(outcome);
         }
@@ -271,33 +240,29 @@ impl Task {
     }
 
     fn on_session_answer(&mut self, outcome: Outcome) {
-        let reply: RenderedReply = match outcome {
-            Outcome::Replied(reply) => reply,
-            Outcome::Retry(refusal) => Err(refusal),
-        };
-        match reply {
-            Ok(Answer::SessionOpened { session }) => {
-                tracing::debug!(group = %self.group, %session, "the node's session with the group is open");
+        match outcome {
+            Outcome::Replied(Ok(Answer::SessionOpened { session })) => {
+                tracing::debug!(group = %self.parts.group, %session, "the node's session with the group is open");
                 self.failures = 0;
                 self.queue.session_opened(session);
                 self.session.send_replace(Some(session));
             }
-            Ok(other) => self.lose_link(&Refusal::new(
-                Reason::NotReady,
-                format!("unexpected answer when opening a session: {other:?}"),
-            )),
+            Outcome::Replied(Ok(other)) => {
+                let text = format!("unexpected answer when opening a session: {other:?}");
+                self.lose_link(&Refusal::new(Reason::NotReady, text));
+            }
             // This includes STALE_BOOT: the next attempt uses a higher boot ID.
-            Err(refusal) => self.lose_link(&refusal),
+            Outcome::Replied(Err(refusal)) | Outcome::Retry(refusal) => self.lose_link(&refusal),
         }
     }
 
     /// Drops a failed link. After a backoff, the task resends from the oldest unanswered operation.
     fn lose_link(&mut self, refusal: &Refusal) {
         let doublings = self.failures.min(BACKOFF_DOUBLINGS_MAX);
-        let wait: Duration = self.options.backoff * 2_u32.pow(doublings);
+        let wait: Duration = self.parts.options.backoff * 2_u32.pow(doublings);
         self.failures = self.failures.saturating_add(1);
-        self.metrics.forward_retried();
-        tracing::debug!(group = %self.group, %refusal, ?wait, "resending unanswered operations");
+        self.parts.metrics.forward_retried();
+        tracing::debug!(group = %self.parts.group, %refusal, ?wait, "resending unanswered operations");
         self.drop_link();
         self.wait_until = Some(Instant::now() + wait);
     }
@@ -312,13 +277,10 @@ impl Task {
     }
 
     fn lose_session(&mut self) {
-        tracing::info!(group = %self.group, "the group does not know the node's session: opening a new one");
+        tracing::info!(group = %self.parts.group, "the group does not know the node's session: opening a new one");
         self.queue.session_lost();
         self.session.send_replace(None);
-        if self.link.take().is_some() {
-            self.link_number += 1;
-        }
-        self.is_session_requested = false;
+        self.drop_link();
         self.update_pending_operations();
     }
 

@@ -3,7 +3,8 @@ use super::super::handle::{Answer as ForwarderAnswer, Numbering, Operation};
 use super::super::test_support::{Fixture, TEST_TIMEOUT, remote};
 use super::*;
 use bytes::Bytes;
-use quorate_types::BootId;
+use quorate_machine::RenderedReply;
+use quorate_types::{BootId, GroupId};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -44,7 +45,7 @@ async fn not_leader_refusal_resends_to_the_new_leader() {
     link.open(7).await;
     let answer = fixture.submit();
     let request = link.request().await;
-    *fixture.routes.route.lock().unwrap() = Some(remote(3));
+    *fixture.routes.route.lock() = Some(remote(3));
     link.answer(request.id, Outcome::Retry(Refusal::new(Reason::NotLeader, "test")));
     let mut link = fixture.link().await;
     assert_eq!(link.route, remote(3));
@@ -111,7 +112,7 @@ async fn an_unknown_session_is_replaced_by_one_of_a_newer_boot() {
 #[tokio::test(start_paused = true)]
 async fn boot_id_is_raised_above_the_one_the_group_knows() {
     let mut fixture = Fixture::new(None);
-    *fixture.routes.newest_boot.lock().unwrap() = Some(BootId::new(1_000_000));
+    *fixture.routes.newest_boot.lock() = Some(BootId::new(1_000_000));
     fixture.set_leader(Some(remote(2)));
     let hello = fixture.link().await.request().await;
     let Op::OpenNodeSession { boot, .. } = hello.envelope.op else { panic!("{hello:?}") };

@@ -7,10 +7,11 @@ use super::link::{Link, LinkEvents, Request, Route, Routes, TaskGuard, link_lost
 use crate::cluster::identity::BootCounter;
 use crate::data::batcher::Outcome;
 use crate::observe::metrics::DataMetrics;
+use parking_lot::Mutex;
 use quorate_consensus::Leadership;
 use quorate_machine::{Answer, Op};
 use quorate_types::{BootId, GroupId, Incarnation, NodeId, Refusal, Rope, SessionId, Voter};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout;
@@ -61,11 +62,11 @@ pub(crate) struct FakeRoutes {
 
 impl Routes for FakeRoutes {
     fn route(&self) -> Option<Route> {
-        self.route.lock().unwrap().clone()
+        self.route.lock().clone()
     }
 
     fn newest_boot(&self) -> Option<BootId> {
-        *self.newest_boot.lock().unwrap()
+        *self.newest_boot.lock()
     }
 
     fn changed(&self) -> watch::Receiver<Leadership> {
@@ -123,7 +124,7 @@ impl Fixture {
     }
 
     pub(crate) fn set_leader(&self, route: Option<Route>) {
-        *self.routes.route.lock().unwrap() = route;
+        *self.routes.route.lock() = route;
         self.routes.changed.send_modify(|l| l.term += 1);
     }
 

@@ -99,9 +99,12 @@ impl Gateway {
         match outcome.await {
             Ok(Outcome::Replied(reply)) => reply,
             Ok(Outcome::Retry(refusal)) => Err(refusal),
-            Err(_) => {
-                Err(Refusal::new(Reason::Unavailable, format!("group {group} is stopping on this node")))
-            }
+            Err(_) => Err(group_stopping(group)),
         }
     }
+}
+
+/// The refusal for a request whose group stopped while the request was waiting.
+pub(super) fn group_stopping(group: GroupId) -> Refusal {
+    Refusal::new(Reason::Unavailable, format!("group {group} is stopping on this node"))
 }

@@ -8,18 +8,19 @@ use crate::cluster::identity::BootCounter;
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::peer_pool::PeerPool;
-use crate::data::delivery::EffectRouter;
+use crate::data::delivery::{BlockCache, EffectRouter};
 use crate::data::pressure::Pressure;
 use crate::data::quotas::Quotas;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Traces;
+use parking_lot::Mutex;
 use quorate_consensus::Group;
 use quorate_types::{ClusterId, GroupId, Reason, Refusal, Voter};
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::{peer, status_of};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -49,10 +50,12 @@ pub(crate) struct GatewayParts {
     pub(crate) liveness: Liveness,
     /// Routes the groups' effects to their deliveries.
     pub(crate) effects: Arc<EffectRouter>,
+    /// The blocks that were last read from disk.
+    pub(crate) block_cache: BlockCache,
     /// Limits on requests.
     pub(crate) limits: GatewayLimits,
     /// The disk and memory shortages of this node and of the groups' leaders.
-    pub(crate) pressure: Pressure,
+    pub(crate) pressure: Arc<Pressure>,
     /// The data plane's metrics.
     pub(crate) metrics: DataMetrics,
     /// Records trace spans of sampled messages.
@@ -100,7 +103,7 @@ impl Gateway {
     /// Starts the data plane of a local group. Does nothing if it is already running.
     pub(crate) fn add_group(&self, group: Group) {
         let id = group.id();
-        let mut groups = self.lock();
+        let mut groups = self.inner.groups.lock();
         if groups.contains_key(&id) {
             return;
         }
@@ -111,22 +114,12 @@ impl Gateway {
         self.inner.changed.send_modify(|n| *n += 1);
     }
 
-    /// Stops the data plane of a group.
-    pub(crate) fn remove_group(&self, group: GroupId) {
-        let removed = self.lock().remove(&group);
-        self.inner.parts.effects.remove(group);
-        if let Some(local_group) = removed {
-            local_group.stop();
-        }
-        self.inner.changed.send_modify(|n| *n += 1);
-    }
-
     /// Returns the data plane of a group that runs on this node.
     ///
     /// # Errors
     /// `NOT_READY` if the group does not run on this node.
     pub(crate) fn local_group(&self, group: GroupId) -> Result<LocalGroup, Refusal> {
-        self.lock().get(&group).cloned().ok_or_else(|| {
+        self.inner.groups.lock().get(&group).cloned().ok_or_else(|| {
             let text =
                 format!("group {group} has no running replica on this node: retry, or use another node");
             Refusal::new(Reason::NotReady, text)
@@ -140,16 +133,6 @@ impl Gateway {
     pub(crate) fn serving_group(&self, group: GroupId) -> Result<LocalGroup, Refusal> {
         self.check_draining()?;
         self.local_group(group)
-    }
-
-    /// Checks that a group accepts publishes. Consuming and settling are never refused for a shortage, because they
-    /// free space.
-    ///
-    /// # Errors
-    /// `DISK_LOW` or `MEMORY_HIGH` while this node, or nodes that the group's majority needs, are short of disk or
-    /// memory.
-    pub(crate) fn check_pressure(&self, group: GroupId) -> Result<(), Refusal> {
-        self.inner.parts.pressure.check(group)
     }
 
     pub(super) fn check_draining(&self) -> Result<(), Refusal> {
@@ -241,7 +224,7 @@ impl Gateway {
     /// the deadline for accepted operations to finish.
     pub(crate) async fn pause(&self, deadline: Instant) {
         self.draining().cancel();
-        let local_groups: Vec<LocalGroup> = self.lock().values().cloned().collect();
+        let local_groups: Vec<LocalGroup> = self.inner.groups.lock().values().cloned().collect();
         let refusal = self.unavailable("attach to another node");
         local_groups.iter().for_each(|r| r.delivery.close_all(&refusal));
         wait_idle(&local_groups, deadline).await;
@@ -249,7 +232,7 @@ impl Gateway {
 
     /// Serves clients again, unless the node is shutting down.
     pub(crate) fn resume(&self) {
-        let mut draining = self.inner.draining.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut draining = self.inner.draining.lock();
         if draining.is_cancelled() && !self.is_shutting_down() {
             *draining = CancellationToken::new();
         }
@@ -261,8 +244,11 @@ impl Gateway {
         let Ok(local_group) = self.local_group(group) else { return };
         let text = format!("group {group} has moved to other nodes: attach again");
         local_group.delivery.close_all(&Refusal::new(Reason::Unavailable, text));
-        wait_idle(&[local_group], deadline).await;
-        self.remove_group(group);
+        wait_idle(std::slice::from_ref(&local_group), deadline).await;
+        self.inner.groups.lock().remove(&group);
+        self.inner.parts.effects.remove(group);
+        local_group.stop.cancel();
+        self.inner.changed.send_modify(|n| *n += 1);
     }
 
     /// Returns whether the node is shutting down.
@@ -277,12 +263,12 @@ impl Gateway {
 
     /// Returns a token that is cancelled when the node stops serving clients, because it is draining or shutting down.
     pub(crate) fn draining(&self) -> CancellationToken {
-        self.inner.draining.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.draining.lock().clone()
     }
 
     /// Returns whether the node has stopped serving clients, see [`Self::draining`].
     pub(crate) fn is_draining(&self) -> bool {
-        self.inner.draining.lock().unwrap_or_else(PoisonError::into_inner).is_cancelled()
+        self.inner.draining.lock().is_cancelled()
     }
 
     /// Returns the token that is cancelled when all tasks of the node stop.
@@ -324,6 +310,16 @@ impl Gateway {
         &self.inner.quotas
     }
 
+    /// The clock for the timestamps of batches.
+    pub(crate) fn leader_clock(&self) -> &LeaderClock {
+        &self.inner.parts.leader_clock
+    }
+
+    /// The disk and memory shortages of this node and of the groups' leaders.
+    pub(crate) fn pressure(&self) -> &Arc<Pressure> {
+        &self.inner.parts.pressure
+    }
+
     pub(crate) fn liveness(&self) -> &Liveness {
         &self.inner.parts.liveness
     }
@@ -336,10 +332,6 @@ impl Gateway {
     /// Returns a consumer number that has not been used since this node started.
     pub(crate) fn next_consumer_number(&self) -> u64 {
         self.inner.consumer_numbers.fetch_add(1, Ordering::Relaxed)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, LocalGroup>> {
-        self.inner.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

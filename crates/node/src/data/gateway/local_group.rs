@@ -2,13 +2,13 @@
 
 use super::GatewayParts;
 use crate::data::batcher::{Batcher, BatcherOptions, GroupProposer};
-use crate::data::delivery::{Delivery, DeliveryParts, GroupReplica};
+use crate::data::delivery::{Delivery, GroupReplica};
 use crate::data::forwarder::{Forwarder, ForwarderOptions, ForwarderParts, GroupRoutes};
+use parking_lot::Mutex;
 use quorate_consensus::Group;
-use quorate_machine::Machine;
-use quorate_types::{Reason, Refusal, SessionId};
+use quorate_types::SessionId;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -22,50 +22,24 @@ pub(crate) struct LocalGroup {
     /// Sends this node's operations to the leader.
     pub(crate) forwarder: Forwarder,
     /// Delivers messages to this node's consumers.
-    pub(crate) delivery: Delivery,
+    pub(crate) delivery: Arc<Delivery>,
     /// Client sessions that were opened through this node and that the local replica may not have applied yet.
-    client_sessions: Arc<Mutex<BTreeSet<SessionId>>>,
-    stop: CancellationToken,
+    pub(super) client_sessions: Arc<Mutex<BTreeSet<SessionId>>>,
+    /// Stops the group's tasks. Its consumers are closed, and unanswered operations fail with an unknown outcome.
+    pub(super) stop: CancellationToken,
 }
 
 impl LocalGroup {
-    /// Records that a client opened this session through this node. The local replica may apply the opening later.
-    pub(super) fn record_client_session(&self, session: SessionId) {
-        let last_applied = self.group.read(Machine::last_session);
-        let mut sessions = self.client_sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        *sessions = sessions.split_off(&last_applied);
-        sessions.insert(session);
-    }
-
-    /// Returns whether this node knows that the session was opened by a client.
-    ///
-    /// # Errors
-    /// `SESSION_NOT_FOUND` if the session belongs to a node.
-    pub(super) fn knows_client_session(&self, session: SessionId) -> Result<bool, Refusal> {
-        if self.client_sessions.lock().unwrap_or_else(PoisonError::into_inner).contains(&session) {
-            return Ok(true);
-        }
-        self.group.read(|machine| {
-            if machine.node_sessions().iter().any(|node| node.session == session) {
-                return Err(not_a_client_session(session));
-            }
-            Ok(session <= machine.last_session())
-        })
-    }
-
     /// Starts the data plane of a group.
     pub(super) fn start(parts: &GatewayParts, node_budget: &Arc<Semaphore>, group: Group) -> Self {
         let stop = parts.stop.child_token();
         let options = ForwarderOptions::default();
         let me = parts.me;
-        let proposer = GroupProposer::new(group.clone(), parts.leader_clock.clone(), me.node);
-        let batcher = Batcher::spawn(
-            Arc::new(proposer),
-            BatcherOptions::default(),
-            parts.metrics.clone(),
-            stop.clone(),
-        )
-        .with_traces(parts.traces.clone());
+        let proposer =
+            Arc::new(GroupProposer { group: group.clone(), clock: parts.leader_clock.clone(), me: me.node });
+        let batcher =
+            Batcher::spawn(proposer, BatcherOptions::default(), parts.metrics.clone(), stop.clone())
+                .with_traces(parts.traces.clone());
         let routes = GroupRoutes {
             group: group.clone(),
             batcher: batcher.clone(),
@@ -84,25 +58,18 @@ impl LocalGroup {
             metrics: parts.metrics.clone(),
         };
         let forwarder = Forwarder::spawn(forwarder, stop.clone());
-        let replica = GroupReplica { group: group.clone(), me: me.node, liveness: parts.liveness.clone() };
-        let delivery =
-            DeliveryParts { me: me.node, replica: Arc::new(replica), forwarder: forwarder.clone() };
-        let delivery = Delivery::spawn(delivery, stop.clone());
+        let replica = GroupReplica {
+            group: group.clone(),
+            me: me.node,
+            liveness: parts.liveness.clone(),
+            block_cache: parts.block_cache.for_new_replica(),
+        };
+        let delivery = Delivery::spawn(me.node, Arc::new(replica), forwarder.clone(), stop.clone());
         Self { group, batcher, forwarder, delivery, client_sessions: Arc::default(), stop }
-    }
-
-    /// Stops the group's tasks. Its consumers are closed, and unanswered operations fail with an unknown outcome.
-    pub(super) fn stop(&self) {
-        self.stop.cancel();
     }
 
     /// Returns whether the group was stopped. A holder of a stopped handle must get a new one from the gateway.
     pub(crate) fn is_stopped(&self) -> bool {
         self.stop.is_cancelled()
     }
-}
-
-pub(super) fn not_a_client_session(session: SessionId) -> Refusal {
-    let text = format!("session {session} is not a client session: open one with OpenSession");
-    Refusal::new(Reason::SessionNotFound, text)
 }

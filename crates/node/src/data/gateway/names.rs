@@ -46,12 +46,8 @@ impl NamespaceShards {
 
     /// Returns all shards, ordered by number.
     pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = ShardLocation> {
-        let shards = self.shards;
-        let to_location = move |(shard, group): (u32, &GroupId)| ShardLocation {
-            group: *group,
-            place: ShardPlace { shard, shards },
-        };
-        shards.numbers().zip(&self.groups).map(to_location)
+        let places = self.shards.numbers().map(|shard| ShardPlace { shard, shards: self.shards });
+        places.zip(&self.groups).map(|(place, group)| ShardLocation { group: *group, place })
     }
 
     /// Returns all shards, with the topic's home shard first.
@@ -134,22 +130,9 @@ impl Gateway {
     /// Returns the given shard. If none is given, returns the topic's home shard, even if the topic does not exist yet.
     ///
     /// # Errors
-    /// As [`Self::shard`]; `WRONG_SHARD` if the topic is spread and no shard is given.
+    /// `WRONG_SHARD` if the shard does not exist, or if the topic is spread and no shard is given; otherwise as
+    /// [`Self::is_spread`].
     pub(crate) async fn shard_of_topic(
-        &self,
-        namespace: &str,
-        shard: Option<u32>,
-        topic: &TopicName,
-    ) -> Result<ShardLocation, Refusal> {
-        let shards = self.shards(namespace).await?;
-        self.shard_of_topic_in(&shards, shard, topic).await
-    }
-
-    /// Like [`Self::shard_of_topic`], for a namespace that is already resolved.
-    ///
-    /// # Errors
-    /// As [`Self::shard_of_topic`].
-    pub(crate) async fn shard_of_topic_in(
         &self,
         shards: &NamespaceShards,
         shard: Option<u32>,
@@ -208,17 +191,14 @@ impl Gateway {
     ) -> Result<(NamespaceView, bool), Refusal> {
         let name = wire::namespace(namespace)?;
         let replica = self.current_replica(GroupId::SYSTEM, self.deadline()).await?;
-        find_namespace(&replica, &name).ok_or_else(|| namespace_not_found(&replica, &name))
+        find_namespace(&replica, &name).ok_or_else(|| {
+            // Even `default` does not exist until the cluster has formed.
+            match replica.read(|machine| machine.system().is_some_and(|system| !system.nodes().is_empty())) {
+                true => OpError::NamespaceNotFound(name).into(),
+                false => Refusal::new(Reason::NotReady, "the cluster is forming"),
+            }
+        })
     }
-}
-
-/// Returns the refusal for an unknown namespace. Even `default` does not exist until the cluster has formed.
-fn namespace_not_found(system: &Group, name: &NamespaceName) -> Refusal {
-    let is_formed = system.read(|machine| machine.system().is_some_and(|system| !system.nodes().is_empty()));
-    if !is_formed {
-        return Refusal::new(Reason::NotReady, "the cluster is forming");
-    }
-    OpError::NamespaceNotFound(name.clone()).into()
 }
 
 /// Looks up a namespace in the local replica. The flag is true if the namespace is being restored.

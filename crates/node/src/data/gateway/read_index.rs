@@ -2,6 +2,7 @@
 //! §6.4).
 
 use super::Gateway;
+use super::calls::group_stopping;
 use quorate_consensus::{Group, WaitError};
 use quorate_types::{GroupId, Reason, Refusal, Voter, simulation};
 use quorate_wire::peer;
@@ -22,17 +23,14 @@ impl Gateway {
             let index = self.read_index(&replica).await;
             replica.wait_applied(index, deadline).await
         };
-        let timed_out = || {
-            let text =
-                format!("no majority of group {group} answered in time: this node's state may be stale");
-            Refusal::new(Reason::NoQuorum, text)
-        };
         match timeout_at(deadline, caught_up).await {
             Ok(Ok(())) => Ok(replica),
-            Ok(Err(WaitError::Stopped { .. })) => {
-                Err(Refusal::new(Reason::Unavailable, format!("group {group} is stopping on this node")))
+            Ok(Err(WaitError::Stopped { .. })) => Err(group_stopping(group)),
+            Ok(Err(WaitError::Deadline { .. })) | Err(_) => {
+                let text =
+                    format!("no majority of group {group} answered in time: this node's state may be stale");
+                Err(Refusal::new(Reason::NoQuorum, text))
             }
-            Ok(Err(WaitError::Deadline { .. })) | Err(_) => Err(timed_out()),
         }
     }
 

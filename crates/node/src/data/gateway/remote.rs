@@ -1,6 +1,7 @@
 //! Operations and queries for groups that have no replica on this node. They are sent to a node that has one.
 
 use super::Gateway;
+use crate::data::forwarder::reply_from_peer;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_machine::{Answer, Envelope, NodeRecord, Op, RenderedReply, RestoreToken, Shard, System, entry};
@@ -8,6 +9,7 @@ use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{self as wire, peer, refusal_of};
 use tokio::time::{Instant, timeout_at};
+use tonic::{Response, Status};
 
 impl Gateway {
     /// Picks another node that has replicas of all `groups`. Returns `None` if this node has them all, or if no node
@@ -17,12 +19,11 @@ impl Gateway {
         system.read(|machine| {
             let system = machine.system()?;
             let me = self.me().node;
-            if groups.iter().all(|group| has_replica(system, *group, me)) {
+            let has_all = |node: NodeId| groups.iter().all(|group| has_replica(system, *group, node));
+            if has_all(me) {
                 return None;
             }
-            let has_all =
-                |record: &NodeRecord| groups.iter().all(|group| has_replica(system, *group, record.node));
-            let candidates = system.nodes().into_iter().filter(|record| record.node != me && has_all(record));
+            let candidates = system.nodes().into_iter().filter(|record| has_all(record.node));
             // Prefer a live node that is not draining. Break ties by this node's ID, so that callers spread out.
             candidates.min_by_key(|record| {
                 let silence =
@@ -35,11 +36,8 @@ impl Gateway {
 
     /// Picks a node that has a replica of `group`. Returns `None` if this node should serve the group itself.
     pub(super) fn remote_node(&self, group: GroupId) -> Option<NodeRecord> {
-        if group == GroupId::SYSTEM || self.local_group(group).is_ok() {
-            None
-        } else {
-            self.node_with_replicas(&[group])
-        }
+        let is_local = group == GroupId::SYSTEM || self.local_group(group).is_ok();
+        if is_local { None } else { self.node_with_replicas(&[group]) }
     }
 
     /// Submits one operation through `remote`, a node that has a replica of the group.
@@ -59,13 +57,7 @@ impl Gateway {
             envelope: entry::encode_envelope(&envelope),
         };
         let mut client = self.peer(&remote.peer_address)?;
-        let response = timeout_at(deadline, client.propose(request)).await;
-        let answer =
-            response.map_err(|_| remote_timeout(&remote, group))?.map_err(|status| refusal_of(&status))?;
-        let reply = entry::decode_reply(&answer.into_inner().reply);
-        reply.map_err(|error| {
-            Refusal::new(Reason::Unavailable, format!("cannot decode a peer's reply: {error}"))
-        })?
+        reply_from_peer(&await_remote(remote.node, group, deadline, client.propose(request)).await?.reply)?
     }
 
     /// Serves another node's [`Self::call_remote`]. It is never forwarded again, so nodes with different views of the
@@ -113,11 +105,7 @@ impl Gateway {
             let link = Some(self.link(remote.voter()));
             let request = peer::QueryRequest { link, group: group.get(), target: Some(target) };
             let mut client = self.peer(&remote.peer_address)?;
-            let response = timeout_at(deadline, client.query(request)).await;
-            let answer = response
-                .map_err(|_| remote_timeout(&remote, group))?
-                .map_err(|status| refusal_of(&status))?;
-            Ok(answer.into_inner())
+            await_remote(remote.node, group, deadline, client.query(request)).await
         })
     }
 
@@ -161,9 +149,18 @@ fn answer_query(shard: &Shard, target: &Target) -> Result<peer::QueryResponse, R
     Ok(response)
 }
 
-fn remote_timeout(remote: &NodeRecord, group: GroupId) -> Refusal {
-    let text = format!("node {} has not answered for group {group} in time", remote.node);
-    Refusal::new(Reason::NoQuorum, text)
+/// Waits until the deadline for another node's answer.
+async fn await_remote<T>(
+    node: NodeId,
+    group: GroupId,
+    deadline: Instant,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Refusal> {
+    let Ok(answer) = timeout_at(deadline, call).await else {
+        let text = format!("node {node} has not answered for group {group} in time");
+        return Err(Refusal::new(Reason::NoQuorum, text));
+    };
+    answer.map(Response::into_inner).map_err(|status| refusal_of(&status))
 }
 
 /// Returns whether a node has a serving replica. The target of a move does not count, because its replica is still

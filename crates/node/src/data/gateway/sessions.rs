@@ -2,9 +2,9 @@
 //!
 //! A *session* is a numbered sequence of operations, which lets the state machine recognise retries.
 
-use super::local_group::not_a_client_session;
 use super::{Gateway, LocalGroup};
-use quorate_types::{GroupId, Refusal, SessionId};
+use quorate_machine::Machine;
+use quorate_types::{GroupId, Reason, Refusal, SessionId};
 use tokio::time::Instant;
 
 impl Gateway {
@@ -23,12 +23,14 @@ impl Gateway {
         }
     }
 
-    /// Records that a client opened a session through this node.
+    /// Records that a client opened a session through this node. The local replica may apply the opening later.
     pub(crate) fn record_client_session(&self, group: GroupId, session: SessionId) {
         // If the group has no local replica, the node that has one checks the session.
-        if let Ok(local_group) = self.local_group(group) {
-            local_group.record_client_session(session);
-        }
+        let Ok(local_group) = self.local_group(group) else { return };
+        let last_applied = local_group.group.read(Machine::last_session);
+        let mut sessions = local_group.client_sessions.lock();
+        *sessions = sessions.split_off(&last_applied);
+        sessions.insert(session);
     }
 
     /// Checks that a session belongs to a client.
@@ -45,10 +47,31 @@ impl Gateway {
         session: SessionId,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        if local_group.knows_client_session(session)? {
+        if knows_client_session(local_group, session)? {
             return Ok(());
         }
         self.current_replica(local_group.group.id(), deadline).await?;
-        if local_group.knows_client_session(session)? { Ok(()) } else { Err(not_a_client_session(session)) }
+        if knows_client_session(local_group, session)? { Ok(()) } else { Err(not_a_client_session(session)) }
     }
+}
+
+/// Returns whether this node knows that the session was opened by a client.
+///
+/// # Errors
+/// `SESSION_NOT_FOUND` if the session belongs to a node.
+fn knows_client_session(local_group: &LocalGroup, session: SessionId) -> Result<bool, Refusal> {
+    if local_group.client_sessions.lock().contains(&session) {
+        return Ok(true);
+    }
+    local_group.group.read(|machine| {
+        if machine.node_sessions().iter().any(|node| node.session == session) {
+            return Err(not_a_client_session(session));
+        }
+        Ok(session <= machine.last_session())
+    })
+}
+
+fn not_a_client_session(session: SessionId) -> Refusal {
+    let text = format!("session {session} is not a client session: open one with OpenSession");
+    Refusal::new(Reason::SessionNotFound, text)
 }

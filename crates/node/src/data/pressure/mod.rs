@@ -5,17 +5,15 @@
 //! every node refuses publishes to that group. A node that is short of disk or memory also refuses all publishes that
 //! arrive through it. Consuming and settling continue, because they free space.
 
-mod reported;
 mod watermark;
 
-use crate::config::Config;
+use parking_lot::Mutex;
 use quorate_consensus::{Group, Registry};
 use quorate_storage::{Storage, StorageStats};
 use quorate_types::{GroupId, Memory, MemoryUse, NodeId, Reason, Refusal, simulation};
-use reported::ReportedShortages;
-use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -58,11 +56,6 @@ pub(crate) struct Watermarks {
 }
 
 impl Watermarks {
-    /// Takes the thresholds from the node's configuration.
-    pub(crate) fn from_config(config: &Config) -> Self {
-        Self { disk_free_bytes_min: config.disk_free_bytes_min, memory_bytes_max: config.memory_bytes_max }
-    }
-
     /// Returns the effective memory threshold, or `None` if none is configured and the available memory is unknown.
     fn memory_max(self, memory: MemoryUse) -> Option<u64> {
         match (self.memory_bytes_max, memory.limit_bytes) {
@@ -73,16 +66,10 @@ impl Watermarks {
     }
 }
 
-/// This node's view of its own shortages and the shortages of other nodes. Cheap to clone.
-#[derive(Clone)]
+/// This node's view of its own shortages and the shortages of other nodes.
 pub(crate) struct Pressure {
-    inner: Arc<Inner>,
-}
-
-struct Inner {
     watermarks: Watermarks,
     memory: Arc<dyn Memory>,
-    free_bytes: AtomicU64,
     /// Whether any shortage might block a publish. Lets every publish skip the lock in the common case.
     may_block: AtomicBool,
     state: Mutex<State>,
@@ -92,14 +79,22 @@ struct Inner {
 struct State {
     disk: Watermark,
     ram: Watermark,
+    free_bytes: u64,
     memory_use: MemoryUse,
     /// The number of log syncs and their total time in microseconds, at the last measurement.
     syncs: (u64, u64),
     slow_until: Option<Instant>,
-    reported: ReportedShortages,
+    /// The nodes that last reported a shortage, including this node.
+    nodes: BTreeMap<NodeId, Shortage>,
+    /// The groups whose leader refuses publishes, with the reason.
+    leaders: BTreeMap<GroupId, Shortage>,
 }
 
 impl State {
+    fn of_node(&self, node: NodeId) -> Shortage {
+        self.nodes.get(&node).copied().unwrap_or_default()
+    }
+
     fn own(&self) -> Shortage {
         let slow = self.slow_until.is_some_and(|until| Instant::now() < until);
         Shortage { disk: self.disk.is_tripped(), memory: self.ram.is_tripped(), slow }
@@ -115,53 +110,40 @@ impl State {
     }
 }
 
-impl fmt::Debug for Pressure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pressure").field("own", &self.own()).finish_non_exhaustive()
-    }
-}
-
 impl Pressure {
     /// Creates a state without measurements.
     pub(crate) fn new(watermarks: Watermarks, memory: Arc<dyn Memory>) -> Self {
-        let inner = Inner {
-            watermarks,
-            memory,
-            free_bytes: AtomicU64::new(0),
-            may_block: AtomicBool::new(false),
-            state: Mutex::default(),
-        };
-        Self { inner: Arc::new(inner) }
+        Self { watermarks, memory, may_block: AtomicBool::new(false), state: Mutex::default() }
     }
 
     /// Returns the free bytes on the data disk at the last measurement.
     pub(crate) fn free_bytes(&self) -> u64 {
-        self.inner.free_bytes.load(Ordering::Relaxed)
+        self.state.lock().free_bytes
     }
 
     /// Returns this process's memory use at the last measurement.
     pub(crate) fn memory(&self) -> MemoryUse {
-        self.lock().memory_use
+        self.state.lock().memory_use
     }
 
     /// Returns this node's shortages.
     pub(crate) fn own(&self) -> Shortage {
-        self.lock().own()
+        self.state.lock().own()
     }
 
     /// Records the shortages that a node reported.
     pub(crate) fn record_node(&self, node: NodeId, shortage: Shortage) {
-        self.update_state(|state| state.reported.record_node(node, shortage));
+        self.update_state(|state| insert_or_clear(&mut state.nodes, node, shortage));
     }
 
     /// Records the shortages because of which a group's leader refuses publishes.
     pub(crate) fn record_leader(&self, group: GroupId, shortage: Shortage) {
-        self.update_state(|state| state.reported.record_leader(group, shortage));
+        self.update_state(|state| insert_or_clear(&mut state.leaders, group, shortage));
     }
 
     /// Returns the shortages that a node last reported.
     pub(crate) fn of_node(&self, node: NodeId) -> Shortage {
-        self.lock().reported.of_node(node)
+        self.state.lock().of_node(node)
     }
 
     /// Returns whether a node last reported any shortage.
@@ -170,13 +152,19 @@ impl Pressure {
     }
 
     /// Measures this node's disk and memory regularly, until the node stops.
-    pub(crate) async fn run(self, me: NodeId, storage: Storage, registry: Registry, stop: CancellationToken) {
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        me: NodeId,
+        storage: Storage,
+        registry: Registry,
+        stop: CancellationToken,
+    ) {
         let mut measurements = 0;
         while !stop.is_cancelled() {
             self.measure(me, &storage, &registry).await;
             measurements = (measurements + 1) % MEASUREMENTS_PER_TRIM;
             if measurements == 0 {
-                self.inner.memory.release_unused();
+                self.memory.release_unused();
             }
             sleep_until(registry.tick_schedule().next(MEASURE_INTERVAL)).await;
         }
@@ -186,8 +174,8 @@ impl Pressure {
     pub(crate) async fn measure(&self, me: NodeId, storage: &Storage, registry: &Registry) {
         // On a timeout the free space is unknown. The sync statistics show that the disk is slow.
         let free = timeout(MEASURE_INTERVAL, storage.free_bytes()).await.ok().and_then(Result::ok);
-        self.lock().record_syncs(&storage.stats());
-        self.record_measurement(me, free, self.inner.memory.read());
+        self.state.lock().record_syncs(&storage.stats());
+        self.record_measurement(me, free, self.memory.read());
         for group in registry.groups() {
             if group.leadership().borrow().is_leader {
                 self.record_leader(group.id(), self.shortage_as_leader(me, &group));
@@ -200,22 +188,29 @@ impl Pressure {
         self.blocking_shortage(me, group.members().voters.iter().map(|v| v.node))
     }
 
-    /// The shortages because of which the leader `me` of these voters must refuse publishes.
+    /// The shortages because of which the leader `me` of these voters must refuse publishes: its own, and any shortage
+    /// that affects at least half of the voters.
     fn blocking_shortage(&self, me: NodeId, voters: impl IntoIterator<Item = NodeId>) -> Shortage {
-        self.lock().reported.blocking_shortage(me, voters)
+        let (state, voters) = (self.state.lock(), Vec::from_iter(voters));
+        let lacks = |resource: fn(Shortage) -> bool| {
+            let short_count = voters.iter().filter(|node| resource(state.of_node(**node))).count();
+            (voters.contains(&me) && resource(state.of_node(me))) || voters.len() <= 2 * short_count
+        };
+        Shortage { disk: lacks(|s| s.disk), memory: lacks(|s| s.memory), slow: false }
     }
 
-    /// Checks that this node may accept publishes to a group.
+    /// Checks that this node may accept publishes to a group. Consuming and settling are never refused for a shortage,
+    /// because they free space.
     ///
     /// # Errors
     /// `DISK_LOW` or `MEMORY_HIGH`.
     pub(crate) fn check(&self, group: GroupId) -> Result<(), Refusal> {
-        if !self.inner.may_block.load(Ordering::Relaxed) {
+        if !self.may_block.load(Ordering::Relaxed) {
             return Ok(());
         }
         let (own, leader) = {
-            let state = self.lock();
-            (state.own(), state.reported.of_leader(group))
+            let state = self.state.lock();
+            (state.own(), state.leaders.get(&group).copied().unwrap_or_default())
         };
         let affected = |own: bool| if own { "this node" } else { "nodes that a majority needs" };
         if own.disk || leader.disk {
@@ -238,21 +233,18 @@ impl Pressure {
 
     /// Records a measurement of this node, `me`, and updates its shortages.
     fn record_measurement(&self, me: NodeId, free_bytes: Option<u64>, memory_use: MemoryUse) {
-        let watermarks = self.inner.watermarks;
-        if let Some(free) = free_bytes {
-            self.inner.free_bytes.store(free, Ordering::Relaxed);
-        }
         self.update_state(|state| {
-            let previous = state.reported.of_node(me);
+            let previous = state.of_node(me);
             if let Some(free) = free_bytes {
-                state.disk.check_min(free, watermarks.disk_free_bytes_min);
+                state.free_bytes = free;
+                state.disk.check_min(free, self.watermarks.disk_free_bytes_min);
             }
             state.memory_use = memory_use;
-            if let Some(max) = watermarks.memory_max(memory_use) {
+            if let Some(max) = self.watermarks.memory_max(memory_use) {
                 state.ram.check_max(memory_use.used_bytes, max);
             }
             let own = state.own();
-            state.reported.record_node(me, own);
+            insert_or_clear(&mut state.nodes, me, own);
             if own != previous {
                 tracing::warn!(
                     disk_low = own.disk,
@@ -265,15 +257,17 @@ impl Pressure {
     }
 
     fn update_state(&self, change: impl FnOnce(&mut State)) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         change(&mut state);
-        self.inner
-            .may_block
-            .store(state.own().is_any() || state.reported.any_leader_blocked(), Ordering::Relaxed);
+        self.may_block.store(state.own().is_any() || !state.leaders.is_empty(), Ordering::Relaxed);
     }
+}
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.inner.state.lock().unwrap_or_else(PoisonError::into_inner)
+fn insert_or_clear<K: Ord>(map: &mut BTreeMap<K, Shortage>, key: K, shortage: Shortage) {
+    if shortage.is_any() {
+        map.insert(key, shortage);
+    } else {
+        map.remove(&key);
     }
 }
 

@@ -80,7 +80,12 @@ fn node_refuses_publishes_until_shortage_clears_with_margin() {
 async fn disk_stays_slow_for_a_while_after_long_syncs() {
     let pressure = pressure(0, 0);
     let measure = |syncs: u64, sync_us: u64, syncing_us: u64| {
-        pressure.lock().record_syncs(&StorageStats { syncs, sync_us, syncing_us, ..StorageStats::default() });
+        pressure.state.lock().record_syncs(&StorageStats {
+            syncs,
+            sync_us,
+            syncing_us,
+            ..StorageStats::default()
+        });
         pressure.record_measurement(node(1), None, MemoryUse::default());
         (pressure.own().slow, pressure.has_shortage(node(1)), reason(&pressure, 1))
     };

@@ -9,11 +9,12 @@
 mod bucket;
 
 use bucket::Bucket;
+use parking_lot::Mutex;
 use quorate_machine::{Quota, QuotaTarget};
 use quorate_types::{NamespaceName, Reason, Refusal};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -60,7 +61,7 @@ pub(crate) fn quota_keys(namespace: &NamespaceName, user: Option<&str>) -> Vec<Q
 impl Quotas {
     /// Replaces all quotas. A quota that existed before keeps its usage.
     pub(crate) fn set(&self, quotas: BTreeMap<QuotaTarget, Quota>) {
-        let mut state = self.lock();
+        let mut state = self.inner.state.lock();
         let mut old_quotas = std::mem::take(&mut state.quotas);
         let usage = |(key, quota): (QuotaTarget, Quota)| {
             let usage = QuotaUsage { quota, ..old_quotas.remove(&key).unwrap_or_default() };
@@ -89,11 +90,9 @@ impl Quotas {
             return Ok(());
         }
         let now = Instant::now();
-        let mut state = self.lock();
-        for key in keys {
-            if let Some(exceeded) = state.quotas.get(key).and_then(|usage| usage.exceeded(key, now)) {
-                return Err(exceeded);
-            }
+        let mut state = self.inner.state.lock();
+        if let Some(exceeded) = keys.iter().find_map(|key| state.quotas.get(key)?.exceeded(key, now)) {
+            return Err(exceeded);
         }
         for key in keys {
             if let Some(usage) = state.quotas.get_mut(key) {
@@ -110,7 +109,7 @@ impl Quotas {
     /// # Errors
     /// `QUOTA_EXCEEDED`.
     pub(crate) fn open_stream(&self, keys: Vec<QuotaTarget>) -> Result<OpenStream, Refusal> {
-        let mut state = self.lock();
+        let mut state = self.inner.state.lock();
         for key in &keys {
             let max = state.quotas.get(key).and_then(|usage| usage.quota.streams_max);
             let open = state.streams.get(key).copied().unwrap_or_default();
@@ -127,10 +126,6 @@ impl Quotas {
         }
         drop(state);
         Ok(OpenStream { quotas: self.clone(), keys })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.inner.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -167,7 +162,7 @@ pub(crate) struct OpenStream {
 
 impl Drop for OpenStream {
     fn drop(&mut self) {
-        let mut state = self.quotas.lock();
+        let mut state = self.quotas.inner.state.lock();
         for key in &self.keys {
             if let Some(open) = state.streams.get_mut(key) {
                 *open -= 1;

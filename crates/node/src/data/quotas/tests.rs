@@ -62,5 +62,5 @@ fn stream_above_limit_is_refused_until_another_ends() {
     drop(before);
     let third = quotas.open_stream(vec![shop()]).unwrap();
     drop((second, third));
-    assert!(quotas.lock().streams.is_empty());
+    assert!(quotas.inner.state.lock().streams.is_empty());
 }

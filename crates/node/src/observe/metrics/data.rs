@@ -11,18 +11,6 @@ use quorate_types::Reason;
 use quorate_wire::v1;
 use std::time::Duration;
 
-/// The current values of the main counters and gauges, for the `Cluster.Stats` call.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CounterValues {
-    pub(crate) published_messages: u64,
-    pub(crate) published_bytes: u64,
-    pub(crate) publishes_refused: u64,
-    pub(crate) delivered_messages: u64,
-    pub(crate) settled_messages: u64,
-    pub(crate) client_connections: u64,
-    pub(crate) consumers: u64,
-}
-
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ReasonLabel {
     reason: &'static str,
@@ -82,150 +70,68 @@ const STALE_PER_RANGE_MAX: u64 = 10_000;
 impl DataMetrics {
     /// Creates the metrics and registers them in `registry`.
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        let this = Self::default();
-        this.register_publishing(registry);
-        this.register_consuming(registry);
-        this.register_connections_and_traces(registry);
-        this
+        let metrics = Self::default();
+        metrics.clone().register(registry);
+        metrics
     }
 
-    fn register_publishing(&self, registry: &mut Registry) {
-        let metrics = self.clone();
-        registry.register(
-            "quorate_published_messages",
-            "Messages confirmed to publishers connected to this node",
-            metrics.published_messages,
-        );
-        registry.register(
-            "quorate_published_bytes",
-            "Encoded bytes of messages confirmed by this node",
-            metrics.published_bytes,
-        );
-        registry.register(
-            "quorate_publish_refused",
-            "Publishes refused by this node, by reason",
-            metrics.publish_refused,
-        );
-        registry.register(
-            "quorate_publish_duplicates",
-            "Publishes skipped as duplicates because their topic already had the message ID",
-            metrics.publish_duplicates,
-        );
-        registry.register(
-            "quorate_publish_seconds",
-            "Time from the arrival of a publish to its confirm",
-            metrics.histograms.publish_seconds,
-        );
-        registry.register(
-            "quorate_entries",
-            "Raft entries proposed by this node as a leader",
-            metrics.entries,
-        );
-        registry.register(
-            "quorate_entry_operations",
-            "Operations per proposed Raft entry",
-            metrics.histograms.entry_operations,
-        );
-        registry.register(
-            "quorate_entry_bytes",
-            "Bytes per proposed Raft entry",
-            metrics.histograms.entry_bytes,
-        );
-        registry.register(
-            "quorate_forward_retries",
-            "Times that this node retried forwarding its operations to a group's leader",
-            metrics.forward_retries,
-        );
+    fn register(self, registry: &mut Registry) {
+        let help = "Messages confirmed to publishers connected to this node";
+        registry.register("quorate_published_messages", help, self.published_messages);
+        let help = "Encoded bytes of messages confirmed by this node";
+        registry.register("quorate_published_bytes", help, self.published_bytes);
+        let help = "Publishes refused by this node, by reason";
+        registry.register("quorate_publish_refused", help, self.publish_refused);
+        let help = "Publishes skipped as duplicates because their topic already had the message ID";
+        registry.register("quorate_publish_duplicates", help, self.publish_duplicates);
+        let help = "Time from the arrival of a publish to its confirm";
+        registry.register("quorate_publish_seconds", help, self.histograms.publish_seconds);
+        let help = "Raft entries proposed by this node as a leader";
+        registry.register("quorate_entries", help, self.entries);
+        let help = "Operations per proposed Raft entry";
+        registry.register("quorate_entry_operations", help, self.histograms.entry_operations);
+        let help = "Bytes per proposed Raft entry";
+        registry.register("quorate_entry_bytes", help, self.histograms.entry_bytes);
+        let help = "Times that this node retried forwarding its operations to a group's leader";
+        registry.register("quorate_forward_retries", help, self.forward_retries);
+        let help = "Consumers connected to this node";
+        registry.register("quorate_consumers", help, self.consumers);
+        let help = "Messages delivered to consumers connected to this node";
+        registry.register("quorate_delivered_messages", help, self.delivered_messages);
+        let help = "Settle requests received from consumers connected to this node";
+        registry.register("quorate_settle_requests", help, self.settle_requests);
+        let help = "Messages sent to readers through this node";
+        registry.register("quorate_read_messages", help, self.read_messages);
+        let help = "Client requests refused by this node, by reason, excluding publishes on a stream";
+        registry.register("quorate_requests_refused", help, self.requests_refused);
+        let help = "Messages settled by consumers connected to this node";
+        registry.register("quorate_settled_messages", help, self.settled_messages);
+        let help = "Messages that a consumer on this node tried to settle after its lease had ended";
+        registry.register("quorate_settle_stale_messages", help, self.settle_stale);
+        let help = "Refused settle requests of consumers connected to this node";
+        registry.register("quorate_settle_refused", help, self.settle_refused);
+        let help = "Replies dropped because their inbox was full";
+        registry.register("quorate_replies_dropped", help, self.replies_dropped);
+        let help = "Open client connections";
+        registry.register("quorate_client_connections", help, self.client_connections.open);
+        let help = "Accepted client connections";
+        registry.register("quorate_client_connections_accepted", help, self.client_connections.accepted);
+        let help = "Times that a client was refused at the connection limit";
+        registry.register("quorate_client_connections_refused", help, self.client_connections.refused);
+        let help = "Client connections that were closed to make room for others";
+        registry.register("quorate_client_connections_evicted", help, self.client_connections.evicted);
+        let help = "Open connections from other nodes";
+        registry.register("quorate_peer_connections", help, self.peer_connections.open);
+        let help = "Accepted connections from other nodes";
+        registry.register("quorate_peer_connections_accepted", help, self.peer_connections.accepted);
+        let help = "Trace spans dropped because the collector was unreachable or too slow";
+        registry.register("quorate_spans_dropped", help, self.spans_dropped);
     }
 
-    fn register_consuming(&self, registry: &mut Registry) {
-        let metrics = self.clone();
-        registry.register("quorate_consumers", "Consumers connected to this node", metrics.consumers);
-        registry.register(
-            "quorate_delivered_messages",
-            "Messages delivered to consumers connected to this node",
-            metrics.delivered_messages,
-        );
-        registry.register(
-            "quorate_settle_requests",
-            "Settle requests received from consumers connected to this node",
-            metrics.settle_requests,
-        );
-        registry.register(
-            "quorate_read_messages",
-            "Messages sent to readers through this node",
-            metrics.read_messages,
-        );
-        registry.register(
-            "quorate_requests_refused",
-            "Client requests refused by this node, by reason, excluding publishes on a stream",
-            metrics.requests_refused,
-        );
-        registry.register(
-            "quorate_settled_messages",
-            "Messages settled by consumers connected to this node",
-            metrics.settled_messages,
-        );
-        registry.register(
-            "quorate_settle_stale_messages",
-            "Messages that a consumer on this node tried to settle after its lease had ended",
-            metrics.settle_stale,
-        );
-        registry.register(
-            "quorate_settle_refused",
-            "Refused settle requests of consumers connected to this node",
-            metrics.settle_refused,
-        );
-        registry.register(
-            "quorate_replies_dropped",
-            "Replies dropped because their inbox was full",
-            metrics.replies_dropped,
-        );
-    }
-
-    fn register_connections_and_traces(&self, registry: &mut Registry) {
-        let metrics = self.clone();
-        registry.register(
-            "quorate_client_connections",
-            "Open client connections",
-            metrics.client_connections.open,
-        );
-        registry.register(
-            "quorate_client_connections_accepted",
-            "Accepted client connections",
-            metrics.client_connections.accepted,
-        );
-        registry.register(
-            "quorate_client_connections_refused",
-            "Times that a client was refused at the connection limit",
-            metrics.client_connections.refused,
-        );
-        registry.register(
-            "quorate_client_connections_evicted",
-            "Client connections that were closed to make room for others",
-            metrics.client_connections.evicted,
-        );
-        registry.register(
-            "quorate_peer_connections",
-            "Open connections from other nodes",
-            metrics.peer_connections.open,
-        );
-        registry.register(
-            "quorate_peer_connections_accepted",
-            "Accepted connections from other nodes",
-            metrics.peer_connections.accepted,
-        );
-        registry.register(
-            "quorate_spans_dropped",
-            "Trace spans dropped because the collector was unreachable or too slow",
-            metrics.spans_dropped,
-        );
-    }
-
-    /// Returns the current values of the main counters and gauges.
-    pub(crate) fn values(&self) -> CounterValues {
+    /// Returns the current values of the main counters and gauges, for `Cluster.Stats`. The other fields are unset.
+    pub(crate) fn node_stats(&self) -> v1::NodeStats {
         let gauge_value = |gauge: &Gauge| u64::try_from(gauge.get()).unwrap_or_default();
-        CounterValues {
+        v1::NodeStats {
             published_messages: self.published_messages.get(),
             published_bytes: self.published_bytes.get(),
             publishes_refused: self.publishes_refused.get(),
@@ -233,6 +139,7 @@ impl DataMetrics {
             settled_messages: self.settled_messages.get(),
             client_connections: gauge_value(&self.client_connections.open),
             consumers: gauge_value(&self.consumers),
+            ..v1::NodeStats::default()
         }
     }
 

@@ -15,7 +15,7 @@ const fn role_name(role: Role) -> &'static str {
     }
 }
 
-fn label(group: &GroupStats) -> Label<'static> {
+pub(super) fn label(group: &GroupStats) -> Label<'static> {
     ("group", group.id().to_string().into())
 }
 
@@ -26,15 +26,13 @@ pub(super) fn write(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     each("quorate_group_leader", "1 while this node leads the group", &|g| u64::from(g.is_leader()))?;
     let help = "1 while this node knows the group's leader";
     each("quorate_group_has_leader", help, &|g| u64::from(g.status.leadership.leader.is_some()))?;
-    each("quorate_group_term", "The group's Raft term, as known to this node", &|g| {
-        g.status.leadership.term
-    })?;
+    let help = "The group's Raft term, as known to this node";
+    each("quorate_group_term", help, &|g| g.status.leadership.term)?;
     each("quorate_group_voters", "Nodes that vote in the group", &|g| g.status.members.voters.len() as u64)?;
     let help = "Nodes that replicate the group's log without voting";
     each("quorate_group_learners", help, &|g| g.status.members.learners.len() as u64)?;
-    each("quorate_group_last_index", "Index of the last entry in this node's log of the group", &|g| {
-        g.status.last_index.unwrap_or_default()
-    })?;
+    let help = "Index of the last entry in this node's log of the group";
+    each("quorate_group_last_index", help, &|g| g.status.last_index.unwrap_or_default())?;
     let help = "Index of the group's last entry that this node knows to be committed";
     each("quorate_group_commit_index", help, &|g| g.status.committed.map_or(0, |id| id.index))?;
     let help = "Index of the group's last entry that this node has applied";
@@ -67,15 +65,11 @@ pub(super) fn write(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let help = "Seconds by which the group's log time is ahead of this node's clock";
     let ahead = groups.iter().map(|group| ([label(group)], group.time_ahead.as_secs_f64()));
     page.gauges("quorate_group_time_ahead_seconds", help, ahead)?;
-    roles(page, groups)?;
-    leader_metrics(page, groups)
-}
-
-fn roles(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let row = |g: &GroupStats| ([label(g), ("role", role_name(g.status.role).into())], 1_u64);
     let help =
         "This node's Raft role in the group, as a label: leader, follower, candidate, learner or stopped";
-    page.gauges("quorate_group_role", help, groups.iter().map(row))
+    page.gauges("quorate_group_role", help, groups.iter().map(row))?;
+    leader_metrics(page, groups)
 }
 
 /// Writes the metrics that only a group's leader can report.

@@ -14,7 +14,7 @@ use crate::observe::stats::NodeStats;
 use certificates::Certificates;
 pub(crate) use certificates::Expiry;
 pub(crate) use connections::Connections;
-pub(crate) use data::{CounterValues, DataMetrics};
+pub(crate) use data::DataMetrics;
 use page::StatsCollector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::registry::Registry;

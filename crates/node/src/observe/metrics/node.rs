@@ -14,11 +14,8 @@ pub(super) fn write(page: &mut Page<'_>, stats: &NodeStats) -> fmt::Result {
     let node: [Label<'_>; 2] =
         [("cluster", stats.cluster.as_str().into()), ("node", stats.node.to_string().into())];
     page.gauges("quorate_node_info", "The cluster and node IDs, as labels; always 1", [(node, 1_u64)])?;
-    page.gauge(
-        "quorate_ready",
-        "1 while this node is ready: it serves as a voter of all its groups",
-        u64::from(stats.is_ready),
-    )?;
+    let help = "1 while this node is ready: it serves as a voter of all its groups";
+    page.gauge("quorate_ready", help, u64::from(stats.is_ready))?;
     let help = "Time at which the node started to serve, in seconds since 1970";
     page.gauge("quorate_start_timestamp_seconds", help, stats.started_at)?;
     page.gauge("quorate_memory_used_bytes", "Resident memory of the process", stats.memory.used_bytes)?;
@@ -42,11 +39,8 @@ fn write_log_metrics(page: &mut Page<'_>, stats: &StorageStats) -> fmt::Result {
     page.gauge("quorate_log_live_bytes", "Bytes in the log that are still needed", stats.live_bytes)?;
     page.gauge("quorate_log_segments", "Log segments in use", stats.segments)?;
     page.gauge("quorate_log_spare_segments", "Empty log segments kept for reuse", stats.spare_segments)?;
-    page.gauge(
-        "quorate_log_window_bytes",
-        "Bytes of recent log entries cached in memory",
-        stats.cache_bytes,
-    )?;
+    let help = "Bytes of recent log entries cached in memory";
+    page.gauge("quorate_log_cache_bytes", help, stats.cache_bytes)?;
     page.gauge("quorate_log_queued_bytes", "Bytes waiting to be written to the log", stats.queued_bytes)?;
     page.counter("quorate_log_written_bytes", "Bytes written to the log", stats.written_bytes)?;
     let help = "Bytes written to the log to relocate live entries from old segments";

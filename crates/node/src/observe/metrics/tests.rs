@@ -72,7 +72,6 @@ fn full() -> NodeStats {
         disk_low: false,
         memory_high: false,
         free_bytes: 3,
-        counters: CounterValues::default(),
         pending_bytes: 4,
         pending_bytes_max: 5,
         storage,

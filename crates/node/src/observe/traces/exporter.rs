@@ -81,15 +81,16 @@ impl Exporter {
         let resource_spans =
             ResourceSpans { resource: Some(self.resource.clone()), scope_spans, ..ResourceSpans::default() };
         let request = ExportTraceServiceRequest { resource_spans: vec![resource_spans] };
-        match timeout(EXPORT_TIMEOUT, self.client.export(request)).await {
-            Ok(Ok(_)) => {}
-            Ok(Err(status)) => self.record_dropped(count, &status.to_string()),
-            Err(_) => self.record_dropped(count, "the request timed out"),
-        }
-    }
-
-    fn record_dropped(&self, spans: u64, why: &str) {
-        self.metrics.spans_dropped(spans);
-        tracing::debug!(spans, why, "dropped spans that could not be exported to the trace collector");
+        let why = match timeout(EXPORT_TIMEOUT, self.client.export(request)).await {
+            Ok(Ok(_)) => return,
+            Ok(Err(status)) => status.to_string(),
+            Err(_) => "the request timed out".to_owned(),
+        };
+        self.metrics.spans_dropped(count);
+        tracing::debug!(
+            spans = count,
+            why,
+            "dropped spans that could not be exported to the trace collector"
+        );
     }
 }

@@ -107,10 +107,9 @@ impl Traces {
         }
         let sampled = messages.into_iter().filter_map(|message| self.sampled_parent(message));
         let spans = sampled.take(SPANS_PER_REQUEST_MAX).filter_map(|parent| self.begin(kind, parent));
-        Spans::collect(spans.map(|mut span| {
-            annotate(&mut span);
-            span
-        }))
+        let mut spans: Vec<Span> = spans.collect();
+        spans.iter_mut().for_each(annotate);
+        Spans(spans)
     }
 
     /// Like [`Self::begin_for_messages`], for the `count` messages in `fragment`, the encoded payloads of a publish

@@ -21,20 +21,13 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    const fn name(self) -> &'static str {
+    /// The name of the span, and its kind in OpenTelemetry.
+    const fn to_otlp(self) -> (&'static str, SpanKind) {
         match self {
-            Self::Publish => "quorate publish",
-            Self::Commit => "quorate commit",
-            Self::Deliver => "quorate deliver",
-            Self::Settle => "quorate settle",
-        }
-    }
-
-    const fn to_otlp(self) -> SpanKind {
-        match self {
-            Self::Publish | Self::Settle => SpanKind::Server,
-            Self::Commit => SpanKind::Internal,
-            Self::Deliver => SpanKind::Consumer,
+            Self::Publish => ("quorate publish", SpanKind::Server),
+            Self::Commit => ("quorate commit", SpanKind::Internal),
+            Self::Deliver => ("quorate deliver", SpanKind::Consumer),
+            Self::Settle => ("quorate settle", SpanKind::Server),
         }
     }
 }
@@ -53,16 +46,8 @@ pub(crate) struct Span {
 
 impl Span {
     pub(super) fn begin(inner: Arc<Inner>, kind: Kind, parent: TraceParent) -> Self {
-        let start_time = inner.clock.now();
-        Self {
-            inner,
-            kind,
-            parent,
-            start_time,
-            started_at: Instant::now(),
-            attributes: Vec::new(),
-            error: None,
-        }
+        let (start_time, started_at) = (inner.clock.now(), Instant::now());
+        Self { inner, kind, parent, start_time, started_at, attributes: Vec::new(), error: None }
     }
 
     /// Moves the start back to `timestamp`, which comes from the log.
@@ -72,20 +57,12 @@ impl Span {
 
     /// Adds a string attribute. Use the name from OpenTelemetry's semantic conventions if one exists.
     pub(crate) fn set_str(&mut self, name: &str, value: &str) {
-        self.add(name, Value::StringValue(value.to_owned()));
+        self.attributes.push(attribute(name, Value::StringValue(value.to_owned())));
     }
 
     /// Adds an integer attribute.
     pub(crate) fn set_u64(&mut self, name: &str, value: u64) {
-        self.add(name, Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)));
-    }
-
-    fn add(&mut self, name: &str, value: Value) {
-        self.attributes.push(attribute(name, value));
-    }
-
-    fn fail(&mut self, refusal: &Refusal) {
-        self.error = Some(refusal.to_string());
+        self.attributes.push(attribute(name, Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX))));
     }
 }
 
@@ -107,15 +84,15 @@ impl Drop for Span {
         };
         let status =
             self.error.take().map(|message| otlp::Status { message, code: StatusCode::Error.into() });
-        self.attributes.push(attribute("messaging.system", Value::StringValue("quorate".to_owned())));
-        let node = i64::try_from(self.inner.node.get()).unwrap_or(i64::MAX);
-        self.attributes.push(attribute("quorate.node", Value::IntValue(node)));
+        self.set_str("messaging.system", "quorate");
+        self.set_u64("quorate.node", self.inner.node.get());
+        let (name, kind) = self.kind.to_otlp();
         self.inner.enqueue(otlp::Span {
             trace_id: self.parent.trace().to_vec(),
             span_id: self.inner.entropy.next_u64().max(1).to_be_bytes().to_vec(),
             parent_span_id: self.parent.span().to_vec(),
-            name: self.kind.name().to_owned(),
-            kind: self.kind.to_otlp().into(),
+            name: name.to_owned(),
+            kind: kind.into(),
             start_time_unix_nano: start_ns,
             end_time_unix_nano: end_ns.max(start_ns),
             attributes: std::mem::take(&mut self.attributes),
@@ -127,13 +104,9 @@ impl Drop for Span {
 
 /// Spans that begin and end together. Usually empty.
 #[derive(Default)]
-pub(crate) struct Spans(Vec<Span>);
+pub(crate) struct Spans(pub(super) Vec<Span>);
 
 impl Spans {
-    pub(super) fn collect(spans: impl Iterator<Item = Span>) -> Self {
-        Self(spans.collect())
-    }
-
     /// Adds a span if it is `Some`.
     pub(crate) fn push(&mut self, span: Option<Span>) {
         self.0.extend(span);
@@ -142,7 +115,7 @@ impl Spans {
     /// Ends all spans, and marks them as failed if a refusal is given.
     pub(crate) fn end(mut self, failed: Option<&Refusal>) {
         if let Some(refusal) = failed {
-            self.0.iter_mut().for_each(|span| span.fail(refusal));
+            self.0.iter_mut().for_each(|span| span.error = Some(refusal.to_string()));
         }
     }
 }

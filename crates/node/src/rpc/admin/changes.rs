@@ -11,18 +11,23 @@ use quorate_machine::{Answer, Envelope, Op, Origin};
 use quorate_types::{Reason, Refusal, TopicName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{Scope, change_shards, v1};
-use tonic::{Request, Response, Status};
 
 impl AdminService {
-    /// Applies a change to the shard that the request names, or to all affected shards if it names none.
-    pub(crate) async fn change<Q: ShardChange>(
+    pub(crate) async fn create_subscription(
         &self,
-        request: Request<Q>,
-    ) -> Result<Response<Q::Response>, Status> {
-        self.gateway.respond(self.change_namespace(&request.into_inner()).await)
+        request: &v1::CreateSubscriptionRequest,
+    ) -> Result<v1::CreateSubscriptionResponse, Refusal> {
+        let (count, max) = (request.bindings.len(), self.gateway.limits().machine.bindings_max);
+        if count > max as usize {
+            let name = &request.subscription;
+            let text = format!("subscription {name} would have {count} bindings; the limit is {max}");
+            return Err(Refusal::new(Reason::LimitReached, text));
+        }
+        self.change(request).await
     }
 
-    async fn change_namespace<Q: ShardChange>(&self, request: &Q) -> Result<Q::Response, Refusal> {
+    /// Applies a change to the shard that the request names, or to all affected shards if it names none.
+    pub(crate) async fn change<Q: ShardChange>(&self, request: &Q) -> Result<Q::Response, Refusal> {
         // Validate the request before contacting any shard.
         request.operations(self.create_topics)?;
         let namespace = self.gateway.shards(request.namespace()).await?;
@@ -87,10 +92,8 @@ impl AdminService {
                     sequence: sequence.saturating_add(index),
                 },
             };
-            answer = self
-                .gateway
-                .call_with_origin(location.group, Envelope { origin, op }, self.gateway.deadline())
-                .await?;
+            let envelope = Envelope { origin, op };
+            answer = self.gateway.call_with_origin(location.group, envelope, self.gateway.deadline()).await?;
         }
         Q::response(&answer)
     }
@@ -103,9 +106,7 @@ impl AdminService {
         topic: &str,
     ) -> Result<Option<bool>, Refusal> {
         let home = namespace.by_number(namespace.shards().home_shard(topic))?.group;
-        let response =
-            self.gateway.query(home, Target::Topic(topic.to_owned()), self.gateway.deadline()).await?;
-        Ok(response.spread)
+        Ok(self.gateway.query(home, Target::Topic(topic.to_owned()), self.gateway.deadline()).await?.spread)
     }
 
     /// Refuses to delete a topic while it is in use on any shard.

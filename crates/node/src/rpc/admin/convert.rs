@@ -1,7 +1,7 @@
 //! Converts views (read-only descriptions that the state machine returns) to the messages of `quorate.v1.Admin`.
 
 use crate::data::gateway::ShardLocation;
-use crate::rpc::session;
+use crate::rpc::{millis, session};
 use bytes::Bytes;
 use quorate_machine::{
     BackfillView, BacklogLimit, Backoff, BindingView, ConsumerView, DeadLetterLimits, MarkView, ProducerView,
@@ -10,11 +10,6 @@ use quorate_machine::{
 };
 use quorate_types::{GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
 use quorate_wire::v1::{self, backoff::Kind};
-use std::time::Duration;
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
 
 pub(crate) fn producer_to_proto(location: ShardLocation, producer: &ProducerView) -> v1::Producer {
     v1::Producer {
@@ -64,11 +59,8 @@ fn backlog_limit_to_proto(limit: &BacklogLimit) -> v1::BacklogLimit {
         WhenFull::DropOldest => v1::WhenFull::DropOldest,
         WhenFull::DeadLetterOldest => v1::WhenFull::DeadLetterOldest,
     };
-    v1::BacklogLimit {
-        messages_max: limit.messages_max,
-        bytes_max: limit.bytes_max,
-        when_full: when_full.into(),
-    }
+    let BacklogLimit { messages_max, bytes_max, .. } = *limit;
+    v1::BacklogLimit { messages_max, bytes_max, when_full: when_full.into() }
 }
 
 pub(crate) fn subscription_config_to_proto(config: &SubscriptionConfig) -> v1::SubscriptionConfig {
@@ -82,50 +74,22 @@ pub(crate) fn subscription_config_to_proto(config: &SubscriptionConfig) -> v1::S
             Kind::Exponential(v1::ExponentialBackoff { first_ms: millis(first), max_ms: millis(max) })
         }
     };
+    let kind = match config.kind {
+        SubscriptionKind::Shared => v1::SubscriptionKind::Shared,
+        SubscriptionKind::Exclusive => v1::SubscriptionKind::Exclusive,
+        SubscriptionKind::Failover => v1::SubscriptionKind::Failover,
+        SubscriptionKind::KeyShared => v1::SubscriptionKind::KeyShared,
+    };
     v1::SubscriptionConfig {
         lease_timeout_ms: millis(config.lease_timeout),
         max_attempts: config.max_attempts,
         backoff: Some(v1::Backoff { kind: Some(backoff) }),
-        kind: kind_to_proto(config.kind).into(),
+        kind: kind.into(),
         dead_letter_topic: config.dead_letter_topic.as_ref().map(ToString::to_string).unwrap_or_default(),
         dead_letters: Some(dead_letter_limits_to_proto(&config.dead_letters)),
         dead_letter_expired: config.dead_letter_expired,
         backlog: config.backlog.is_set().then(|| backlog_limit_to_proto(&config.backlog)),
         priorities: config.priorities,
-    }
-}
-
-fn backfill_to_proto(shard: u32, backfill: &BackfillView) -> v1::Backfill {
-    v1::Backfill {
-        topic: backfill.topic.to_string(),
-        offset: backfill.offset,
-        next_offset: backfill.next_offset,
-        shard,
-    }
-}
-
-fn kind_to_proto(kind: SubscriptionKind) -> v1::SubscriptionKind {
-    match kind {
-        SubscriptionKind::Shared => v1::SubscriptionKind::Shared,
-        SubscriptionKind::Exclusive => v1::SubscriptionKind::Exclusive,
-        SubscriptionKind::Failover => v1::SubscriptionKind::Failover,
-        SubscriptionKind::KeyShared => v1::SubscriptionKind::KeyShared,
-    }
-}
-
-fn consumer_to_proto(
-    shard: u32,
-    subscription: &SubscriptionView,
-    consumer: &ConsumerView,
-) -> v1::AttachedConsumer {
-    v1::AttachedConsumer {
-        consumer: consumer.consumer.to_string(),
-        node: consumer.node.get(),
-        credit: consumer.credit,
-        outstanding: consumer.outstanding,
-        priority: consumer.priority,
-        active: subscription.active == Some(consumer.consumer),
-        shard,
     }
 }
 
@@ -184,6 +148,21 @@ pub(crate) fn subscription_details(
     let shard = location.place.shard;
     let mut bindings: Vec<&BindingView> = view.bindings.iter().collect();
     bindings.sort_by_key(|binding| (&binding.topic, &binding.selector));
+    let consumer = |consumer: &ConsumerView| v1::AttachedConsumer {
+        consumer: consumer.consumer.to_string(),
+        node: consumer.node.get(),
+        credit: consumer.credit,
+        outstanding: consumer.outstanding,
+        priority: consumer.priority,
+        active: view.active == Some(consumer.consumer),
+        shard,
+    };
+    let backfill = |backfill: &BackfillView| v1::Backfill {
+        topic: backfill.topic.to_string(),
+        offset: backfill.offset,
+        next_offset: backfill.next_offset,
+        shard,
+    };
     let mark = |mark: &MarkView| {
         let topics = mark.offsets.iter().map(|(topic, offset)| v1::MarkedTopic {
             topic: topic.to_string(),
@@ -195,8 +174,8 @@ pub(crate) fn subscription_details(
     v1::DescribeSubscriptionResponse {
         subscription: Some(subscription_to_proto(location.group, view)),
         bindings: bindings.into_iter().map(binding_to_proto).collect(),
-        consumers: consumers.iter().map(|consumer| consumer_to_proto(shard, view, consumer)).collect(),
-        backfills: view.backfills.iter().map(|backfill| backfill_to_proto(shard, backfill)).collect(),
+        consumers: consumers.iter().map(consumer).collect(),
+        backfills: view.backfills.iter().map(backfill).collect(),
         marks: view.marks.iter().map(mark).collect(),
     }
 }

@@ -1,8 +1,9 @@
 //! Merges the responses of a namespace's shards to an admin query into one response, and splits listings into pages.
 
 use crate::data::gateway::ShardLocation;
+use prost::Message as _;
 use quorate_wire::v1;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of items on one page of a listing.
 const PAGE_MAX: u32 = 1_000;
@@ -98,7 +99,7 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
         (v1::SubscriptionCounters::default(), v1::DeadLetterStats::default());
     for (location, part) in parts {
         let shard_counters = part.counters.unwrap_or_default();
-        add_counters(&mut counters, &shard_counters);
+        counters = add_counters(&counters, &shard_counters);
         merged.backlog_bytes =
             merged.backlog_bytes.into_iter().chain(part.backlog_bytes).reduce(u64::saturating_add);
         merged.consumers = merged.consumers.max(part.consumers);
@@ -125,32 +126,20 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
     merged
 }
 
-/// Adds all counters. The pattern names every field, so that a new counter does not compile until it is added here.
-fn add_counters(sum: &mut v1::SubscriptionCounters, part: &v1::SubscriptionCounters) {
-    let v1::SubscriptionCounters {
-        routed,
-        ready,
-        leased,
-        delayed,
-        acked,
-        expired,
-        dead_lettered,
-        dropped,
-        purged,
-        redelivered,
-        dead,
-    } = *part;
-    sum.routed += routed;
-    sum.ready += ready;
-    sum.leased += leased;
-    sum.delayed += delayed;
-    sum.acked += acked;
-    sum.expired += expired;
-    sum.dead_lettered += dead_lettered;
-    sum.dropped += dropped;
-    sum.purged += purged;
-    sum.redelivered += redelivered;
-    sum.dead += dead;
+fn add_counters(a: &v1::SubscriptionCounters, b: &v1::SubscriptionCounters) -> v1::SubscriptionCounters {
+    v1::SubscriptionCounters {
+        routed: a.routed + b.routed,
+        ready: a.ready + b.ready,
+        leased: a.leased + b.leased,
+        delayed: a.delayed + b.delayed,
+        acked: a.acked + b.acked,
+        expired: a.expired + b.expired,
+        dead_lettered: a.dead_lettered + b.dead_lettered,
+        dropped: a.dropped + b.dropped,
+        purged: a.purged + b.purged,
+        redelivered: a.redelivered + b.redelivered,
+        dead: a.dead + b.dead,
+    }
 }
 
 /// Merges the shards' descriptions of a subscription with its bindings, consumers and marks, given in shard order.
@@ -159,14 +148,13 @@ pub(crate) fn subscription_details(
 ) -> v1::DescribeSubscriptionResponse {
     let mut merged = v1::DescribeSubscriptionResponse::default();
     let mut subscriptions = Vec::new();
+    let mut encoded_bindings = BTreeSet::new();
     let mut marks: BTreeMap<String, v1::Mark> = BTreeMap::new();
     for (location, part) in parts {
         subscriptions.push((location, part.subscription.unwrap_or_default()));
-        for binding in part.bindings {
-            if !merged.bindings.contains(&binding) {
-                merged.bindings.push(binding);
-            }
-        }
+        merged.bindings.extend(
+            part.bindings.into_iter().filter(|binding| encoded_bindings.insert(binding.encode_to_vec())),
+        );
         merged.consumers.extend(part.consumers);
         merged.backfills.extend(part.backfills);
         for mark in part.marks {

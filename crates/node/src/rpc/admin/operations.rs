@@ -7,7 +7,8 @@ use crate::rpc::admin::update_mask;
 use crate::rpc::unexpected_answer;
 use quorate_machine::{Answer, ConfigureMode, DeadLetterRange, Deletion, Op};
 use quorate_types::Refusal;
-use quorate_wire::{self as wire, ChangeRequest, v1};
+use quorate_wire::{self as wire, ChangeRequest, filter, mark, producer, subscription, topic, v1};
+use std::collections::BTreeMap;
 
 /// An admin request that can be translated into operations on a shard.
 pub(crate) trait ShardChange: ChangeRequest {
@@ -28,163 +29,114 @@ pub(crate) trait ShardChange: ChangeRequest {
     }
 }
 
-impl ShardChange for v1::CreateTopicRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (topic, config) = (wire::topic(&self.topic)?, parse_topic_config(self.config.clone())?);
-        Ok(vec![Op::CreateTopic { topic, config }])
-    }
+/// Implements [`ShardChange`] for requests that become a single operation. Each entry has the form
+/// `Request: |request| operation;`. If the response has fields, `, |answer| response` follows the operation.
+macro_rules! single_operations {
+    ($($request:ident: |$this:ident| $op:expr $(, |$answer:ident| $response:expr)?;)*) => {$(
+        impl ShardChange for v1::$request {
+            fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
+                let $this = self;
+                Ok(vec![$op])
+            }
+
+            $(fn response($answer: &Answer) -> Result<Self::Response, Refusal> {
+                Ok($response)
+            })?
+        }
+    )*};
 }
 
-impl ShardChange for v1::ConfigureTopicRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        Ok(vec![Op::ConfigureTopic {
-            topic: wire::topic(&self.topic)?,
-            settings: update_mask::topic_settings(self)?,
-            mode: configure_mode(self.dry_run, self.allow_deletion),
-        }])
-    }
+single_operations! {
+    CreateTopicRequest: |r| Op::CreateTopic { topic: topic(&r.topic)?, config: parse_topic_config(r.config.clone())? };
+    DeleteTopicRequest: |r| Op::DeleteTopic { topic: topic(&r.topic)? };
+    DeleteSubscriptionRequest: |r| Op::DeleteSubscription { subscription: subscription(&r.subscription)? };
+    DeleteProducerRequest: |r| Op::DeleteProducer { producer: producer(&r.producer)? };
+    MarkSubscriptionRequest: |r| Op::Mark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
+    DeleteMarkRequest: |r| Op::DeleteMark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
 
-    fn response(answer: &Answer) -> Result<Self::Response, Refusal> {
-        Ok(v1::ConfigureTopicResponse { deleted: Some(deletion(answer)?) })
-    }
-}
+    ConfigureTopicRequest:
+        |r| Op::ConfigureTopic {
+            topic: topic(&r.topic)?,
+            settings: update_mask::topic_settings(r)?,
+            mode: configure_mode(r.dry_run, r.allow_deletion),
+        },
+        |answer| v1::ConfigureTopicResponse { deleted: Some(deletion(answer)?) };
+    ConfigureSubscriptionRequest:
+        |r| Op::ConfigureSubscription {
+            subscription: subscription(&r.subscription)?,
+            settings: update_mask::subscription_settings(r)?,
+            mode: configure_mode(r.dry_run, r.allow_deletion),
+        },
+        |answer| v1::ConfigureSubscriptionResponse { deleted: Some(deletion(answer)?) };
+    PurgeSubscriptionRequest:
+        |r| Op::Purge { subscription: subscription(&r.subscription)? },
+        |answer| v1::PurgeSubscriptionResponse { messages: purged_messages(answer)? };
+    SeekSubscriptionRequest:
+        |r| Op::Seek { subscription: subscription(&r.subscription)?, to: parse_seek(r.to.as_ref())? },
+        |answer| v1::SeekSubscriptionResponse { messages: purged_messages(answer)? };
+    RedriveDeadLettersRequest:
+        |r| {
+            let (subscription, ranges) = (subscription(&r.subscription)?, dead_letter_ranges(&r.ranges));
+            match r.to_origin {
+                false => Op::Redrive { subscription, numbers: ranges },
+                true => Op::RedriveToOrigin { subscription, positions: ranges },
+            }
+        },
+        |answer| {
+            let (messages, remaining) = dead_letter_result(answer)?;
+            v1::RedriveDeadLettersResponse { messages, remaining }
+        };
+    DiscardDeadLettersRequest:
+        |r| Op::Discard { subscription: subscription(&r.subscription)?, numbers: dead_letter_ranges(&r.ranges) },
+        |answer| {
+            let (messages, remaining) = dead_letter_result(answer)?;
+            v1::DiscardDeadLettersResponse { messages, remaining }
+        };
+    CancelScheduledRequest:
+        |r| Op::Cancel { topic: topic(&r.topic)?, offset: r.offset },
+        |answer| match *answer {
+            Answer::Cancelled { subscriptions } => v1::CancelScheduledResponse { subscriptions },
+            _ => return Err(unexpected_answer(answer)),
+        };
 
-impl ShardChange for v1::ConfigureSubscriptionRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        Ok(vec![Op::ConfigureSubscription {
-            subscription: wire::subscription(&self.subscription)?,
-            settings: update_mask::subscription_settings(self)?,
-            mode: configure_mode(self.dry_run, self.allow_deletion),
-        }])
-    }
-
-    fn response(answer: &Answer) -> Result<Self::Response, Refusal> {
-        Ok(v1::ConfigureSubscriptionResponse { deleted: Some(deletion(answer)?) })
-    }
-}
-
-impl ShardChange for v1::DeleteTopicRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        Ok(vec![Op::DeleteTopic { topic: wire::topic(&self.topic)? }])
-    }
+    UnbindRequest: |r| {
+        let binding = r.binding.clone().unwrap_or_default();
+        let (topic, subscription) = (topic(&binding.topic)?, subscription(&binding.subscription)?);
+        Op::Unbind { topic, subscription, selector: parse_selector(&binding)? }
+    };
+    BindTopicRequest: |r| {
+        let binding = r.binding.clone().unwrap_or_default();
+        Op::BindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, filters: vec![filter(&binding.filter)?] }
+    };
+    UnbindTopicRequest: |r| {
+        let binding = r.binding.clone().unwrap_or_default();
+        Op::UnbindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, filter: filter(&binding.filter)? }
+    };
 }
 
 impl ShardChange for v1::CreateSubscriptionRequest {
     fn operations(&self, create_topics: bool) -> Result<Vec<Op>, Refusal> {
-        let subscription = wire::subscription(&self.subscription)?;
+        let subscription = subscription(&self.subscription)?;
         let is_foreign = |b: &&v1::Binding| !b.subscription.is_empty() && b.subscription != self.subscription;
         if let Some(binding) = self.bindings.iter().find(is_foreign) {
-            let text = format!(
-                "a binding of subscription {subscription} names subscription {:?}",
-                binding.subscription
-            );
+            let other = &binding.subscription;
+            let text = format!("a binding of subscription {subscription} names subscription {other:?}");
             return Err(Refusal::invalid(text));
         }
         let config = parse_subscription_config(self.config.clone())?;
-        let create = Op::CreateSubscription { subscription, config, create_topic: create_topics };
-        let mut operations = vec![create];
-        for (index, binding) in self.bindings.iter().enumerate() {
-            let has_same_topic = |other: &&v1::Binding| other.topic == binding.topic;
-            let (earlier_bindings, rest) = self.bindings.split_at(index);
+        let mut operations =
+            vec![Op::CreateSubscription { subscription, config, create_topic: create_topics }];
+        let mut by_topic: BTreeMap<&str, Vec<&v1::Binding>> = BTreeMap::new();
+        for binding in &self.bindings {
+            by_topic.entry(&binding.topic).or_default().push(binding);
+        }
+        for binding in &self.bindings {
             // Only the first bind of a topic can start at older messages, so it includes the selectors (subject filter
             // and header conditions) of the topic's other bindings.
-            let bindings: Vec<&v1::Binding> =
-                match earlier_bindings.iter().any(|other| has_same_topic(&other)) {
-                    true => vec![binding],
-                    false => rest.iter().filter(has_same_topic).collect(),
-                };
+            let bindings = by_topic.remove(binding.topic.as_str()).unwrap_or_else(|| vec![binding]);
             operations.push(bind(&binding.topic, &self.subscription, &bindings, self.start, create_topics)?);
         }
         Ok(operations)
-    }
-}
-
-impl ShardChange for v1::DeleteSubscriptionRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        Ok(vec![Op::DeleteSubscription { subscription: wire::subscription(&self.subscription)? }])
-    }
-}
-
-impl ShardChange for v1::PurgeSubscriptionRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        Ok(vec![Op::Purge { subscription: wire::subscription(&self.subscription)? }])
-    }
-
-    fn response(answer: &Answer) -> Result<Self::Response, Refusal> {
-        Ok(v1::PurgeSubscriptionResponse { messages: purged_messages(answer)? })
-    }
-}
-
-impl ShardChange for v1::SeekSubscriptionRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (subscription, to) = (wire::subscription(&self.subscription)?, parse_seek(self.to.as_ref())?);
-        Ok(vec![Op::Seek { subscription, to }])
-    }
-
-    fn response(answer: &Answer) -> Result<Self::Response, Refusal> {
-        Ok(v1::SeekSubscriptionResponse { messages: purged_messages(answer)? })
-    }
-}
-
-impl ShardChange for v1::RedriveDeadLettersRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (subscription, ranges) =
-            (wire::subscription(&self.subscription)?, dead_letter_ranges(&self.ranges));
-        Ok(vec![match self.to_origin {
-            false => Op::Redrive { subscription, numbers: ranges },
-            true => Op::RedriveToOrigin { subscription, positions: ranges },
-        }])
-    }
-
-    fn response(answer: &Answer) -> Result<Self::Response, Refusal> {
-        let (messages, remaining) = dead_letter_result(answer)?;
-        Ok(v1::RedriveDeadLettersResponse { messages, remaining })
-    }
-}
-
-impl ShardChange for v1::DiscardDeadLettersRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (subscription, ranges) =
-            (wire::subscription(&self.subscription)?, dead_letter_ranges(&self.ranges));
-        Ok(vec![Op::Discard { subscription, numbers: ranges }])
-    }
-
-    fn response(answer: &Answer) -> Result<Self::Response, Refusal> {
-        let (messages, remaining) = dead_letter_result(answer)?;
-        Ok(v1::DiscardDeadLettersResponse { messages, remaining })
-    }
-}
-
-impl ShardChange for v1::MarkSubscriptionRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (subscription, mark) = (wire::subscription(&self.subscription)?, wire::mark(&self.mark)?);
-        Ok(vec![Op::Mark { subscription, mark }])
-    }
-}
-
-impl ShardChange for v1::DeleteMarkRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let (subscription, mark) = (wire::subscription(&self.subscription)?, wire::mark(&self.mark)?);
-        Ok(vec![Op::DeleteMark { subscription, mark }])
-    }
-}
-
-impl ShardChange for v1::CancelScheduledRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        Ok(vec![Op::Cancel { topic: wire::topic(&self.topic)?, offset: self.offset }])
-    }
-
-    fn response(answer: &Answer) -> Result<Self::Response, Refusal> {
-        match *answer {
-            Answer::Cancelled { subscriptions } => Ok(v1::CancelScheduledResponse { subscriptions }),
-            _ => Err(unexpected_answer(answer)),
-        }
-    }
-}
-
-impl ShardChange for v1::DeleteProducerRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        Ok(vec![Op::DeleteProducer { producer: wire::producer(&self.producer)? }])
     }
 }
 
@@ -193,31 +145,6 @@ impl ShardChange for v1::BindRequest {
         let binding = self.binding.clone().unwrap_or_default();
         let (topic, subscription) = (&binding.topic, &binding.subscription);
         Ok(vec![bind(topic, subscription, &[&binding], self.start, create_topics)?])
-    }
-}
-
-impl ShardChange for v1::UnbindRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let binding = self.binding.clone().unwrap_or_default();
-        let (topic, subscription) =
-            (wire::topic(&binding.topic)?, wire::subscription(&binding.subscription)?);
-        Ok(vec![Op::Unbind { topic, subscription, selector: parse_selector(&binding)? }])
-    }
-}
-
-impl ShardChange for v1::BindTopicRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let binding = self.binding.clone().unwrap_or_default();
-        let (from, to) = (wire::topic(&binding.from)?, wire::topic(&binding.to)?);
-        Ok(vec![Op::BindTopic { from, to, filters: vec![wire::filter(&binding.filter)?] }])
-    }
-}
-
-impl ShardChange for v1::UnbindTopicRequest {
-    fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
-        let binding = self.binding.clone().unwrap_or_default();
-        let (from, to) = (wire::topic(&binding.from)?, wire::topic(&binding.to)?);
-        Ok(vec![Op::UnbindTopic { from, to, filter: wire::filter(&binding.filter)? }])
     }
 }
 
@@ -247,14 +174,8 @@ fn dead_letter_ranges(ranges: &[v1::DeadLetterRange]) -> Vec<DeadLetterRange> {
 }
 
 fn dead_letter_result(answer: &Answer) -> Result<(u64, Option<v1::DeadLetterRange>), Refusal> {
-    match *answer {
-        Answer::DeadLetters { messages, remaining } => {
-            let remaining_range =
-                remaining.map(|range| v1::DeadLetterRange { first: range.first, last: range.last });
-            Ok((messages, remaining_range))
-        }
-        _ => Err(unexpected_answer(answer)),
-    }
+    let Answer::DeadLetters { messages, remaining } = *answer else { return Err(unexpected_answer(answer)) };
+    Ok((messages, remaining.map(|range| v1::DeadLetterRange { first: range.first, last: range.last })))
 }
 
 fn configure_mode(dry_run: bool, allow_deletion: bool) -> ConfigureMode {
@@ -284,6 +205,21 @@ mod tests {
     use super::*;
     use quorate_machine::Start;
     use quorate_types::Reason;
+
+    #[test]
+    fn many_bindings_do_not_take_quadratic_time() {
+        let binding = |number| v1::Binding {
+            topic: format!("t{number}"),
+            filter: "#".to_owned(),
+            ..Default::default()
+        };
+        let bindings = (0..30_000).map(binding).collect();
+        let request =
+            v1::CreateSubscriptionRequest { subscription: "s".to_owned(), bindings, ..Default::default() };
+        let started = tokio::time::Instant::now();
+        assert_eq!(request.operations(false).unwrap().len(), 30_001);
+        assert!(started.elapsed().as_secs() < 5, "{:?}", started.elapsed());
+    }
 
     #[test]
     fn first_bind_of_each_topic_has_all_its_selectors() {

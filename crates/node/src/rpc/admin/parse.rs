@@ -32,24 +32,20 @@ pub(crate) fn parse_topic_config(config: Option<v1::TopicConfig>) -> Result<Topi
 /// # Errors
 /// `INVALID_ARGUMENT` if the filter or the header conditions are invalid.
 pub(crate) fn parse_selector(binding: &v1::Binding) -> Result<Selector, Refusal> {
-    let headers = |header_match: &v1::HeaderMatch| {
-        let rule = match v1::MatchRule::try_from(header_match.rule) {
-            Ok(v1::MatchRule::Unspecified | v1::MatchRule::All) => MatchRule::All,
-            Ok(v1::MatchRule::Any) => MatchRule::Any,
-            Err(_) => {
-                return Err(Refusal::invalid(format!(
-                    "unknown header match rule {}: choose all or any",
-                    header_match.rule
-                )));
-            }
-        };
-        let pairs = header_match.headers.iter().map(|header| (header.name.clone(), header.value.clone()));
-        HeaderMatch::new(rule, pairs).map_err(Refusal::invalid)
+    let filter = wire::filter(&binding.filter)?;
+    Ok(Selector { filter, headers: binding.headers.as_ref().map(parse_header_match).transpose()? })
+}
+
+fn parse_header_match(v1::HeaderMatch { rule, headers }: &v1::HeaderMatch) -> Result<HeaderMatch, Refusal> {
+    let rule = match v1::MatchRule::try_from(*rule) {
+        Ok(v1::MatchRule::Unspecified | v1::MatchRule::All) => MatchRule::All,
+        Ok(v1::MatchRule::Any) => MatchRule::Any,
+        Err(_) => {
+            return Err(Refusal::invalid(format!("unknown header match rule {rule}: choose all or any")));
+        }
     };
-    Ok(Selector {
-        filter: wire::filter(&binding.filter)?,
-        headers: binding.headers.as_ref().map(headers).transpose()?,
-    })
+    let pairs = headers.iter().map(|header| (header.name.clone(), header.value.clone()));
+    HeaderMatch::new(rule, pairs).map_err(Refusal::invalid)
 }
 
 /// Validates a subscription's configuration and fills in the defaults.
@@ -62,9 +58,8 @@ pub(crate) fn parse_subscription_config(
 ) -> Result<SubscriptionConfig, Refusal> {
     let (config, default) = (config.unwrap_or_default(), SubscriptionConfig::default());
     let dead_letters = Some(&config.dead_letter_topic).filter(|name| !name.is_empty());
-    let kind = parse_kind(config.kind)?;
     Ok(SubscriptionConfig {
-        kind,
+        kind: parse_kind(config.kind)?,
         lease_timeout: match config.lease_timeout_ms {
             0 => default.lease_timeout,
             ms => Duration::from_millis(ms),

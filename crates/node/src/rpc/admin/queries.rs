@@ -8,14 +8,14 @@ use crate::rpc::admin::convert::{
     producer_to_proto, subscription_details, subscription_to_proto, topic_details, topic_to_proto,
 };
 use crate::rpc::admin::merge::{self, page};
+use crate::rpc::{RpcResult, remote_result};
 use futures::future::join_all;
 use quorate_machine::{Machine, OpError, Shard};
 use quorate_types::{GroupId, Reason, Refusal, TopicName};
 use quorate_wire::v1::admin_client::AdminClient;
-use quorate_wire::{self as wire, PEER_BYTES_MAX, refusal_of, v1};
+use quorate_wire::{self as wire, PEER_BYTES_MAX, v1};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
 
 /// The response of a shard, or its refusal.
 type ShardResult<R> = Result<(ShardLocation, R), Refusal>;
@@ -47,19 +47,16 @@ impl AdminService {
     ) -> Result<v1::DescribeTopicResponse, Refusal> {
         let name = wire::topic(&request.topic)?;
         let local = |location: ShardLocation, machine: &Machine| {
-            let view = shard_of(location, machine)?
-                .topic(&name)
-                .ok_or_else(|| OpError::TopicNotFound(name.to_string()))?;
+            let shard = shard_of(location, machine)?;
+            let view = shard.topic(&name).ok_or_else(|| OpError::TopicNotFound(name.to_string()))?;
             Ok(topic_details(location.group, &view))
         };
         let remote = |mut admin: RemoteAdmin, shard| async move {
             admin.describe_topic(v1::DescribeTopicRequest { shard, ..request.clone() }).await
         };
         let shards = self.shards_of_topic(&request.namespace, request.shard, &name).await?;
-        let shard_responses = skip_not_found(
-            self.query_shards(shards, request.shard, local, remote).await,
-            Reason::TopicNotFound,
-        )?;
+        let responses = self.query_shards(shards, request.shard, local, remote).await;
+        let shard_responses = skip_not_found(responses, Reason::TopicNotFound)?;
         // The bindings are the same on all shards. Take them from the home shard, which is first.
         let (mut merged, mut parts) = (None, Vec::new());
         for (location, mut part) in shard_responses {
@@ -144,10 +141,8 @@ impl AdminService {
             admin.describe_producer(v1::DescribeProducerRequest { shard, ..request.clone() }).await
         };
         let shards = self.shards(&request.namespace, request.shard).await?;
-        let shard_responses = skip_not_found(
-            self.query_shards(shards, request.shard, local, remote).await,
-            Reason::ProducerNotFound,
-        )?;
+        let responses = self.query_shards(shards, request.shard, local, remote).await;
+        let shard_responses = skip_not_found(responses, Reason::ProducerNotFound)?;
         if let [(one, _), (other, _), ..] = &shard_responses[..] {
             let (one, other) = (one.place.shard, other.place.shard);
             let text = format!("producer {name} exists on both shard {one} and shard {other}: name a shard");
@@ -198,22 +193,18 @@ impl AdminService {
         remote: impl Fn(RemoteAdmin, Option<u32>) -> F,
     ) -> Vec<ShardResult<R>>
     where
-        F: Future<Output = Result<Response<R>, Status>>,
+        F: Future<Output = RpcResult<R>>,
     {
         let deadline = self.gateway.deadline();
         let (local, remote) = (&local, &remote);
         let responses = shards.into_iter().map(|location| async move {
             let node = if named_shard.is_none() { self.remote_client_for(location.group)? } else { None };
             let response = match node {
-                None => self
-                    .gateway
-                    .current_replica(location.group, deadline)
-                    .await?
-                    .read(|machine| local(location, machine))?,
-                Some(node) => {
-                    let response = remote(node, Some(location.place.shard)).await;
-                    response.map_err(|status| refusal_of(&status))?.into_inner()
+                None => {
+                    let replica = self.gateway.current_replica(location.group, deadline).await?;
+                    replica.read(|machine| local(location, machine))?
                 }
+                Some(node) => remote_result(remote(node, Some(location.place.shard)).await)?,
             };
             Ok((location, response))
         });

@@ -1,12 +1,12 @@
 //! Selects the settings that a request changes, by its field mask. The rules follow Google's AIP-134.
 
 use crate::rpc::admin::parse::{parse_subscription_config, parse_topic_config};
-use quorate_machine::{SubscriptionSetting, TopicSetting};
+use quorate_machine::{DeadLetterLimits, SubscriptionSetting, TopicSetting};
 use quorate_types::Refusal;
 use quorate_wire::v1;
 
-/// A field's path, whether the request sets the field, and its value. Fields that cannot be changed have no value.
-type Field<S> = (&'static str, bool, Option<S>);
+/// A field's path, whether the request sets the field, and its value.
+type Field<S> = (&'static str, bool, S);
 
 /// The topic settings that the request changes.
 ///
@@ -14,26 +14,17 @@ type Field<S> = (&'static str, bool, Option<S>);
 /// `INVALID_ARGUMENT` if a field does not exist, cannot be changed or has an invalid value.
 pub(super) fn topic_settings(request: &v1::ConfigureTopicRequest) -> Result<Vec<TopicSetting>, Refusal> {
     use TopicSetting as S;
-    let (proto, parsed) =
-        (request.config.clone().unwrap_or_default(), parse_topic_config(request.config.clone())?);
+    let proto = request.config.clone().unwrap_or_default();
+    let new = parse_topic_config(request.config.clone())?;
     let fields = vec![
-        ("retention_ms", proto.retention_ms.is_some(), Some(S::RetentionAge(parsed.retention_age))),
-        ("retention_bytes", proto.retention_bytes.is_some(), Some(S::RetentionBytes(parsed.retention_bytes))),
-        ("ttl_ms", proto.ttl_ms.is_some(), Some(S::Ttl(parsed.ttl))),
-        (
-            "alternate_topic",
-            !proto.alternate_topic.is_empty(),
-            Some(S::AlternateTopic(parsed.alternate_topic)),
-        ),
-        ("compacted", proto.compacted, Some(S::Compacted(parsed.compacted))),
-        (
-            "message_id_window_ms",
-            proto.message_id_window_ms.is_some(),
-            Some(S::MessageIdWindow(parsed.message_id_window)),
-        ),
-        ("spread_by_key", proto.spread_by_key, None),
+        ("retention_ms", proto.retention_ms.is_some(), S::RetentionAge(new.retention_age)),
+        ("retention_bytes", proto.retention_bytes.is_some(), S::RetentionBytes(new.retention_bytes)),
+        ("ttl_ms", proto.ttl_ms.is_some(), S::Ttl(new.ttl)),
+        ("alternate_topic", new.alternate_topic.is_some(), S::AlternateTopic(new.alternate_topic)),
+        ("compacted", proto.compacted, S::Compacted(new.compacted)),
+        ("message_id_window_ms", new.message_id_window.is_some(), S::MessageIdWindow(new.message_id_window)),
     ];
-    select(fields, request.update_mask.as_ref())
+    select(fields, &[("spread_by_key", proto.spread_by_key)], request.update_mask.as_ref())
 }
 
 /// The subscription settings that the request changes.
@@ -44,73 +35,59 @@ pub(super) fn subscription_settings(
     request: &v1::ConfigureSubscriptionRequest,
 ) -> Result<Vec<SubscriptionSetting>, Refusal> {
     use SubscriptionSetting as S;
-    let (proto, parsed) =
-        (request.config.clone().unwrap_or_default(), parse_subscription_config(request.config.clone())?);
+    let proto = request.config.clone().unwrap_or_default();
+    let new = parse_subscription_config(request.config.clone())?;
     let (dead, backlog) = (proto.dead_letters.unwrap_or_default(), proto.backlog.unwrap_or_default());
+    let DeadLetterLimits { age, messages_max, bytes_max } = new.dead_letters;
     let fields = vec![
-        ("lease_timeout_ms", proto.lease_timeout_ms > 0, Some(S::LeaseTimeout(parsed.lease_timeout))),
-        ("max_attempts", proto.max_attempts.is_some(), Some(S::MaxAttempts(parsed.max_attempts))),
-        ("backoff", proto.backoff.is_some(), Some(S::Backoff(parsed.backoff))),
-        (
-            "dead_letter_topic",
-            !proto.dead_letter_topic.is_empty(),
-            Some(S::DeadLetterTopic(parsed.dead_letter_topic)),
-        ),
-        (
-            "dead_letter_expired",
-            proto.dead_letter_expired,
-            Some(S::DeadLetterExpired(parsed.dead_letter_expired)),
-        ),
-        ("dead_letters.age_ms", dead.age_ms.is_some(), Some(S::DeadLetterAge(parsed.dead_letters.age))),
-        (
-            "dead_letters.messages_max",
-            dead.messages_max.is_some(),
-            Some(S::DeadLetterMessagesMax(parsed.dead_letters.messages_max)),
-        ),
-        (
-            "dead_letters.bytes_max",
-            dead.bytes_max.is_some(),
-            Some(S::DeadLetterBytesMax(parsed.dead_letters.bytes_max)),
-        ),
-        (
-            "backlog.messages_max",
-            backlog.messages_max.is_some(),
-            Some(S::BacklogMessagesMax(parsed.backlog.messages_max)),
-        ),
-        (
-            "backlog.bytes_max",
-            backlog.bytes_max.is_some(),
-            Some(S::BacklogBytesMax(parsed.backlog.bytes_max)),
-        ),
-        ("backlog.when_full", backlog.when_full != 0, Some(S::WhenFull(parsed.backlog.when_full))),
-        ("priorities", proto.priorities, None),
-        ("kind", proto.kind != 0, None),
+        ("lease_timeout_ms", proto.lease_timeout_ms > 0, S::LeaseTimeout(new.lease_timeout)),
+        ("max_attempts", proto.max_attempts.is_some(), S::MaxAttempts(new.max_attempts)),
+        ("backoff", proto.backoff.is_some(), S::Backoff(new.backoff)),
+        ("dead_letter_topic", new.dead_letter_topic.is_some(), S::DeadLetterTopic(new.dead_letter_topic)),
+        ("dead_letter_expired", proto.dead_letter_expired, S::DeadLetterExpired(new.dead_letter_expired)),
+        ("dead_letters.age_ms", dead.age_ms.is_some(), S::DeadLetterAge(age)),
+        ("dead_letters.messages_max", dead.messages_max.is_some(), S::DeadLetterMessagesMax(messages_max)),
+        ("dead_letters.bytes_max", dead.bytes_max.is_some(), S::DeadLetterBytesMax(bytes_max)),
+        ("backlog.messages_max", backlog.messages_max.is_some(), S::BacklogMessagesMax(backlog.messages_max)),
+        ("backlog.bytes_max", backlog.bytes_max.is_some(), S::BacklogBytesMax(backlog.bytes_max)),
+        ("backlog.when_full", backlog.when_full != 0, S::WhenFull(new.backlog.when_full)),
     ];
-    select(fields, request.update_mask.as_ref())
+    select(
+        fields,
+        &[("priorities", proto.priorities), ("kind", proto.kind != 0)],
+        request.update_mask.as_ref(),
+    )
 }
 
-/// The values of the fields that the mask names, or of all fields that are set if the mask is empty.
-fn select<S>(fields: Vec<Field<S>>, mask: Option<&v1::FieldMask>) -> Result<Vec<S>, Refusal> {
+/// The values of the fields that the mask names, or of all fields that are set if the mask is empty. `fixed` lists the
+/// fields that cannot be changed, and whether the request sets them.
+fn select<S>(
+    fields: Vec<Field<S>>,
+    fixed: &[(&str, bool)],
+    mask: Option<&v1::FieldMask>,
+) -> Result<Vec<S>, Refusal> {
     let paths = mask.map_or(&[][..], |mask| &mask.paths);
     let covers = |path: &str, field: &str| field == path || field.split('.').next() == Some(path);
-    if let Some(unknown) = paths.iter().find(|path| !fields.iter().any(|(field, ..)| covers(path, field))) {
-        let setting_names: Vec<&str> =
-            fields.iter().filter(|(.., value)| value.is_some()).map(|(field, ..)| *field).collect();
-        return Err(Refusal::invalid(format!(
-            "the update mask names the unknown setting \"{unknown:.64}\": choose from {}",
-            setting_names.join(", ")
-        )));
+    let names: Vec<&str> = fields.iter().map(|(field, ..)| *field).collect();
+    let is_known = |path: &str| {
+        names.iter().chain(fixed.iter().map(|(field, _)| field)).any(|field| covers(path, field))
+    };
+    if let Some(unknown) = paths.iter().find(|path| !is_known(path)) {
+        let names = names.join(", ");
+        let text =
+            format!("the update mask names the unknown setting \"{unknown:.64}\": choose from {names}");
+        return Err(Refusal::invalid(text));
     }
-    let is_selected = |(field, is_set, _): &Field<S>| match paths {
-        [] => *is_set,
+    let is_selected = |field: &str, is_set: bool| match paths {
+        [] => is_set,
         paths => paths.iter().any(|path| covers(path, field)),
     };
-    let value = |(field, _, value): Field<S>| {
-        value.ok_or_else(|| {
-            Refusal::invalid(format!("the setting {field} cannot be changed after creation: omit it"))
-        })
-    };
-    fields.into_iter().filter(is_selected).map(value).collect()
+    if let Some((field, _)) = fixed.iter().find(|(field, is_set)| is_selected(field, *is_set)) {
+        let text = format!("the setting {field} cannot be changed after creation: omit it");
+        return Err(Refusal::invalid(text));
+    }
+    let selected = fields.into_iter().filter(|(field, is_set, _)| is_selected(field, *is_set));
+    Ok(selected.map(|(.., value)| value).collect())
 }
 
 #[cfg(test)]

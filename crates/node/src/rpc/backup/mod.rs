@@ -8,33 +8,31 @@ mod restore;
 
 use crate::data::delivery::lost_message;
 use crate::data::gateway::Gateway;
+use crate::rpc::Responses;
 use crate::rpc::backup::parts::{entries_parts, header_part, rows_parts, trailer_part};
-use futures::stream::BoxStream;
+use futures::stream::try_unfold;
 use quorate_consensus::{FrozenState, Group};
-use quorate_machine::{ShardBackup, SourceEntry, entry};
+use quorate_machine::{SourceEntry, entry};
 use quorate_types::{Reason, Refusal};
-use quorate_wire::v1::{self, backup_part::Part, backup_server::Backup};
+use quorate_wire::v1::{self, backup_part::Part};
 use std::collections::VecDeque;
-use tonic::{Request, Response, Status};
+use std::iter::once;
 
 /// Maximum number of log entries that are read before parts are sent. Reading several lets small entries share a part.
 const BATCH_ENTRIES_MAX: usize = 256;
 /// No further entry is read for a batch once its payloads reach this size.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Implements `quorate.v1.Backup`.
-#[derive(Clone)]
+/// Serves `quorate.v1.Backup`, from the replicas on the gateway's node.
 pub(crate) struct BackupService {
-    gateway: Gateway,
+    pub(super) gateway: Gateway,
 }
 
 impl BackupService {
-    /// Creates a service that backs up the replicas on the gateway's node.
-    pub(crate) fn new(gateway: Gateway) -> Self {
-        Self { gateway }
-    }
-
-    async fn begin(&self, request: v1::ExportShardRequest) -> Result<BackupStream, Refusal> {
+    pub(super) async fn export(
+        &self,
+        request: &v1::ExportShardRequest,
+    ) -> Result<Responses<v1::BackupPart>, Refusal> {
         let location = self.gateway.shard(&request.namespace, Some(request.shard)).await?;
         let local_group = self.gateway.serving_group(location.group)?;
         if !request.from_replica {
@@ -46,7 +44,20 @@ impl BackupService {
             Refusal::new(Reason::NotReady, "the shard is not open yet, or is being restored: try again")
         })?;
         tracing::info!(group = %location.group, at = %shard_backup.log_id, content = %shard_backup.hash, "started a backup");
-        Ok(BackupStream::new(self.gateway.clone(), local_group.group, frozen, shard_backup))
+        let backup = BackupStream {
+            gateway: self.gateway.clone(),
+            group: local_group.group,
+            _frozen: frozen,
+            parts: once(header_part(&shard_backup)).chain(rows_parts(shard_backup.rows)).collect(),
+            entries: shard_backup.entries.into(),
+            trailing_parts: rows_parts(shard_backup.trailing_rows)
+                .chain([trailer_part(shard_backup.hash)])
+                .collect(),
+        };
+        Ok(Box::pin(try_unfold(backup, |mut backup| async move {
+            let part = backup.next().await.map_err(|refusal| backup.gateway.status(&refusal))?;
+            Ok(part.map(|part| (v1::BackupPart { part: Some(part) }, backup)))
+        })))
     }
 }
 
@@ -63,27 +74,16 @@ struct BackupStream {
 }
 
 impl BackupStream {
-    fn new(gateway: Gateway, group: Group, frozen: FrozenState, shard_backup: ShardBackup) -> Self {
-        let mut parts = VecDeque::from([header_part(&shard_backup)]);
-        parts.extend(rows_parts(shard_backup.rows));
-        let mut trailing_parts: VecDeque<Part> = rows_parts(shard_backup.trailing_rows).collect();
-        trailing_parts.push_back(trailer_part(shard_backup.hash));
-        Self { gateway, group, _frozen: frozen, parts, entries: shard_backup.entries.into(), trailing_parts }
-    }
-
     /// Returns the next part, or `None` when the backup is complete.
-    async fn next(&mut self) -> Result<Option<v1::BackupPart>, Refusal> {
+    async fn next(&mut self) -> Result<Option<Part>, Refusal> {
         if self.gateway.is_draining() {
-            return Err(Refusal::new(
-                Reason::Unavailable,
-                "the node is stopping: restart the backup on another node",
-            ));
+            let text = "the node is stopping: restart the backup on another node";
+            return Err(Refusal::new(Reason::Unavailable, text));
         }
         if self.parts.is_empty() && !self.entries.is_empty() {
             self.parts = self.read_entries().await?;
         }
-        let part = self.parts.pop_front().or_else(|| self.trailing_parts.pop_front());
-        Ok(part.map(|part| v1::BackupPart { part: Some(part) }))
+        Ok(self.parts.pop_front().or_else(|| self.trailing_parts.pop_front()))
     }
 
     async fn read_entries(&mut self) -> Result<VecDeque<Part>, Refusal> {
@@ -117,48 +117,4 @@ impl BackupStream {
 
 fn storage_failed(error: impl std::fmt::Display) -> Refusal {
     Refusal::new(Reason::StorageFailed, error.to_string())
-}
-
-#[tonic::async_trait]
-impl Backup for BackupService {
-    type ExportShardStream = BoxStream<'static, Result<v1::BackupPart, Status>>;
-
-    async fn export_shard(
-        &self,
-        request: Request<v1::ExportShardRequest>,
-    ) -> Result<Response<Self::ExportShardStream>, Status> {
-        let backup = self.begin(request.into_inner()).await.map_err(|r| self.gateway.status(&r))?;
-        let parts = futures::stream::unfold(Some(backup), |backup| async move {
-            let mut backup = backup?;
-            match backup.next().await {
-                Ok(part) => part.map(|part| (Ok(part), Some(backup))),
-                Err(refusal) => {
-                    let status = backup.gateway.status(&refusal);
-                    Some((Err(status), None))
-                }
-            }
-        });
-        Ok(Response::new(Box::pin(parts)))
-    }
-
-    async fn begin_restore(
-        &self,
-        request: Request<v1::BeginRestoreRequest>,
-    ) -> Result<Response<v1::BeginRestoreResponse>, Status> {
-        self.gateway.respond(self.handle_begin_restore(request.into_inner()).await)
-    }
-
-    async fn restore_part(
-        &self,
-        request: Request<v1::RestorePartRequest>,
-    ) -> Result<Response<v1::RestorePartResponse>, Status> {
-        self.gateway.respond(self.handle_restore_part(request.into_inner()).await)
-    }
-
-    async fn end_restore(
-        &self,
-        request: Request<v1::EndRestoreRequest>,
-    ) -> Result<Response<v1::EndRestoreResponse>, Status> {
-        self.gateway.respond(self.handle_end_restore(request.into_inner()).await)
-    }
 }

@@ -40,18 +40,12 @@ pub(crate) fn hash_to_proto(hash: ContentHash) -> Bytes {
 }
 
 pub(crate) fn rows_parts(rows: Vec<EncodedRow>) -> impl Iterator<Item = Part> {
-    let bytes = |row: &EncodedRow| row.key.len() + row.value.len();
-    let chunks = split_into_parts(rows, move |row| (bytes(row), 1));
-    chunks
-        .into_iter()
-        .map(|rows| Part::Rows(v1::BackupRows { rows: rows.into_iter().map(row_to_proto).collect() }))
+    let chunks = split_into_parts(rows, |row| (row.key.len() + row.value.len(), 1));
+    chunks.into_iter().map(|rows| Part::Rows(v1::BackupRows { rows: rows_to_proto(rows) }))
 }
 
 pub(crate) fn entries_parts(entries: Vec<ExtractedEntry>) -> impl Iterator<Item = Part> {
-    let to_proto = |entry: ExtractedEntry| v1::BackupEntry {
-        rows: entry.rows.into_iter().map(row_to_proto).collect(),
-        payload: entry.payload,
-    };
+    let to_proto = |ExtractedEntry { rows, payload }| v1::BackupEntry { rows: rows_to_proto(rows), payload };
     let chunks = split_into_parts(entries, |entry| (entry.payload.len(), entry.rows.len()));
     chunks.into_iter().map(move |chunk| {
         Part::Entries(v1::BackupEntries { entries: chunk.into_iter().map(to_proto).collect() })
@@ -79,8 +73,8 @@ fn split_into_parts<T>(items: Vec<T>, size: impl Fn(&T) -> (usize, usize)) -> Ve
     chunks
 }
 
-fn row_to_proto(row: EncodedRow) -> v1::BackupRow {
-    v1::BackupRow { key: row.key.into(), value: row.value.into() }
+fn rows_to_proto(rows: Vec<EncodedRow>) -> Vec<v1::BackupRow> {
+    rows.into_iter().map(|row| v1::BackupRow { key: row.key.into(), value: row.value.into() }).collect()
 }
 
 /// Converts a part to its restore step and the payloads for the log entry's block.

@@ -11,14 +11,14 @@ use crate::rpc::backup::BackupService;
 use crate::rpc::backup::parts::{hash_to_proto, invalid_restore, parse_part, parse_restore_token};
 use crate::rpc::unexpected_answer;
 use quorate_machine::{Answer, NamespaceRestore, NamespaceView, Op, Restore, RestoreStep};
-use quorate_types::{GroupId, NamespaceId, Reason, Refusal, Rope};
+use quorate_types::{GroupId, Reason, Refusal, Rope};
 use quorate_wire::peer::query_request::Target;
 use quorate_wire::{self as wire, v1};
 
 impl BackupService {
-    pub(crate) async fn handle_begin_restore(
+    pub(crate) async fn begin_restore(
         &self,
-        request: v1::BeginRestoreRequest,
+        request: &v1::BeginRestoreRequest,
     ) -> Result<v1::BeginRestoreResponse, Refusal> {
         let (namespace, token) = (wire::namespace(&request.namespace)?, parse_restore_token(&request.token)?);
         let deadline = self.gateway.deadline();
@@ -32,43 +32,44 @@ impl BackupService {
         {
             reopen_shards(&self.gateway, view).await;
         }
-        match begun? {
-            Answer::NamespaceCreated { groups, revision, .. } => {
-                open_shards(&self.gateway, &groups, revision, deadline).await?;
-                Ok(v1::BeginRestoreResponse {})
-            }
-            other => Err(unexpected_answer(&other)),
-        }
+        let answer = begun?;
+        let Answer::NamespaceCreated { groups, revision, .. } = answer else {
+            return Err(unexpected_answer(&answer));
+        };
+        open_shards(&self.gateway, &groups, revision, deadline).await?;
+        Ok(v1::BeginRestoreResponse {})
     }
 
-    pub(crate) async fn handle_restore_part(
+    pub(crate) async fn restore_part(
         &self,
         request: v1::RestorePartRequest,
     ) -> Result<v1::RestorePartResponse, Refusal> {
         let token = parse_restore_token(&request.token)?;
         let (step, payload) =
             parse_part(request.part.ok_or_else(|| invalid_restore("the part is missing"))?)?;
-        let (_, shards) = self.restore_target(&request.namespace, true).await?;
-        let group = shards.by_number(request.shard)?.group;
+        let (view, is_restoring) = self.gateway.namespace_including_restoring(&request.namespace).await?;
+        if !is_restoring {
+            let text = format!("namespace {} is not being restored", request.namespace);
+            return Err(Refusal::new(Reason::NamespaceExists, text));
+        }
+        let group = NamespaceShards::from_view(view)?.by_number(request.shard)?.group;
         if matches!(step, RestoreStep::Blocks(_)) {
-            self.gateway.check_pressure(group)?;
+            self.gateway.pressure().check(group)?;
         }
         let op = Op::Restore(Box::new(Restore { token, number: request.part_number, step }));
-        match self.call(group, op, payload).await? {
-            Answer::Restored { hash, .. } => {
-                Ok(v1::RestorePartResponse { content_hash: hash_to_proto(hash) })
-            }
-            other => Err(unexpected_answer(&other)),
-        }
+        let answer = self.call(group, op, payload).await?;
+        let Answer::Restored { hash, .. } = answer else { return Err(unexpected_answer(&answer)) };
+        Ok(v1::RestorePartResponse { content_hash: hash_to_proto(hash) })
     }
 
-    pub(crate) async fn handle_end_restore(
+    pub(crate) async fn end_restore(
         &self,
-        request: v1::EndRestoreRequest,
+        request: &v1::EndRestoreRequest,
     ) -> Result<v1::EndRestoreResponse, Refusal> {
         let token = parse_restore_token(&request.token)?;
         // An earlier attempt may already have opened the namespace.
-        let (id, shards) = self.restore_target(&request.namespace, false).await?;
+        let (view, _) = self.gateway.namespace_including_restoring(&request.namespace).await?;
+        let (id, shards) = (view.id, NamespaceShards::from_view(view)?);
         let mut content_hashes = Vec::new();
         for location in shards.all() {
             let target = Target::Restore(request.token.clone());
@@ -99,20 +100,6 @@ impl BackupService {
             Refusal::new(refusal.reason, format!("namespace {namespace} already exists: {}", refusal.message))
         })?;
         Ok(Some(view))
-    }
-
-    /// The ID and shards of the namespace that is the target of a restore.
-    async fn restore_target(
-        &self,
-        namespace: &str,
-        must_be_restoring: bool,
-    ) -> Result<(NamespaceId, NamespaceShards), Refusal> {
-        let (view, is_restoring) = self.gateway.namespace_including_restoring(namespace).await?;
-        if must_be_restoring && !is_restoring {
-            let text = format!("namespace {namespace} is not being restored");
-            return Err(Refusal::new(Reason::NamespaceExists, text));
-        }
-        Ok((view.id, NamespaceShards::from_view(view)?))
     }
 
     async fn namespace_step(&self, step: NamespaceRestore) -> Result<Answer, Refusal> {

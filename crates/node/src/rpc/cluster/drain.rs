@@ -55,7 +55,7 @@ impl Drain {
     ) -> Result<u32, Refusal> {
         let deadline = Instant::now() + timeout;
         self.check_other_voters()?;
-        let wait = self.reporter.status.drain_wait();
+        let wait = &self.reporter.status.drain_wait;
         wait.set(Some(deadline));
         let mut drain = pin!(self.drain(deadline, duration, caller_gone));
         let result = caller_gone.run_until_cancelled(&mut drain).await;
@@ -101,22 +101,17 @@ impl Drain {
             let voters = group.members().voting_nodes();
             voters.contains(&me) && voters.iter().all(|node| *node == me)
         };
-        match self.registry.groups().iter().find(|group| is_only_voter(group)) {
-            Some(group) => Err(Refusal::new(
-                Reason::QuorumAtRisk,
-                format!(
-                    "node {me} is the only voter of group {}, which would become unavailable. Stop the node without draining it, or add two more nodes first",
-                    group.id()
-                ),
-            )),
-            None => Ok(()),
-        }
+        let Some(group) = self.registry.groups().into_iter().find(is_only_voter) else { return Ok(()) };
+        let text = format!(
+            "node {me} is the only voter of group {}, which would become unavailable. Stop the node without draining it, or add two more nodes first",
+            group.id()
+        );
+        Err(Refusal::new(Reason::QuorumAtRisk, text))
     }
 
     async fn leave_groups(&self, deadline: Instant, caller_gone: &CancellationToken) -> Result<u32, Refusal> {
         self.gateway.current_replica(GroupId::SYSTEM, deadline).await?;
-        loop {
-            let Some(refusal) = self.quorum_at_risk().await else { break };
+        while let Some(refusal) = self.quorum_at_risk().await {
             if caller_gone.is_cancelled() || Instant::now() + QUORUM_CHECK_INTERVAL >= deadline {
                 return Err(refusal);
             }

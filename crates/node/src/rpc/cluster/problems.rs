@@ -4,7 +4,6 @@ use crate::cluster::drain_wait::WAITING_TO_DRAIN;
 use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
 use quorate_wire::v1::{Group, Node, Problem, Replica, Role, Severity, StatusResponse};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 /// A replica that lags by more entries than this is reported. A smaller lag is normal under load.
 const LAG_MAX: u64 = 1_000;
@@ -13,7 +12,6 @@ const LAG_MAX: u64 = 1_000;
 const TIME_AHEAD_MS_MAX: u64 = 5_000;
 
 /// All problems of the cluster, most severe first.
-#[must_use]
 pub(crate) fn problems(status: &StatusResponse) -> Vec<Problem> {
     if status.nodes.is_empty() {
         let text =
@@ -21,14 +19,9 @@ pub(crate) fn problems(status: &StatusResponse) -> Vec<Problem> {
         let advice = "query the other nodes with `quorate cluster status --nodes ADDRESS`. A node that still has its data can give advice";
         return vec![problem(Severity::Critical, "NOT_JOINED", text, advice)];
     }
-    let mut problems = Vec::new();
-    for node in &status.nodes {
-        problems.extend(node_problems(node));
-    }
+    let mut problems: Vec<Problem> = status.nodes.iter().flat_map(node_problems).collect();
     let nodes_by_id: BTreeMap<u64, &Node> = status.nodes.iter().map(|node| (node.id, node)).collect();
-    for group in &status.groups {
-        problems.extend(group_problems(group, &nodes_by_id));
-    }
+    problems.extend(status.groups.iter().flat_map(|group| group_problems(group, &nodes_by_id)));
     problems.extend(mixed_versions(status));
     problems.extend(uneven_zones(status, &nodes_by_id));
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
@@ -141,10 +134,8 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
         problems.push(problem(Severity::Warning, "LAGGING", text, advice));
     }
     if group.time_ahead_ms > TIME_AHEAD_MS_MAX {
-        let (ahead, gone) = (
-            format_duration(group.time_ahead_ms),
-            format_duration(group.time_ahead_ms.saturating_mul(SLOWDOWN_DIVISOR.into())),
-        );
+        let ahead = format_duration(group.time_ahead_ms);
+        let gone = format_duration(group.time_ahead_ms.saturating_mul(SLOWDOWN_DIVISOR.into()));
         let text = format!(
             "the time of {name} is {ahead} ahead of the clocks, because the clocks of most nodes were ahead for a while"
         );
@@ -250,7 +241,7 @@ fn join_ids(ids: &[u64]) -> String {
 }
 
 fn format_duration(ms: u64) -> String {
-    let seconds = Duration::from_millis(ms).as_secs();
+    let seconds = ms / 1_000;
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7_200 => format!("{} min", seconds / 60),

@@ -2,17 +2,15 @@
 
 use super::stats::stats_to_proto;
 use crate::cluster::formation::record_to_proto;
-use crate::cluster::state::ClusterState;
-use crate::data::gateway::Gateway;
+use crate::rpc::millis;
 use crate::rpc::node_status::NodeStatus;
 use futures::future::join_all;
 use prost::Message as _;
 use quorate_consensus::Role;
 use quorate_machine::{Machine, NodeRecord};
 use quorate_types::{GroupId, NodeId, Reason};
-use quorate_wire::peer;
 use quorate_wire::peer::peers_client::PeersClient;
-use quorate_wire::v1;
+use quorate_wire::{peer, v1};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -28,14 +26,12 @@ pub(crate) struct Reporter {
     /// This node.
     pub(crate) me: NodeRecord,
     pub(crate) status: NodeStatus,
-    pub(crate) state: ClusterState,
-    pub(crate) gateway: Gateway,
 }
 
 impl Reporter {
     /// Requests the reports of all nodes concurrently.
     pub(crate) async fn reports(&self) -> Reports {
-        let records = self.state.read(|s| s.nodes()).unwrap_or_default();
+        let records = self.status.state.read(|s| s.nodes()).unwrap_or_default();
         let pending = records.iter().map(|record| async move { (record.node, self.report_of(record).await) });
         let mut reports = Reports::default();
         for (node, report) in join_all(pending).await {
@@ -50,10 +46,16 @@ impl Reporter {
     /// Requests the statistics of all nodes concurrently. Each node reports up to `limit` topics and `limit`
     /// subscriptions.
     pub(crate) async fn stats(&self, limit: u32) -> v1::StatsResponse {
-        let records = self.state.read(|s| s.nodes()).unwrap_or_default();
+        let records = self.status.state.read(|s| s.nodes()).unwrap_or_default();
         let pending = records.iter().map(|record| async move {
-            let unreachable = v1::NodeStats { node: record.node.get(), ..Default::default() };
-            self.stats_of(record, limit).await.unwrap_or(unreachable)
+            if record.node == self.me.node {
+                return stats_to_proto(&self.status, limit);
+            }
+            let pending = self.call_peer(record, |mut peer, link| async move {
+                peer.stats(peer::StatsRequest { link: Some(link), limit }).await
+            });
+            let stats = pending.await.ok().and_then(|response| v1::NodeStats::decode(response.stats).ok());
+            stats.unwrap_or(v1::NodeStats { node: record.node.get(), ..Default::default() })
         });
         v1::StatsResponse { nodes: join_all(pending).await }
     }
@@ -70,16 +72,6 @@ impl Reporter {
         pending.await
     }
 
-    async fn stats_of(&self, record: &NodeRecord, limit: u32) -> Option<v1::NodeStats> {
-        if record.node == self.me.node {
-            return Some(stats_to_proto(&self.status, limit));
-        }
-        let pending = self.call_peer(record, |mut peer, link| async move {
-            peer.stats(peer::StatsRequest { link: Some(link), limit }).await
-        });
-        v1::NodeStats::decode(pending.await.ok()?.stats).ok()
-    }
-
     /// Calls another node, with a timeout.
     ///
     /// # Errors
@@ -92,8 +84,9 @@ impl Reporter {
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        let client = self.gateway.peer(&record.peer_address).map_err(|refusal| Some(refusal.reason))?;
-        let pending = timeout(REPORT_TIMEOUT, call(client, self.gateway.link(record.voter()))).await;
+        let gateway = &self.status.gateway;
+        let client = gateway.peer(&record.peer_address).map_err(|refusal| Some(refusal.reason))?;
+        let pending = timeout(REPORT_TIMEOUT, call(client, gateway.link(record.voter()))).await;
         let answer = pending.map_err(|_| None)?;
         answer.map(Response::into_inner).map_err(|status| Some(quorate_wire::refusal_of(&status).reason))
     }
@@ -117,11 +110,6 @@ impl Reports {
     /// A node's report, or `None` if the node did not answer.
     pub(crate) fn get(&self, node: NodeId) -> Option<&peer::ReportResponse> {
         self.by_node.get(&node)?.as_ref()
-    }
-
-    /// Whether a node is running but has lost its data.
-    pub(crate) fn has_lost_data(&self, node: NodeId) -> bool {
-        self.data_lost.contains(&node)
     }
 
     /// A node's report about its replica of a group.
@@ -150,9 +138,9 @@ const FULL_SUBSCRIPTIONS_LISTED_MAX: usize = 10;
 
 /// This node's report.
 pub(crate) fn report(status: &NodeStatus, me: &NodeRecord) -> peer::ReportResponse {
-    let pressure = status.pressure();
+    let pressure = status.gateway.pressure();
     let (shortage, memory) = (pressure.own(), pressure.memory());
-    let replicas = status.groups().into_iter().map(|group| {
+    let replicas = status.registry.groups().into_iter().map(|group| {
         let replica = group.status();
         peer::ReplicaReport {
             group: replica.group.get(),
@@ -165,7 +153,7 @@ pub(crate) fn report(status: &NodeStatus, me: &NodeRecord) -> peer::ReportRespon
             snapshot_index: replica.snapshot.map_or(0, |id| id.index),
             state_hash: replica.state_hash,
             machine_version: replica.machine_version,
-            time_ahead_ms: u64::try_from(status.time_ahead(&group).as_millis()).unwrap_or(u64::MAX),
+            time_ahead_ms: millis(status.time_ahead(&group)),
             dead_letters_full: group.read(subscriptions_full_of_dead_letters),
         }
     });
@@ -173,25 +161,23 @@ pub(crate) fn report(status: &NodeStatus, me: &NodeRecord) -> peer::ReportRespon
         self_: Some(record_to_proto(me)),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         boot: 0,
-        uptime_ms: u64::try_from(status.uptime().as_millis()).unwrap_or(u64::MAX),
+        uptime_ms: millis(status.uptime()),
         free_bytes: pressure.free_bytes(),
         disk_low: shortage.disk,
         memory_used_bytes: memory.used_bytes,
         memory_limit_bytes: memory.limit_bytes,
         memory_high: shortage.memory,
-        damaged_entries: status.damaged_entries(),
+        damaged_entries: status.storage.log().damaged().len() as u64,
         clock_ms: status.wall_clock().get(),
         replicas: replicas.collect(),
         machine_version: Machine::VERSION,
-        not_ready_reason: status.drain_wait().describe(status.unready_reason()),
+        not_ready_reason: status.drain_wait.describe(status.unready_reason()),
     }
 }
 
 fn subscriptions_full_of_dead_letters(machine: &Machine) -> Vec<String> {
-    let full = machine
-        .shard()
-        .map(|shard| shard.subscriptions_at_dead_letter_limit(FULL_SUBSCRIPTIONS_LISTED_MAX))
-        .unwrap_or_default();
+    let Some(shard) = machine.shard() else { return Vec::new() };
+    let full = shard.subscriptions_at_dead_letter_limit(FULL_SUBSCRIPTIONS_LISTED_MAX);
     full.into_iter().map(ToString::to_string).collect()
 }
 

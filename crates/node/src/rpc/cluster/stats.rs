@@ -2,6 +2,7 @@
 
 use super::reports::role;
 use crate::observe::stats::{GroupStats, REPORTED_MAX};
+use crate::rpc::millis;
 use crate::rpc::node_status::NodeStatus;
 use quorate_machine::{SubscriptionStats, TopicStats};
 use quorate_wire::v1;
@@ -13,17 +14,10 @@ pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {
     v1::NodeStats {
         node: stats.node,
         reachable: true,
-        uptime_ms: u64::try_from(status.uptime().as_millis()).unwrap_or(u64::MAX),
+        uptime_ms: millis(status.uptime()),
         clock_ms: status.wall_clock().get(),
-        published_messages: stats.counters.published_messages,
-        published_bytes: stats.counters.published_bytes,
-        publishes_refused: stats.counters.publishes_refused,
-        delivered_messages: stats.counters.delivered_messages,
-        settled_messages: stats.counters.settled_messages,
         fsyncs: stats.storage.syncs,
         fsync_us: stats.storage.sync_us,
-        client_connections: stats.counters.client_connections,
-        consumers: stats.counters.consumers,
         memory_used_bytes: stats.memory.used_bytes,
         memory_limit_bytes: stats.memory.limit_bytes,
         memory_high: stats.memory_high,
@@ -34,6 +28,7 @@ pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {
         log_bytes: stats.storage.log_bytes,
         log_live_bytes: stats.storage.live_bytes,
         groups: stats.groups.iter().map(group_to_proto).collect(),
+        ..status.gateway.metrics().node_stats()
     }
 }
 

@@ -1,25 +1,22 @@
 //! Builds the cluster status from the state of the system group (group 0) and the reports of all nodes.
 
-use super::ClusterService;
-use super::problems;
 use super::reports::Reports;
+use super::{ClusterService, problems};
+use crate::rpc::millis;
 use quorate_machine::{NodeRecord, System};
-use quorate_types::{GroupId, NodeId};
+use quorate_types::{GroupId, NodeId, Refusal};
 use quorate_wire::{peer, v1};
 use std::collections::BTreeMap;
 
 impl ClusterService {
     /// The status, with the problems that need attention.
-    pub(super) async fn cluster_status(&self) -> v1::StatusResponse {
+    pub(crate) async fn status(&self, _: &v1::StatusRequest) -> Result<v1::StatusResponse, Refusal> {
         let reports = self.reporter.reports().await;
-        let status = self.state.read(|system| self.build_status(system, &reports)).unwrap_or_default();
-        let mut status = v1::StatusResponse {
-            cluster_id: self.gateway.cluster().to_string(),
-            node: self.me.get(),
-            ..status
-        };
+        let mut status = self.state.read(|system| self.build_status(system, &reports)).unwrap_or_default();
+        status.cluster_id = self.gateway.cluster().to_string();
+        status.node = self.me.get();
         status.problems = problems::problems(&status);
-        status
+        Ok(status)
     }
 
     fn build_status(&self, system: &System, reports: &Reports) -> v1::StatusResponse {
@@ -51,7 +48,7 @@ impl ClusterService {
     }
 
     fn node_to_proto(&self, system: &System, record: &NodeRecord, reports: &Reports) -> v1::Node {
-        let report = reports.get(record.node);
+        let report = reports.get(record.node).cloned().unwrap_or_default();
         let drain = system.drain().filter(|drain| drain.node == record.node);
         let remaining_ms =
             drain.map(|drain| drain.until.get().saturating_sub(self.reporter.status.wall_clock().get()));
@@ -61,24 +58,23 @@ impl ClusterService {
             incarnation: format!("{:x}", record.incarnation.get()),
             client_address: record.client_address.clone(),
             peer_address: record.peer_address.clone(),
-            reachable: report.is_some(),
-            version: report.map(|r| r.version.clone()).unwrap_or_default(),
-            uptime_ms: report.map(|r| r.uptime_ms).unwrap_or_default(),
-            free_bytes: report.map(|r| r.free_bytes).unwrap_or_default(),
-            disk_low: report.is_some_and(|r| r.disk_low),
-            memory_used_bytes: report.map(|r| r.memory_used_bytes).unwrap_or_default(),
-            memory_limit_bytes: report.map(|r| r.memory_limit_bytes).unwrap_or_default(),
-            memory_high: report.is_some_and(|r| r.memory_high),
-            damaged_entries: report.map(|r| r.damaged_entries).unwrap_or_default(),
-            machine_version: report.map(|r| r.machine_version).unwrap_or_default(),
+            reachable: reports.get(record.node).is_some(),
+            version: report.version,
+            uptime_ms: report.uptime_ms,
+            free_bytes: report.free_bytes,
+            disk_low: report.disk_low,
+            memory_used_bytes: report.memory_used_bytes,
+            memory_limit_bytes: report.memory_limit_bytes,
+            memory_high: report.memory_high,
+            damaged_entries: report.damaged_entries,
+            machine_version: report.machine_version,
             zone: system.zone(record.node).to_owned(),
             leaving: system.is_leaving(record.node),
             draining: drain.is_some(),
             drain_remaining_ms: remaining_ms.unwrap_or_default(),
-            not_ready_reason: report.map(|r| r.not_ready_reason.clone()).unwrap_or_default(),
-            data_lost: reports.has_lost_data(record.node),
-            since_last_contact_ms: silence
-                .map(|silence| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX)),
+            not_ready_reason: report.not_ready_reason,
+            data_lost: reports.data_lost.contains(&record.node),
+            since_last_contact_ms: silence.map(millis),
         }
     }
 }

@@ -25,8 +25,7 @@ impl ClusterService {
             let text = format!("group {group} does not exist: `quorate cluster status` lists the groups");
             return Err(Refusal::invalid(text));
         }
-        let led_group = self.registry.group(group).filter(|group| group.leadership().borrow().is_leader);
-        if led_group.is_some() {
+        if self.registry.group(group).is_some_and(|group| group.leadership().borrow().is_leader) {
             return Ok(self.me);
         }
         let leader = self.reporter.reports().await.leader(group);
@@ -64,16 +63,15 @@ impl ClusterService {
         let mut leadership = led_group.leadership();
         self.handover.to_matching(&led_group, |voter| to.is_none_or(|to| voter.node == to)).await;
         let takeover = leadership.wait_for(|now| !now.is_leader && now.leader.is_some_and(|l| l.node != me));
-        match timeout(TRANSFER_TIMEOUT, takeover).await {
-            Ok(Ok(now)) => now.leader.map(|leader| leader.node).ok_or_else(|| transfer_timed_out(group)),
-            Ok(Err(_)) | Err(_) => Err(transfer_timed_out(group)),
+        if let Ok(Ok(now)) = timeout(TRANSFER_TIMEOUT, takeover).await
+            && let Some(leader) = now.leader
+        {
+            return Ok(leader.node);
         }
+        let text =
+            format!("no node has taken over group {group} yet: `quorate cluster status` shows its leader");
+        Err(Refusal::new(Reason::NoQuorum, text))
     }
-}
-
-fn transfer_timed_out(group: GroupId) -> Refusal {
-    let text = format!("no node has taken over group {group} yet: `quorate cluster status` shows its leader");
-    Refusal::new(Reason::NoQuorum, text)
 }
 
 /// The leadership transfers after which all nodes lead about the same number of groups. Group 0 has little load and is
@@ -114,16 +112,14 @@ pub(crate) fn replica_moves(
     reports: &Reports,
 ) -> (Vec<v1::ReplicaMove>, Option<v1::ReplicaMove>) {
     let node_ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
-    let from = |group| system.placement(group).map(|placement| node_ids(&placement.nodes));
-    let to_proto = |(group, to): (&GroupId, &Vec<NodeId>)| v1::ReplicaMove {
+    let to_proto = |group: GroupId, from: &[NodeId], to: &[NodeId]| v1::ReplicaMove {
         group: group.get(),
-        from: from(*group).unwrap_or_default(),
+        from: node_ids(from),
         to: node_ids(to),
     };
-    let next = system.next_move(|node| reports.get(node).is_some()).map(|next| v1::ReplicaMove {
-        group: next.group.get(),
-        from: node_ids(&next.from),
-        to: node_ids(&next.to),
+    let moves = system.moves().iter().map(|(group, to)| {
+        to_proto(*group, system.placement(*group).map_or(&[], |placement| &placement.nodes), to)
     });
-    (system.moves().iter().map(to_proto).collect(), next)
+    let next = system.next_move(|node| reports.get(node).is_some());
+    (moves.collect(), next.map(|next| to_proto(next.group, &next.from, &next.to)))
 }

@@ -15,7 +15,7 @@ use quorate_wire as wire;
 use quorate_wire::v1::{self, consume_request::Request, consume_response::Response};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
-use tonic::{Status, Streaming};
+use tonic::Streaming;
 
 /// How long an attach waits for this node's replica to catch up. After that, the client is asked to use another node.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ pub(super) async fn serve(
         Ok(Err(status)) => return outbox.end(status),
         Ok(Ok(_)) | Err(_) => {
             let text = "the first request of a Consume stream must be attach";
-            return outbox.end(gateway.status(&Refusal::new(Reason::InvalidArgument, text)));
+            return outbox.end(gateway.status(&Refusal::invalid(text)));
         }
     };
     let user = caller.user().map(str::to_owned);
@@ -123,10 +123,7 @@ pub(super) fn validate_credit(given: u32, gateway: &Gateway) -> Result<u32, Refu
     match given {
         0 => Ok(gateway.limits().credit_default),
         given if given <= max => Ok(given),
-        given => {
-            let text = format!("the credit is {given}; it must be 1 to {max}");
-            Err(Refusal::new(Reason::InvalidArgument, text))
-        }
+        given => Err(Refusal::invalid(format!("the credit is {given}; it must be 1 to {max}"))),
     }
 }
 
@@ -146,7 +143,7 @@ pub(in crate::rpc) fn parse_consumer_token(given: &[u8]) -> Result<ConsumerToken
     given.try_into().map_err(|_| {
         let (given, wanted) = (given.len(), ConsumerIdentity::TOKEN_BYTES);
         let text = format!("the identity has {given} bytes; it must have {wanted} random bytes");
-        Refusal::new(Reason::InvalidArgument, text)
+        Refusal::invalid(text)
     })
 }
 
@@ -190,7 +187,7 @@ async fn run(
     let _count = gateway.metrics().consumer();
     let node = gateway.me().node.get();
     let first = v1::Attached { consumer: consumer.to_string(), node, credit };
-    outbox.send(v1::ConsumeResponse { response: Some(Response::Attached(first)) }).await;
+    outbox.send(Response::Attached(first)).await;
     let mut connection = Connection::new(
         (gateway.clone(), local_group.clone()),
         (channel, reader),
@@ -199,7 +196,7 @@ async fn run(
         messages_max,
     );
     let end = connection.serve(requests).await;
-    let written = connection.finish(end.map(|refusal: Refusal| -> Status { gateway.status(&refusal) }));
+    let written = connection.finish(end.map(|refusal| gateway.status(&refusal)));
     local_group.delivery.record_disconnect(consumer, written);
     drop(open_stream);
 }

@@ -12,6 +12,7 @@ use super::{attach, settle, unsent};
 use crate::data::delivery::{ConsumerChannel, MessageReader};
 use crate::data::forwarder::{Answer, Numbering, Operation, wait_for_answer};
 use crate::data::gateway::{Gateway, LocalGroup};
+use crate::rpc::millis;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
 use quorate_machine::{LeaseRun, Op};
@@ -19,6 +20,7 @@ use quorate_types::{ConsumerId, Reason, Refusal, Rope};
 use quorate_wire::v1::{self, consume_request::Request, consume_response::Response};
 use quorate_wire::{REASON_KEY, refusal_of};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
@@ -61,7 +63,7 @@ pub(super) struct Connection {
     /// The newest extension of the leases of unsent messages. Only one is in flight at a time.
     pending_extension: Option<oneshot::Receiver<Answer>>,
     /// Responses other than deliveries that wait to be sent, oldest first. They count against `SETTLES_MAX`.
-    answers: VecDeque<Response>,
+    answers: VecDeque<Outgoing>,
     /// Number of granted messages, counted from the first, that have been passed to the outbox.
     queued_messages: u64,
     /// Number of messages that may still be sent to the consumer.
@@ -101,10 +103,10 @@ impl Connection {
             local_group,
             consumer,
             permit,
-            outbox,
             granted: channel.runs,
             closed: channel.closed,
-            reader,
+            reader: reader.for_client(Arc::clone(&outbox.admission)),
+            outbox,
             runs: VecDeque::new(),
             settles: FuturesOrdered::new(),
             settling: (VecDeque::new(), 0),
@@ -156,14 +158,14 @@ impl Connection {
                 Some(settled) = self.settles.next(), if !self.settles.is_empty() => {
                     self.settling.1 -= self.settling.0.pop_front().unwrap_or_default();
                     self.gateway.metrics().settled(&settled);
-                    self.answers.push_back(Response::Settled(settled));
+                    self.answers.push_back(self.outbox.outgoing(Response::Settled(settled), 0));
                 }
                 // Before the output: `Stop` must take effect even if the client reads as fast as the node sends.
                 request = requests.message(), if may_read => match request {
                     Ok(Some(v1::ConsumeRequest { request: Some(request) })) => if let Err(refusal) = self.request(request) {
                         return Some(refusal);
                     },
-                    Ok(Some(_)) => return Some(invalid("the request is empty")),
+                    Ok(Some(_)) => return Some(Refusal::invalid("the request is empty")),
                     Ok(None) => self.is_input_closed = true,
                     // Only this node's own refusals have a reason. Any other error means that the client has disconnected.
                     Err(status) => return status.metadata().contains_key(REASON_KEY).then(|| refusal_of(&status)),
@@ -219,8 +221,7 @@ impl Connection {
     /// result.
     async fn next_response(&mut self) -> Result<Option<Outgoing>, Refusal> {
         if let Some(answer) = self.answers.pop_front() {
-            let response = v1::ConsumeResponse { response: Some(answer) };
-            return Ok(Some(Outgoing { response: Ok(response), written: 0 }));
+            return Ok(Some(answer));
         }
         if !self.local_group.delivery.replica().may_deliver() {
             let text = "this node has lost contact with the leader: attach to another node";
@@ -242,11 +243,8 @@ impl Connection {
                 self.traced.deliver(&self.gateway, first_position, &message_run);
                 messages += message_run.end() - message_run.first();
                 bytes += message_run.bytes;
-                deliveries.push(v1::Delivery {
-                    first_position,
-                    attempt: run.attempt,
-                    run: Some(message_run.run),
-                });
+                let (attempt, run) = (run.attempt, Some(message_run.run));
+                deliveries.push(v1::Delivery { first_position, attempt, run });
             }
             let read_count = read.end - run.offset;
             written = run.granted_before + read_count;
@@ -261,18 +259,16 @@ impl Connection {
                 break;
             }
         }
+        self.reader.release();
         if deliveries.is_empty() {
             return Ok(None);
         }
         self.remaining -= messages;
         self.gateway.metrics().delivered(messages);
-        let lease_timeout =
-            self.local_group.delivery.replica().lease_timeout(self.consumer).unwrap_or_default();
-        let lease_timeout_ms = u64::try_from(lease_timeout.as_millis()).unwrap_or(u64::MAX);
-        let response = v1::ConsumeResponse {
-            response: Some(Response::Deliveries(v1::Deliveries { deliveries, lease_timeout_ms })),
-        };
-        Ok(Some(Outgoing { response: Ok(response), written }))
+        let lease_timeout_ms =
+            self.local_group.delivery.replica().lease_timeout(self.consumer).map_or(0, millis);
+        let response = Response::Deliveries(v1::Deliveries { deliveries, lease_timeout_ms });
+        Ok(Some(self.outbox.outgoing(response, written)))
     }
 
     /// Whether the consumer has reached its `messages_max` and holds no sent message. Unsent messages are requeued when
@@ -301,7 +297,7 @@ impl Connection {
     fn request(&mut self, request: Request) -> Result<(), Refusal> {
         match request {
             Request::Attach(_) => {
-                Err(invalid("the consumer is already attached: use one stream per consumer"))
+                Err(Refusal::invalid("the consumer is already attached: use one stream per consumer"))
             }
             Request::Settle(v1::Settle { id, settlements }) => {
                 self.settle(id, &settlements);
@@ -314,12 +310,12 @@ impl Connection {
             }
             Request::Stop(v1::Stop {}) => {
                 self.flow = Flow::Stopped;
-                self.answers.push_back(Response::Stopped(v1::Stopped {}));
+                self.answers.push_back(self.outbox.outgoing(Response::Stopped(v1::Stopped {}), 0));
                 Ok(())
             }
             Request::Credit(v1::SetCredit { credit }) => {
                 if credit == 0 {
-                    return Err(invalid("the credit is 0; it must be 1 or more"));
+                    return Err(Refusal::invalid("the credit is 0; it must be 1 or more"));
                 }
                 let credit = attach::validate_credit(credit, &self.gateway)?;
                 if self.flow == Flow::Stopped {
@@ -395,8 +391,4 @@ fn is_continuation(last: &LeaseRun, next: &LeaseRun) -> bool {
         && last.offset + last.count == next.offset
         && last.position + last.count == next.position
         && last.granted_before + last.count == next.granted_before
-}
-
-fn invalid(text: &str) -> Refusal {
-    Refusal::new(Reason::InvalidArgument, text)
 }

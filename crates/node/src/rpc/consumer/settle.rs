@@ -2,6 +2,7 @@
 //! (ack, nack, reject, release or extend) to a range of positions.
 
 use crate::data::forwarder;
+use crate::rpc::unexpected_answer;
 use quorate_machine::{Answer, Backoff, Settlement, Verdict};
 use quorate_types::{Limits, Reason, Refusal};
 use quorate_wire::{error_of, v1};
@@ -12,7 +13,7 @@ use quorate_wire::{error_of, v1};
 /// `INVALID_ARGUMENT`, naming the first invalid settlement, or `LIMIT_REACHED` if there are too many.
 pub(in crate::rpc) fn settlements(requested: &[v1::Settlement]) -> Result<Vec<Settlement>, Refusal> {
     if requested.is_empty() {
-        return Err(invalid("the settle has no settlements: send at least one"));
+        return Err(Refusal::invalid("the settle has no settlements: send at least one"));
     }
     check_count(requested.len())?;
     requested.iter().enumerate().map(|(at, one)| settlement(at, one)).collect()
@@ -40,18 +41,18 @@ fn settlement(at: usize, requested: &v1::Settlement) -> Result<Settlement, Refus
         Ok(v1::Verdict::Extend) => Verdict::Extend,
         Ok(v1::Verdict::Release) => Verdict::Release,
         Ok(v1::Verdict::Unspecified) | Err(_) => {
-            return Err(invalid(&format!(
-                "settlement {at} has no verdict: use ack, nack, reject, release or extend"
-            )));
+            let text = format!("settlement {at} has no verdict: use ack, nack, reject, release or extend");
+            return Err(Refusal::invalid(text));
         }
     };
     if requested.delay_ms.is_some() && !matches!(verdict, Verdict::NackAfter { .. }) {
-        return Err(invalid(&format!("settlement {at} has a delay but is not a nack: omit the delay")));
+        let text = format!("settlement {at} has a delay but is not a nack: omit the delay");
+        return Err(Refusal::invalid(text));
     }
     if requested.last < requested.first {
         let text =
             format!("settlement {at} ends at {} before it begins at {}", requested.last, requested.first);
-        return Err(invalid(&text));
+        return Err(Refusal::invalid(text));
     }
     Ok(Settlement { first: requested.first, last: requested.last, attempt: requested.attempt, verdict })
 }
@@ -60,7 +61,8 @@ fn nack_after(at: usize, delay_ms: u64) -> Result<Verdict, Refusal> {
     let max_ms = Backoff::DELAY_MAX.as_millis();
     let delay = u32::try_from(delay_ms).ok().filter(|ms| u128::from(*ms) <= max_ms);
     delay.map(|delay_ms| Verdict::NackAfter { delay_ms }).ok_or_else(|| {
-        invalid(&format!("settlement {at} has a delay of {delay_ms} ms; the limit is {max_ms} ms (7 days)"))
+        let text = format!("settlement {at} has a delay of {delay_ms} ms; the limit is {max_ms} ms (7 days)");
+        Refusal::invalid(text)
     })
 }
 
@@ -78,21 +80,14 @@ pub(super) fn settled(id: u64, answer: forwarder::Answer) -> v1::Settled {
                 |r: quorate_machine::SettleResult| v1::SettleResult { settled: r.settled, stale: r.stale };
             v1::Settled { id, results: results.into_iter().map(result).collect(), error: None }
         }
-        Ok(other) => {
-            let text = format!("the leader runs an incompatible version (it answered {other:?})");
-            refused(id, &Refusal::new(Reason::NotReady, text))
-        }
+        Ok(other) => refused(id, &unexpected_answer(&other)),
         Err(refusal) => refused(id, &refusal),
     }
 }
 
 /// The response to a settle request that failed.
 pub(super) fn refused(id: u64, refusal: &Refusal) -> v1::Settled {
-    v1::Settled { id, results: Vec::new(), error: Some(error_of(refusal, None)) }
-}
-
-fn invalid(text: &str) -> Refusal {
-    Refusal::new(Reason::InvalidArgument, text)
+    v1::Settled { id, results: Vec::new(), error: Some(error_of(refusal)) }
 }
 
 #[cfg(test)]

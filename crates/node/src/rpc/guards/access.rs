@@ -2,30 +2,33 @@
 
 use super::{AuditEvent, caller, check, guard, guarded};
 use crate::auth::Requirement::Global;
+use crate::rpc::{AccessService, RpcResult};
 use quorate_types::Permission::Administer;
 use quorate_wire::v1::{self, access_server::Access};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 guarded! {
-    Access for dyn Access; {
-        async fn update_user(
-            &self,
-            request: Request<v1::UpdateUserRequest>,
-        ) -> Result<Response<v1::UpdateUserResponse>, Status> {
+    Access for AccessService; {
+        async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> RpcResult<v1::WhoAmIResponse> {
+            let caller = caller(&request)?;
+            let user = caller.user().unwrap_or_default().to_owned();
+            Ok(Response::new(v1::WhoAmIResponse { user, roles: caller.roles() }))
+        }
+
+        async fn update_user(&self, request: Request<v1::UpdateUserRequest>) -> RpcResult<v1::UpdateUserResponse> {
             let caller = caller(&request)?;
             let m = request.get_ref();
             let act = AuditEvent::of("update_user", Some(m.user.clone()), &caller, &request);
             // A user who logged in with a password may change that password, but nothing else about the account.
             let own = caller.logged_in_with_password_of(&m.user) && m.roles.is_none() && !m.remove_password;
             let checked = check(&caller, (!own).then_some(Global(Administer)));
-            guard(checked, act, self.0.update_user(request)).await
+            self.0.gateway.respond(guard(checked, act, Box::pin(self.0.update_user(m))).await)
         }
     }
-    who_am_i(WhoAmIRequest) -> WhoAmIResponse: |_m| [], None;
-    create_user(CreateUserRequest) -> CreateUserResponse: |m| [Global(Administer)], Some(m.user.clone());
-    delete_user(DeleteUserRequest) -> DeleteUserResponse: |m| [Global(Administer)], Some(m.user.clone());
-    list_users(ListUsersRequest) -> ListUsersResponse: |_m| [Global(Administer)], None;
-    put_role(PutRoleRequest) -> PutRoleResponse: |m| [Global(Administer)], m.role.as_ref().map(|role| role.name.clone());
-    delete_role(DeleteRoleRequest) -> DeleteRoleResponse: |m| [Global(Administer)], Some(m.role.clone());
-    list_roles(ListRolesRequest) -> ListRolesResponse: |_m| [Global(Administer)], None;
+    create_user(CreateUserRequest) -> CreateUserResponse: |m| [Global(Administer)], Some(m.user.clone()) => create_user;
+    delete_user(DeleteUserRequest) -> DeleteUserResponse: |m| [Global(Administer)], Some(m.user.clone()) => delete_user;
+    list_users(ListUsersRequest) -> ListUsersResponse: |_m| [Global(Administer)], None => list_users;
+    put_role(PutRoleRequest) -> PutRoleResponse: |m| [Global(Administer)], m.role.as_ref().map(|role| role.name.clone()) => put_role;
+    delete_role(DeleteRoleRequest) -> DeleteRoleResponse: |m| [Global(Administer)], Some(m.role.clone()) => delete_role;
+    list_roles(ListRolesRequest) -> ListRolesResponse: |_m| [Global(Administer)], None => list_roles;
 }

@@ -3,6 +3,7 @@
 use super::guarded;
 use crate::auth::Requirement::{self, AnyInNamespace, AnyOnName, OnAllNames, OnName};
 use crate::auth::namespace_or_default;
+use crate::rpc::AdminService;
 use quorate_types::Permission::{Administer, Configure, Consume, Publish};
 use quorate_wire::v1::{self, admin_server::Admin};
 
@@ -21,18 +22,13 @@ fn topic<'a>(
 
 /// Permissions to create a subscription, which consumes its bound topics and publishes to its dead-letter topic.
 fn subscription(request: &v1::CreateSubscriptionRequest) -> Vec<Requirement<'_>> {
-    let dead_letters = request
-        .config
-        .as_ref()
-        .map(|config| config.dead_letter_topic.as_str())
-        .filter(|name| !name.is_empty());
-    let dead_letters = dead_letters.map(|topic| OnName(Publish, &request.namespace, topic));
-    let reads = request.bindings.iter().map(|binding| OnName(Consume, &request.namespace, &binding.topic));
-    [OnName(Configure, &request.namespace, &request.subscription)]
-        .into_iter()
-        .chain(dead_letters)
-        .chain(reads)
-        .collect()
+    let namespace = &request.namespace;
+    let mut needs = vec![OnName(Configure, namespace, &request.subscription)];
+    if let Some(config) = request.config.as_ref().filter(|config| !config.dead_letter_topic.is_empty()) {
+        needs.push(OnName(Publish, namespace, &config.dead_letter_topic));
+    }
+    needs.extend(request.bindings.iter().map(|binding| OnName(Consume, namespace, &binding.topic)));
+    needs
 }
 
 /// A new dead-letter topic receives messages of the subscription, so the caller must be allowed to consume them.
@@ -71,12 +67,8 @@ fn bind(request: &v1::BindRequest) -> [Requirement<'_>; 2] {
 }
 
 fn bind_topic(request: &v1::BindTopicRequest) -> [Requirement<'_>; 3] {
-    let (from, to) = topic_binding_names(request.binding.as_ref());
-    [
-        OnName(Configure, &request.namespace, from),
-        OnName(Consume, &request.namespace, from),
-        OnName(Publish, &request.namespace, to),
-    ]
+    let (namespace, (from, to)) = (&request.namespace, topic_binding_names(request.binding.as_ref()));
+    [OnName(Configure, namespace, from), OnName(Consume, namespace, from), OnName(Publish, namespace, to)]
 }
 
 fn audit_name(namespace: &str, name: &str) -> Option<String> {
@@ -84,36 +76,36 @@ fn audit_name(namespace: &str, name: &str) -> Option<String> {
 }
 
 guarded! {
-    Admin for dyn Admin; {}
-    create_namespace(CreateNamespaceRequest) -> CreateNamespaceResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone());
-    delete_namespace(DeleteNamespaceRequest) -> DeleteNamespaceResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone());
+    Admin for AdminService; {}
+    create_namespace(CreateNamespaceRequest) -> CreateNamespaceResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone()) => create_and_open_namespace;
+    delete_namespace(DeleteNamespaceRequest) -> DeleteNamespaceResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone()) => close_and_delete_namespace;
     // Lists only names, which every authenticated caller may see.
-    list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse: |_m| [], None;
-    describe_namespace(DescribeNamespaceRequest) -> DescribeNamespaceResponse: |m| [AnyInNamespace(&m.namespace)], None;
-    create_topic(CreateTopicRequest) -> CreateTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref()), audit_name(&m.namespace, &m.topic);
-    configure_topic(ConfigureTopicRequest) -> ConfigureTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref()), audit_name(&m.namespace, &m.topic);
-    delete_topic(DeleteTopicRequest) -> DeleteTopicResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic);
-    describe_topic(DescribeTopicRequest) -> DescribeTopicResponse: |m| [AnyOnName(&m.namespace, &m.topic)], None;
-    list_topics(ListTopicsRequest) -> ListTopicsResponse: |m| [AnyInNamespace(&m.namespace)], None;
-    create_subscription(CreateSubscriptionRequest) -> CreateSubscriptionResponse: |m| subscription(m), audit_name(&m.namespace, &m.subscription);
-    configure_subscription(ConfigureSubscriptionRequest) -> ConfigureSubscriptionResponse: |m| configure_subscription(m), audit_name(&m.namespace, &m.subscription);
-    delete_subscription(DeleteSubscriptionRequest) -> DeleteSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription);
-    describe_subscription(DescribeSubscriptionRequest) -> DescribeSubscriptionResponse: |m| [AnyOnName(&m.namespace, &m.subscription)], None;
-    list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse: |m| [AnyInNamespace(&m.namespace)], None;
-    purge_subscription(PurgeSubscriptionRequest) -> PurgeSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription);
-    redrive_dead_letters(RedriveDeadLettersRequest) -> RedriveDeadLettersResponse: |m| [redrive(m)], audit_name(&m.namespace, &m.subscription);
-    discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription);
-    cancel_scheduled(CancelScheduledRequest) -> CancelScheduledResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic);
-    seek_subscription(SeekSubscriptionRequest) -> SeekSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription);
-    mark_subscription(MarkSubscriptionRequest) -> MarkSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription);
-    delete_mark(DeleteMarkRequest) -> DeleteMarkResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription);
-    list_producers(ListProducersRequest) -> ListProducersResponse: |m| [AnyInNamespace(&m.namespace)], None;
-    describe_producer(DescribeProducerRequest) -> DescribeProducerResponse: |m| [AnyInNamespace(&m.namespace)], None;
-    delete_producer(DeleteProducerRequest) -> DeleteProducerResponse: |m| [OnName(Configure, &m.namespace, &m.producer)], audit_name(&m.namespace, &m.producer);
-    bind(BindRequest) -> BindResponse: |m| bind(m), audit_name(&m.namespace, binding_names(m.binding.as_ref()).1);
-    unbind(UnbindRequest) -> UnbindResponse: |m| [OnName(Configure, &m.namespace, binding_names(m.binding.as_ref()).1)], audit_name(&m.namespace, binding_names(m.binding.as_ref()).1);
-    bind_topic(BindTopicRequest) -> BindTopicResponse: |m| bind_topic(m), audit_name(&m.namespace, topic_binding_names(m.binding.as_ref()).0);
-    unbind_topic(UnbindTopicRequest) -> UnbindTopicResponse: |m| [OnName(Configure, &m.namespace, topic_binding_names(m.binding.as_ref()).0)], audit_name(&m.namespace, topic_binding_names(m.binding.as_ref()).0);
+    list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse: |_m| [], None => fetch_namespaces;
+    describe_namespace(DescribeNamespaceRequest) -> DescribeNamespaceResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_namespace;
+    create_topic(CreateTopicRequest) -> CreateTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref()), audit_name(&m.namespace, &m.topic) => change;
+    configure_topic(ConfigureTopicRequest) -> ConfigureTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref()), audit_name(&m.namespace, &m.topic) => change;
+    delete_topic(DeleteTopicRequest) -> DeleteTopicResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => change;
+    describe_topic(DescribeTopicRequest) -> DescribeTopicResponse: |m| [AnyOnName(&m.namespace, &m.topic)], None => fetch_topic;
+    list_topics(ListTopicsRequest) -> ListTopicsResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_topics;
+    create_subscription(CreateSubscriptionRequest) -> CreateSubscriptionResponse: |m| subscription(m), audit_name(&m.namespace, &m.subscription) => create_subscription;
+    configure_subscription(ConfigureSubscriptionRequest) -> ConfigureSubscriptionResponse: |m| configure_subscription(m), audit_name(&m.namespace, &m.subscription) => change;
+    delete_subscription(DeleteSubscriptionRequest) -> DeleteSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
+    describe_subscription(DescribeSubscriptionRequest) -> DescribeSubscriptionResponse: |m| [AnyOnName(&m.namespace, &m.subscription)], None => fetch_subscription;
+    list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_subscriptions;
+    purge_subscription(PurgeSubscriptionRequest) -> PurgeSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
+    redrive_dead_letters(RedriveDeadLettersRequest) -> RedriveDeadLettersResponse: |m| [redrive(m)], audit_name(&m.namespace, &m.subscription) => change;
+    discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
+    cancel_scheduled(CancelScheduledRequest) -> CancelScheduledResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => change;
+    seek_subscription(SeekSubscriptionRequest) -> SeekSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
+    mark_subscription(MarkSubscriptionRequest) -> MarkSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
+    delete_mark(DeleteMarkRequest) -> DeleteMarkResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
+    list_producers(ListProducersRequest) -> ListProducersResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_producers;
+    describe_producer(DescribeProducerRequest) -> DescribeProducerResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_producer;
+    delete_producer(DeleteProducerRequest) -> DeleteProducerResponse: |m| [OnName(Configure, &m.namespace, &m.producer)], audit_name(&m.namespace, &m.producer) => change;
+    bind(BindRequest) -> BindResponse: |m| bind(m), audit_name(&m.namespace, binding_names(m.binding.as_ref()).1) => change;
+    unbind(UnbindRequest) -> UnbindResponse: |m| [OnName(Configure, &m.namespace, binding_names(m.binding.as_ref()).1)], audit_name(&m.namespace, binding_names(m.binding.as_ref()).1) => change;
+    bind_topic(BindTopicRequest) -> BindTopicResponse: |m| bind_topic(m), audit_name(&m.namespace, topic_binding_names(m.binding.as_ref()).0) => change;
+    unbind_topic(UnbindTopicRequest) -> UnbindTopicResponse: |m| [OnName(Configure, &m.namespace, topic_binding_names(m.binding.as_ref()).0)], audit_name(&m.namespace, topic_binding_names(m.binding.as_ref()).0) => change;
 }
 
 #[cfg(test)]

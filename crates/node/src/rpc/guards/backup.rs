@@ -1,33 +1,31 @@
 //! Required permissions for the methods of `quorate.v1.Backup`.
 
 use super::stream::while_permitted;
-use super::{AuditEvent, caller, guard, guarded};
-use crate::auth::Caller;
+use super::{AuditEvent, caller, check, guard, guarded};
 use crate::auth::Requirement::{Global, OnAllNames};
-use crate::rpc::BackupService;
+use crate::rpc::{BackupService, Responses, RpcResult};
 use quorate_types::Permission::Administer;
-use quorate_wire::status_of;
 use quorate_wire::v1::{self, backup_server::Backup};
-use tonic::{Request, Response, Status};
-
-pub(crate) type AnyBackup = dyn Backup<ExportShardStream = <BackupService as Backup>::ExportShardStream>;
+use tonic::Request;
 
 guarded! {
-    Backup for AnyBackup; {
-        type ExportShardStream = <BackupService as Backup>::ExportShardStream;
+    Backup for BackupService; {
+        type ExportShardStream = Responses<v1::BackupPart>;
 
         // A backup contains the messages of all topics, whatever their names.
-        async fn export_shard(&self, request: Request<v1::ExportShardRequest>) -> Result<Response<Self::ExportShardStream>, Status> {
+        async fn export_shard(&self, request: Request<v1::ExportShardRequest>) -> RpcResult<Self::ExportShardStream> {
             let caller = caller(&request)?;
             let act = AuditEvent::of("export_shard", Some(request.get_ref().namespace.clone()), &caller, &request);
-            let permitted = |caller: &Caller| caller.check(Global(Administer));
-            let checked = permitted(&caller).map_err(|refusal| status_of(&refusal));
-            let response = guard(checked, act, self.0.export_shard(request)).await?;
-            Ok(response.map(|parts| while_permitted(parts, caller, permitted)))
+            let parts = guard(check(&caller, [Global(Administer)]), act, Box::pin(self.0.export(request.get_ref()))).await;
+            self.0.gateway.respond(parts.map(|parts| while_permitted(parts, caller, |caller| caller.check(Global(Administer)))))
+        }
+
+        // A restore has thousands of parts, so only its beginning and its end are logged.
+        async fn restore_part(&self, request: Request<v1::RestorePartRequest>) -> RpcResult<v1::RestorePartResponse> {
+            let checked = check(&caller(&request)?, [OnAllNames(Administer, &request.get_ref().namespace)]);
+            self.0.gateway.respond(guard(checked, None, Box::pin(self.0.restore_part(request.into_inner()))).await)
         }
     }
-    begin_restore(BeginRestoreRequest) -> BeginRestoreResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone());
-    // A restore has thousands of parts, so only its beginning and its end are logged.
-    restore_part(RestorePartRequest) -> RestorePartResponse: |m| [OnAllNames(Administer, &m.namespace)], None;
-    end_restore(EndRestoreRequest) -> EndRestoreResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone());
+    begin_restore(BeginRestoreRequest) -> BeginRestoreResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone()) => begin_restore;
+    end_restore(EndRestoreRequest) -> EndRestoreResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone()) => end_restore;
 }

@@ -1,4 +1,5 @@
-//! The permissions that each method needs. A method without an entry here does not compile.
+//! The entry points of the public services: the permissions that each method needs, and the handler that serves it. A
+//! method without an entry here does not compile.
 //!
 //! The topics and subscriptions in the messages of a request stream are checked in `rpc::publisher` and `rpc::consumer`.
 
@@ -11,21 +12,13 @@ mod quotas;
 mod stream;
 
 use crate::auth::{Caller, LogLimit, Requirement};
-pub(crate) use backup::AnyBackup;
-pub(crate) use messaging::{AnyConsumer, AnyPublisher, AnyReader, AnyRequests};
-use quorate_types::Reason;
-use quorate_wire::{ConnectionInfo, refusal_of, status_of};
+use quorate_types::{Reason, Refusal};
+use quorate_wire::{ConnectionInfo, status_of};
 use std::sync::LazyLock;
 use tonic::{Request, Status};
 
-/// A service whose methods check the caller's permissions first.
-pub(crate) struct Guarded<S: ?Sized>(std::sync::Arc<S>);
-
-impl<S: ?Sized> Guarded<S> {
-    pub(crate) fn new(service: std::sync::Arc<S>) -> Self {
-        Self(service)
-    }
-}
+/// Implements the gRPC trait of a service. Each method checks the caller's permissions before it calls the service.
+pub(crate) struct Guarded<S>(pub(super) S);
 
 /// The caller of a request.
 ///
@@ -41,8 +34,8 @@ fn caller<R>(request: &Request<R>) -> Result<Caller, Status> {
 ///
 /// # Errors
 /// The refusal for the first missing permission.
-fn check<'a>(caller: &Caller, needs: impl IntoIterator<Item = Requirement<'a>>) -> Result<(), Status> {
-    needs.into_iter().try_for_each(|need| caller.check(need)).map_err(|refusal| status_of(&refusal))
+fn check<'a>(caller: &Caller, needs: impl IntoIterator<Item = Requirement<'a>>) -> Result<(), Refusal> {
+    needs.into_iter().try_for_each(|need| caller.check(need))
 }
 
 /// The audit log quotes this much of a name, which has not been validated yet. Two valid names fit.
@@ -64,19 +57,19 @@ struct AuditEvent {
 impl AuditEvent {
     /// `on` is the object of the action. It is `None` for read-only calls, which are not logged.
     fn of<R>(act: &'static str, on: Option<String>, caller: &Caller, request: &Request<R>) -> Option<Self> {
+        // The connection of a proxied call is from a node, so the address that came with the caller has priority.
         let remote = request.extensions().get::<ConnectionInfo>().map(|connection| connection.remote);
-        Some(Self { act, on: on?, caller: caller.clone(), remote: remote.or_else(|| caller.remote()) })
+        Some(Self { act, on: on?, caller: caller.clone(), remote: caller.remote().or(remote) })
     }
 
-    fn log_outcome<T>(&self, outcome: &Result<T, Status>) {
+    fn log_outcome<T>(&self, outcome: &Result<T, Refusal>) {
         let Self { act, on, caller, remote } = self;
         let on = &on[..on.floor_char_boundary(AUDITED_NAME_BYTES_MAX)];
         let user = caller.user().unwrap_or("(anybody)");
         let remote = remote.map(tracing::field::display);
         match outcome {
             Ok(_) => tracing::info!(target: "audit", user, remote, act, on, "done"),
-            Err(status) => {
-                let reason = refusal_of(status).reason;
+            &Err(Refusal { reason, .. }) => {
                 let skipped =
                     if reason == Reason::PermissionDenied { DENIED_LOG_LIMIT.allow() } else { Some(0) };
                 if let Some(skipped) = skipped {
@@ -93,13 +86,13 @@ impl AuditEvent {
 /// # Errors
 /// The error of the check, or else the error of the call.
 async fn guard<T>(
-    checked: Result<(), Status>,
+    checked: Result<(), Refusal>,
     act: Option<AuditEvent>,
-    call: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Status> {
+    call: impl Future<Output = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
     let result = match checked {
         Ok(()) => call.await,
-        Err(status) => Err(status),
+        Err(refusal) => Err(refusal),
     };
     if let Some(act) = act {
         act.log_outcome(&result);
@@ -108,24 +101,29 @@ async fn guard<T>(
 }
 
 /// Implements a service trait for [`Guarded`]. The braces hold handwritten items. Each entry after them has the form
-/// `method(Request) -> Response: |message| needs, on;`. `needs` lists the required permissions. `on` is the object for
-/// the audit log, or `None` if the call is not logged.
+/// `method(Request) -> Response: |message| needs, on => handler;`.
+///
+/// - `needs` lists the required permissions.
+/// - `on` is the object for the audit log, or `None` if the call is not logged.
+/// - `handler` is the method of the service that receives the message. `handler with f` also passes `f(&request)?`.
+///
+/// The `gateway` of the service counts the refusals.
 macro_rules! guarded {
-    ($trait:ident for $service:ty; { $($more:tt)* } $($method:ident($request:ident) -> $response:ident: |$message:ident| $needs:expr, $on:expr;)*) => {
+    (
+        $trait:ident for $service:ty; { $($more:tt)* }
+        $($method:ident($request:ident) -> $response:ident:
+            |$message:ident| $needs:expr, $on:expr => $handler:ident $(with $extract:path)?;)*
+    ) => {
         #[tonic::async_trait]
-        impl $trait for $crate::rpc::guards::Guarded<$service> {
+        impl $trait for super::Guarded<$service> {
             $($more)*
-            $(async fn $method(
-                &self,
-                request: tonic::Request<v1::$request>,
-            ) -> Result<tonic::Response<v1::$response>, tonic::Status> {
-                let caller = $crate::rpc::guards::caller(&request)?;
-                let (checked, act) = {
-                    let $message = request.get_ref();
-                    let act = $crate::rpc::guards::AuditEvent::of(stringify!($method), $on, &caller, &request);
-                    ($crate::rpc::guards::check(&caller, $needs), act)
-                };
-                $crate::rpc::guards::guard(checked, act, self.0.$method(request)).await
+            $(async fn $method(&self, request: tonic::Request<v1::$request>) -> $crate::rpc::RpcResult<v1::$response> {
+                let ($message, caller) = (request.get_ref(), super::caller(&request)?);
+                let act = super::AuditEvent::of(stringify!($method), $on, &caller, &request);
+                let checked = super::check(&caller, $needs);
+                // Boxed, because the futures would nest too deeply for the compiler to compute their size.
+                let call = Box::pin(self.0.$handler($message $(, $extract(&request)?)?));
+                self.0.gateway.respond(super::guard(checked, act, call).await)
             })*
         }
     };

@@ -2,6 +2,7 @@
 
 use super::guarded;
 use crate::auth::Requirement::Global;
+use crate::rpc::QuotasService;
 use quorate_types::Permission::Administer;
 use quorate_wire::v1::{self, quota::Scope, quotas_server::Quotas};
 
@@ -15,8 +16,8 @@ fn quota_owner(quota: Option<&v1::Quota>) -> String {
 }
 
 guarded! {
-    Quotas for dyn Quotas; {}
-    put(PutQuotaRequest) -> PutQuotaResponse: |m| [Global(Administer)], Some(quota_owner(m.quota.as_ref()));
-    delete(DeleteQuotaRequest) -> DeleteQuotaResponse: |m| [Global(Administer)], Some(quota_owner(m.quota.as_ref()));
-    list(ListQuotasRequest) -> ListQuotasResponse: |_m| [Global(Administer)], None;
+    Quotas for QuotasService; {}
+    put(PutQuotaRequest) -> PutQuotaResponse: |m| [Global(Administer)], Some(quota_owner(m.quota.as_ref())) => put;
+    delete(DeleteQuotaRequest) -> DeleteQuotaResponse: |m| [Global(Administer)], Some(quota_owner(m.quota.as_ref())) => delete;
+    list(ListQuotasRequest) -> ListQuotasResponse: |_m| [Global(Administer)], None => list;
 }

@@ -1,14 +1,12 @@
 //! Ends a response stream when its caller loses the permission for it.
 
 use crate::auth::Caller;
+use crate::rpc::Responses;
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
 use quorate_types::Refusal;
 use quorate_wire::status_of;
 use tonic::Status;
-
-type Responses<T> = BoxStream<'static, Result<T, Status>>;
 
 /// Forwards `responses` while `permitted` succeeds, and then ends with its refusal.
 ///

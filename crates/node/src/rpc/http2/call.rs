@@ -19,6 +19,10 @@ use tower::ServiceExt;
 /// Roughly the memory of an idle call: its task, its headers and its state in `h2` and tonic.
 pub(super) const CALL_BYTES: usize = 8 << 10;
 
+/// tonic keeps a buffer of the size of a stream's largest response. Only a quarter of it is counted, so that the default limit
+/// has room for more than a thousand idle consumers that once received a full response.
+const ENCODE_BUFFER_DIVISOR: usize = 4;
+
 /// Runs a call until its response is complete or the client cancels it.
 pub(super) async fn serve(
     services: Authenticated<Routes>,
@@ -69,6 +73,7 @@ async fn send_body(
     admission: &Arc<Admission>,
 ) -> Result<(), h2::Error> {
     let chunk = |bytes: Bytes| Chunk { _charge: admission.charge(bytes.len()), bytes };
+    let mut encode_buffer = admission.charge(0);
     loop {
         let next = poll_fn(|cx| match stream.poll_reset(cx)? {
             Poll::Ready(reason) => Poll::Ready(Err(h2::Error::from(reason))),
@@ -86,6 +91,7 @@ async fn send_body(
         match frame.into_data() {
             Ok(bytes) if bytes.is_empty() => {}
             Ok(bytes) => {
+                encode_buffer.raise_to(bytes.len() / ENCODE_BUFFER_DIVISOR);
                 let chunk = chunk(bytes);
                 wait_for_window(&mut stream).await?;
                 stream.send_data(chunk, false)?;

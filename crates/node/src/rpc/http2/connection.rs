@@ -4,7 +4,7 @@
 
 use super::call::{self, Chunk};
 use super::gate::Gate;
-use crate::auth::{AccessControl, AuthLayer, Authenticated, LastLogin, is_health_check};
+use crate::auth::{AccessControl, AuthLayer, Authenticated, CALLER_HEADER, LastLogin, is_health_check};
 use crate::net::{Admission, spawn_for_client};
 use futures::FutureExt;
 use h2::server::SendResponse;
@@ -44,6 +44,8 @@ pub(in crate::rpc) struct ClientServer {
     services: Authenticated<Routes>,
     /// `None` if authentication is off.
     access: Option<AccessControl>,
+    /// The connections come from nodes that pass on their clients' calls. The caller is then named in a header.
+    is_for_proxies: bool,
     stop: CancellationToken,
 }
 
@@ -54,19 +56,25 @@ impl ClientServer {
         access: Option<AccessControl>,
         stop: CancellationToken,
     ) -> Self {
-        Self { services: AuthLayer::for_clients(access.clone()).layer(routes.prepare()), access, stop }
+        let services = AuthLayer::for_clients(access.clone()).layer(routes.prepare());
+        Self { services, access, is_for_proxies: false, stop }
+    }
+
+    /// Like [`ClientServer::new`], for connections to the peer port on which another node passes on the calls of one user.
+    pub(in crate::rpc) fn for_proxies(
+        routes: Routes,
+        access: Option<AccessControl>,
+        stop: CancellationToken,
+    ) -> Self {
+        let services = AuthLayer::for_peers(access.clone()).layer(routes.prepare());
+        Self { services, access, is_for_proxies: true, stop }
     }
 
     /// Serves one connection until it closes.
     pub(in crate::rpc) async fn serve(self, connection: Connection, admission: Arc<Admission>) {
         let info = connection.info().clone();
-        let client = Client {
-            server: self,
-            info,
-            admission,
-            last_login: LastLogin::default(),
-            open_calls: Arc::new(()),
-        };
+        let (last_login, open_calls) = (LastLogin::default(), Arc::new(()));
+        let client = Client { server: self, info, admission, last_login, open_calls };
         if let Err(error) = client.admission.run_in_turns(Box::pin(client.serve(connection))).await {
             tracing::debug!(remote = %client.info.remote, %error, "a client connection failed");
         }
@@ -85,7 +93,8 @@ struct Client {
 
 impl Client {
     async fn serve(&self, connection: Connection) -> Result<(), h2::Error> {
-        let options = ServerOptions::default();
+        let options =
+            if self.server.is_for_proxies { ServerOptions::peer() } else { ServerOptions::default() };
         // Cancelled when an anonymous connection has used up its allowance.
         let exhausted = CancellationToken::new();
         let gate = Gate::new(connection, Arc::clone(&self.admission), exhausted.clone());
@@ -157,7 +166,7 @@ impl Client {
         let (services, admission) = (self.server.services.clone(), Arc::clone(&self.admission));
         // Charged here, because the task may wait for its turn.
         let open_call = (Arc::clone(&self.open_calls), admission.charge(call::CALL_BYTES));
-        spawn_for_client(Some(Arc::clone(&admission)), async move {
+        spawn_for_client(Arc::clone(&admission), async move {
             call::serve(services, request, respond, admission).await;
             drop(open_call);
         });
@@ -166,7 +175,7 @@ impl Client {
     /// Decides whether a call may start. The first call with valid credentials establishes the connection; with authentication off,
     /// any call does. Health checks never do, so they are answered even at the connection limit.
     async fn admit(&self, request: &Request<RecvStream>) -> Result<(), Refusal> {
-        if request.headers().len() > HEADERS_MAX {
+        if request.headers().len() > HEADERS_MAX && !self.server.is_for_proxies {
             let text = format!("the request has more than {HEADERS_MAX} metadata entries");
             return Err(Refusal::new(Reason::InvalidArgument, text));
         }
@@ -181,7 +190,10 @@ impl Client {
             return Ok(());
         }
         let Some(access) = &self.server.access else { return self.admission.establish(None) };
-        let caller = access.authenticate(request.headers(), request.extensions()).await?;
+        let caller = match request.headers().get(CALLER_HEADER).filter(|_| self.server.is_for_proxies) {
+            Some(header) => access.caller_from_header(header.as_bytes()),
+            None => access.authenticate(request.headers(), request.extensions()).await?,
+        };
         self.admission.establish(caller.user())
     }
 }

@@ -5,6 +5,7 @@ use super::request_body::{RECEIVE_TIMEOUT, UNREAD_BYTES_MAX};
 use crate::net::{ConnectionTable, PortLimits};
 use crate::observe::metrics::Connections;
 use bytes::Bytes;
+use futures::StreamExt;
 use futures::future::select_all;
 use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
@@ -40,6 +41,8 @@ impl tonic::codec::Decoder for Skip {
 
 /// A method that responds with 1 MiB at once.
 const LARGE_RESPONSE: &str = "/quorate.v1.Reader/Read";
+/// A method that responds with 1 MiB and then keeps its stream open.
+const LARGE_THEN_IDLE: &str = "/quorate.v1.Consumer/Consume";
 /// The number of calls of [`LARGE_RESPONSE`] that have run.
 static LARGE_RESPONSES: AtomicUsize = AtomicUsize::new(0);
 
@@ -48,6 +51,12 @@ async fn read_all(request: axum::extract::Request) -> axum::response::Response {
     if request.uri().path() == LARGE_RESPONSE {
         LARGE_RESPONSES.fetch_add(1, Relaxed);
         return axum::response::Response::new(vec![0; 1 << 20].into());
+    }
+    if request.uri().path() == LARGE_THEN_IDLE {
+        let large = futures::stream::iter([Ok::<_, Status>(vec![0; 1 << 20])]);
+        return axum::response::Response::new(axum::body::Body::from_stream(
+            large.chain(futures::stream::pending()),
+        ));
     }
     let mut messages = Streaming::new_request(Skip, request.into_body(), None, Some(CLIENT_BYTES_MAX));
     loop {
@@ -145,6 +154,27 @@ async fn node_at_its_memory_limit_closes_the_largest_connection() {
     timeout(RECEIVE_TIMEOUT / 2, closed).await.unwrap().unwrap();
     body.send_data(Bytes::from_static(b"x"), true).unwrap();
     assert_eq!(code(response).await, Code::Ok);
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_stream_counts_for_its_largest_response() {
+    let (mut client, closed) = connect(&port(4 << 20)).await;
+    let open_streams = async {
+        let mut idle = Vec::new();
+        for _ in 0..20 {
+            let (response, request) = start(&mut client, LARGE_THEN_IDLE, 0, 0);
+            let (mut body, mut received_bytes) = (response.await.ok()?.into_body(), 0);
+            while received_bytes < 1 << 20 {
+                let bytes = body.data().await?.ok()?.len();
+                body.flow_control().release_capacity(bytes).ok()?;
+                received_bytes += bytes;
+            }
+            idle.push((request, body));
+        }
+        Some(idle)
+    };
+    assert!(open_streams.await.is_none(), "20 idle streams must exceed the limit");
+    timeout(RECEIVE_TIMEOUT / 2, closed).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,10 +3,10 @@
 //! operation with its session and sequence number) and a *fragment* (its message payloads).
 
 use super::check_link;
-use crate::cluster::state::ClusterState;
 use crate::data::batcher::{Batcher, LinkResponse, Outcome, ReplyTo, Submission};
 use crate::data::gateway::Gateway;
-use futures::stream::BoxStream;
+use crate::rpc::Responses;
+use crate::rpc::node_status::NodeStatus;
 use quorate_machine::{Envelope, Origin, block, entry};
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::peer::{ForwardRequest, ForwardResponse, forward_response};
@@ -19,18 +19,11 @@ use tonic::{Status, Streaming};
 /// sending node's own limit.
 const IN_FLIGHT_MAX: usize = 16_384;
 
-/// The responses of a forward stream.
-pub(crate) type ForwardStream = BoxStream<'static, Result<ForwardResponse, Status>>;
-
 /// Serves one stream of a peer's gateway. An invalid request ends the response stream with a status.
-pub(crate) fn forward(
-    gateway: Gateway,
-    state: ClusterState,
-    requests: Streaming<ForwardRequest>,
-) -> ForwardStream {
+pub(crate) fn forward(local: NodeStatus, requests: Streaming<ForwardRequest>) -> Responses<ForwardResponse> {
     let (answers, answer_rx) = mpsc::unbounded_channel();
     let (end_tx, end_rx) = mpsc::channel(1);
-    tokio::spawn(receive_operations(gateway, state, requests, answers, end_tx));
+    tokio::spawn(receive_operations(local, requests, answers, end_tx));
     Box::pin(futures::stream::unfold((answer_rx, end_rx), next_response))
 }
 
@@ -63,8 +56,7 @@ async fn next_response(
 
 /// Reads and queues operations until the stream ends.
 async fn receive_operations(
-    gateway: Gateway,
-    state: ClusterState,
+    local: NodeStatus,
     mut requests: Streaming<ForwardRequest>,
     answers: mpsc::UnboundedSender<LinkResponse>,
     end_tx: mpsc::Sender<Status>,
@@ -77,15 +69,13 @@ async fn receive_operations(
         let permit = tokio::select! {
             biased;
             () = answers.closed() => return,
-            permit = Arc::clone(&permits).acquire_owned() => match permit {
-                Ok(permit) => permit,
-                Err(_) => return,
-            },
+            permit = Arc::clone(&permits).acquire_owned() => permit,
         };
+        let Ok(permit) = permit else { return };
         let request = tokio::select! {
             biased;
             () = answers.closed() => return,
-            () = gateway.stopping().cancelled() => {
+            () = local.gateway.stopping().cancelled() => {
                 let refusal = Refusal::new(Reason::Unavailable, "the node is stopping");
                 drop(end_tx.try_send(status_of(&refusal)));
                 return;
@@ -99,10 +89,9 @@ async fn receive_operations(
         let reply =
             ReplyTo::Link { link: 0, id: request.id, answers: answers.clone(), window_permit: Some(permit) };
         // Only the first request of a stream has a link, which names the sender and the intended receiver.
-        let checked =
-            if is_first { check_link(&gateway, &state, request.link.as_ref()).map(drop) } else { Ok(()) };
+        let checked = if is_first { check_link(&local, request.link.as_ref()).map(drop) } else { Ok(()) };
         is_first = false;
-        if let Err(refusal) = checked.and_then(|()| accept(&gateway, &queue, request, reply)) {
+        if let Err(refusal) = checked.and_then(|()| accept(&local.gateway, &queue, request, reply)) {
             drop(end_tx.try_send(status_of(&refusal)));
             return;
         }

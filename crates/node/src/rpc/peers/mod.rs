@@ -5,18 +5,16 @@ pub(super) mod forward;
 
 use crate::cluster::formation::{PeerList, format_peer_list, record_from_proto, record_to_proto};
 use crate::cluster::identity::Identity;
-use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::has_fresh_quorum;
-use crate::cluster::state::ClusterState;
-use crate::data::gateway::Gateway;
 use crate::data::inboxes::Inboxes;
-use crate::data::pressure::{Pressure, Shortage};
+use crate::data::pressure::Shortage;
 use crate::rpc::cluster::reports::report;
 use crate::rpc::cluster::stats::stats_to_proto;
 use crate::rpc::node_status::NodeStatus;
-use forward::{ForwardStream, forward};
-use quorate_consensus::{Group, Registry};
-use quorate_machine::{NodeRecord, Op, entry};
+use crate::rpc::{Responses, RpcResult};
+use forward::forward;
+use quorate_consensus::Group;
+use quorate_machine::{NodeRecord, Op, Placement, entry};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::peer::{self, peers_server::Peers};
@@ -37,12 +35,7 @@ pub(crate) struct PeersService {
 
 /// The components that serve peer calls once this node belongs to a cluster.
 pub(crate) struct Serving {
-    pub(crate) gateway: Gateway,
     pub(crate) inboxes: Inboxes,
-    pub(crate) registry: Registry,
-    pub(crate) state: ClusterState,
-    pub(crate) leader_clock: LeaderClock,
-    pub(crate) pressure: Pressure,
     pub(crate) status: NodeStatus,
 }
 
@@ -67,24 +60,22 @@ impl PeersService {
     }
 
     fn serving(&self) -> Result<&Serving, Status> {
-        self.serving
-            .get()
-            .ok_or_else(|| refuse(Reason::NotReady, "the node does not belong to a cluster yet"))
+        let not_ready = || refuse(Reason::NotReady, "the node does not belong to a cluster yet");
+        self.serving.get().ok_or_else(not_ready)
     }
 
-    /// Runs [`check_link`]. Returns the components and the calling node.
-    fn admit(&self, link: Option<&peer::Link>) -> Result<(&Serving, NodeId), Status> {
-        let serving = self.serving()?;
-        let caller = check_link(&serving.gateway, &serving.state, link).map_err(|r| status_of(&r))?;
-        Ok((serving, caller))
+    /// Runs [`check_link`]. Returns the components of this node, and the calling node.
+    fn admit(&self, link: Option<&peer::Link>) -> Result<(&NodeStatus, NodeId), Status> {
+        let local = &self.serving()?.status;
+        Ok((local, check_link(local, link).map_err(|r| status_of(&r))?))
     }
 }
 
 /// Checks that a call is addressed to this cluster and this incarnation of the node, and is not from a removed node.
 /// Returns the calling node, or node 0 if the link names none.
-fn check_link(gateway: &Gateway, state: &ClusterState, link: Option<&peer::Link>) -> Result<NodeId, Refusal> {
+fn check_link(local: &NodeStatus, link: Option<&peer::Link>) -> Result<NodeId, Refusal> {
     let link = link.ok_or_else(|| Refusal::invalid("the request has no link"))?;
-    let (cluster, me) = (gateway.cluster(), gateway.me());
+    let (cluster, me) = (local.gateway.cluster(), local.gateway.me());
     if link.cluster_id != cluster.to_string() {
         let text = format!("the request is for cluster {}, but this is cluster {cluster}", link.cluster_id);
         return Err(Refusal::new(Reason::WrongCluster, text));
@@ -93,7 +84,8 @@ fn check_link(gateway: &Gateway, state: &ClusterState, link: Option<&peer::Link>
         return Err(Refusal::new(Reason::WrongIncarnation, format!("the request is not for {me}")));
     }
     let Some(source) = link.source.as_ref().map(voter) else { return Ok(NodeId::new(0)) };
-    if state.read(|system| system.removed_incarnation(source.node)).flatten() == Some(source.incarnation) {
+    let removed = local.state.read(|system| system.removed_incarnation(source.node)).flatten();
+    if removed == Some(source.incarnation) {
         let text = format!("node {} was removed from the cluster", source.node);
         return Err(Refusal::new(Reason::NodeRemoved, text));
     }
@@ -106,35 +98,26 @@ fn refuse(reason: Reason, text: impl Into<String>) -> Status {
 
 #[tonic::async_trait]
 impl Peers for PeersService {
-    type ForwardStream = ForwardStream;
+    type ForwardStream = Responses<peer::ForwardResponse>;
 
-    async fn identify(
-        &self,
-        _: Request<peer::IdentifyRequest>,
-    ) -> Result<Response<peer::IdentifyResponse>, Status> {
-        let base_response = peer::IdentifyResponse {
+    async fn identify(&self, _: Request<peer::IdentifyRequest>) -> RpcResult<peer::IdentifyResponse> {
+        let mut response = peer::IdentifyResponse {
             self_: Some(record_to_proto(&self.me)),
             configured_peers: format_peer_list(&self.peer_list),
             ..peer::IdentifyResponse::default()
         };
-        Ok(Response::new(match self.identity.get() {
-            None => base_response,
-            Some(identity) => peer::IdentifyResponse {
-                cluster_id: identity.cluster.map(|cluster| cluster.to_string()).unwrap_or_default(),
-                first_members: identity.first.iter().map(record_to_proto).collect(),
-                former_cluster_ids: identity.former_clusters.iter().map(ToString::to_string).collect(),
-                ..base_response
-            },
-        }))
+        if let Some(identity) = self.identity.get() {
+            response.cluster_id = identity.cluster.map(|cluster| cluster.to_string()).unwrap_or_default();
+            response.first_members = identity.first.iter().map(record_to_proto).collect();
+            response.former_cluster_ids = identity.former_clusters.iter().map(ToString::to_string).collect();
+        }
+        Ok(Response::new(response))
     }
 
-    async fn register(
-        &self,
-        request: Request<peer::RegisterRequest>,
-    ) -> Result<Response<peer::RegisterResponse>, Status> {
+    async fn register(&self, request: Request<peer::RegisterRequest>) -> RpcResult<peer::RegisterResponse> {
         let request = request.into_inner();
-        let serving = self.serving()?;
-        let cluster = serving.gateway.cluster();
+        let local = &self.serving()?.status;
+        let cluster = local.gateway.cluster();
         if !request.cluster_id.is_empty() && request.cluster_id != cluster.to_string() {
             let text =
                 format!("the node belongs to cluster {}, but this is cluster {cluster}", request.cluster_id);
@@ -142,131 +125,113 @@ impl Peers for PeersService {
         }
         let record = request.node.as_ref().and_then(record_from_proto);
         let node = record.ok_or_else(|| refuse(Reason::InvalidArgument, "the request names no node"))?;
-        let deadline = serving.gateway.deadline();
-        let zone_changed = serving.state.read(|s| s.zone(node.node) != request.zone).unwrap_or_default();
+        let deadline = local.gateway.deadline();
+        let zone_changed = local.state.read(|s| s.zone(node.node) != request.zone).unwrap_or_default();
         let op = if request.join || zone_changed {
             Op::JoinNode { node, zone: request.zone, allow_new: request.join }
         } else {
             Op::RegisterNode { node }
         };
-        let registered = serving.gateway.call_as_node(GroupId::SYSTEM, op, deadline).await;
-        registered.map_err(|r| status_of(&r))?;
+        local.gateway.call_as_node(GroupId::SYSTEM, op, deadline).await.map_err(|r| status_of(&r))?;
+        let placements = local.state.read(|s| s.groups().iter().map(placement_to_proto).collect());
+        let nodes = local.state.read(|s| s.nodes().iter().map(record_to_proto).collect());
         Ok(Response::new(peer::RegisterResponse {
             cluster_id: cluster.to_string(),
-            placements: placements(&serving.state),
-            nodes: serving
-                .state
-                .read(|s| s.nodes().iter().map(record_to_proto).collect())
-                .unwrap_or_default(),
+            placements: placements.unwrap_or_default(),
+            nodes: nodes.unwrap_or_default(),
         }))
     }
 
     async fn forward(
         &self,
         request: Request<Streaming<peer::ForwardRequest>>,
-    ) -> Result<Response<ForwardStream>, Status> {
-        let Serving { gateway, state, .. } = self.serving()?;
-        Ok(Response::new(forward(gateway.clone(), state.clone(), request.into_inner())))
+    ) -> RpcResult<Self::ForwardStream> {
+        Ok(Response::new(forward(self.serving()?.status.clone(), request.into_inner())))
     }
 
     async fn heartbeat(
         &self,
         request: Request<peer::HeartbeatRequest>,
-    ) -> Result<Response<peer::HeartbeatResponse>, Status> {
+    ) -> RpcResult<peer::HeartbeatResponse> {
         let request = request.into_inner();
-        let (serving, from) = self.admit(request.link.as_ref())?;
-        serving.gateway.liveness().record_heartbeat(from, request.machine_version);
+        let (local, from) = self.admit(request.link.as_ref())?;
+        local.gateway.liveness().record_heartbeat(from, request.machine_version);
         simulation::record(|| Fact::HeartbeatReceived { by: self.me.node, node: from });
         let (disk, memory, slow) = (request.disk_low, request.memory_high, request.disk_slow);
-        serving.pressure.record_node(from, Shortage { disk, memory, slow });
+        local.gateway.pressure().record_node(from, Shortage { disk, memory, slow });
         let requested_groups =
-            request.groups.iter().filter_map(|g| serving.registry.group(GroupId::new(g.group)));
+            request.groups.iter().filter_map(|g| local.registry.group(GroupId::new(g.group)));
         Ok(Response::new(peer::HeartbeatResponse {
-            led: requested_groups.filter_map(|group| led_group(serving, &group, from)).collect(),
-            clock_ms: serving.leader_clock.wall().get(),
+            led: requested_groups.filter_map(|group| led_group(local, &group, from)).collect(),
+            clock_ms: local.wall_clock().get(),
         }))
     }
 
     async fn read_index(
         &self,
         request: Request<peer::ReadIndexRequest>,
-    ) -> Result<Response<peer::ReadIndexResponse>, Status> {
+    ) -> RpcResult<peer::ReadIndexResponse> {
         let request = request.into_inner();
-        let (serving, _) = self.admit(request.link.as_ref())?;
+        let (local, _) = self.admit(request.link.as_ref())?;
         let id = GroupId::new(request.group);
-        let group = serving.registry.group(id);
+        let group = local.registry.group(id);
         let group = group.ok_or_else(|| refuse(Reason::NotReady, format!("group {id} does not run here")))?;
         let term = group.leadership().borrow().term;
         let index = group.read_index().await.map_err(|e| refuse(Reason::NotLeader, e.to_string()))?;
         Ok(Response::new(peer::ReadIndexResponse { index, term }))
     }
 
-    async fn reply(
-        &self,
-        request: Request<peer::ReplyRequest>,
-    ) -> Result<Response<peer::ReplyResponse>, Status> {
+    async fn reply(&self, request: Request<peer::ReplyRequest>) -> RpcResult<peer::ReplyResponse> {
         let request = request.into_inner();
-        let (serving, _) = self.admit(request.link.as_ref())?;
+        self.admit(request.link.as_ref())?;
         let malformed = || refuse(Reason::InvalidArgument, "the reply is malformed");
         let token = request.token[..].try_into().map_err(|_| malformed())?;
         let reply = prost::Message::decode(request.reply).map_err(|_| malformed())?;
-        serving.inboxes.put(token, reply).map_err(|r| status_of(&r))?;
+        self.serving()?.inboxes.put(token, reply).map_err(|r| status_of(&r))?;
         Ok(Response::new(peer::ReplyResponse {}))
     }
 
-    async fn stats(
-        &self,
-        request: Request<peer::StatsRequest>,
-    ) -> Result<Response<peer::StatsResponse>, Status> {
+    async fn stats(&self, request: Request<peer::StatsRequest>) -> RpcResult<peer::StatsResponse> {
         let request = request.into_inner();
-        let (serving, _) = self.admit(request.link.as_ref())?;
-        let stats = prost::Message::encode_to_vec(&stats_to_proto(&serving.status, request.limit));
+        let (local, _) = self.admit(request.link.as_ref())?;
+        let stats = prost::Message::encode_to_vec(&stats_to_proto(local, request.limit));
         Ok(Response::new(peer::StatsResponse { stats: stats.into() }))
     }
 
-    async fn propose(
-        &self,
-        request: Request<peer::ProposeRequest>,
-    ) -> Result<Response<peer::ProposeResponse>, Status> {
+    async fn propose(&self, request: Request<peer::ProposeRequest>) -> RpcResult<peer::ProposeResponse> {
         let request = request.into_inner();
-        let (serving, _) = self.admit(request.link.as_ref())?;
-        let reply = serving.gateway.propose_for_peer(GroupId::new(request.group), &request.envelope).await;
+        let (local, _) = self.admit(request.link.as_ref())?;
+        let reply = local.gateway.propose_for_peer(GroupId::new(request.group), &request.envelope).await;
         let reply = reply.map_err(|r| status_of(&r))?;
         Ok(Response::new(peer::ProposeResponse { reply: entry::encode_reply(&reply) }))
     }
 
-    async fn query(
-        &self,
-        request: Request<peer::QueryRequest>,
-    ) -> Result<Response<peer::QueryResponse>, Status> {
+    async fn query(&self, request: Request<peer::QueryRequest>) -> RpcResult<peer::QueryResponse> {
         let request = request.into_inner();
-        let (serving, _) = self.admit(request.link.as_ref())?;
+        let (local, _) = self.admit(request.link.as_ref())?;
         let unknown = || refuse(Reason::Upgrading, "this node does not support the query");
         let target = request.target.ok_or_else(unknown)?;
-        let gateway = &serving.gateway;
+        let gateway = &local.gateway;
         let response = gateway.query_local(GroupId::new(request.group), &target, gateway.deadline()).await;
         response.map(Response::new).map_err(|r| status_of(&r))
     }
 
-    async fn report(
-        &self,
-        request: Request<peer::ReportRequest>,
-    ) -> Result<Response<peer::ReportResponse>, Status> {
-        let (serving, _) = self.admit(request.into_inner().link.as_ref())?;
-        Ok(Response::new(report(&serving.status, &self.me)))
+    async fn report(&self, request: Request<peer::ReportRequest>) -> RpcResult<peer::ReportResponse> {
+        let (local, _) = self.admit(request.into_inner().link.as_ref())?;
+        Ok(Response::new(report(local, &self.me)))
     }
 }
 
 /// The heartbeat response for one group. `None` if this node is not its leader, or cannot be sure that it still is.
-fn led_group(serving: &Serving, group: &Group, from: NodeId) -> Option<peer::LedGroup> {
+fn led_group(local: &NodeStatus, group: &Group, from: NodeId) -> Option<peer::LedGroup> {
     let leadership = group.leadership().borrow().clone();
     let members = group.members();
     // A node that is no longer a member receives no entries, so it would deliver from stale state.
     if !members.voters.iter().chain(&members.learners).any(|member| member.node == from) {
         return None;
     }
-    let shortage = serving.pressure.shortage_as_leader(serving.gateway.me().node, group);
-    has_fresh_quorum(group, serving.gateway.liveness().session_timeout()).then(|| peer::LedGroup {
+    let shortage = local.gateway.pressure().shortage_as_leader(local.gateway.me().node, group);
+    has_fresh_quorum(group, local.gateway.liveness().session_timeout()).then(|| peer::LedGroup {
         group: group.id().get(),
         term: leadership.term,
         commit_index: *group.applied().borrow(),
@@ -276,12 +241,10 @@ fn led_group(serving: &Serving, group: &Group, from: NodeId) -> Option<peer::Led
     })
 }
 
-fn placements(state: &ClusterState) -> Vec<peer::Placement> {
-    let placements = state.read(|s| s.groups()).unwrap_or_default();
-    let to_proto = |p: &quorate_machine::Placement| peer::Placement {
-        group: p.group.get(),
-        first_voters: p.initial_voters.iter().map(|v| quorate_wire::member(*v)).collect(),
-        nodes: p.nodes.iter().map(|n| n.get()).collect(),
-    };
-    placements.iter().map(to_proto).collect()
+fn placement_to_proto(placement: &Placement) -> peer::Placement {
+    peer::Placement {
+        group: placement.group.get(),
+        first_voters: placement.initial_voters.iter().map(|voter| quorate_wire::member(*voter)).collect(),
+        nodes: placement.nodes.iter().map(|node| node.get()).collect(),
+    }
 }

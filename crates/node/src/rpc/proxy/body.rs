@@ -1,8 +1,10 @@
-//! A request body that lets the proxy read the first gRPC message without consuming it.
+//! The bodies of a proxied call: a request whose first message can be read without consuming it, and a response that counts
+//! against the node's memory limit.
 
+use crate::net::Charge;
 use bytes::{Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use quorate_wire::CLIENT_BYTES_MAX;
+use quorate_wire::{CLIENT_BYTES_MAX, ChannelOptions};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -60,10 +62,9 @@ impl PeekableBody {
 /// The length of the message that starts with `bytes`. `Some(None)` if the prefix is incomplete. `None` if the message
 /// is compressed or too large.
 fn message_length(bytes: &[u8]) -> Option<Option<usize>> {
-    let Some((prefix, _)) = bytes.split_at_checked(PREFIX_BYTES) else { return Some(None) };
-    let [flag, length @ ..] = prefix else { return Some(None) };
-    let length = <[u8; 4]>::try_from(length).ok().map(u32::from_be_bytes)? as usize;
-    (*flag == 0 && length <= CLIENT_BYTES_MAX).then_some(Some(length))
+    let Some(&[flag, length @ ..]) = bytes.first_chunk::<PREFIX_BYTES>() else { return Some(None) };
+    let length = u32::from_be_bytes(length) as usize;
+    (flag == 0 && length <= CLIENT_BYTES_MAX).then_some(Some(length))
 }
 
 impl HttpBody for PeekableBody {
@@ -96,6 +97,32 @@ impl HttpBody for PeekableBody {
         } else {
             SizeHint::default()
         }
+    }
+}
+
+/// The response from the node that serves a call. Until the client has caught up, the response may fill the stream's
+/// flow-control window, so that much memory is counted.
+pub(super) struct ChargedBody {
+    pub(super) body: Body,
+    pub(super) window: Charge,
+}
+
+impl HttpBody for ChargedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        let window_bytes = ChannelOptions::proxy().stream_window_bytes as usize;
+        self.window.set(if frame.is_ready() { window_bytes } else { 0 });
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
     }
 }
 

@@ -4,6 +4,8 @@
 //! serve it. If this node cannot, it forwards the call unchanged to the peer port of one that can, where the same
 //! services run. A proxied consumer is attached to that other node. A node with a replica of every group does not
 //! inspect calls at all.
+//!
+//! Each user's calls have a connection of their own, which the other node limits like a connection of that user.
 
 mod body;
 #[cfg(test)]
@@ -14,12 +16,16 @@ use crate::auth::{CALLER_HEADER, Caller};
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
+use crate::net::Admission;
 use crate::rpc::deferred_service::DeferredService;
-use body::PeekableBody;
+use crate::rpc::not_from_client;
+use body::{ChargedBody, PeekableBody};
+use parking_lot::Mutex;
 use quorate_machine::{NodeRecord, System};
 use quorate_types::simulation;
 use quorate_types::{Reason, Refusal};
-use quorate_wire::status_of;
+use quorate_wire::{ChannelOptions, Connect, status_of};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -28,20 +34,35 @@ use tonic::body::Body;
 use tonic::client::GrpcService;
 use tonic::codegen::{BoxFuture, Context, Poll, Service, http};
 use tonic::server::NamedService;
+use tonic::transport::Channel;
+
+/// The proxy keeps connections for up to this many users. At the limit it forgets them all, so that the idle ones close.
+const USERS_MAX: usize = 256;
 
 /// Finds and calls the node that can serve a call.
 pub(crate) struct Proxy {
     gateway: Gateway,
     state: ClusterState,
-    /// Separate from the connections that heartbeats use, so that proxied calls do not delay heartbeats.
-    connections: PeerPool,
+    connect: Arc<dyn Connect>,
+    /// The connections to other nodes, by user.
+    pools: Mutex<BTreeMap<String, PeerPool>>,
     /// Whether this node has a serving replica of every group, so that it can serve every call.
     has_all_groups: AtomicBool,
 }
 
 impl Proxy {
-    pub(crate) fn new(gateway: Gateway, state: ClusterState, connections: PeerPool) -> Self {
-        Self { gateway, state, connections, has_all_groups: AtomicBool::new(true) }
+    pub(crate) fn new(gateway: Gateway, state: ClusterState, connect: Arc<dyn Connect>) -> Self {
+        Self { gateway, state, connect, pools: Mutex::default(), has_all_groups: AtomicBool::new(true) }
+    }
+
+    /// Returns the channel for the calls of `user` to the node at `address`.
+    fn channel(&self, user: &str, address: &str) -> Result<Channel, Refusal> {
+        let mut pools = self.pools.lock();
+        if pools.len() >= USERS_MAX && !pools.contains_key(user) {
+            pools.clear();
+        }
+        let new_pool = || PeerPool::with_options(Arc::clone(&self.connect), ChannelOptions::proxy());
+        pools.entry(user.to_owned()).or_insert_with(new_pool).channel(address)
     }
 
     /// Keeps `has_all_groups` up to date with the placement of groups, until the node stops.
@@ -135,7 +156,10 @@ async fn forward(
     if proxy.gateway.is_draining() {
         return unavailable("this node is draining".to_owned());
     }
-    let mut channel = match proxy.connections.channel(&remote.peer_address) {
+    let Some(admission) = request.extensions().get::<Arc<Admission>>().cloned() else {
+        return not_from_client().into_http();
+    };
+    let mut channel = match proxy.channel(admission.owner(), &remote.peer_address) {
         Ok(channel) => channel,
         Err(refusal) => return unavailable(refusal.to_string()),
     };
@@ -147,7 +171,7 @@ async fn forward(
         request.headers_mut().insert(CALLER_HEADER, caller);
     }
     match GrpcService::<Body>::call(&mut channel, request).await {
-        Ok(answer) => answer,
+        Ok(answer) => answer.map(|body| Body::new(ChargedBody { body, window: admission.charge(0) })),
         Err(error) => unavailable(error.to_string()),
     }
 }

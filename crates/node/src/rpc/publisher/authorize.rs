@@ -7,6 +7,7 @@ use quorate_machine::QuotaTarget;
 use quorate_types::Permission::{Consume, Publish};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::{self as wire, v1};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -24,7 +25,7 @@ pub(super) struct Denied {
     /// Set if the caller may not consume a subscription that the commit settles. Refuses the whole request.
     pub(super) commit: Option<Refusal>,
     /// The topics that the caller may not publish to, by their index in the request.
-    pub(super) topics: Vec<(usize, Refusal)>,
+    pub(super) topics: BTreeMap<usize, Refusal>,
 }
 
 /// Why a request may not be published. If a quota for messages or bytes is exceeded, also how long until it allows the next request.
@@ -99,13 +100,16 @@ impl Pipeline {
         let mut settles = request.commit.iter().flat_map(|commit| &commit.settles);
         let commit = settles.find_map(|settle| caller.check(Consume, namespace, &settle.subscription).err());
         if request.commit.is_some() && (commit.is_some() || !request::has_publishes(request)) {
-            return Denied { commit, topics: Vec::new() };
+            return Denied { commit, topics: BTreeMap::new() };
         }
-        let denied = request::publishes(request).enumerate().filter_map(|(index, (topic, ..))| {
-            // A name that is not UTF-8 belongs to no topic. The next steps refuse it for callers who may publish to all topics.
-            let topic = std::str::from_utf8(topic).unwrap_or_default();
-            Some((index, caller.check(Publish, namespace, topic).err()?))
-        });
+        // Each check scans the caller's grants. A request with more topics is refused as a whole when it is encoded.
+        let topics_max = self.gateway.limits().machine.publish_messages_max as usize;
+        let denied =
+            request::publishes(request).take(topics_max).enumerate().filter_map(|(index, (topic, ..))| {
+                // A name that is not UTF-8 belongs to no topic. The next steps refuse it for callers who may publish to all topics.
+                let topic = std::str::from_utf8(topic).unwrap_or_default();
+                Some((index, caller.check(Publish, namespace, topic).err()?))
+            });
         Denied { commit, topics: denied.collect() }
     }
 }

@@ -11,6 +11,7 @@ use quorate_fuzz::{Source, run};
 use quorate_machine::{Batch, Envelope, Origin, entry};
 use quorate_types::{Millis, Reason, Refusal, SessionId, ShardPlace};
 use quorate_wire::v1;
+use std::collections::BTreeMap;
 
 fn messages(source: &mut Source<'_>) -> Vec<Bytes> {
     let message = |source: &mut Source<'_>| {
@@ -52,7 +53,7 @@ fn fuzz_publish() {
     run!(|source, seen| {
         let request = request(source);
         let denied = [(source.below(4), Refusal::new(Reason::PermissionDenied, "no"))];
-        let topics = if source.one_in(8) { denied.to_vec() } else { Vec::new() };
+        let topics = if source.one_in(8) { denied.into() } else { BTreeMap::new() };
         let encoded = encode(&request, &limits, ShardPlace::ONLY, &Denied { commit: None, topics });
         seen.count_damaged(encoded.is_ok());
         let Ok(Encoded { op, fragment, .. }) = encoded else { return };

@@ -16,24 +16,22 @@ mod fuzz;
 mod reply;
 mod request;
 mod route;
-mod sessions;
+pub(super) mod sessions;
 mod stream;
 mod submit;
 
 use crate::auth::CachedCaller;
 use crate::data::gateway::Gateway;
-use crate::rpc::caller;
+use crate::rpc::{Responses, RpcResult, admission, caller};
 use authorize::{Denied, QuotaScope};
-use futures::stream::BoxStream;
 use quorate_types::Refusal;
-use quorate_wire as wire;
-use quorate_wire::v1::{self, publisher_server::Publisher};
+use quorate_wire::{self as wire, v1};
 use reply::Pending;
 use request::RequestInfo;
 use route::Route;
 use submit::Submitted;
 use tokio::time::Instant;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Streaming};
 
 /// How a request arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,50 +83,16 @@ impl Pipeline {
     }
 }
 
-/// Implements `quorate.v1.Publisher`.
-#[derive(Clone)]
+/// Serves `quorate.v1.Publisher`.
 pub(crate) struct PublisherService {
-    gateway: Gateway,
+    pub(super) gateway: Gateway,
 }
 
 impl PublisherService {
-    /// Creates a service that reaches the shards through `gateway`.
-    pub(crate) fn new(gateway: Gateway) -> Self {
-        Self { gateway }
-    }
-}
-
-#[tonic::async_trait]
-impl Publisher for PublisherService {
-    type PublishStreamStream = BoxStream<'static, Result<v1::PublishResponse, Status>>;
-
-    async fn open_session(
-        &self,
-        request: Request<v1::OpenSessionRequest>,
-    ) -> Result<Response<v1::OpenSessionResponse>, Status> {
-        let owner = sessions::owner(&request);
-        self.gateway.respond(self.handle_open_session(request.into_inner(), owner).await)
-    }
-
-    async fn open_producer(
-        &self,
-        request: Request<v1::OpenProducerRequest>,
-    ) -> Result<Response<v1::OpenProducerResponse>, Status> {
-        let owner = sessions::owner(&request);
-        self.gateway.respond(self.handle_open_producer(request.into_inner(), owner).await)
-    }
-
-    async fn close_session(
-        &self,
-        request: Request<v1::CloseSessionRequest>,
-    ) -> Result<Response<v1::CloseSessionResponse>, Status> {
-        self.gateway.respond(self.handle_close_session(request.into_inner()).await)
-    }
-
-    async fn publish(
+    pub(super) async fn publish(
         &self,
         request: Request<v1::PublishRequest>,
-    ) -> Result<Response<v1::PublishResponse>, Status> {
+    ) -> RpcResult<v1::PublishResponse> {
         let arrived = Instant::now();
         let mut pipeline = Pipeline::new(self.gateway.clone(), Call::Unary, caller(&request));
         let request = request.into_inner();
@@ -151,12 +115,11 @@ impl Publisher for PublisherService {
         }
     }
 
-    async fn publish_stream(
+    pub(super) fn publish_stream(
         &self,
         request: Request<Streaming<v1::PublishRequest>>,
-    ) -> Result<Response<Self::PublishStreamStream>, Status> {
-        let caller = caller(&request);
-        let admission = request.extensions().get().cloned();
+    ) -> RpcResult<Responses<v1::PublishResponse>> {
+        let (caller, admission) = (caller(&request), admission(&request)?);
         let responses = stream::serve(self.gateway.clone(), request.into_inner(), caller, admission);
         Ok(Response::new(Box::pin(responses)))
     }

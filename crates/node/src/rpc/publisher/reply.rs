@@ -147,11 +147,11 @@ impl Outcomes {
     pub(super) fn response(self, sequence: u64) -> v1::PublishResponse {
         let first = match self.first {
             Ok(receipt) => publish_response::Outcome::Receipt(receipt),
-            Err(refusal) => publish_response::Outcome::Error(error_of(&refusal, None)),
+            Err(refusal) => publish_response::Outcome::Error(error_of(&refusal)),
         };
         let outcome = |outcome| match outcome {
             Ok(receipt) => topic_outcome::Outcome::Receipt(receipt),
-            Err(refusal) => topic_outcome::Outcome::Error(error_of(&refusal, None)),
+            Err(refusal) => topic_outcome::Outcome::Error(error_of(&refusal)),
         };
         let more = self.more.into_iter().map(|more| v1::TopicOutcome { outcome: Some(outcome(more)) });
         v1::PublishResponse { sequence, outcome: Some(first), extra_outcomes: more.collect() }

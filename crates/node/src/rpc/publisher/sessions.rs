@@ -4,13 +4,13 @@
 use super::PublisherService;
 use super::route::shard_of_session;
 use crate::data::gateway::ShardLocation;
-use crate::rpc::{caller, session, unexpected_answer};
+use crate::rpc::{caller, not_from_client, session, unexpected_answer};
 use quorate_machine::{Answer, KeyHash, Op, ProducerInstance};
 use quorate_types::{GroupId, Refusal, SessionId};
 use quorate_wire::{self as wire, ConnectionInfo, v1};
 use std::ops::RangeInclusive;
 use std::time::Duration;
-use tonic::Request;
+use tonic::{Request, Status};
 
 /// Bounds of a session's timeout. A shorter session would expire in every election, a longer one keeps the replies of a dead client for
 /// days.
@@ -22,27 +22,24 @@ const PRODUCER_TIMEOUT_MS: RangeInclusive<u64> = 60_000..=31_536_000_000;
 const PRODUCER_TIMEOUT_MS_DEFAULT: u64 = 604_800_000;
 
 impl PublisherService {
-    pub(super) async fn handle_open_session(
+    pub(crate) async fn open_session(
         &self,
-        request: v1::OpenSessionRequest,
+        request: &v1::OpenSessionRequest,
         owner: KeyHash,
     ) -> Result<v1::OpenSessionResponse, Refusal> {
         let timeout_ms =
             timeout_or_default(request.timeout_ms, &SESSION_TIMEOUT_MS, SESSION_TIMEOUT_MS_DEFAULT)?;
         let group = self.shard(&request.namespace, request.shard, &request.topic).await?.group;
         let op = Op::OpenSession { owner, timeout: Duration::from_millis(timeout_ms) };
-        match self.gateway.call(group, op, self.gateway.deadline()).await? {
-            Answer::SessionOpened { session } => {
-                let (session, leader) = self.register_session(group, session);
-                Ok(v1::OpenSessionResponse { session, timeout_ms, leader })
-            }
-            other => Err(unexpected_answer(&other)),
-        }
+        let answer = self.gateway.call(group, op, self.gateway.deadline()).await?;
+        let Answer::SessionOpened { session } = answer else { return Err(unexpected_answer(&answer)) };
+        let (session, leader) = self.register_session(group, session);
+        Ok(v1::OpenSessionResponse { session, timeout_ms, leader })
     }
 
-    pub(super) async fn handle_open_producer(
+    pub(crate) async fn open_producer(
         &self,
-        request: v1::OpenProducerRequest,
+        request: &v1::OpenProducerRequest,
         owner: KeyHash,
     ) -> Result<v1::OpenProducerResponse, Refusal> {
         let timeout_ms =
@@ -51,13 +48,12 @@ impl PublisherService {
         let instance = producer_instance(&request.instance)?;
         let group = self.shard(&request.namespace, request.shard, &request.topic).await?.group;
         let op = Op::OpenProducer { producer, instance, timeout: Duration::from_millis(timeout_ms), owner };
-        match self.gateway.call(group, op, self.gateway.deadline()).await? {
-            Answer::ProducerOpened { session, epoch, last_sequence } => {
-                let (session, leader) = self.register_session(group, session);
-                Ok(v1::OpenProducerResponse { session, epoch, last_sequence, timeout_ms, leader })
-            }
-            other => Err(unexpected_answer(&other)),
-        }
+        let answer = self.gateway.call(group, op, self.gateway.deadline()).await?;
+        let Answer::ProducerOpened { session, epoch, last_sequence } = answer else {
+            return Err(unexpected_answer(&answer));
+        };
+        let (session, leader) = self.register_session(group, session);
+        Ok(v1::OpenProducerResponse { session, epoch, last_sequence, timeout_ms, leader })
     }
 
     /// Remembers a new session. Returns its id for the client, and the address of the shard's leader, which is empty if unknown.
@@ -67,9 +63,9 @@ impl PublisherService {
         (session::for_client(group, session), leader)
     }
 
-    pub(super) async fn handle_close_session(
+    pub(crate) async fn close_session(
         &self,
-        request: v1::CloseSessionRequest,
+        request: &v1::CloseSessionRequest,
     ) -> Result<v1::CloseSessionResponse, Refusal> {
         let namespace_shards = self.gateway.shards(&request.namespace).await?;
         let group = shard_of_session(&namespace_shards, request.session)?.group;
@@ -89,15 +85,15 @@ impl PublisherService {
         if topic.is_empty() || !namespace_shards.shards().is_sharded() {
             return namespace_shards.given_or_only(shard);
         }
-        self.gateway.shard_of_topic_in(&namespace_shards, shard, &wire::topic(topic)?).await
+        self.gateway.shard_of_topic(&namespace_shards, shard, &wire::topic(topic)?).await
     }
 }
 
 /// The owner of the session that a request opens: the user, or the client's IP address if authentication is off.
-pub(super) fn owner<R>(request: &Request<R>) -> KeyHash {
-    let address = || Some(request.extensions().get::<ConnectionInfo>()?.remote.ip().to_string());
-    let owner = caller(request).user().map(|user| format!("user {user}"));
-    owner.or_else(address).map_or(KeyHash::NONE, |owner| KeyHash::of(owner.as_bytes()))
+pub(crate) fn owner<R>(request: &Request<R>) -> Result<KeyHash, Status> {
+    let connection = request.extensions().get::<ConnectionInfo>().ok_or_else(not_from_client)?;
+    let user = caller(request).user().map(|user| format!("user {user}"));
+    Ok(KeyHash::of(user.unwrap_or_else(|| connection.remote.ip().to_string()).as_bytes()))
 }
 
 /// The requested timeout, or the default for 0.

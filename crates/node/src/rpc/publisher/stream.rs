@@ -20,22 +20,24 @@ use tonic::{Status, Streaming};
 const IN_FLIGHT_MAX: usize = 8_192;
 /// Memory that an unanswered request takes for each of its topics, apart from the messages.
 const TOPIC_BYTES: usize = 256;
+/// A request with more topics can take milliseconds to check, so other tasks run first.
+const TOPICS_PER_TURN: usize = 1_000;
 
 /// Publishes the requests of a stream. The returned stream yields their responses.
 ///
-/// `admission` is the memory account of the client's connection. It is `None` if another node proxied the call.
+/// `admission` is the memory account of the client's connection.
 pub(super) fn serve(
     gateway: Gateway,
     requests: Streaming<v1::PublishRequest>,
     caller: CachedCaller,
-    admission: Option<Arc<Admission>>,
+    admission: Arc<Admission>,
 ) -> impl Stream<Item = Result<v1::PublishResponse, Status>> + Send + 'static {
     let (tx, rx) = mpsc::channel(IN_FLIGHT_MAX);
     let first_error = Arc::new(FirstError::default());
     let metrics = gateway.metrics().clone();
     let stream = PublishStream {
         budget: Arc::new(Semaphore::new(gateway.limits().connection_bytes_max)),
-        admission: admission.clone(),
+        admission: Arc::clone(&admission),
         tx,
         first_error: Arc::clone(&first_error),
         pipeline: Pipeline::new(gateway, Call::Stream, caller),
@@ -64,7 +66,7 @@ struct InFlight {
     /// The request's share of the connection's memory budget, which is released once the request is answered.
     reservation: OwnedSemaphorePermit,
     /// Counts the response against the memory limit of the node, since the client may never read it.
-    charge: Option<Charge>,
+    charge: Charge,
 }
 
 /// The first retryable refusal of a stream. Later requests are refused without being submitted, so that the client can send them again
@@ -90,7 +92,7 @@ struct PublishStream {
     pipeline: Pipeline,
     /// The connection's memory budget for unanswered requests, in bytes. No request is read while it is used up.
     budget: Arc<Semaphore>,
-    admission: Option<Arc<Admission>>,
+    admission: Arc<Admission>,
     /// The channel to the response stream. An error ends that stream.
     tx: mpsc::Sender<Result<InFlight, Status>>,
     first_error: Arc<FirstError>,
@@ -124,6 +126,9 @@ impl PublishStream {
             let Some(request) = request else { return Ok(()) };
             // A client whose credentials have changed or expired opens another stream. The request uses up no sequence number.
             self.pipeline.caller.check_authenticated().map_err(|refusal| gateway.status(&refusal))?;
+            if request.extra_topics.len() > TOPICS_PER_TURN {
+                tokio::task::yield_now().await;
+            }
             let Some(in_flight) = self.publish(request).await else { return Ok(()) };
             if self.tx.send(Ok(in_flight)).await.is_err() {
                 return Ok(());
@@ -135,7 +140,7 @@ impl PublishStream {
     async fn publish(&mut self, request: v1::PublishRequest) -> Option<InFlight> {
         let info = RequestInfo::of(&request);
         let reservation = self.reserve_budget(&request, &info).await?;
-        let charge = self.admission.as_ref().map(|admission| admission.charge(topic_bytes(&request)));
+        let charge = self.admission.charge(topic_bytes(&request));
         let spans = request::start_spans(self.pipeline.gateway.traces(), &request);
         let authorized = tokio::select! {
             biased;

@@ -35,7 +35,7 @@ pub(super) async fn submit(
 ) -> Result<Submitted, Refusal> {
     let group = route.shard.group;
     if info.has_publishes {
-        gateway.check_pressure(group)?;
+        gateway.pressure().check(group)?;
     }
     let replica = match &mut route.replica {
         Some(replica) => replica,

@@ -10,8 +10,7 @@ use quorate_machine::{
     TraceRoute,
 };
 use quorate_types::Refusal;
-use quorate_wire as wire;
-use quorate_wire::{MessageView, v1};
+use quorate_wire::{self as wire, MessageView, v1};
 use std::sync::Arc;
 
 /// Maximum and default number of messages that one `Peek` returns.
@@ -19,15 +18,15 @@ const PEEK_MAX: u32 = 1_000;
 const PEEK_DEFAULT: u32 = 100;
 
 impl ReaderService {
-    pub(crate) async fn handle_peek(
+    pub(crate) async fn peek(
         &self,
-        request: v1::PeekRequest,
-        admission: Option<Arc<Admission>>,
+        request: &v1::PeekRequest,
+        admission: Arc<Admission>,
     ) -> Result<v1::PeekResponse, Refusal> {
         let name = wire::subscription(&request.subscription)?;
         let limit = if request.limit == 0 { PEEK_DEFAULT } else { request.limit.min(PEEK_MAX) };
         let states = parse_states(&request.states)?;
-        let location = self.gateway().shard(&request.namespace, request.shard).await?;
+        let location = self.gateway.shard(&request.namespace, request.shard).await?;
         let local_group = Box::pin(self.replica(location, request.linearizable)).await?;
         let peek_replica = || {
             let peek = |m: &Machine| m.shard().map(|s| s.peek(&name, request.position, limit.into(), states));
@@ -36,7 +35,7 @@ impl ReaderService {
         let PeekPage { runs, next } = match peek_replica() {
             Err(OpError::SubscriptionNotFound(_)) => {
                 // This replica may lag behind the one on which the client saw the subscription.
-                self.gateway().current_replica(local_group.group.id(), self.gateway().deadline()).await?;
+                self.gateway.current_replica(local_group.group.id(), self.gateway.deadline()).await?;
                 peek_replica()?
             }
             result => result?,
@@ -63,10 +62,10 @@ impl ReaderService {
         Ok(response)
     }
 
-    pub(crate) async fn handle_trace(
+    pub(crate) async fn trace(
         &self,
-        request: v1::TraceRequest,
-        admission: Option<Arc<Admission>>,
+        request: &v1::TraceRequest,
+        admission: Arc<Admission>,
     ) -> Result<v1::TraceResponse, Refusal> {
         let offset = request.offset;
         let names = (request.namespace.as_str(), request.shard, request.topic.as_str());

@@ -5,19 +5,17 @@
 
 mod inspect;
 
-use super::admission;
+use super::Responses;
 use crate::data::delivery::{MessageReader, MessageRun};
 use crate::data::gateway::{Gateway, LocalGroup, ShardLocation};
 use crate::net::Admission;
 use bytes::Bytes;
-use futures::stream::BoxStream;
-use quorate_machine::{OpError, TopicView, WrongShard};
-use quorate_types::{Millis, Reason, Refusal, TopicId};
-use quorate_wire as wire;
-use quorate_wire::MessageView;
-use quorate_wire::v1::{self, read_request::From, reader_server::Reader};
+use futures::stream::try_unfold;
+use quorate_machine::{OpError, Shard, TopicView, WrongShard};
+use quorate_types::{Millis, Reason, Refusal, TopicId, TopicName};
+use quorate_wire::v1::{self, read_request::From};
+use quorate_wire::{self as wire, MessageView};
 use std::sync::Arc;
-use tonic::{Request, Response, Status};
 
 /// Limits of one response, in bytes and messages.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -29,22 +27,12 @@ const WINDOW_MAX: u64 = 1 << 16;
 /// progress.
 const EMPTY_SCANS_MAX: u32 = 16;
 
-/// Implements `quorate.v1.Reader`.
-#[derive(Clone)]
+/// Serves `quorate.v1.Reader`, from the replicas on the gateway's node.
 pub(crate) struct ReaderService {
-    gateway: Gateway,
+    pub(super) gateway: Gateway,
 }
 
 impl ReaderService {
-    /// Creates a service that reads the replicas on the gateway's node.
-    pub(crate) fn new(gateway: Gateway) -> Self {
-        Self { gateway }
-    }
-
-    pub(crate) fn gateway(&self) -> &Gateway {
-        &self.gateway
-    }
-
     /// Looks up a topic on the local replica. First waits for the replica to apply all confirmed entries if
     /// `linearizable` is set, if the topic is not found, or if `is_ahead` says that the request is ahead of the
     /// replica.
@@ -56,34 +44,32 @@ impl ReaderService {
     ) -> Result<(LocalGroup, TopicView), Refusal> {
         let topic = wire::topic(topic)?;
         // The futures are boxed because they nest too deeply for the compiler to compute their size.
-        let location = self.gateway.shard_of_topic(namespace, shard, &topic).await?;
+        let shards = self.gateway.shards(namespace).await?;
+        let location = self.gateway.shard_of_topic(&shards, shard, &topic).await?;
         let local_group = Box::pin(self.replica(location, linearizable)).await?;
-        let lookup =
-            |local_group: &LocalGroup| local_group.group.read(|m| m.shard().and_then(|s| s.topic(&topic)));
-        let check_shard_named = |view: TopicView| match view.config.spread_by_key && shard.is_none() {
-            true if location.place.shards.is_sharded() => {
+        let ShardLocation { group, place } = location;
+        let lookup = || local_group.group.read(|m| m.shard().and_then(|s| s.topic(&topic)));
+        let mut view = lookup().filter(|view| !is_ahead(view));
+        if view.is_none() {
+            // Catch up before refusing an unknown topic or offset. This replica may lag behind the one on which the
+            // client saw it.
+            self.gateway.current_replica(group, self.gateway.deadline()).await?;
+            view = lookup();
+        }
+        match view {
+            Some(view) if view.config.spread_by_key && shard.is_none() && place.shards.is_sharded() => {
                 let text = format!("topic {topic} is spread over all shards: name a shard");
                 Err(Refusal::new(Reason::WrongShard, text))
             }
-            _ => Ok(view),
-        };
-        if let Some(view) = lookup(&local_group).filter(|view| !is_ahead(view)) {
-            return Ok((local_group, check_shard_named(view)?));
-        }
-        // Catch up before refusing an unknown topic or offset. This replica may lag behind the one on which the client
-        // saw it.
-        self.gateway.current_replica(local_group.group.id(), self.gateway.deadline()).await?;
-        let view = lookup(&local_group).ok_or_else(|| {
-            let shard = location.place.shard;
-            if location.place.is_home_of(topic.as_str()) {
-                OpError::TopicNotFound(topic.to_string())
-            } else {
-                let (home, shards) =
-                    (location.place.shards.home_shard(topic.as_str()), location.place.shards.count());
-                WrongShard::Topic { topic: topic.to_string(), shard, home, shards }.into()
+            Some(view) => Ok((local_group, view)),
+            None if place.is_home_of(topic.as_str()) => Err(OpError::TopicNotFound(topic.to_string()).into()),
+            None => {
+                let (home, shards) = (place.shards.home_shard(topic.as_str()), place.shards.count());
+                let wrong_shard =
+                    WrongShard::Topic { topic: topic.to_string(), shard: place.shard, home, shards };
+                Err(OpError::from(wrong_shard).into())
             }
-        })?;
-        Ok((local_group, check_shard_named(view)?))
+        }
     }
 
     /// The local replica of a shard. If `linearizable` is set, first waits for it to apply all confirmed entries.
@@ -92,34 +78,43 @@ impl ReaderService {
         location: ShardLocation,
         linearizable: bool,
     ) -> Result<LocalGroup, Refusal> {
-        let group = location.group;
-        let local_group = self.gateway.serving_group(group)?;
+        let local_group = self.gateway.serving_group(location.group)?;
         if linearizable {
-            self.gateway.current_replica(group, self.gateway.deadline()).await?;
+            self.gateway.current_replica(location.group, self.gateway.deadline()).await?;
         }
         Ok(local_group)
     }
 
-    async fn begin(
+    pub(super) async fn read(
         &self,
-        request: v1::ReadRequest,
-        admission: Option<Arc<Admission>>,
-    ) -> Result<ReadCursor, Refusal> {
+        request: &v1::ReadRequest,
+        admission: Arc<Admission>,
+    ) -> Result<Responses<v1::ReadResponse>, Refusal> {
         let is_ahead = |view: &TopicView| matches!(request.from, Some(From::Offset(offset)) if offset > view.next_offset);
         let names = (request.namespace.as_str(), request.shard, request.topic.as_str());
         let (local_group, view) = Box::pin(self.topic(names, request.linearizable, is_ahead)).await?;
-        let next = start(&local_group, &view, request.from)?;
-        let remaining = if request.limit == 0 { u64::MAX } else { request.limit };
-        Ok(ReadCursor {
+        let cursor = ReadCursor {
+            next: start(&local_group, &view, request.from)?,
             reader: MessageReader::new(local_group.delivery.replica()).for_client(admission),
             gateway: self.gateway.clone(),
             topic: view.id,
-            next,
+            compacted: view.config.compacted.then(|| CompactedTopic {
+                local_group,
+                removed: removed(&view),
+                name: view.name.clone(),
+            }),
             end: view.next_offset,
-            remaining,
-            key: request.key,
+            remaining: if request.limit == 0 { u64::MAX } else { request.limit },
+            key: request.key.clone(),
             window: RESPONSE_MESSAGES_MAX,
-        })
+        };
+        Ok(Box::pin(try_unfold(cursor, |mut cursor| async move {
+            // tonic sends the previous response when this stream is pending, and does not poll it again until the client
+            // reads. That must happen here: during a disk read, the stream holds one of its user's few read permits.
+            tokio::task::yield_now().await;
+            let response = cursor.response().await.map_err(|refusal| cursor.gateway.status(&refusal))?;
+            Ok(response.map(|response| (response, cursor)))
+        })))
     }
 }
 
@@ -129,20 +124,15 @@ pub(crate) fn beyond_end(offset: u64, topic: &TopicView) -> Refusal {
 
 /// The first offset to read.
 fn start(local_group: &LocalGroup, topic: &TopicView, from: Option<From>) -> Result<u64, Refusal> {
+    let find = |offset: &dyn Fn(&Shard) -> u64| {
+        local_group.group.read(|machine| machine.shard().map_or(topic.next_offset, offset))
+    };
     match from {
         None => Ok(topic.first_offset),
         Some(From::Offset(offset)) if offset > topic.next_offset => Err(beyond_end(offset, topic)),
         Some(From::Offset(offset)) => Ok(offset.max(topic.first_offset)),
-        Some(From::TimeMs(time)) => {
-            let find_offset =
-                |m: &quorate_machine::Machine| m.shard().map(|s| s.offset_at(topic.id, Millis::new(time)));
-            Ok(local_group.group.read(find_offset).unwrap_or(topic.next_offset))
-        }
-        Some(From::Newest(count)) => {
-            let find_offset =
-                |m: &quorate_machine::Machine| m.shard().map(|s| s.offset_of_newest(topic.id, count));
-            Ok(local_group.group.read(find_offset).unwrap_or(topic.next_offset))
-        }
+        Some(From::TimeMs(time)) => Ok(find(&|shard| shard.offset_at(topic.id, Millis::new(time)))),
+        Some(From::Newest(count)) => Ok(find(&|shard| shard.offset_of_newest(topic.id, count))),
     }
 }
 
@@ -153,8 +143,9 @@ struct ReadCursor {
     topic: TopicId,
     /// The next offset to scan.
     next: u64,
-    /// The topic's next offset when the call began. The read stops there.
+    /// The read stops at this offset. It is the topic's next offset when the call began, unless the topic is compacted.
     end: u64,
+    compacted: Option<CompactedTopic>,
     /// Number of messages that may still be sent.
     remaining: u64,
     /// If set, only messages with this key are sent.
@@ -164,19 +155,44 @@ struct ReadCursor {
     window: u64,
 }
 
+/// What a read of a compacted topic needs to notice that messages were removed.
+struct CompactedTopic {
+    local_group: LocalGroup,
+    name: TopicName,
+    /// The number of removed messages when [`ReadCursor::end`] was set.
+    removed: u64,
+}
+
+/// The number of messages that a topic no longer retains.
+fn removed(topic: &TopicView) -> u64 {
+    topic.next_offset.saturating_sub(topic.messages)
+}
+
 impl ReadCursor {
+    /// Moves the end of the read to the end of a compacted topic if messages were removed. A removed message may have been
+    /// replaced by one beyond the old end, and the read would then miss that key entirely.
+    fn include_replacements(&mut self) {
+        let Some(compacted) = &mut self.compacted else { return };
+        let view = compacted.local_group.group.read(|machine| machine.shard()?.topic(&compacted.name));
+        if let Some(view) = view.filter(|view| view.id == self.topic && removed(view) != compacted.removed) {
+            (self.end, compacted.removed) = (view.next_offset, removed(&view));
+        }
+    }
+
     /// Returns the next response, or `None` when the read is complete.
     async fn response(&mut self) -> Result<Option<v1::ReadResponse>, Refusal> {
         let mut scans = 0;
         while self.next < self.end && self.remaining > 0 {
             if self.gateway.is_draining() {
-                return Err(Refusal::new(
-                    Reason::Unavailable,
-                    "the node is stopping: continue on another node",
-                ));
+                let text = "the node is stopping: continue on another node";
+                return Err(Refusal::new(Reason::Unavailable, text));
             }
+            // Checking before the scan lets it reach the current end, so that the check after it rarely extends the read.
+            self.include_replacements();
             let count = self.window.min(self.end - self.next).min(self.remaining.max(self.gap_window()));
             let mut scan = self.reader.read(self.topic, self.next, count, RESPONSE_BYTES_MAX).await?;
+            self.reader.release();
+            self.include_replacements();
             self.next = scan.end;
             if scan.runs.is_empty() {
                 self.window = self.window.saturating_mul(2).min(WINDOW_MAX);
@@ -237,52 +253,13 @@ fn filter_by_key(message_run: MessageRun, key: &[u8]) -> Vec<MessageRun> {
                 part.run.messages.push(message);
             }
             None => {
-                let run = v1::Run {
-                    topic: topic.clone(),
-                    first_offset: offset,
-                    timestamp_ms,
-                    messages: vec![message],
-                };
+                let messages = vec![message];
+                let run = v1::Run { topic: topic.clone(), first_offset: offset, timestamp_ms, messages };
                 parts.push(MessageRun { first: run.first_offset, run, bytes, routed_by: routed_by.clone() });
             }
         }
     }
     parts
-}
-
-#[tonic::async_trait]
-impl Reader for ReaderService {
-    type ReadStream = BoxStream<'static, Result<v1::ReadResponse, Status>>;
-
-    async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        let admission = admission(&request);
-        let cursor =
-            self.begin(request.into_inner(), admission).await.map_err(|r| self.gateway.status(&r))?;
-        let responses = futures::stream::unfold(Some(cursor), |cursor| async move {
-            let mut cursor = cursor?;
-            match cursor.response().await {
-                Ok(Some(response)) => Some((Ok(response), Some(cursor))),
-                Ok(None) => None,
-                Err(refusal) => {
-                    let status = cursor.gateway.status(&refusal);
-                    Some((Err(status), None))
-                }
-            }
-        });
-        Ok(Response::new(Box::pin(responses)))
-    }
-
-    async fn peek(&self, request: Request<v1::PeekRequest>) -> Result<Response<v1::PeekResponse>, Status> {
-        let admission = admission(&request);
-        let peeked = self.handle_peek(request.into_inner(), admission).await;
-        peeked.map(Response::new).map_err(|r| self.gateway.status(&r))
-    }
-
-    async fn trace(&self, request: Request<v1::TraceRequest>) -> Result<Response<v1::TraceResponse>, Status> {
-        let admission = admission(&request);
-        let traced = self.handle_trace(request.into_inner(), admission).await;
-        traced.map(Response::new).map_err(|r| self.gateway.status(&r))
-    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! parts. After a crash, the next start applies a complete intent and discards an incomplete one.
 
 use crate::store::pages::Pages;
-use crate::store::{Change, Pair, StoreError, broken};
+use crate::store::{Change, Pair, StoreError, broken, take_rows};
 use std::fs::{self, File};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -67,13 +67,10 @@ impl Database {
                 .flush_every_ms(Some(FLUSH_EVERY_MS))
                 .mode(sled::Mode::LowSpace)
                 .open()
-                .and_then(|db| Ok((Pages::new(db.open_tree(ROWS)?), Pages::new(db.open_tree(INTENT)?), db)))
+                .and_then(|db| Ok((Pages(db.open_tree(ROWS)?), Pages(db.open_tree(INTENT)?), db)))
         });
-        let (rows, intent, db) = match opened {
-            Ok(Ok(opened)) => opened,
-            Ok(Err(error)) => return Err(broken(error)),
-            Err(_) => return Err(StoreError::Broken { reason: "sled panicked while opening".to_owned() }),
-        };
+        let (rows, intent, db) =
+            opened.map_err(|_| broken("sled panicked while opening"))?.map_err(broken)?;
         let file = File::open(path.join("db")).map_err(broken)?;
         let mut opened = Self { db, rows, intent, file, has_failed: false };
         opened.run_guarded(|database| {
@@ -99,8 +96,8 @@ impl Database {
         if self.has_failed {
             return Err(StoreError::Closed);
         }
-        let result = catch_unwind(AssertUnwindSafe(|| call(self)))
-            .unwrap_or_else(|_| Err(StoreError::Broken { reason: "sled panicked".to_owned() }));
+        let result =
+            catch_unwind(AssertUnwindSafe(|| call(self))).unwrap_or_else(|_| Err(broken("sled panicked")));
         self.has_failed = result.is_err();
         result
     }
@@ -110,16 +107,7 @@ impl Database {
     }
 
     pub(super) fn scan(&self, from: &[u8], to: &[u8], bytes_max: usize) -> Result<Vec<Pair>, StoreError> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
-        for row in self.rows.iter_from(from) {
-            let (key, value) = row?;
-            bytes += key.len() + value.len();
-            if key.as_slice() >= to || (bytes > bytes_max && !rows.is_empty()) {
-                break;
-            }
-            rows.push((key, value));
-        }
-        Ok(rows)
+        take_rows(self.rows.iter_from(from), to, bytes_max)
     }
 
     /// Applies a batch atomically, even across a crash. Durable on return.
@@ -186,10 +174,6 @@ impl Database {
     fn flush(&self) -> Result<(), StoreError> {
         self.db.flush().map_err(broken)?;
         self.file.sync_data().map_err(broken)
-    }
-
-    pub(super) fn size_bytes(&self) -> Result<u64, StoreError> {
-        self.db.size_on_disk().map_err(broken)
     }
 }
 

@@ -20,7 +20,6 @@ enum Job {
     Get(Vec<u8>, ReplySender<Option<Vec<u8>>>),
     Scan { from: Vec<u8>, to: Vec<u8>, bytes_max: usize, reply: ReplySender<Vec<Pair>> },
     Apply(Vec<Change>, ReplySender<()>),
-    Size(ReplySender<u64>),
     Close(ReplySender<()>),
 }
 
@@ -31,18 +30,15 @@ pub struct SledStore {
 
 impl SledStore {
     /// Returns the opener of a store in `path`, a directory that is used for nothing else.
-    #[must_use]
     pub fn at(path: impl Into<PathBuf>) -> Arc<dyn OpenStore> {
         Arc::new(Opener { path: path.into() })
     }
 
     fn call<T: Send + 'static>(&self, job: impl FnOnce(ReplySender<T>) -> Job) -> StoreFuture<T> {
         let (reply, receiver) = oneshot::channel();
-        let sent = self.jobs.send(job(reply));
-        Box::pin(async move {
-            sent.map_err(|_| StoreError::Closed)?;
-            receiver.await.unwrap_or(Err(StoreError::Closed))
-        })
+        // If the store's thread has exited, this drops the job and with it `reply`.
+        drop(self.jobs.send(job(reply)));
+        Box::pin(async move { receiver.await.unwrap_or(Err(StoreError::Closed)) })
     }
 }
 
@@ -60,10 +56,6 @@ impl Store for SledStore {
             Ok(()) => self.call(|reply| Job::Apply(changes, reply)),
             Err(error) => Box::pin(async { Err(error) }),
         }
-    }
-
-    fn size_bytes(&self) -> StoreFuture<u64> {
-        self.call(Job::Size)
     }
 
     fn close(&self) -> StoreFuture<()> {
@@ -92,17 +84,13 @@ impl OpenStore for Opener {
         let path = self.path.clone();
         run_on_new_thread(move |reply| {
             let (jobs, job_queue) = mpsc::channel();
-            match Database::open(&path) {
-                Ok(database) => {
-                    let store = Arc::new(SledStore { jobs });
-                    if reply.send(Ok(store as Arc<dyn Store>)).is_ok() {
-                        serve(database, &job_queue);
-                    }
-                }
-                Err(error) => {
-                    // The caller may have dropped the future, in which case the error is discarded.
-                    let _ = reply.send(Err(error));
-                }
+            // The caller may have dropped the future, in which case the database or the error is discarded.
+            let database = match Database::open(&path) {
+                Ok(database) => database,
+                Err(error) => return drop(reply.send(Err(error))),
+            };
+            if reply.send(Ok(Arc::new(SledStore { jobs }) as Arc<dyn Store>)).is_ok() {
+                serve(database, &job_queue);
             }
         })
     }
@@ -151,8 +139,8 @@ fn move_aside(path: &Path) -> io::Result<()> {
         return Ok(());
     }
     let (stores, prefix) = (list_aside(path)?, aside_prefix(path));
-    let names = (1_u64..).map(|number| path.with_file_name(format!("{prefix}{number}")));
-    if let Some(unused_name) = names.into_iter().find(|name| !stores.contains(name)) {
+    let mut names = (1_u64..).map(|number| path.with_file_name(format!("{prefix}{number}")));
+    if let Some(unused_name) = names.find(|name| !stores.contains(name)) {
         fs::rename(path, unused_name)?;
     }
     path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
@@ -161,45 +149,35 @@ fn move_aside(path: &Path) -> io::Result<()> {
 /// Runs jobs until the store is closed or its last handle is dropped. Queued batches are merged up to [`MERGED_ROWS`],
 /// because every `apply_batch` takes a process-wide lock and costs two writes.
 fn serve(mut database: Database, jobs: &Receiver<Job>) {
-    let mut next = jobs.recv().ok();
-    while let Some(job) = next.take() {
+    let mut postponed = None;
+    while let Some(job) = postponed.take().or_else(|| jobs.recv().ok()) {
         match job {
             Job::Get(key, reply) => drop(reply.send(database.run_guarded(|database| database.get(&key)))),
             Job::Scan { from, to, bytes_max, reply } => {
                 drop(reply.send(database.run_guarded(|database| database.scan(&from, &to, bytes_max))));
             }
-            Job::Size(reply) => drop(reply.send(database.run_guarded(Database::size_bytes))),
             Job::Close(reply) => {
                 drop(database);
                 drop(reply.send(Ok(())));
                 return;
             }
-            Job::Apply(changes, reply) => {
-                let (mut merged_changes, mut replies) = (changes, vec![reply]);
-                while merged_changes.len() < MERGED_ROWS
-                    && let Ok(job) = jobs.try_recv()
-                {
-                    match job {
-                        Job::Apply(more, reply) => {
-                            merged_changes.extend(more);
+            Job::Apply(mut changes, reply) => {
+                let mut replies = vec![reply];
+                while changes.len() < MERGED_ROWS && postponed.is_none() {
+                    match jobs.try_recv() {
+                        Ok(Job::Apply(more, reply)) => {
+                            changes.extend(more);
                             replies.push(reply);
                         }
-                        other => {
-                            next = Some(other);
-                            break;
-                        }
+                        Ok(other) => postponed = Some(other),
+                        Err(_) => break,
                     }
                 }
-                let reason = database
-                    .run_guarded(|database| database.apply(merged_changes))
-                    .err()
-                    .map(|error| error.to_string());
+                let result = database.run_guarded(|database| database.apply(changes));
                 for reply in replies {
-                    let result = reason.clone().map_or(Ok(()), |reason| Err(StoreError::Broken { reason }));
-                    drop(reply.send(result));
+                    drop(reply.send(result.as_ref().copied().map_err(broken)));
                 }
             }
         }
-        next = next.or_else(|| jobs.recv().ok());
     }
 }

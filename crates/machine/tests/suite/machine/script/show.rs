@@ -196,7 +196,7 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
             lines.push(format!("  active {active} of {}", join(line, " ")));
         }
     }
-    if let Some(scan) = shard.scan() {
+    if let Some(scan) = shard.scans(None, 1).pop() {
         let Scan { topic, subscription, version, from, to, selectors } = scan;
         let selectors = join(selectors, " ");
         lines.push(format!(

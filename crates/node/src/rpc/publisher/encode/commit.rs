@@ -21,11 +21,8 @@ impl Encoder<'_> {
         if let Some((_, refusal)) = contents.refused.first() {
             return Err(refusal.clone());
         }
-        Ok(Encoded {
-            op: Op::Commit(Box::new(Commit { settles, publishes, must_store: commit.must_store })),
-            fragment,
-            contents,
-        })
+        let op = Op::Commit(Box::new(Commit { settles, publishes, must_store: commit.must_store }));
+        Ok(Encoded { op, fragment, contents })
     }
 }
 

@@ -8,6 +8,10 @@ use quorate_machine::{PublishView, RunView, Runs, block};
 use quorate_types::{Reason, Refusal};
 use quorate_wire as wire;
 
+/// Maximum number of headers of a message. Matching a message takes time for each header and each binding with header
+/// conditions, and 1 MiB could otherwise hold half a million headers.
+const HEADERS_MAX: usize = 1_000;
+
 impl Encoder<'_> {
     /// Checks the whole request against the limits for the number and the size of its messages.
     pub(super) fn check_limits(&self) -> Result<(), Refusal> {
@@ -38,12 +42,11 @@ impl Encoder<'_> {
         runs: &'a mut Vec<RunView<'request>>,
     ) -> Result<PublishView<'a>, Refusal> {
         let topic = wire::topic_of_bytes(topic)?;
-        if let Some((_, refusal)) = self.denied.iter().find(|(denied, _)| *denied == index) {
+        if let Some(refusal) = self.denied.get(&index) {
             return Err(refusal.clone());
         }
         if messages.is_empty() {
-            let text = "the publish has no messages: send at least one";
-            return Err(Refusal::invalid(text));
+            return Err(Refusal::invalid("the publish has no messages: send at least one"));
         }
         let (mut message_bytes_max, mut bytes) = (0, 0);
         for (index, message) in messages.iter().enumerate() {
@@ -74,6 +77,10 @@ impl Encoder<'_> {
 
 fn add_to_runs<'a>(message: &'a Bytes, runs: &mut Vec<RunView<'a>>) -> Result<(), Refusal> {
     let view = wire::message_view(message)?;
+    if view.headers > HEADERS_MAX {
+        let text = format!("it has {} headers; the limit is {HEADERS_MAX}", view.headers);
+        return Err(Refusal::new(Reason::LimitReached, text));
+    }
     let options = publish_options(&view)?;
     match runs.last_mut() {
         Some(run) if run.subject == view.subject && run.options == options => run.count += 1,

@@ -10,6 +10,7 @@ use crate::data::gateway::GatewayLimits;
 use quorate_machine::{Op, Publish, PublishRun, PublishView, Publishes, PublishesBuilder, RunView, Runs};
 use quorate_types::{Refusal, Rope, ShardPlace};
 use quorate_wire::{self as wire, v1};
+use std::collections::BTreeMap;
 
 /// A request that can be submitted.
 #[derive(Debug)]
@@ -60,13 +61,13 @@ struct Encoder<'a> {
     request: &'a v1::PublishRequest,
     limits: &'a GatewayLimits,
     shard: ShardPlace,
-    denied: &'a [(usize, Refusal)],
+    denied: &'a BTreeMap<usize, Refusal>,
 }
 
 impl Encoder<'_> {
     /// Encodes a publish to one topic.
     fn publish(&self) -> Result<Encoded, Refusal> {
-        if let Some((_, refusal)) = self.denied.first() {
+        if let Some(refusal) = self.denied.get(&0) {
             return Err(refusal.clone());
         }
         let v1::PublishRequest { topic, messages, mandatory, .. } = self.request;

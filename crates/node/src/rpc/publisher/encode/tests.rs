@@ -53,6 +53,16 @@ fn refusal_of_a_publish_above_a_limit_names_the_limit() {
 }
 
 #[test]
+fn number_of_headers_is_limited() {
+    let with_headers = |count| {
+        let header = v1::Header { name: "a".to_owned(), ..Default::default() };
+        vec![v1::Message { headers: vec![header; count], ..Default::default() }.encode_to_vec().into()]
+    };
+    assert!(encode_request(&request(with_headers(1_000))).is_ok());
+    assert_eq!(refused(with_headers(1_001)).reason, Reason::LimitReached);
+}
+
+#[test]
 fn refusal_of_an_invalid_message_names_its_index() {
     let broken = refused(vec![encoded("a", 1), Bytes::from_static(b"\x0a\xff")]);
     assert_eq!(broken.reason, Reason::InvalidArgument);

@@ -1,20 +1,18 @@
-//! Attaches a consumer to a subscription.
+//! Attaches and detaches consumers, and changes their credit.
 //!
 //! A consumer that reconnects presents the same [`ConsumerIdentity`] and *takes over* from its former self: the former
 //! consumer is detached, and the new one inherits its position in the attach order.
 
-use super::check_credit;
 use crate::config::SubscriptionKind;
 use crate::op::ConsumerIdentity;
 use crate::op::applied::{Answer, Effect, Reply};
-use crate::op_error::{Invalid, Limit, OpError};
+use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{Consumer, Context, Shard};
-use quorate_types::simulation;
-use quorate_types::{ConsumerId, NodeId, SubscriptionId, SubscriptionName};
+use quorate_types::{ConsumerId, NodeId, SubscriptionId, SubscriptionName, simulation};
 
 impl Shard {
-    /// Attaches consumer `id`. `node` is the node that owns the session in `id`. A refused attach changes nothing; in
-    /// particular, it takes over no consumer.
+    /// Attaches consumer `id` to a subscription. `node` is the node that owns the session in `id`. A refused attach
+    /// changes nothing; in particular, it takes over no consumer.
     pub(crate) fn attach(
         &mut self,
         (id, node): (ConsumerId, NodeId),
@@ -23,11 +21,10 @@ impl Shard {
         identity: Option<ConsumerIdentity>,
         ctx: &mut Context<'_>,
     ) -> Reply {
-        check_credit(credit, ctx.limits.credit_max)?;
+        let max = ctx.limits.credit_max;
+        refuse_if!(!(1..=max).contains(&credit), Invalid::Credit { credit, max });
         let subscription = self.subscription_id(name)?;
-        if self.consumers.contains_key(&id) {
-            return Err(Invalid::ConsumerAttached(id).into());
-        }
+        refuse_if!(self.consumers.contains_key(&id), Invalid::ConsumerAttached(id));
         let identity =
             identity.filter(|_| !simulation::bug_enabled("ignore the identity of a reattaching consumer"));
         let former = self.consumer_with_identity(subscription, identity)?;
@@ -39,11 +36,9 @@ impl Shard {
         {
             return Err(OpError::SubscriptionExclusive { subscription: name.clone(), consumer });
         }
-        if state.consumers.len() - replaced >= ctx.limits.consumers_max as usize {
-            return Err(Limit::Consumers { subscription: name.clone(), max: ctx.limits.consumers_max }.into());
-        }
-        let former_order =
-            former.and_then(|former| self.consumers.get(&former)).map(|former| former.attach_order);
+        let (others, max) = (state.consumers.len() - replaced, ctx.limits.consumers_max);
+        refuse_if!(others >= max as usize, Limit::Consumers { subscription: name.clone(), max });
+        let former_order = former.and_then(|former| Some(self.consumers.get(&former)?.attach_order));
         if let Some(former) = former {
             self.take_over(former, id, ctx);
         }
@@ -69,11 +64,8 @@ impl Shard {
     ) -> Result<Option<ConsumerId>, OpError> {
         let Some(ConsumerIdentity { token, epoch }) = identity else { return Ok(None) };
         let former = self.subscriptions.get(&subscription).and_then(|s| s.identities.get(&token)).copied();
-        let current_epoch =
-            former.and_then(|id| self.consumers.get(&id)?.identity).map_or(0, |known| known.epoch);
-        if epoch < current_epoch {
-            return Err(Invalid::StaleEpoch { epoch, current: current_epoch }.into());
-        }
+        let current = former.and_then(|id| self.consumers.get(&id)?.identity).map_or(0, |known| known.epoch);
+        refuse_if!(epoch < current, Invalid::StaleEpoch { epoch, current });
         Ok(former)
     }
 
@@ -92,5 +84,35 @@ impl Shard {
         }
         self.detach(former, u64::MAX, ctx);
         self.forget_session_if_empty(former.session);
+    }
+
+    /// Detaches a consumer and requeues its leased messages at their old positions.
+    ///
+    /// Succeeds without effect if the consumer is not attached. All of its leases are requeued in this log entry; its
+    /// credit bounds their number. Only the first `written` messages that it was granted count as an attempt.
+    pub(crate) fn detach_consumer(&mut self, id: ConsumerId, written: u64, ctx: &mut Context<'_>) -> Reply {
+        self.detach(id, written, ctx);
+        Ok(Answer::Done)
+    }
+
+    /// Replaces a consumer's credit: the most unsettled messages that it may hold.
+    ///
+    /// Lowering the credit below the number of messages that the consumer holds revokes no leases. The consumer
+    /// receives no more messages until it has settled enough.
+    pub(crate) fn set_credit(&mut self, id: ConsumerId, credit: u32, ctx: &mut Context<'_>) -> Reply {
+        let max = ctx.limits.credit_max;
+        refuse_if!(credit > max, Invalid::Credit { credit, max });
+        let consumer = self.consumers.get_mut(&id).ok_or(OpError::ConsumerNotFound(id))?;
+        consumer.credit = credit;
+        ctx.touch(consumer.row_key());
+        if let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) {
+            if consumer.available_credit() > 0 {
+                subscription.with_credit.insert(consumer);
+            } else {
+                subscription.with_credit.remove(consumer);
+            }
+            ctx.touch_subscription(subscription.id);
+        }
+        Ok(Answer::Done)
     }
 }

@@ -1,0 +1,163 @@
+//! Adds and removes the bindings from a topic to subscriptions and to other topics.
+//!
+//! Each [`Selector`] (a subject filter with optional header conditions) becomes one binding of a subscription. If its
+//! start is in the past, a *backfill* routes the messages that the topic has already stored.
+
+use crate::config::TopicConfig;
+use crate::op::Start;
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
+use crate::rows::RowKey;
+use crate::shard::{Binding, Context, Shard, Topic};
+use quorate_types::{Filter, Selector, SubscriptionName, TopicName};
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Shard {
+    /// Binds a subscription to a topic, so that matching messages are routed to it from a given start on.
+    pub(crate) fn bind(
+        &mut self,
+        (topic, name): (&TopicName, &SubscriptionName),
+        selectors: &[Selector],
+        start: Start,
+        create_topic: bool,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let id = self.subscription_id(name)?;
+        let dead_letter_topic = self.subscriptions.get(&id).and_then(|s| s.config.dead_letter_topic.as_ref());
+        if dead_letter_topic == Some(topic) {
+            return Err(Invalid::OwnDeadLetters { subscription: name.clone(), topic: topic.clone() }.into());
+        }
+        let default = TopicConfig::default();
+        let topic = self.get_or_create_topic(topic.as_str(), create_topic.then_some(&default), ctx)?;
+        let (Some(topic), Some(state)) = (self.topics.get_mut(&topic), self.subscriptions.get_mut(&id))
+        else {
+            return Ok(Answer::Done);
+        };
+        if state.config.backlog.rejects_publishes() && selectors.iter().any(|s| s.headers.is_some()) {
+            return Err(Invalid::HeadersWithRejectPublish(name.clone()).into());
+        }
+        let existing = topic.bindings.get(&id);
+        let is_new = |selector: &&Selector| existing.is_none_or(|existing| !existing.contains_key(*selector));
+        let new_selectors: BTreeSet<&Selector> = selectors.iter().filter(is_new).collect();
+        if new_selectors.is_empty() {
+            return Ok(Answer::Done);
+        }
+        let count = u32::try_from(new_selectors.len()).unwrap_or(u32::MAX);
+        let max = ctx.limits.bindings_max;
+        if count > max.saturating_sub(state.binding_count) {
+            return Err(Limit::Bindings { subscription: name.clone(), max }.into());
+        }
+        if start != Start::Latest && existing.is_some() {
+            return Err(OpError::AlreadyBound { subscription: name.clone(), topic: topic.name.clone() });
+        }
+        let from = start_offset(topic, start)?;
+        for selector in new_selectors {
+            self.last_binding += 1;
+            let binding = Binding { number: self.last_binding, from };
+            topic.bind(id, selector.clone(), binding);
+            ctx.touch(RowKey::Binding(topic.id, id, self.last_binding));
+        }
+        state.topics.insert(topic.id);
+        state.binding_count += count;
+        let topic = topic.id;
+        self.start_backfill((topic, id), from, ctx);
+        Ok(Answer::Done)
+    }
+
+    /// Removes a binding. Messages that were already routed stay in the subscription. If the binding started in the past,
+    /// stored messages that its backfill has not reached yet are not routed.
+    pub(crate) fn unbind(
+        &mut self,
+        topic: &TopicName,
+        subscription: &SubscriptionName,
+        selector: &Selector,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let id = self.subscription_id(subscription)?;
+        let topic_id = self.topic_id(topic.as_str())?;
+        let binding = self.topics.get_mut(&topic_id).and_then(|topic| topic.unbind(id, selector));
+        let binding = binding.ok_or_else(|| OpError::BindingNotFound {
+            subscription: subscription.clone(),
+            topic: topic.clone(),
+            selector: Box::new(selector.clone()),
+        })?;
+        ctx.touch(RowKey::Binding(topic_id, id, binding.number));
+        let (Some(topic), Some(state)) = (self.topics.get_mut(&topic_id), self.subscriptions.get_mut(&id))
+        else {
+            return Ok(Answer::Done);
+        };
+        state.binding_count = state.binding_count.saturating_sub(1);
+        if !topic.bindings.contains_key(&id) {
+            state.topics.remove(&topic_id);
+            self.end_backfill((topic_id, id), ctx);
+        } else {
+            self.update_backfill((topic_id, id), ctx);
+        }
+        Ok(Answer::Done)
+    }
+
+    /// Binds a topic to another topic, so that new matching messages are forwarded.
+    pub(crate) fn bind_topic(
+        &mut self,
+        from: &TopicName,
+        to: &TopicName,
+        filters: &[Filter],
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let id = self.topic_id(from.as_str())?;
+        let target = self.target_topic(to, Entity::Topic(from.clone()))?;
+        let Some(source) = self.topics.get(&id) else { return Ok(Answer::Done) };
+        self.check_target_on_same_shards((&source.name, &source.config), target)?;
+        let bound = source.topic_bindings.get(&target);
+        let is_new = |filter: &&Filter| bound.is_none_or(|bound| !bound.contains_key(*filter));
+        let new_filters: BTreeSet<&Filter> = filters.iter().filter(is_new).collect();
+        if new_filters.is_empty() {
+            return Ok(Answer::Done);
+        }
+        self.check_forwarding(Some(id), target, ctx.limits)?;
+        let max = ctx.limits.bindings_max;
+        let exceeds_limit = |count: usize| count + new_filters.len() > max as usize;
+        let outgoing = source.topic_bindings.values().map(BTreeMap::len);
+        refuse_if!(exceeds_limit(outgoing.sum()), Limit::BindingsFromTopic { topic: from.clone(), max });
+        let incoming = self.topics.values().filter_map(|t| t.topic_bindings.get(&target)).map(BTreeMap::len);
+        refuse_if!(exceeds_limit(incoming.sum()), Limit::BindingsToTopic { topic: to.clone(), max });
+        let Some(source) = self.topics.get_mut(&id) else { return Ok(Answer::Done) };
+        for filter in new_filters {
+            self.last_binding += 1;
+            source.bind_topic(target, filter.clone(), self.last_binding);
+            ctx.touch(RowKey::TopicBinding(id, target, self.last_binding));
+        }
+        Ok(Answer::Done)
+    }
+
+    /// Removes a binding between two topics. Messages that were already forwarded stay in the target.
+    pub(crate) fn unbind_topic(
+        &mut self,
+        from: &TopicName,
+        to: &TopicName,
+        filter: &Filter,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let (id, target) = (self.topic_id(from.as_str())?, self.topic_id(to.as_str())?);
+        let number = self.topics.get_mut(&id).and_then(|topic| topic.unbind_topic(target, filter));
+        let number = number.ok_or_else(|| OpError::TopicBindingNotFound {
+            from: from.clone(),
+            to: to.clone(),
+            filter: Box::new(filter.clone()),
+        })?;
+        ctx.touch(RowKey::TopicBinding(id, target, number));
+        Ok(Answer::Done)
+    }
+}
+
+/// The offset at which a new binding or a seek starts.
+pub(super) fn start_offset(topic: &Topic, start: Start) -> Result<u64, OpError> {
+    match start {
+        Start::Latest => Ok(topic.next_offset),
+        Start::Offset(offset) if offset > topic.next_offset => {
+            Err(OpError::OffsetBeyondEnd { topic: topic.name.clone(), offset, next: topic.next_offset })
+        }
+        Start::Offset(offset) => Ok(offset.max(topic.first_offset())),
+        Start::Time(time) => Ok(topic.offset_at(time)),
+    }
+}

@@ -1,0 +1,221 @@
+//! Redrives and discards dead letters.
+//!
+//! Dead letters are numbered per subscription, and stored in *runs* of consecutive numbers. A *backfill* routes already
+//! stored messages to a subscription after a bind or a seek.
+
+use crate::message::finished::Outcome;
+use crate::op::DeadLetterRange;
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Invalid, Limit, OpError, refuse_if};
+use crate::shard::{Context, DeadRun, ReadyRun, Shard};
+use quorate_types::{SubscriptionId, SubscriptionName, simulation};
+
+/// Consecutive ready or delayed messages of a subscription that are in one block, and so have the same provenance.
+struct UnleasedRun {
+    position: u64,
+    run: ReadyRun,
+    /// The subscription that dead-lettered the messages, if it still exists and is not the one that holds them now.
+    origin: Option<SubscriptionId>,
+}
+
+impl Shard {
+    /// Redrive: moves dead letters of a subscription back into its queue, to be delivered again.
+    ///
+    /// Appends dead letters to the end of the queue, with an attempt count of 0 and no time to live. They get new
+    /// positions, because a running purge or a late ack could remove them at their old positions.
+    ///
+    /// A dead letter is skipped if a seek to an earlier offset is about to route the same message again.
+    pub(crate) fn redrive(
+        &mut self,
+        name: &SubscriptionName,
+        ranges: &[DeadLetterRange],
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let id = self.subscription_id(name)?;
+        validate_ranges(ranges)?;
+        let mut messages = 0;
+        for DeadLetterRange { first, last } in ranges {
+            let mut from = *first;
+            while let Some((number, dead_run)) = self.dead_letters_in(id, (from, *last)) {
+                if !ctx.spend() {
+                    let remaining = self.remaining_dead_letters(id, number, *last);
+                    return Ok(Answer::DeadLetters { messages, remaining });
+                }
+                let redrivable = self.redrivable_count(id, &dead_run);
+                let count = self.count_fitting_backlog(id, &dead_run.run, redrivable);
+                if count > 0 {
+                    simulation::reached("dead letter redriven");
+                    self.requeue_dead_letters(id, (number, count), ctx);
+                    messages += count;
+                }
+                if count < redrivable {
+                    // The backlog is full. The next request is refused unless consumers have settled messages in the
+                    // meantime.
+                    refuse_if!(messages == 0, OpError::RedriveBacklogFull(name.clone()));
+                    let remaining = self.remaining_dead_letters(id, number + count, *last);
+                    return Ok(Answer::DeadLetters { messages, remaining });
+                }
+                from = number + dead_run.run.count;
+            }
+        }
+        Ok(Answer::DeadLetters { messages, remaining: None })
+    }
+
+    /// The unprocessed range `first..=last`, shortened to exclude messages that are dead-lettered after this request.
+    fn remaining_dead_letters(&self, id: SubscriptionId, first: u64, last: u64) -> Option<DeadLetterRange> {
+        let newest = self.subscriptions.get(&id)?.dead_letters.next_number.saturating_sub(1);
+        Some(DeadLetterRange { first, last: last.min(newest) })
+    }
+
+    /// The first run of dead letters in an inclusive range of numbers, with the number of its first message.
+    fn dead_letters_in(&self, id: SubscriptionId, (first, last): (u64, u64)) -> Option<(u64, DeadRun)> {
+        self.subscriptions.get(&id)?.dead_letters.next_in(first, last)
+    }
+
+    /// How many of the leading messages of the run can be redriven. Excludes messages that a backfill will route again,
+    /// and all messages of a deleted topic.
+    fn redrivable_count(&self, id: SubscriptionId, dead_run: &DeadRun) -> u64 {
+        let Some(topic) = self.topics.get(&dead_run.run.topic).filter(|topic| !topic.is_deleting()) else {
+            return 0;
+        };
+        let cursor = topic.backfills.get(&id).map_or(u64::MAX, |backfill| backfill.cursor);
+        cursor.saturating_sub(dead_run.run.offset).min(dead_run.run.count)
+    }
+
+    /// How many of the first `count` messages of the run fit within the backlog limit.
+    fn count_fitting_backlog(&self, id: SubscriptionId, run: &ReadyRun, count: u64) -> u64 {
+        let Some(subscription) = self.subscriptions.get(&id) else { return 0 };
+        let limit = &subscription.config.backlog;
+        let messages_left =
+            limit.messages_max.map_or(u64::MAX, |max| max.saturating_sub(subscription.backlog()));
+        let mut count = count.min(messages_left);
+        if let Some((max, topic)) = limit.bytes_max.zip(self.topics.get(&run.topic)) {
+            let bytes_left = max.saturating_sub(subscription.backlog_bytes);
+            let fits = |count| topic.bytes_in_range(run.offset, count, u32::MAX) <= bytes_left;
+            // Binary search for the largest count that fits.
+            let mut too_many = count + 1;
+            if !fits(count) {
+                (too_many, count) = (count, 0);
+            }
+            while too_many - count > 1 {
+                let middle = count + (too_many - count) / 2;
+                if fits(middle) { count = middle } else { too_many = middle }
+            }
+        }
+        count
+    }
+
+    /// Moves dead letters from a subscription of a dead-letter topic back to their *origin*: the subscription that
+    /// dead-lettered them.
+    ///
+    /// Moves each message atomically to the end of the queue of the subscription that last dead-lettered it, with an
+    /// attempt count of 0 and no time to live. Messages that are leased or are not dead letters are skipped.
+    pub(crate) fn redrive_to_origin(
+        &mut self,
+        name: &SubscriptionName,
+        ranges: &[DeadLetterRange],
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let id = self.subscription_id(name)?;
+        validate_ranges(ranges)?;
+        // Exclude messages that are added to the queue after this point.
+        let newest = self.subscriptions.get(&id).map_or(0, |s| s.next_position.saturating_sub(1));
+        let mut messages = 0;
+        for DeadLetterRange { first, last } in ranges {
+            let (mut from, last) = (*first, newest.min(*last));
+            while let Some(UnleasedRun { position, run, origin }) = self.next_unleased_run(id, (from, last)) {
+                let remaining = |first| Some(DeadLetterRange { first, last });
+                if !ctx.spend() {
+                    return Ok(Answer::DeadLetters { messages, remaining: remaining(position) });
+                }
+                from = position + run.count;
+                let Some(origin) = origin else { continue };
+                let count = self.count_fitting_backlog(origin, &run, run.count);
+                if count > 0 {
+                    simulation::reached("dead letter returned to the subscription that gave it up");
+                    self.move_to_origin(origin, (id, position), ReadyRun { count, ..run }, ctx);
+                    messages += count;
+                }
+                if count < run.count {
+                    let name = self.subscriptions.get(&origin).map_or(name, |origin| &origin.name);
+                    refuse_if!(messages == 0, OpError::RedriveBacklogFull(name.clone()));
+                    return Ok(Answer::DeadLetters { messages, remaining: remaining(position + count) });
+                }
+            }
+        }
+        Ok(Answer::DeadLetters { messages, remaining: None })
+    }
+
+    /// The first ready or delayed messages in a range of positions, up to the end of their block.
+    fn next_unleased_run(&self, id: SubscriptionId, (first, last): (u64, u64)) -> Option<UnleasedRun> {
+        let subscription = self.subscriptions.get(&id)?;
+        // Skip messages that a running purge will remove.
+        let first = first.max(subscription.purge_below);
+        let (position, run) = subscription.next_unleased(first).filter(|(position, _)| *position <= last)?;
+        let run = ReadyRun { count: run.count.min(last - position + 1), ..run };
+        let mut blocks = self.topics.get(&run.topic)?.blocks_in(run.offset, run.offset + run.count);
+        let (begin, block) = blocks.next()?;
+        let count = run.count.min(begin + u64::from(block.count) - run.offset);
+        let death = block.origin.as_deref().and_then(|origin| origin.provenance.death());
+        let origin = death.and_then(|death| self.subscription_names.get(&death.subscription)).copied();
+        let origin = origin.filter(|origin| *origin != id);
+        Some(UnleasedRun { position, run: ReadyRun { count, ..run }, origin })
+    }
+
+    fn move_to_origin(
+        &mut self,
+        origin: SubscriptionId,
+        (id, position): (SubscriptionId, u64),
+        run: ReadyRun,
+        ctx: &mut Context<'_>,
+    ) {
+        let Some(target) = self.subscriptions.get_mut(&origin) else { return };
+        if let Some(topic) = self.topics.get_mut(&run.topic) {
+            // Take a reference before the other subscription releases the messages, so that their block is not dropped.
+            topic.add_unsettled_range((run.offset, run.count), target.tracks_bytes(), ctx);
+            target.add_backlog_bytes(Some(topic), (run.offset, run.count));
+        }
+        let label = target.relevant_label(run.label.without_expiry());
+        target.enqueue(ReadyRun { attempts: 0, label, ..run }, ctx.now, ctx);
+        // The messages may now be queued after messages with higher offsets of the same topic.
+        target.last_rewind_position = target.next_position;
+        if let Some(subscription) = self.subscriptions.get_mut(&id) {
+            subscription.take_unleased((position, run.count), ctx);
+            ctx.touch_subscription(id);
+        }
+        self.finish_messages(id, &run, Outcome::Purged, ctx);
+    }
+
+    /// Deletes dead letters of a subscription. If the log entry's work budget runs out, the reply says which remain.
+    pub(crate) fn discard(
+        &mut self,
+        name: &SubscriptionName,
+        ranges: &[DeadLetterRange],
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let id = self.subscription_id(name)?;
+        validate_ranges(ranges)?;
+        let mut messages = 0;
+        for DeadLetterRange { first, last } in ranges {
+            while let Some((number, dead_run)) = self.dead_letters_in(id, (*first, *last)) {
+                let count = dead_run.run.count;
+                let discarded = self.drop_dead_letters(id, (number, count), |_| Outcome::Purged, ctx);
+                messages += discarded;
+                if discarded < count {
+                    let remaining = self.remaining_dead_letters(id, number + discarded, *last);
+                    return Ok(Answer::DeadLetters { messages, remaining });
+                }
+            }
+        }
+        Ok(Answer::DeadLetters { messages, remaining: None })
+    }
+}
+
+/// Checks that the ranges are ascending, do not overlap, and are not too many for one log entry.
+fn validate_ranges(ranges: &[DeadLetterRange]) -> Result<(), OpError> {
+    let max = DeadLetterRange::PER_OP_MAX;
+    refuse_if!(ranges.len() > max, Limit::DeadLetterRanges { ranges: ranges.len(), max });
+    let in_order = ranges.windows(2).all(|pair| pair[0].last < pair[1].first);
+    refuse_if!(!in_order || ranges.iter().any(|range| range.last < range.first), Invalid::DeadLetterRanges);
+    Ok(())
+}

@@ -1,0 +1,146 @@
+//! Creates and deletes namespaces in the system group, and opens and closes their shards.
+//!
+//! Only an open shard accepts new topics and subscriptions. The *revision* is a counter that orders concurrent creations
+//! and deletions of a namespace. Creating an existing namespace raises it, which makes a deletion in progress fail.
+
+use crate::op::NodeRecord;
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Invalid, Limit, OpError, refuse_if};
+use crate::rows::RowKey;
+use crate::shard::{Closing, Context, Shard};
+use crate::system::{NamespaceView, Placement, REPLICAS, System};
+use quorate_types::{GroupId, NamespaceId, NamespaceName, ShardPlace, Shards};
+
+/// The most namespaces in a cluster.
+const NAMESPACES_MAX: usize = 1_000;
+/// The revision of a new namespace. A shard starts at revision 0, so it can be opened and closed at this revision.
+const FIRST_REVISION: u64 = 1;
+
+impl System {
+    /// Creates a namespace and places its shards on nodes.
+    pub(crate) fn create_namespace(
+        &mut self,
+        name: &NamespaceName,
+        shards: u32,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        self.check_not_restoring(name)?;
+        if let Some(existing) = self.names.get(name).and_then(|id| self.namespaces.get_mut(id)) {
+            let (namespace, count) = (name.clone(), existing.groups.len());
+            refuse_if!(count != shards as usize, OpError::NamespaceExists { namespace, shards: count });
+            return Ok(raise_revision(existing, ctx));
+        }
+        Shards::new(shards).map_err(|_| Invalid::ShardCount(shards))?;
+        refuse_if!(self.nodes.is_empty(), Invalid::NoNodes);
+        refuse_if!(self.namespaces.len() >= NAMESPACES_MAX, Limit::Namespaces { max: NAMESPACES_MAX });
+        self.last_namespace += 1;
+        let id = NamespaceId::new(self.last_namespace);
+        let groups: Vec<GroupId> = (0..shards).map(|_| self.place_new_group(id, ctx)).collect();
+        self.names.insert(name.clone(), id);
+        let view = NamespaceView { id, name: name.clone(), groups: groups.clone(), revision: FIRST_REVISION };
+        self.namespaces.insert(id, view);
+        ctx.touch_and_notify(RowKey::Namespace(id));
+        Ok(Answer::NamespaceCreated { id, groups, revision: FIRST_REVISION })
+    }
+
+    /// Creates a group on the nodes with the fewest replicas, in different zones. Ties go to the lowest node ids.
+    fn place_new_group(&mut self, namespace: NamespaceId, ctx: &mut Context<'_>) -> GroupId {
+        let nodes = self.choose_nodes(REPLICAS);
+        self.last_group += 1;
+        let group = GroupId::new(self.last_group);
+        let initial_voters =
+            nodes.iter().filter_map(|node| self.nodes.get(node)).map(NodeRecord::voter).collect();
+        self.placements.insert(group, Placement { group, namespace, initial_voters, nodes });
+        ctx.touch(RowKey::Placement(group));
+        group
+    }
+
+    /// Deletes a namespace whose shards are all closed: they are empty and accept no new topics or subscriptions.
+    ///
+    /// An unchanged revision proves that the shards are still closed, because the revision is always raised before they
+    /// are opened again.
+    pub(crate) fn delete_namespace(
+        &mut self,
+        name: &NamespaceName,
+        id: NamespaceId,
+        revision: u64,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        refuse_if!(self.names.get(name) != Some(&id), OpError::NamespaceDeleted(name.clone()));
+        refuse_if!(name.as_str() == NamespaceName::DEFAULT, OpError::DefaultNamespace);
+        self.check_not_restoring(name)?;
+        let created = self.namespaces.get(&id).map_or(revision, |view| view.revision);
+        refuse_if!(created != revision, OpError::CreatedDuringDeletion { created, deleted: revision });
+        self.remove_namespace(id, ctx);
+        Ok(Answer::Done)
+    }
+
+    /// Removes a namespace and all of its groups, without checks.
+    pub(crate) fn remove_namespace(&mut self, id: NamespaceId, ctx: &mut Context<'_>) {
+        self.names.retain(|_, other_id| *other_id != id);
+        for group in self.namespaces.remove(&id).map(|view| view.groups).unwrap_or_default() {
+            self.placements.remove(&group);
+            ctx.touch(RowKey::Placement(group));
+            if self.moves.remove(&group).is_some() {
+                ctx.touch(RowKey::GroupMove(group));
+            }
+        }
+        ctx.touch_and_notify(RowKey::Namespace(id));
+    }
+
+    /// Cancels the deletion of a namespace that one of its shards refused, by raising the namespace's revision.
+    ///
+    /// A deletion closes the shards one by one. If a shard refuses, the proposer reopens the closed shards at the new
+    /// revision. That is safe even during a concurrent deletion, which then fails because the revision has changed.
+    pub(crate) fn cancel_namespace_deletion(
+        &mut self,
+        name: &NamespaceName,
+        id: NamespaceId,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let namespace = self.namespaces.get_mut(&id).filter(|namespace| namespace.name == *name);
+        Ok(raise_revision(namespace.ok_or_else(|| OpError::NamespaceDeleted(name.clone()))?, ctx))
+    }
+}
+
+impl Shard {
+    /// Opens a shard, because its namespace was created or its deletion was cancelled.
+    ///
+    /// A retried or outdated request changes nothing. A shard that was closed at this revision stays closed: the
+    /// deletion that closed it began after the creation that sent this request, and so takes precedence.
+    pub(crate) fn open(&mut self, revision: u64, place: ShardPlace, ctx: &mut Context<'_>) -> Reply {
+        if revision > self.closing.revision {
+            self.set_place(place)?;
+            self.closing = Closing { revision, is_closed: false };
+            ctx.touch(RowKey::ShardStatus);
+        }
+        let Closing { revision: deleted, is_closed } = self.closing;
+        refuse_if!(is_closed, OpError::DeletedDuringCreation { created: revision, deleted });
+        Ok(Answer::Done)
+    }
+
+    /// Closes an empty shard before its namespace is deleted. A closed shard accepts no new topics or subscriptions.
+    ///
+    /// Idempotent. If the shard was opened at a later revision, the request is outdated and the shard stays open.
+    pub(crate) fn close(&mut self, revision: u64, ctx: &mut Context<'_>) -> Reply {
+        let created = self.closing.revision;
+        refuse_if!(revision < created, OpError::CreatedDuringDeletion { created, deleted: revision });
+        let (topics, subscriptions) = (self.topic_names.len(), self.subscription_names.len());
+        refuse_if!(topics > 0 || subscriptions > 0, OpError::NamespaceNotEmpty { topics, subscriptions });
+        // Deleted topics and subscriptions are still being removed. Later ticks finish that, so the refusal is
+        // retryable.
+        if !self.topics.is_empty() || !self.subscriptions.is_empty() {
+            return Err(OpError::NamespaceCleanupPending);
+        }
+        self.closing = Closing { revision, is_closed: true };
+        ctx.touch(RowKey::ShardStatus);
+        Ok(Answer::Done)
+    }
+}
+
+fn raise_revision(namespace: &mut NamespaceView, ctx: &mut Context<'_>) -> Answer {
+    namespace.revision += 1;
+    ctx.touch(RowKey::Namespace(namespace.id));
+    let NamespaceView { id, groups, revision, .. } = namespace.clone();
+    Answer::NamespaceCreated { id, groups, revision }
+}

@@ -1,0 +1,86 @@
+//! Opens and deletes producers: named sessions that a client can resume after a restart.
+//!
+//! Operations in a *fenced* session are refused. An *instance* identifies the client that opens the producer, so that a
+//! retry of its request does not fence its own session. The *owner* is the user or address whose limits apply.
+
+use crate::machine::Machine;
+use crate::message::options::KeyHash;
+use crate::op::ProducerInstance;
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Limit, OpError, refuse_if};
+use crate::sessions::SessionKind;
+use crate::sessions::producers::Producer;
+use crate::shard::Context;
+use quorate_types::{ProducerName, simulation};
+use std::time::Duration;
+
+/// The shortest idle timeout. With less, a producer could expire while its process restarts.
+const TIMEOUT_MIN: Duration = Duration::from_secs(60);
+/// The longest idle timeout. An abandoned producer occupies memory for its reply cache until it expires.
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+
+impl Machine {
+    /// Creates a producer (a named session), or reopens one and fences its previous session.
+    ///
+    /// The timeout is clamped to the allowed range.
+    pub(crate) fn open_producer(
+        &mut self,
+        name: &ProducerName,
+        owner: KeyHash,
+        instance: Option<ProducerInstance>,
+        timeout: Duration,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        self.require_shard()?;
+        let timeout = timeout.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
+        let session = match self.sessions.producer(name) {
+            None => {
+                self.check_producer_limits(name, owner, ctx)?;
+                let (name, first_session) = (name.clone(), self.sessions.next_id());
+                let producer =
+                    Producer { name, timeout, epoch: 1, instance, first_session, previous: None, owner };
+                self.sessions.open(SessionKind::Producer(Box::new(producer)), ctx.now, ctx.dirty)
+            }
+            Some((session, producer)) if instance.is_some() && producer.instance == instance => {
+                simulation::reached("producer reopened by the same instance");
+                self.sessions.renew(session, ctx.now, ctx.dirty);
+                session
+            }
+            Some((session, producer)) => {
+                let (producers, epoch) = (&self.sessions.producers, producer.epoch);
+                let was_fenced = instance.is_some_and(|instance| producers.was_fenced(producer, instance));
+                refuse_if!(was_fenced, OpError::ProducerInstanceFenced { producer: name.clone(), epoch });
+                simulation::reached("producer fenced");
+                let (epoch, previous) = (epoch.saturating_add(1), Some((session, producer.instance)));
+                let producer = Producer { timeout, epoch, instance, previous, ..producer.clone() };
+                self.sessions.take_over(session, producer, ctx.now, ctx.dirty)
+            }
+        };
+        let last_sequence = self.sessions.get(session).map_or(0, |session| session.last_sequence);
+        let epoch = self.sessions.producer(name).map_or(0, |(_, producer)| producer.epoch);
+        Ok(Answer::ProducerOpened { session, epoch, last_sequence })
+    }
+
+    fn check_producer_limits(
+        &self,
+        name: &ProducerName,
+        owner: KeyHash,
+        ctx: &Context<'_>,
+    ) -> Result<(), OpError> {
+        self.check_session_limit(ctx)?;
+        let max = ctx.limits.producers_max;
+        refuse_if!(self.sessions.producers.sessions().len() >= max as usize, Limit::Producers { max });
+        let (owned, max) = (self.sessions.usage_of(owner).producers, ctx.limits.producers_per_owner_max);
+        refuse_if!(owned >= max, Limit::ProducersOfOwner { producer: name.clone(), max });
+        Ok(())
+    }
+
+    /// Deletes a producer. Later operations in the producer's session are refused.
+    pub(crate) fn delete_producer(&mut self, name: &ProducerName, ctx: &mut Context<'_>) -> Reply {
+        self.require_shard()?;
+        let (session, _) =
+            self.sessions.producer(name).ok_or_else(|| OpError::ProducerNotFound(name.clone()))?;
+        self.sessions.end(session, ctx.dirty);
+        Ok(Answer::Done)
+    }
+}

@@ -1,0 +1,272 @@
+//! Creates, purges, deletes and configures subscriptions.
+//!
+//! The *backlog* is a subscription's unsettled messages. It is measured one [`Block`] (consecutive messages of a topic in
+//! one log entry) at a time. *Steps* are the unit in which [`Context`] limits that work.
+
+use crate::config::backlog::BacklogLimit;
+use crate::config::settings::{ConfigureMode, Deletion, SubscriptionSetting};
+use crate::config::{SubscriptionConfig, SubscriptionKind, TopicConfig};
+use crate::op::applied::{Answer, Effect, Reply};
+use crate::op_error::{Entity, Invalid, InvalidSetting, Limit, OpError, refuse_if};
+use crate::rows::RowKey;
+use crate::shard::{Block, Context, Shard, Subscription};
+use quorate_types::{SubscriptionId, SubscriptionName, TopicName};
+use std::time::Duration;
+
+/// The retention of an automatically created dead-letter topic. It may have no subscription yet, and would lose its
+/// dead letters without retention. A week gives an operator time to investigate.
+const DEAD_LETTER_TOPIC_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+/// Steps for each block of a backlog that is measured against a new limit. Dropping a block costs about as much as ending a lease.
+const STEPS_PER_BLOCK: u64 = crate::shard::STEPS_PER_LEASE;
+
+impl Shard {
+    /// Creates a subscription, without bindings.
+    pub(crate) fn create_subscription(
+        &mut self,
+        name: &SubscriptionName,
+        config: &SubscriptionConfig,
+        create_topic: bool,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        validate(name, config)?;
+        if let Some(existing) = self.subscription_names.get(name).and_then(|id| self.subscriptions.get(id)) {
+            refuse_if!(existing.config != *config, OpError::SubscriptionExists(name.clone()));
+            return Ok(Answer::Done);
+        }
+        self.check_open(Entity::Subscription(name.clone()))?;
+        let max = ctx.limits.subscriptions_max;
+        refuse_if!(self.subscription_names.len() >= max as usize, Limit::Subscriptions { max });
+        if let Some(topic) = &config.dead_letter_topic {
+            self.ensure_dead_letter_topic(name, topic, create_topic, ctx)?;
+        }
+        self.last_subscription_id += 1;
+        let id = SubscriptionId::new(self.last_subscription_id);
+        let subscription = Subscription::new(id, name.clone(), config.clone());
+        self.subscriptions.insert(id, Subscription { next_position: self.first_position, ..subscription });
+        self.subscription_names.insert(name.clone(), id);
+        self.backlog_limits.add(config);
+        ctx.touch_subscription(id);
+        Ok(Answer::Done)
+    }
+
+    /// Checks that the dead-letter topic is usable, after creating it if `create` is set. Like the subscription, the
+    /// topic must exist on every shard.
+    fn ensure_dead_letter_topic(
+        &mut self,
+        name: &SubscriptionName,
+        topic: &TopicName,
+        create: bool,
+        ctx: &mut Context<'_>,
+    ) -> Result<(), OpError> {
+        let topic_config = TopicConfig {
+            retention_age: Some(DEAD_LETTER_TOPIC_RETENTION),
+            spread_by_key: self.place.shards.is_sharded(),
+            ..TopicConfig::default()
+        };
+        let is_new = create && self.topic_names.get(topic.as_str()).is_none();
+        let id = match is_new {
+            true => self.get_or_create_topic(topic.as_str(), Some(&topic_config), ctx)?,
+            false => self.target_topic(topic, Entity::Subscription(name.clone()))?,
+        };
+        self.check_dead_letter_target(id, name)
+    }
+
+    /// Removes the ready and delayed messages of a subscription. Leased messages stay with their consumers.
+    ///
+    /// The subscription grants no leases until the purge is complete. A leased message that is requeued before then is
+    /// purged too.
+    pub(crate) fn purge(&mut self, name: &SubscriptionName, ctx: &mut Context<'_>) -> Reply {
+        let id = self.subscription_id(name)?;
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
+        let messages = subscription.counters.ready + subscription.counters.delayed;
+        if messages > 0 {
+            subscription.purge_below = subscription.next_position;
+            self.start_purge(id, ctx);
+        }
+        Ok(Answer::Purged { messages })
+    }
+
+    /// Deletes a subscription; its consumers are closed.
+    ///
+    /// The name is freed and the consumers are closed immediately. The messages are removed within the work budget of
+    /// this log entry and of later ticks.
+    pub(crate) fn delete_subscription(&mut self, name: &SubscriptionName, ctx: &mut Context<'_>) -> Reply {
+        let id = self.subscription_id(name)?;
+        self.subscription_names.remove(name);
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
+        subscription.deleting = true;
+        self.first_position = self.first_position.max(subscription.next_position);
+        self.backlog_limits.remove(&subscription.config);
+        subscription.with_credit.clear();
+        subscription.standby_order.clear();
+        subscription.identities.clear();
+        for mark in std::mem::take(&mut subscription.marks).into_values() {
+            ctx.touch(RowKey::Mark(id, mark.number));
+        }
+        let consumers = std::mem::take(&mut subscription.consumers);
+        for topic in subscription.topics.clone() {
+            self.unbind_all(topic, id, ctx);
+        }
+        for consumer in consumers {
+            let Some(removed) = self.consumers.remove(&consumer) else { continue };
+            ctx.touch(removed.row_key());
+            ctx.cancel_deliveries(consumer);
+            let refusal = OpError::SubscriptionDeleted(name.clone());
+            ctx.effects.push(Effect::CloseConsumer { node: removed.node, consumer, refusal });
+        }
+        self.remove_closed_consumers(id, ctx);
+        self.start_purge(id, ctx);
+        Ok(Answer::Done)
+    }
+
+    /// Changes some settings of a subscription while it is in use.
+    ///
+    /// Existing leases and delays keep their deadlines. Dead letters that exceed a lowered message or byte limit are
+    /// retained.
+    pub(crate) fn configure_subscription(
+        &mut self,
+        name: &SubscriptionName,
+        settings: &[SubscriptionSetting],
+        mode: ConfigureMode,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let id = self.subscription_id(name)?;
+        let Some(subscription) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
+        let config = subscription.config.with(settings);
+        validate(name, &config)?;
+        if let Some(topic) = &config.dead_letter_topic {
+            self.ensure_dead_letter_topic(name, topic, false, ctx)?;
+        }
+        let Some(subscription) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
+        ctx.count_steps(u64::from(subscription.binding_count));
+        self.check_bindings(subscription, &config)?;
+        let mut deletion = self.beyond_backlog_limit(subscription, &config.backlog, ctx)?;
+        if config.dead_letters.age < subscription.config.dead_letters.age {
+            let now = ctx.now;
+            let runs = subscription.dead_letters.runs().map(|(_, dead_run)| dead_run);
+            for dead_run in
+                runs.take_while(|dead_run| dead_run.dead_lettered_at.after(config.dead_letters.age) <= now)
+            {
+                ctx.count_steps(1);
+                deletion.add(dead_run.run.count, dead_run.bytes);
+            }
+        }
+        let answer = deletion.reply(mode, Entity::Subscription(name.clone()))?;
+        if mode != ConfigureMode::DryRun {
+            self.replace_config(id, config, ctx);
+        }
+        Ok(answer)
+    }
+
+    /// Refuses settings that are incompatible with one of the subscription's bindings.
+    fn check_bindings(
+        &self,
+        subscription: &Subscription,
+        config: &SubscriptionConfig,
+    ) -> Result<(), OpError> {
+        let name = &subscription.name;
+        let topics = subscription.topics.iter().filter_map(|id| self.topics.get(id));
+        for topic in topics.filter(|topic| !topic.is_deleting()) {
+            if config.dead_letter_topic.as_ref() == Some(&topic.name) {
+                let (subscription, topic) = (name.clone(), topic.name.clone());
+                return Err(Invalid::OwnDeadLetters { subscription, topic }.into());
+            }
+            let mut selectors =
+                topic.bindings.get(&subscription.id).into_iter().flat_map(|bound| bound.keys());
+            if config.backlog.rejects_publishes() && selectors.any(|selector| selector.headers.is_some()) {
+                return Err(Invalid::HeadersWithRejectPublish(name.clone()).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the oldest messages that a new backlog limit would remove from the queue.
+    ///
+    /// Refuses a limit if measuring the backlog, or removing those messages, is too much work for one entry.
+    fn beyond_backlog_limit(
+        &self,
+        subscription: &Subscription,
+        limit: &BacklogLimit,
+        ctx: &mut Context<'_>,
+    ) -> Result<Deletion, OpError> {
+        let mut count_block = || {
+            ctx.count_steps(STEPS_PER_BLOCK);
+            if ctx.steps_left() > 0 { Ok(()) } else { Err(Limit::BacklogChange(subscription.name.clone())) }
+        };
+        let mut bytes = subscription.backlog_bytes;
+        if limit.tracks_bytes() && !subscription.tracks_bytes() {
+            for (block, skipped, count) in self.backlog_blocks(subscription) {
+                count_block()?;
+                bytes += block.byte_share(skipped, count);
+            }
+        }
+        let mut deletion = Deletion::default();
+        for (block, skipped, count) in self.backlog_blocks(subscription) {
+            let messages_left = subscription.backlog() - deletion.messages;
+            let excess = limit.exceeded_by(messages_left, bytes.saturating_sub(deletion.bytes));
+            let Some((excess_messages, excess_bytes)) = excess.filter(|_| limit.evicts_oldest()) else {
+                break;
+            };
+            count_block()?;
+            let count = count.min(excess_messages.max(block.messages_for_bytes(skipped, excess_bytes)));
+            deletion.add(count, block.byte_share(skipped, count));
+        }
+        Ok(deletion)
+    }
+
+    /// Iterates over the unsettled messages, oldest first. Each item is a block, the number of messages to skip in it,
+    /// and the number of unsettled messages that follow.
+    fn backlog_blocks<'a>(
+        &'a self,
+        subscription: &'a Subscription,
+    ) -> impl Iterator<Item = (&'a Block, u64, u64)> {
+        let runs = subscription.runs().filter_map(|run| Some((self.topics.get(&run.topic)?, run)));
+        runs.flat_map(|(topic, run)| {
+            let end = run.offset + run.count;
+            topic.blocks_in(run.offset, end).map(move |(first, block)| {
+                let begin = run.offset.max(first);
+                (block, begin - first, end.min(first + u64::from(block.count)) - begin)
+            })
+        })
+    }
+
+    fn replace_config(&mut self, id: SubscriptionId, config: SubscriptionConfig, ctx: &mut Context<'_>) {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        if !config.backlog.tracks_bytes() {
+            subscription.backlog_bytes = 0;
+        } else if !subscription.tracks_bytes() {
+            let mut bytes = 0;
+            for run in subscription.runs() {
+                let Some(topic) = self.topics.get_mut(&run.topic) else { continue };
+                topic.mark_byte_accounted((run.offset, run.count), ctx);
+                bytes += topic.bytes_in_range(run.offset, run.count, u32::MAX);
+            }
+            subscription.backlog_bytes = bytes;
+        }
+        self.backlog_limits.remove(&subscription.config);
+        self.backlog_limits.add(&config);
+        subscription.config = config;
+        ctx.touch_subscription(id);
+    }
+}
+
+/// Checks the settings of a new or reconfigured subscription.
+fn validate(name: &SubscriptionName, config: &SubscriptionConfig) -> Result<(), Invalid> {
+    check_settings(config).map_err(|problem| Invalid::Setting { subscription: name.clone(), problem })
+}
+
+fn check_settings(config: &SubscriptionConfig) -> Result<(), InvalidSetting> {
+    refuse_if!(config.lease_timeout.as_millis() == 0, InvalidSetting::ZeroLeaseTimeout);
+    refuse_if!(config.max_attempts == Some(0), InvalidSetting::ZeroAttempts);
+    if config.priorities && config.kind == SubscriptionKind::KeyShared {
+        return Err(InvalidSetting::PrioritiesWithKeyOrder);
+    }
+    config.dead_letters.check()?;
+    let retains_dead_letters = config.dead_letter_topic.is_some() || config.dead_letters.messages_max > 0;
+    if config.dead_letter_expired && !retains_dead_letters {
+        return Err(InvalidSetting::ExpiredWithoutDeadLetters);
+    }
+    config.backlog.check(retains_dead_letters)?;
+    config.backoff.check()
+}

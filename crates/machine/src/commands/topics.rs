@@ -1,0 +1,171 @@
+//! Creates, configures and deletes topics.
+
+use crate::config::TopicConfig;
+use crate::config::settings::{ConfigureMode, Deletion, TopicSetting};
+use crate::op::applied::{Answer, Reply};
+use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
+use crate::shard::{Block, Context, Shard, Topic};
+use quorate_types::{Limits, Millis, TopicId, TopicName};
+
+impl Shard {
+    /// Creates a topic.
+    pub(crate) fn create_topic(
+        &mut self,
+        name: &TopicName,
+        config: &TopicConfig,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        validate(name, config)?;
+        match self.topic_names.get(name.as_str()).and_then(|id| self.topics.get(&id)) {
+            Some(topic) if topic.config == *config => Ok(Answer::Done),
+            Some(_) => Err(OpError::TopicExists(name.clone())),
+            None => self.add_topic(name, config, ctx).map(|_| Answer::Done),
+        }
+    }
+
+    /// Returns the id of the topic. If it does not exist and `create` is given, creates it with those settings.
+    pub(super) fn get_or_create_topic(
+        &mut self,
+        name: &str,
+        create: Option<&TopicConfig>,
+        ctx: &mut Context<'_>,
+    ) -> Result<TopicId, OpError> {
+        match (self.topic_id(name), create) {
+            (Err(_), Some(config)) => {
+                let name = TopicName::parse(name).map_err(|_| Invalid::TopicName)?;
+                self.add_topic(&name, config, ctx)
+            }
+            (result, _) => result,
+        }
+    }
+
+    fn add_topic(
+        &mut self,
+        name: &TopicName,
+        config: &TopicConfig,
+        ctx: &mut Context<'_>,
+    ) -> Result<TopicId, OpError> {
+        self.check_can_add_topic(name, 0, ctx.limits)?;
+        self.check_home(name, config)?;
+        self.check_alternate(name, config, ctx.limits)?;
+        Ok(self.insert_topic(name, config, ctx))
+    }
+
+    /// Checks that the shard is open and has room for this topic, in addition to `pending` other new topics.
+    pub(super) fn check_can_add_topic(
+        &self,
+        name: &TopicName,
+        pending: usize,
+        limits: &Limits,
+    ) -> Result<(), OpError> {
+        self.check_open(Entity::Topic(name.clone()))?;
+        let max = limits.topics_max;
+        refuse_if!(self.topic_names.len() + pending >= max as usize, Limit::Topics { max });
+        Ok(())
+    }
+
+    /// Creates a topic without checks. The name must be unused, and [`Self::check_can_add_topic`] must have passed.
+    pub(super) fn insert_topic(
+        &mut self,
+        name: &TopicName,
+        config: &TopicConfig,
+        ctx: &mut Context<'_>,
+    ) -> TopicId {
+        self.last_topic_id += 1;
+        let id = TopicId::new(self.last_topic_id);
+        self.topics.insert(id, Topic::new(id, name.clone(), config.clone()));
+        self.topic_names.insert(name.clone(), id);
+        ctx.touch_topic(id);
+        id
+    }
+
+    /// Changes some settings of a topic.
+    ///
+    /// Messages, keys and message ids that the new settings do not retain are deleted by this log entry, or by later
+    /// ticks if there are many.
+    pub(crate) fn configure_topic(
+        &mut self,
+        name: &TopicName,
+        settings: &[TopicSetting],
+        mode: ConfigureMode,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let id = self.topic_id(name.as_str())?;
+        let Some(topic) = self.topics.get(&id) else { return Ok(Answer::Done) };
+        let config = topic.config.with(settings);
+        validate(name, &config)?;
+        self.check_alternate(name, &config, ctx.limits)?;
+        ctx.count_steps(topic.blocks.len() as u64);
+        let answer = topic.deleted_by(&config, ctx.now).reply(mode, Entity::Topic(name.clone()))?;
+        if mode == ConfigureMode::DryRun {
+            return Ok(answer);
+        }
+        if let Some(topic) = self.topics.get_mut(&id) {
+            topic.message_ids.reconfigure(topic.config.message_id_window, config.message_id_window, ctx.now);
+            topic.config = config;
+            ctx.touch_topic(id);
+        }
+        self.expire_message_ids(id, ctx);
+        self.expire_keys(id, ctx);
+        Ok(answer)
+    }
+
+    /// Deletes a topic and its bindings.
+    ///
+    /// Refused while the topic is a dead-letter topic or an alternate topic. Otherwise its name is freed immediately,
+    /// none of its messages is delivered any more, and settlements of them are stale. Its unsettled messages are
+    /// counted as purged.
+    pub(crate) fn delete_topic(&mut self, name: &TopicName, ctx: &mut Context<'_>) -> Reply {
+        let id = self.topic_id(name.as_str())?;
+        self.check_unused(name)?;
+        self.topic_names.remove(name);
+        self.unbind_topics(id, ctx);
+        self.start_topic_deletion(id, ctx);
+        Ok(Answer::Done)
+    }
+
+    /// Checks that the topic is neither the dead-letter topic of a subscription nor the alternate topic of another
+    /// topic.
+    ///
+    /// # Errors
+    /// `TOPIC_IN_USE`, naming the subscription or topic that uses it.
+    pub fn check_unused(&self, name: &TopicName) -> Result<(), OpError> {
+        let mut subscriptions = self.subscriptions.values().filter(|s| !s.deleting);
+        if let Some(user) = subscriptions.find(|s| s.config.dead_letter_topic.as_ref() == Some(name)) {
+            let subscription = user.name.clone();
+            return Err(OpError::UsedAsDeadLetterTopic { topic: name.clone(), subscription });
+        }
+        if let Some(user) = self.topic_using_alternate(name) {
+            return Err(OpError::UsedAsAlternateTopic { topic: name.clone(), of: user.clone() });
+        }
+        Ok(())
+    }
+}
+
+/// Refuses settings that are out of range.
+fn validate(name: &TopicName, config: &TopicConfig) -> Result<(), OpError> {
+    refuse_if!(config.ttl.is_some_and(|ttl| ttl.as_millis() == 0), Invalid::ZeroTtl(name.clone()));
+    if config.message_id_window.is_some_and(|window| window.as_millis() == 0) {
+        return Err(Invalid::ZeroMessageIdWindow(name.clone()).into());
+    }
+    Ok(())
+}
+
+impl Topic {
+    /// Messages that the current settings retain and `new_config` does not. Unsettled messages count too: they are
+    /// deleted once settled.
+    fn deleted_by(&self, new_config: &TopicConfig, now: Millis) -> Deletion {
+        let retained = |config: &TopicConfig, block: &Block| match self.retains(config, block, now) {
+            true => (block.count, u64::from(block.bytes)),
+            false if config.compacted => (block.newest_count, block.newest_bytes()),
+            false => (0, 0),
+        };
+        let mut deletion = Deletion::default();
+        for block in self.blocks.values() {
+            let ((messages, bytes), (messages_left, bytes_left)) =
+                (retained(&self.config, block), retained(new_config, block));
+            deletion.add(messages.saturating_sub(messages_left).into(), bytes.saturating_sub(bytes_left));
+        }
+        deletion
+    }
+}

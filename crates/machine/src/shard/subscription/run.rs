@@ -1,0 +1,99 @@
+//! Runs: consecutive messages of a subscription that are in the same state.
+
+use crate::message::options::Label;
+use quorate_types::{ConsumerId, Millis, TopicId};
+use serde::{Deserialize, Serialize};
+
+/// A run of a subscription's queue, in one of its three states.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum QueuedRun {
+    Ready(ReadyRun),
+    Leased(Lease),
+    Delayed(DelayedRun),
+}
+
+impl QueuedRun {
+    /// The messages without their state. The attempts of leased messages include the current one.
+    pub(crate) fn messages(&self) -> ReadyRun {
+        match *self {
+            Self::Ready(run) | Self::Delayed(DelayedRun { run, .. }) => run,
+            Self::Leased(lease) => lease.to_ready(lease.attempt),
+        }
+    }
+
+    pub(crate) fn is_leased(&self) -> bool {
+        matches!(self, Self::Leased(_))
+    }
+
+    /// The `count` messages that follow the first `skipped`.
+    pub(crate) fn part(&self, skipped: u64, count: u64) -> Self {
+        match *self {
+            Self::Ready(run) => Self::Ready(run.part(skipped, count)),
+            Self::Leased(lease) => Self::Leased(lease.part(skipped, count)),
+            Self::Delayed(DelayedRun { run, due }) => {
+                Self::Delayed(DelayedRun { run: run.part(skipped, count), due })
+            }
+        }
+    }
+}
+
+/// Consecutive messages that wait for a consumer. Also describes the messages of a run in another state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReadyRun {
+    pub(crate) topic: TopicId,
+    pub(crate) offset: u64,
+    pub(crate) count: u64,
+    /// Number of delivery attempts so far.
+    pub(crate) attempts: u32,
+    pub(crate) label: Label,
+}
+
+impl ReadyRun {
+    /// The `count` messages that follow the first `skipped`.
+    pub(crate) fn part(&self, skipped: u64, count: u64) -> Self {
+        Self { offset: self.offset + skipped, count, ..*self }
+    }
+
+    pub(super) fn is_continued_by(&self, next: &Self) -> bool {
+        self.topic == next.topic
+            && self.attempts == next.attempts
+            && self.offset + self.count == next.offset
+            && self.label == next.label
+    }
+}
+
+/// Consecutive messages that are leased to one consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Lease {
+    pub(crate) topic: TopicId,
+    pub(crate) offset: u64,
+    pub(crate) count: u64,
+    pub(crate) attempt: u32,
+    pub(crate) consumer: ConsumerId,
+    pub(crate) deadline: Millis,
+    /// Number of messages granted to the consumer before the first message of this lease.
+    pub(crate) granted_before: u64,
+    pub(crate) label: Label,
+}
+
+impl Lease {
+    /// The `count` messages of the lease that follow its first `skipped` messages.
+    pub(crate) fn part(&self, skipped: u64, count: u64) -> Self {
+        Self { offset: self.offset + skipped, granted_before: self.granted_before + skipped, count, ..*self }
+    }
+
+    /// The messages as a ready run with this number of attempts.
+    pub(crate) fn to_ready(self, attempts: u32) -> ReadyRun {
+        let Self { topic, offset, count, label, .. } = self;
+        ReadyRun { topic, offset, count, attempts, label }
+    }
+}
+
+/// Consecutive messages that become ready together: scheduled messages, or failed messages in backoff. They keep their
+/// positions while they wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DelayedRun {
+    /// The run that becomes ready at `due`.
+    pub(crate) run: ReadyRun,
+    pub(crate) due: Millis,
+}
