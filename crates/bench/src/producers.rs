@@ -1,5 +1,5 @@
-//! The producer task of a load: publishes as fast as its window (the limit on unconfirmed messages) allows or at a
-//! fixed rate, and records confirm latencies.
+//! The task that runs one producer during a measurement. It publishes at a fixed rate, or as fast as its window (the
+//! limit on unconfirmed messages) allows, and records confirm latencies.
 
 use crate::error::BenchError;
 use crate::latency::LatencyHistogram;
@@ -117,8 +117,8 @@ impl StopCondition {
 
 /// Awaits the confirms and returns their latencies.
 ///
-/// They are awaited in any order if the messages go to several topics. Other brokers' clients free a slot in the window
-/// only when its confirm is polled, so awaiting confirms in order would let one slow topic block the others.
+/// With several topics, confirms are awaited concurrently. Other brokers' clients free a slot in the window only when
+/// its confirm is polled, so awaiting confirms in order would let one slow topic block the others.
 async fn await_confirms<P: Producer>(
     mut sent: mpsc::UnboundedReceiver<(Instant, P::Confirm)>,
     shared: Arc<Shared>,

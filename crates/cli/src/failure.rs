@@ -319,7 +319,7 @@ mod tests {
         }
         .into();
         assert_eq!((timed_out.code(), timed_out.exit()), ("NO_QUORUM", Exit::Retryable));
-        let unknown: Failure = PublishError::Unknown.into();
+        let unknown: Failure = PublishError::OutcomeUnknown.into();
         assert_eq!(unknown.exit(), Exit::Retryable);
         assert_eq!(Failure::OutputClosed.exit(), Exit::Success);
     }

@@ -1,7 +1,7 @@
-//! Rewrites "not found" errors, so that they name what exists and fit the command that was typed.
+//! Rewrites "not found" errors to suggest existing names and, where it helps, a command that creates the object.
 //!
-//! A node does not know which command was typed, and a refusal carries no list of names. The command line fetches the list
-//! after the command has failed, with the same credentials, so users see only names that they may list anyway.
+//! A node does not know which command was typed, and a refusal carries no list of names. The command line fetches the
+//! list after the command has failed, with the same credentials, so users see only names that they may list anyway.
 
 use crate::args::ClientArgs;
 use crate::clients::lazy_client;
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// Time limit for fetching the existing names. A suggestion must not delay the error message for long.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Commands that would succeed with a newly created object. For any other command, such as a delete, "create it" is bad advice.
+/// Commands whose error suggests creating the missing object. For other commands, such as a delete, that is bad advice.
 const COMMANDS_SUGGESTING_CREATE: &[&str] = &[
     "publish",
     "request",
@@ -108,9 +108,9 @@ impl Kind {
             self.reason,
             Reason::TopicNotFound | Reason::SubscriptionNotFound | Reason::ProducerNotFound
         );
-        let is_elsewhere = is_in_namespace && namespace != NamespaceName::DEFAULT;
+        let is_non_default_namespace = is_in_namespace && namespace != NamespaceName::DEFAULT;
         let namespace_suffix =
-            if is_elsewhere { format!(" in namespace `{namespace}`") } else { String::new() };
+            if is_non_default_namespace { format!(" in namespace `{namespace}`") } else { String::new() };
         let mut parts = vec![format!("{} `{name}` does not exist{namespace_suffix}", self.noun)];
         parts.extend(existing.map(|existing| suggest::alternatives(self.noun, name, existing)));
         let is_typo = existing.is_some_and(|existing| suggest::closest(name, existing).is_some());
@@ -122,7 +122,8 @@ impl Kind {
                 Reason::RoleNotFound => " GRANT",
                 _ => "",
             };
-            let option = if is_elsewhere { format!(" --namespace {namespace}") } else { String::new() };
+            let option =
+                if is_non_default_namespace { format!(" --namespace {namespace}") } else { String::new() };
             parts.push(format!("create it with `quorate {create} {name}{arguments}{option}`"));
         }
         parts.join("; ")

@@ -32,7 +32,8 @@ impl Signals {
         Ok(Self(receiver))
     }
 
-    /// Whether a signal has arrived. A loop that may never yield must check this, because it cannot be cancelled.
+    /// Whether a signal has arrived. Call this in a loop that may never yield, because [`Self::cancel_on_signal`]
+    /// cannot interrupt such a loop.
     pub(crate) fn received(&self) -> bool {
         self.0.borrow().is_some()
     }

@@ -28,7 +28,7 @@ async fn main() -> anyhow::Result<()> {
         match outcome {
             Ok(_) => confirmed += 1,
             // The message may be stored. Only the application can decide whether a duplicate is acceptable.
-            Err(PublishError::TimedOut { .. } | PublishError::Unknown) => unknown += 1,
+            Err(PublishError::TimedOut { .. } | PublishError::OutcomeUnknown) => unknown += 1,
             Err(error) => return Err(error.into()),
         }
     }

@@ -1,4 +1,4 @@
-//! Changes of topics, subscriptions and bindings, each made exactly once.
+//! Changes topics, subscriptions and bindings, so that a retry never applies a change twice.
 //!
 //! A node can apply a change long after the client has timed out and retried it through another node. A purge that is
 //! applied twice would drop messages that were published in between. So every change has a sequence number in a
@@ -90,7 +90,7 @@ impl Client {
             // Set before the call, because the caller can drop this future while the change is in flight.
             state.abandoned = Some(session.id);
             let CallOutcome { result, retried } =
-                self.call_with_outcome(request.clone().with_number(request_id), attempt).await;
+                self.call_with_outcome(request.clone().with_request_id(request_id), attempt).await;
             match &result {
                 Ok(_) => {
                     state.abandoned = None;

@@ -18,8 +18,8 @@ impl Client {
         self.call(v1::StatusRequest {}, async |node, r| node.cluster().status(r).await).await
     }
 
-    /// Returns the statistics of every node, each with its `limit` oldest topics and subscriptions. To compute rates,
-    /// subtract the results of two calls.
+    /// Returns the statistics of every node. Each node reports at most `limit` topics and `limit` subscriptions, oldest
+    /// first. The maximum is 1,000, and 0 selects the maximum. To compute rates, subtract the results of two calls.
     ///
     /// # Errors
     /// [`CallError::TimedOut`] when no node answers.
@@ -37,7 +37,7 @@ impl Client {
         Ok(self.call(request, async |node, r| node.cluster().transfer_leader(r).await).await?.node)
     }
 
-    /// Spreads leaders evenly over the nodes, and reports which replicas are moving.
+    /// Spreads leaders evenly over the nodes. Replicas move automatically: this call only reports which are moving.
     ///
     /// # Errors
     /// [`CallError::TimedOut`].

@@ -33,7 +33,7 @@ pub enum CallError {
     /// The cluster refused the call, and an immediate retry would fail too. The reason code is stable.
     #[error("{0}")]
     Refused(Refusal),
-    /// No node completed the call in time. The outcome of a change is unknown.
+    /// No node completed the call in time. If the call modifies something, it may or may not have taken effect.
     #[error("timed out after {after:?}, tried {nodes}; last: {last}")]
     TimedOut {
         /// The timeout of the call.
@@ -84,12 +84,12 @@ pub enum PublishError {
         /// The publisher's most recent error, if any.
         last: Option<Refusal>,
     },
-    /// The message was sent, but the response was lost and the publisher's session has since ended. The message may be
-    /// stored, so publishing it again can create a duplicate.
-    #[error("the session ended before the message was confirmed: it may or may not be stored")]
-    Unknown,
-    /// A producer reused a sequence number whose result is no longer cached. The original message was stored or
-    /// refused, and this one is not stored.
+    /// The message was sent, but its result can no longer be determined: the publisher's session has ended, or the
+    /// cluster no longer caches the result. The message may be stored, so publishing it again can create a duplicate.
+    #[error("the session ended or the result is no longer cached: the message may or may not be stored")]
+    OutcomeUnknown,
+    /// A [`Producer`](crate::Producer) reused a sequence number whose result is no longer cached. The original message
+    /// was stored or refused, and this one is not stored.
     #[error(
         "the sequence number was already used and its result is no longer cached; the message is not stored again"
     )]
@@ -140,7 +140,8 @@ pub enum ConsumeError {
 /// Why a settlement failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SettleError {
-    /// The lease had expired, so the message has been or will be redelivered.
+    /// A message was no longer leased to this consumer: it was already settled, or its lease had expired. After an
+    /// expired lease, the message has been or will be redelivered.
     #[error("{stale} of {count} messages settled together were no longer leased to this consumer")]
     Stale {
         /// Number of messages in the range that was settled, including this one.
@@ -151,8 +152,9 @@ pub enum SettleError {
     /// The settlement was refused, and the message is not settled.
     #[error("{0}")]
     Refused(Refusal),
-    /// The connection was lost before the settlement was confirmed.
-    #[error("the consumer was detached before the settlement was confirmed{}", if *.sent { ": the message may or may not be settled" } else { ": the message is not settled" })]
+    /// The connection was lost before the settlement was confirmed. Also returned if a settlement was sent again and
+    /// found no lease, because the first request may have succeeded.
+    #[error("{}", if *.sent { "the consumer was detached, or a retry found no lease: the message may or may not be settled" } else { "the consumer was detached before the settlement was sent: the message is not settled" })]
     Detached {
         /// Whether the settlement had been sent. If not, the message is certainly not settled.
         sent: bool,

@@ -133,7 +133,7 @@ pub struct PublisherOptions {
     /// timeout, but at most 500 ms. Default 30 s.
     pub timeout: Duration,
     /// How long the cluster keeps the publisher's session while it is idle. After a longer outage, unconfirmed messages
-    /// fail with [`crate::PublishError::Unknown`]. Default 5 min.
+    /// fail with [`crate::PublishError::OutcomeUnknown`]. Default 5 min.
     pub session_timeout: Duration,
     /// Connect to the shard's leader if it is one of the configured nodes, which saves one network hop. If false,
     /// publishers spread over all nodes. Default true.

@@ -42,7 +42,7 @@ struct Inner {
     replica: Arc<Replica>,
     leadership: watch::Receiver<Leadership>,
     /// The term and the id of the newest leader that sent a request.
-    last_sender: watch::Sender<Option<(u64, Voter)>>,
+    newest_leader: watch::Sender<Option<(u64, Voter)>>,
     leader_liveness: LeaderLiveness,
     stop: watch::Sender<bool>,
 }
@@ -83,16 +83,16 @@ impl Future for ProposalOutcome {
 }
 
 impl Group {
-    /// Creates the handle for a started Raft instance. `last_sender` feeds the task that updates `leadership`.
+    /// Creates the handle for a started Raft instance. `newest_leader` feeds the task that updates `leadership`.
     pub(crate) fn new(
         raft: Raft,
         replica: Arc<Replica>,
         leadership: watch::Receiver<Leadership>,
-        last_sender: watch::Sender<Option<(u64, Voter)>>,
+        newest_leader: watch::Sender<Option<(u64, Voter)>>,
         stop: watch::Sender<bool>,
     ) -> Self {
         let leader_liveness = LeaderLiveness::new();
-        Self { inner: Arc::new(Inner { raft, replica, leadership, last_sender, leader_liveness, stop }) }
+        Self { inner: Arc::new(Inner { raft, replica, leadership, newest_leader, leader_liveness, stop }) }
     }
 
     pub(crate) fn raft(&self) -> &Raft {
@@ -102,10 +102,10 @@ impl Group {
     /// Records that a leader sent an append request with `vote`.
     pub(crate) fn record_leader_contact(&self, vote: Vote) {
         let LeaderId { term, voted_for: leader } = vote.leader_id;
-        self.inner.last_sender.send_if_modified(|last_sender| {
-            let is_newer = last_sender.is_none_or(|(last_term, _)| last_term < term);
+        self.inner.newest_leader.send_if_modified(|newest_leader| {
+            let is_newer = newest_leader.is_none_or(|(last_term, _)| last_term < term);
             if is_newer {
-                *last_sender = Some((term, leader));
+                *newest_leader = Some((term, leader));
             }
             is_newer
         });

@@ -106,7 +106,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.replica.storage.save_vote(codec::encode_vote(vote)).await.map_err(io::Error::other)?;
-        // openraft also saves a "committed" vote when it follows an elected leader. That is not a cast vote.
+        // openraft also saves a "committed" vote to record an elected leader. This node may not have voted for that
+        // leader.
         if !vote.committed {
             simulation::record(|| Fact::Voted {
                 voter: self.replica.me,

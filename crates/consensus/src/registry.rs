@@ -41,7 +41,8 @@ pub(crate) struct RegistryState {
     pub(crate) storage: Storage,
     effects: Arc<dyn EffectSink>,
     running: Mutex<BTreeMap<GroupId, Group>>,
-    /// The initial voters of each group, with their addresses. Repair asks them while the group's log has no readable membership.
+    /// The initial voters of each group, with their addresses. Repair requests damaged entries from these voters if it
+    /// cannot read the group's membership from disk.
     pub(crate) initial_voters: Mutex<BTreeMap<GroupId, BTreeMap<Voter, String>>>,
     /// Locked while a group starts, so that it cannot start twice or after a shutdown. True once shutdown has begun.
     start_lock: tokio::sync::Mutex<bool>,
@@ -156,10 +157,10 @@ impl Registry {
 
         let (stop, stopped) = watch::channel(false);
         let (leadership_sender, leadership) = watch::channel(Leadership::default());
-        let (last_sender_tx, last_sender) = watch::channel(None);
-        tokio::spawn(watch_leader(Arc::clone(groups), id, raft.clone(), last_sender, leadership_sender));
+        let (newest_leader_tx, newest_leader) = watch::channel(None);
+        tokio::spawn(watch_leader(Arc::clone(groups), id, raft.clone(), newest_leader, leadership_sender));
         tokio::spawn(maintain(Arc::clone(&replica), raft.clone(), stopped.clone()));
-        let group = Group::new(raft, replica, leadership, last_sender_tx, stop);
+        let group = Group::new(raft, replica, leadership, newest_leader_tx, stop);
         tokio::spawn(timers::run(group.clone(), Arc::clone(&groups.peers), stopped));
         groups.running.lock().insert(id, group.clone());
         drop(start_lock);
@@ -199,7 +200,8 @@ impl Registry {
         self.groups.failed.subscribe()
     }
 
-    /// Stops all groups, each with a final checkpoint. Transfer leadership first. The storage stays open.
+    /// Stops all groups, each with a final checkpoint. The caller should transfer leadership first. The storage stays
+    /// open.
     pub async fn shutdown(&self) {
         *self.groups.start_lock.lock().await = true;
         let running = std::mem::take(&mut *self.groups.running.lock());
@@ -218,7 +220,7 @@ async fn initialize(
     let storage = &replica.storage;
     let is_empty =
         storage.last().is_none() && storage.purged().is_none() && replica.applied_state().0.is_none();
-    // If a replica was removed from this node earlier, the group already exists on other nodes.
+    // A catch-up target means that this node had a replica of the group before, so the group already exists elsewhere.
     let is_new = is_empty && storage.catch_up_target().is_none();
     if !is_new || !voters.contains_key(&replica.me) {
         return Ok(());
@@ -235,12 +237,12 @@ async fn watch_leader(
     groups: Arc<RegistryState>,
     id: GroupId,
     raft: Raft,
-    mut last_sender: watch::Receiver<Option<(u64, Voter)>>,
+    mut newest_leader: watch::Receiver<Option<(u64, Voter)>>,
     leadership_sender: watch::Sender<Leadership>,
 ) {
     let mut metrics = raft.server_metrics();
     loop {
-        let current = leadership(&metrics.borrow_watched(), *last_sender.borrow_and_update());
+        let current = leadership(&metrics.borrow_watched(), *newest_leader.borrow_and_update());
         if current.is_leader {
             let (voter, term) = (groups.peers.me, current.term);
             simulation::record(|| Fact::Leading { voter, group: id, term });
@@ -249,7 +251,7 @@ async fn watch_leader(
         tokio::select! {
             biased;
             changed = metrics.changed() => if changed.is_err() { break },
-            Ok(()) = last_sender.changed() => {}
+            Ok(()) = newest_leader.changed() => {}
         }
     }
     leadership_sender.send_modify(|published| published.is_leader = false);
@@ -259,11 +261,13 @@ async fn watch_leader(
     }
 }
 
-/// Determines the current leader. openraft reports that this leader was replaced only after it has synced the new vote,
-/// which takes long on a slow disk. So a request from the leader of a later term (`last_sender`) counts at once.
-fn leadership(metrics: &RaftServerMetrics<TypeConfig>, last_sender: Option<(u64, Voter)>) -> Leadership {
+/// Determines the current leader. `newest_leader` is the term and id of the newest leader that contacted this node.
+///
+/// openraft reports that this node has lost the leadership only after it has synced the new vote, which is slow on a
+/// slow disk. So if `newest_leader` has a later term, it is reported as the leader at once.
+fn leadership(metrics: &RaftServerMetrics<TypeConfig>, newest_leader: Option<(u64, Voter)>) -> Leadership {
     let own_term = metrics.vote.leader_id.term;
-    let (term, leader, is_leader) = match last_sender {
+    let (term, leader, is_leader) = match newest_leader {
         Some((term, successor)) if metrics.state.is_leader() && term > own_term => {
             (term, Some(successor), false)
         }

@@ -48,7 +48,8 @@ impl Source<'_> {
         }
     }
 
-    /// Inserts random bytes or a huge length prefix.
+    /// Inserts random bytes or a huge length prefix. The prefixes are, in order: 2^63 - 1 and 2^26 - 1 as bincode
+    /// integers, and 2^32 - 1 as a protobuf varint.
     fn insert_bytes(&mut self, bytes: &mut Vec<u8>, offset: usize) {
         let insertion = match self.byte() % 4 {
             0 => vec![0xfd, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f],

@@ -4,14 +4,15 @@ use crate::effort::is_full_run;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How long one target draws inputs: 100 ms in `cargo test`, a second in `cargo full`. `BOLERO_RANDOM_TEST_TIME_MS` overrides
-/// both.
+/// How long one fuzz target runs: 100 ms in `cargo test`, a second in `cargo full`. `BOLERO_RANDOM_TEST_TIME_MS`
+/// overrides both.
 pub fn target_time() -> Duration {
     Duration::from_millis(if is_full_run() { 1_000 } else { 100 })
 }
 
-/// Runs a fuzz target inside a test: `run!(|source, seen| …)`. The body reports the result of each input to
-/// [`InputStats`]. The test fails if too few inputs produced a valid value.
+/// Runs a fuzz target inside a test: `run!(|source, seen| …)`. The body builds values from `source` and reports the
+/// result of each input to `seen`, an [`InputStats`]. The test fails if too few inputs produced a valid value, or if no
+/// damaged encoding was refused.
 #[macro_export]
 macro_rules! run {
     (|$source:ident, $seen:ident| $body:expr) => {{

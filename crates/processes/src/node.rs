@@ -49,11 +49,10 @@ impl NodeProcess {
     /// Creates the data directory and starts the node. Does nothing if it is already running.
     ///
     /// # Errors
-    /// [`ProcessError::Directory`] and [`ProcessError::Spawn`].
+    /// [`ProcessError::Path`] and [`ProcessError::Spawn`].
     pub fn start(&mut self) -> Result<(), ProcessError> {
         let path = &self.spec.data_dir;
-        std::fs::create_dir_all(path)
-            .map_err(|source| ProcessError::Directory { path: path.clone(), source })?;
+        std::fs::create_dir_all(path).map_err(|source| ProcessError::Path { path: path.clone(), source })?;
         self.process.start()
     }
 }

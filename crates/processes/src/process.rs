@@ -44,7 +44,7 @@ pub enum ProcessError {
     },
     /// The data directory or log file could not be created.
     #[error("cannot use {path}: {source}", path = path.display())]
-    Directory {
+    Path {
         /// The directory or file.
         path: PathBuf,
         /// The underlying error.
@@ -97,8 +97,8 @@ pub enum ProcessError {
 pub struct Process {
     command: Command,
     child: Option<Child>,
-    /// The child's stdin. A node stops when this pipe closes. Stored outside `child`, because `Child::wait` closes
-    /// stdin, which the node would treat as a second stop signal.
+    /// The child's stdin. A node stops when this pipe closes. Stored outside `child`, because `Child::wait` would close
+    /// the pipe and thereby stop the node.
     stdin: Option<ChildStdin>,
     is_paused: bool,
 }
@@ -132,13 +132,13 @@ impl Process {
     /// Starts the process. Does nothing if it is already running.
     ///
     /// # Errors
-    /// [`ProcessError::Directory`] and [`ProcessError::Spawn`].
+    /// [`ProcessError::Path`] and [`ProcessError::Spawn`].
     pub fn start(&mut self) -> Result<(), ProcessError> {
         if self.child.is_some() {
             return Ok(());
         }
         let Command { name, program, arguments, environment, log } = &self.command;
-        let log_error = |source| ProcessError::Directory { path: log.clone(), source };
+        let log_error = |source| ProcessError::Path { path: log.clone(), source };
         let output = OpenOptions::new().create(true).append(true).open(log).map_err(log_error)?;
         let errors = output.try_clone().map_err(log_error)?;
         let inherited =

@@ -7,7 +7,8 @@ use std::ops::{Add, Sub};
 /// The unit of CPU time in `/proc/PID/stat`, on every Linux since 2.6 (`USER_HZ`, proc(5)).
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Resources that a process and its descendants have used since they started.
+/// Resources that a process and its running descendants have used since they started. The CPU time of descendants that
+/// have exited is not included.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Usage {
     /// CPU time in user and kernel mode.
@@ -15,9 +16,9 @@ pub struct Usage {
     /// Current resident set size.
     pub memory_bytes: f64,
     /// Bytes written to storage.
-    pub written_bytes: f64,
+    pub disk_write_bytes: f64,
     /// Bytes passed to `write` and similar system calls, for both files and sockets.
-    pub output_bytes: f64,
+    pub syscall_write_bytes: f64,
 }
 
 impl Add for Usage {
@@ -27,8 +28,8 @@ impl Add for Usage {
         Self {
             cpu_seconds: self.cpu_seconds + other.cpu_seconds,
             memory_bytes: self.memory_bytes + other.memory_bytes,
-            written_bytes: self.written_bytes + other.written_bytes,
-            output_bytes: self.output_bytes + other.output_bytes,
+            disk_write_bytes: self.disk_write_bytes + other.disk_write_bytes,
+            syscall_write_bytes: self.syscall_write_bytes + other.syscall_write_bytes,
         }
     }
 }
@@ -41,8 +42,8 @@ impl Sub for Usage {
         Self {
             cpu_seconds: self.cpu_seconds - earlier.cpu_seconds,
             memory_bytes: self.memory_bytes,
-            written_bytes: self.written_bytes - earlier.written_bytes,
-            output_bytes: self.output_bytes - earlier.output_bytes,
+            disk_write_bytes: self.disk_write_bytes - earlier.disk_write_bytes,
+            syscall_write_bytes: self.syscall_write_bytes - earlier.syscall_write_bytes,
         }
     }
 }
@@ -106,9 +107,9 @@ fn parse(stat: &str, status: &str, io: &str) -> Option<Usage> {
     };
     // An exiting process has no `VmRSS` line.
     let memory_bytes = number(status, "VmRSS:").unwrap_or(0.0) * 1024.0;
-    let written_bytes = number(io, "write_bytes:").unwrap_or(0.0);
-    let output_bytes = number(io, "wchar:").unwrap_or(0.0);
-    Some(Usage { cpu_seconds, memory_bytes, written_bytes, output_bytes })
+    let disk_write_bytes = number(io, "write_bytes:").unwrap_or(0.0);
+    let syscall_write_bytes = number(io, "wchar:").unwrap_or(0.0);
+    Some(Usage { cpu_seconds, memory_bytes, disk_write_bytes, syscall_write_bytes })
 }
 
 #[cfg(test)]
@@ -120,8 +121,12 @@ mod tests {
         let stat = "12 (a (b) c) S 1 12 12 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 9 0 1 2 3";
         let status = "Name:\tx\nVmRSS:\t    2000 kB\n";
         let io = "rchar: 1\nwchar: 9\nwrite_bytes: 4096\ncancelled_write_bytes: 5\n";
-        let usage =
-            Usage { cpu_seconds: 3.0, memory_bytes: 2_048_000.0, written_bytes: 4096.0, output_bytes: 9.0 };
+        let usage = Usage {
+            cpu_seconds: 3.0,
+            memory_bytes: 2_048_000.0,
+            disk_write_bytes: 4096.0,
+            syscall_write_bytes: 9.0,
+        };
         assert_eq!(parse(stat, status, io), Some(usage));
         assert_eq!(parse("nonsense", status, io), None);
     }

@@ -26,8 +26,8 @@ pub struct Limits {
     /// Maximum message ids that a topic remembers in its deduplication window. Default 1,000,000. Each takes about 110
     /// bytes of memory.
     pub message_ids_max: u32,
-    /// Maximum keys of a compacted topic. Default 1,000,000. Each takes about 100 bytes of memory, or up to 150 if its
-    /// newest message is the topic's only one in its log entry.
+    /// Maximum keys of a compacted topic. Default 1,000,000. Each takes about 100 bytes of memory, or up to 150 if each
+    /// log entry holds only one message of the topic.
     pub keys_max: u32,
     /// Maximum consumers attached to a subscription. Default 1,000.
     pub consumers_max: u32,
@@ -46,14 +46,15 @@ pub struct Limits {
     pub reply_cache_entries_max: u32,
     /// Byte budget for the reply caches of all clients of a shard. Default 256 MiB.
     ///
-    /// A user may use as many bytes as it leaves free for others. Beyond that, each of its sessions is limited to this
-    /// budget divided by `sessions_max`. A retry whose reply was evicted is refused with `DUPLICATE`.
+    /// A user's caches may grow until they are as large as the unused part of the budget, so a single user can use
+    /// half. Beyond that, each session of the user is limited to this budget divided by `sessions_max`. The total can
+    /// therefore reach twice the budget. A retry whose reply was evicted is refused with `DUPLICATE`.
     pub reply_cache_bytes_max: u32,
     /// Maximum steps of work in one operation. Default 4,000,000, which takes about 0.2 s.
     ///
-    /// A step is a filter that matches a message, a subscription that receives it, or a lease that ends. An operation
-    /// that needs more is refused. Once the operations of a log entry have used this many steps in total, the entry's
-    /// remaining operations are not applied.
+    /// Matching a filter costs one step. Adding messages to a subscription or ending a lease costs ten. An operation
+    /// that needs more than the limit is refused. Once the operations of a log entry have used this many steps in
+    /// total, the entry's remaining operations are refused, and the node can propose them again.
     pub steps_max: u32,
     /// Maximum state transitions that timers, purges and deletes make in one log entry. Later entries continue the
     /// remaining work. Default 10,000.

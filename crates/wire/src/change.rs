@@ -30,7 +30,7 @@ pub trait ChangeRequest: prost::Message + Clone {
 
     /// Sets the session and sequence number of the change.
     #[must_use]
-    fn with_number(self, number: v1::RequestId) -> Self;
+    fn with_request_id(self, request_id: v1::RequestId) -> Self;
 
     /// The object that is changed, which determines the affected shards.
     fn scope(&self) -> Scope<'_>;
@@ -130,8 +130,8 @@ macro_rules! change_requests {
                 Self { shard, ..self }
             }
 
-            fn with_number(self, number: v1::RequestId) -> Self {
-                Self { request_id: Some(number), ..self }
+            fn with_request_id(self, request_id: v1::RequestId) -> Self {
+                Self { request_id: Some(request_id), ..self }
             }
 
             fn scope(&self) -> Scope<'_> {

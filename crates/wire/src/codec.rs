@@ -1,5 +1,6 @@
 //! The codec of the generated gRPC services. It works like tonic's, but first rejects requests that would use far more
-//! memory when decoded than on the wire.
+//! memory when decoded than on the wire. Such a publish is replaced by [`PublishRequest::oversized_substitute`]
+//! instead, so that the node can refuse it without breaking the client's session.
 
 use crate::decode_limits;
 use crate::raw_messages::PublishRequest;
@@ -77,7 +78,7 @@ mod tests {
     /// Decodes an 8 MB request that consists of empty repetitions of `field`. Returns the result and the peak memory
     /// use in bytes.
     fn read<U: Message + Default + 'static>(field: char) -> (Result<U, Status>, usize) {
-        // The length prefix is valid UTF-8 too, so a string can serve as the body.
+        // The five bytes of gRPC's frame header are all ASCII here, so a string can serve as the body.
         let body = format!("\0\0\u{7f}\u{7f}\u{7e}{}", format!("{field}\0").repeat(0x7f_7f7e / 2));
         let decoder = Codec::<(), U>::default().decoder();
         let mut requests = Streaming::new_request(decoder, body, None, Some(CLIENT_BYTES_MAX));

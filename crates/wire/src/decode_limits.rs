@@ -49,7 +49,8 @@ impl RepeatedFields {
 /// # Errors
 /// `INVALID_ARGUMENT` if the request is malformed.
 pub(crate) fn has_too_many_elements<T: 'static>(encoded: &[u8]) -> Result<bool, Refusal> {
-    // Each element other than a packed number takes at least two bytes, so most requests need no counting.
+    // An element takes at least two bytes, so a short request needs no counting. Packed numbers can take one byte and
+    // so exceed the limit here, but each uses at most eight bytes of memory.
     if encoded.len() <= 2 * ELEMENTS_MAX {
         return Ok(false);
     }

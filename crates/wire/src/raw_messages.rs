@@ -98,8 +98,9 @@ pub struct PublishHead {
 
 impl PublishRequest {
     /// Returns an encoded substitute for a request that has too many elements to decode. The substitute has the same
-    /// sequence number and just enough empty topics to exceed the limit. It is refused like any other oversized
-    /// request, so the session can continue.
+    /// session and sequence number, and [`ELEMENTS_MAX`] empty topics, which exceeds the limit on messages per publish.
+    /// The node refuses it like any other oversized publish. That uses up the sequence number, so the session can
+    /// continue with the next one.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the request is malformed.

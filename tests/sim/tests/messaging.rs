@@ -607,7 +607,7 @@ fn rule_8_reopened_producer_resumes_and_fences_the_old_one_despite_crashes() {
             assert!(stored > 10 && stored < 200, "{stored}");
             // The publish that was in flight may have an unknown outcome. All later ones are refused.
             let fenced = |answer: &Result<u64, PublishError>| matches!(answer, Err(PublishError::Refused(refusal)) if refusal.reason == Reason::ProducerFenced);
-            assert!(fenced(&answers[stored]) || answers[stored] == Err(PublishError::Unknown));
+            assert!(fenced(&answers[stored]) || answers[stored] == Err(PublishError::OutcomeUnknown));
             assert!(answers[stored + 1..].iter().all(fenced), "{:?}", answers.last());
             // Kill the leader while the second instance publishes, and all nodes before the third instance starts.
             let dead = scenario.leader(shard).unwrap();

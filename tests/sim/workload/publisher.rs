@@ -131,7 +131,7 @@ pub(super) fn report_outcome(shared: &Shared, uid: MessageUid, answer: Result<Re
         Err(PublishError::Refused(_) | PublishError::NotSent { .. }) => Outcome::Failed,
         Err(
             PublishError::TimedOut { .. }
-            | PublishError::Unknown
+            | PublishError::OutcomeUnknown
             | PublishError::Duplicate
             | PublishError::Closed,
         ) => Outcome::Unknown,

@@ -132,7 +132,10 @@ impl Meter<'_> {
             nodes: usages.iter().fold(Usage::default(), |sum, one| sum + *one),
             process_tree: usage(std::process::id())
                 .context("cannot read the resource usage of this process")?,
-            leader_bytes: self.leader.and_then(|index| usages.get(index)).map(|usage| usage.output_bytes),
+            leader_bytes: self
+                .leader
+                .and_then(|index| usages.get(index))
+                .map(|usage| usage.syscall_write_bytes),
         })
     }
 
@@ -146,7 +149,7 @@ impl Meter<'_> {
         Ok(Costs {
             node_cpu_us: nodes.cpu_seconds * 1e6 / messages,
             client_cpu_us: (process_tree.cpu_seconds - nodes.cpu_seconds) * 1e6 / messages,
-            written_bytes: nodes.written_bytes / messages,
+            written_bytes: nodes.disk_write_bytes / messages,
             disk_bytes: written.map(|(now, start)| now.saturating_sub(start) as f64 / messages),
             leader_bytes: leader_bytes.map(|(now, start)| (now - start) / messages),
             memory_megabytes: nodes.memory_bytes / 1e6,

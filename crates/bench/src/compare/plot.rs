@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use svg::Document;
 use svg::node::element::{Group, Rectangle, Text, Title};
 
-/// One color per broker, from the color-blind-safe palette by Okabe and Ito. Further brokers would repeat the colors.
+/// One color per broker, from the color-blind-safe palette by Okabe and Ito. Colors repeat after eight brokers.
 const COLORS: [&str; 8] =
     ["#d55e00", "#999999", "#0072b2", "#56b4e9", "#009e73", "#f0e442", "#e69f00", "#cc79a7"];
 const BAR_HEIGHT: f64 = 13.0;
@@ -30,7 +30,7 @@ pub(crate) fn bar_chart(
         .map(|w| brokers.iter().map(|b| Some(results.spread(*b, w.name, &metric)?.median)).collect())
         .collect();
     let positive_values = || medians.iter().flatten().flatten().copied().filter(|value| *value > 0.0);
-    // Start the axis below the smallest value, so that the shortest bar is visible (about a tenth of a decade).
+    // Start the axis 20% below the smallest value, so that the shortest bar is visible.
     let axis_min = positive_values().fold(f64::MAX, f64::min) / 1.25;
     let axis_max = positive_values().fold(f64::MIN_POSITIVE, f64::max);
     let length = |value: f64| (value / axis_min).log10() / (axis_max / axis_min).log10() * BAR_LENGTH_MAX;

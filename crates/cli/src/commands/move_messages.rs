@@ -211,7 +211,7 @@ fn record_outcome<T>(
         Err(
             PublishError::NotSent { .. }
             | PublishError::TimedOut { .. }
-            | PublishError::Unknown
+            | PublishError::OutcomeUnknown
             | PublishError::Duplicate,
         ) => {
             // If the commit did succeed, this nack has no effect.

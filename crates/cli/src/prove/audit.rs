@@ -67,6 +67,9 @@ pub(super) async fn wait_until_settled(
 }
 
 /// Checks the subscriptions' counters and the replicas' state hashes, and adds any mismatch to `violations`.
+///
+/// Only replicas at the same log index can be compared. A replica that is still behind or unreachable after
+/// [`CONVERGENCE_TIMEOUT`] is not a violation, so it may go unchecked. Returns whether all replicas were compared.
 pub(super) async fn check_consistency(
     client: &Client,
     subscriptions: &[String],

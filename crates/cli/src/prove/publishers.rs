@@ -95,7 +95,7 @@ fn classify_error(error: &PublishError) -> Outcome {
     match error {
         PublishError::Refused(_) | PublishError::NotSent { .. } => Outcome::Refused,
         PublishError::TimedOut { .. }
-        | PublishError::Unknown
+        | PublishError::OutcomeUnknown
         | PublishError::Duplicate
         | PublishError::Closed => Outcome::Unknown,
     }
@@ -110,7 +110,7 @@ mod tests {
         let after = Duration::from_secs(1);
         assert_eq!(classify_error(&PublishError::NotSent { after, last: None }), Outcome::Refused);
         for unsure in
-            [PublishError::TimedOut { after, last: None }, PublishError::Unknown, PublishError::Closed]
+            [PublishError::TimedOut { after, last: None }, PublishError::OutcomeUnknown, PublishError::Closed]
         {
             assert_eq!(classify_error(&unsure), Outcome::Unknown);
         }

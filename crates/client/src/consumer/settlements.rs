@@ -22,9 +22,9 @@ pub(super) struct PendingSettlement {
     pub(super) verdict: v1::Verdict,
     /// Redelivery delay of a nack. `None`: the subscription's backoff.
     pub(super) delay_ms: Option<u64>,
-    /// An earlier attempt had an unknown outcome, so the settlement may already be applied.
+    /// The settlement was already sent in a request whose outcome is unknown, so it may already be applied.
     pub(super) retried: bool,
-    /// `None` for the releases and extensions that the client makes by itself.
+    /// `None` if the client itself releases a prefetched message or extends its lease, because no caller waits.
     pub(super) result_sender: Option<oneshot::Sender<Result<(), SettleError>>>,
 }
 
@@ -39,7 +39,8 @@ impl PendingSettlement {
     /// Whether this settlement can extend a range that ends with `previous`.
     fn follows(&self, previous: &Self) -> bool {
         self.position == previous.position.wrapping_add(1)
-            // A range has one outcome. The client's own settlements must not make the application's settlements look stale.
+            // All settlements of a range share one result. Keep the client's own settlements in separate ranges, so
+            // that a stale one does not fail the application's settlements.
             && self.result_sender.is_some() == previous.result_sender.is_some()
             && (self.attempt, self.verdict, self.delay_ms, self.retried)
                 == (previous.attempt, previous.verdict, previous.delay_ms, previous.retried)
@@ -163,7 +164,7 @@ fn settlement_of(range: &SettlementRange) -> Option<v1::Settlement> {
 fn outcome_of(range: &SettlementRange, result: &v1::SettleResult) -> Result<(), SettleError> {
     match result.stale {
         0 => Ok(()),
-        // The first attempt may have succeeded, in which case the retry finds no lease.
+        // The first request may have succeeded, in which case the retry finds no lease.
         _ if range.iter().any(|p| p.retried) => Err(SettleError::Detached { sent: true }),
         stale => Err(SettleError::Stale { count: range.len() as u64, stale }),
     }

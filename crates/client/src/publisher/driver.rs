@@ -263,7 +263,7 @@ impl Driver {
                 }
                 Outcomes::All(match refusal.reason {
                     Reason::Duplicate if self.is_producer => PublishError::Duplicate,
-                    Reason::Duplicate => PublishError::Unknown,
+                    Reason::Duplicate => PublishError::OutcomeUnknown,
                     reason if reason.kind() == Kind::Refused => PublishError::Refused(refusal),
                     _ => return Err(Failure { refusal }),
                 })

@@ -46,7 +46,7 @@ const SESSION_TIMEOUT_UNUSED: Duration = Duration::ZERO;
 ///
 /// When the producer is opened again, in this process or another, this instance fails permanently with
 /// `PRODUCER_FENCED`. If the producer has expired or was deleted, it fails with `PRODUCER_EXPIRED`. In both cases,
-/// unconfirmed messages that may have been stored fail with [`PublishError::Unknown`].
+/// unconfirmed messages that may have been stored fail with [`PublishError::OutcomeUnknown`].
 ///
 /// Cheap to clone. Clones share their message order, window and sequence numbers.
 #[derive(Clone, Debug)]

@@ -145,8 +145,8 @@ impl Unconfirmed {
     }
 
     /// Handles the loss of the session. Batches that were sent on an earlier stream may be stored, and resending could
-    /// duplicate them, so they fail with `Unknown`. Batches that were sent only on the current stream arrived after the
-    /// session had ended. They are not stored, and are resent in the next session.
+    /// duplicate them, so they fail with `OutcomeUnknown`. Batches that were sent only on the current stream arrived
+    /// after the session had ended. They are not stored, and are resent in the next session.
     pub(super) fn lose_session(&mut self) -> Permits {
         self.session = None;
         let in_flight = std::mem::take(&mut self.in_flight);
@@ -157,7 +157,7 @@ impl Unconfirmed {
         let mut permits = Permits::default();
         for entry in self.batches.drain(..possibly_stored) {
             simulation::reached("publish outcome lost with its session");
-            permits += entry.batch.fail_all(&PublishError::Unknown);
+            permits += entry.batch.fail_all(&PublishError::OutcomeUnknown);
         }
         permits
     }

@@ -50,7 +50,7 @@ fn batches_sent_on_an_earlier_stream_are_unknown_after_session_loss() {
     send(&mut unconfirmed, 1);
     assert_eq!(unconfirmed.lose_session(), Permits { messages: 2, bytes: 6 });
     let errors: Vec<_> = waiters.iter_mut().map(error_of).collect();
-    assert_eq!(errors, [Some(PublishError::Unknown), Some(PublishError::Unknown), None]);
+    assert_eq!(errors, [Some(PublishError::OutcomeUnknown), Some(PublishError::OutcomeUnknown), None]);
     unconfirmed.open(SessionId::new(2));
     assert_eq!(send(&mut unconfirmed, 1), [1], "only the unsent batch is sent in the next session");
     assert!(!unconfirmed.has_unsent());

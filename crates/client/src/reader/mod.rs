@@ -56,7 +56,8 @@ pub struct StoredMessage {
 /// merged by timestamp, and each shard's messages stay in offset order.
 ///
 /// The reader stops at the end that the topic had when the read started. After a failover, it stops at the end that the
-/// topic had at the failover, so it can also return newer messages.
+/// topic had at the failover, so it can also return newer messages. A read of a compacted topic also returns newer messages
+/// if older ones are removed during the read.
 pub struct Reader {
     client: Client,
     topic: String,

@@ -79,7 +79,7 @@ async fn fenced_producer_fails_permanently() {
     fake.state().faults.extend([Fault::ApplyAndDisconnect]);
     fake.state().fence_next_stream = Some("p".to_owned());
     let unconfirmed = fenced.send("t", [message("b")]).await.unwrap();
-    assert_eq!(timeout(TIMEOUT, unconfirmed).await.unwrap(), Err(PublishError::Unknown));
+    assert_eq!(timeout(TIMEOUT, unconfirmed).await.unwrap(), Err(PublishError::OutcomeUnknown));
     for _ in 0..2 {
         let refused = timeout(TIMEOUT, fenced.publish("t", [message("c")])).await.unwrap();
         assert_eq!(refused.map_err(reason), Err(Reason::ProducerFenced));

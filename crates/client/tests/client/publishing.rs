@@ -140,7 +140,7 @@ async fn session_loss_fails_only_possibly_stored_messages() {
     // The session expires after a request was applied and its response was lost.
     fake.state().faults.extend([Fault::ApplyAndDisconnect, Fault::Error(Reason::SessionNotFound)]);
     let lost = publisher.publish("t", payload(2)).await;
-    assert_eq!(lost, Err(PublishError::Unknown));
+    assert_eq!(lost, Err(PublishError::OutcomeUnknown));
     publisher.publish("t", payload(3)).await.unwrap();
     assert_eq!(fake.state().stored, payloads(4));
 }

@@ -45,8 +45,8 @@ pub(super) struct Input {
     rest: Bytes,
 }
 
-/// Decodes a whole value: checks that the first byte is the `supported` version, calls `read`, and checks that no input is
-/// left. `what` names the value in errors.
+/// Decodes a whole value: checks that the first byte is the `supported` version, calls `read`, and checks that no input
+/// is left. `what` names the value in errors.
 pub(super) fn decode<T>(
     what: &'static str,
     bytes: Bytes,

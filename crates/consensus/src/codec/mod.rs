@@ -1,8 +1,8 @@
 //! The binary formats of Raft's entries, votes, snapshot metadata and messages.
 //!
-//! openraft's serde formats are not used, because they change between its versions and bincode encodes fields by
-//! position. Every format here is little-endian and begins with a version byte. Decoders check each length against the
-//! remaining input before they allocate.
+//! openraft's serde formats are not used, because they change between its versions, which would make stored data
+//! unreadable. Every format here is little-endian and begins with a byte that identifies its version or type. Decoders
+//! check each length against the remaining input before they allocate.
 
 mod fields;
 mod input;

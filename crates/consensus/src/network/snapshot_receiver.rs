@@ -26,8 +26,8 @@ use tonic::{Status, Streaming};
 /// Number of held blocks listed in one reply, which is then about 1 MiB.
 const HELD_BLOCKS_PER_REPLY: usize = 64 << 10;
 
-/// Bytes of received blocks between two syncs. With one sync per block, a busy leader would write faster than its
-/// follower can receive.
+/// Bytes of received blocks between two syncs. Syncing after every block would make the transfer slower than the rate
+/// at which a busy leader appends, so the follower would never catch up.
 const UNSYNCED_BYTES_MAX: usize = 32 << 20;
 
 /// Why receiving a snapshot failed.
@@ -85,8 +85,8 @@ impl InstallTarget {
         }
     }
 
-    /// Returns index and checksum of the blocks that the sender can skip, and a guard that prevents their release. A stopped
-    /// replica releases no blocks and needs no guard.
+    /// Returns the index and checksum of each block that the sender can skip, and a guard that prevents their release.
+    /// A damaged replica is not running, so it releases no blocks and needs no guard.
     async fn hold_stable_blocks(&self) -> (Option<BlockDropGuard>, Vec<(u64, u32)>) {
         match self {
             Self::Running(group) => {
@@ -130,11 +130,12 @@ impl InstallTarget {
     }
 }
 
-/// Commits the last entry of a snapshot if this replica's log already has it. openraft then ignores the snapshot, and the replica
-/// applies its own log instead (Raft paper §7).
+/// Commits the last entry of a snapshot if this replica's log already has it. openraft then ignores the snapshot, and
+/// the replica applies its own log instead (Raft paper §7).
 ///
-/// Installing that snapshot would move openraft's record of submitted entries backwards (0.10.0-alpha.37), and the entries after the
-/// snapshot would not be applied until another one arrives.
+/// This works around a problem in openraft 0.10.0-alpha.37. Installing such a snapshot moves openraft's record of the
+/// last entry submitted to storage backwards. The entries after the snapshot are then not applied until a new entry
+/// arrives.
 async fn commit_if_in_log(raft: &Raft, vote: Vote, meta: &SnapshotMeta) -> Result<(), ReceiveError> {
     if vote.is_committed() {
         let last = meta.last_log_id;

@@ -1,12 +1,16 @@
 //! Backup and restore of a shard.
 //!
-//! A backup contains the rows (key-value records) of the shard's state with all consumers detached: leased messages are
-//! requeued, only the sessions of producers are included, and the records that locate payloads (*blocks*) do not refer
-//! to log entries. Two shards with the same content therefore produce the same backup, whatever their logs, nodes and
-//! consumers are. Backing up a restored shard reproduces the original backup.
+//! A backup contains the message payloads and the rows (key-value records) of the shard's state. The rows do not depend
+//! on the shard's consumers, nodes or log indexes:
 //!
-//! The [`ContentHash`] of a backup is the sum of the hashes of its rows. The source shard computes it from its rows,
-//! and the restored shard from the rows that it has loaded and can encode identically.
+//! - All consumers are detached, and their leased messages are requeued.
+//! - Only the sessions of producers are included.
+//! - The row of a *block* (consecutive messages of one topic) omits the index of the log entry that holds the payloads.
+//!
+//! Backing up a restored shard therefore reproduces the rows of the original backup.
+//!
+//! The [`ContentHash`] of a backup is the sum of the hashes of its rows. The source shard computes it from the rows
+//! that it exports, and the restored shard from the rows that it loads. Equal hashes show that the restore is complete.
 
 mod entry;
 mod hash;

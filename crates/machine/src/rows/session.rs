@@ -1,4 +1,5 @@
-//! One row per session. The reply cache is stored in separate rows, so that only the pages that change are rewritten.
+//! One row per session. The session's reply cache is split into *pages* of one row each, so that only the pages that
+//! change are rewritten.
 
 use crate::codec::{DecodeError, check_counters, decode_row};
 use crate::sessions::Session;

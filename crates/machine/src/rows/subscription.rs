@@ -1,5 +1,5 @@
-//! One row per subscription. Its messages are stored in pages, and the counts of ready, leased, delayed and dead
-//! messages are derived from those pages.
+//! One row per subscription. The state of its messages is stored in separate rows (*pages*), from which the counts of
+//! ready, leased, delayed and dead messages are derived.
 
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::config::SubscriptionConfig;
@@ -42,7 +42,7 @@ pub(crate) fn encode(subscription: &Subscription) -> Vec<u8> {
     })
 }
 
-/// Zeroes the counters that are derived from the messages on load, and so are not stored.
+/// Zeroes the counters that are derived from the pages on load.
 fn without_derived_counts(counters: MessageCounters) -> MessageCounters {
     MessageCounters { ready: 0, leased: 0, delayed: 0, dead: 0, ..counters }
 }

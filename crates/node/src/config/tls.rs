@@ -35,7 +35,7 @@ impl TlsConfig {
     pub(crate) fn client(&self, has_other_auth: bool) -> Option<ServerFiles> {
         let identity = KeyFiles { cert: self.client_cert.clone()?, key: self.client_key.clone()? };
         let ca = self.client_ca.clone();
-        Some(ServerFiles { identity, ca, required: !has_other_auth, names: Vec::new() })
+        Some(ServerFiles { identity, ca, client_cert_required: !has_other_auth, names: Vec::new() })
     }
 
     /// Returns the TLS files for accepting and for making peer connections, or `None` for plain text.
@@ -43,7 +43,12 @@ impl TlsConfig {
         let identity = KeyFiles { cert: self.peer_cert.clone()?, key: self.peer_key.clone()? };
         let ca = self.peer_ca.clone()?;
         let client = ClientFiles { ca: ca.clone(), identity: Some(identity.clone()) };
-        let server = ServerFiles { identity, ca: Some(ca), required: true, names: self.peer_names.clone() };
+        let server = ServerFiles {
+            identity,
+            ca: Some(ca),
+            client_cert_required: true,
+            names: self.peer_names.clone(),
+        };
         Some((server, client))
     }
 

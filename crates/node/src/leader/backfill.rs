@@ -9,7 +9,7 @@
 //! as soon as a scan is pending. One *step* runs the scans of several subscriptions and proposes their results
 //! together, so that they share one log entry.
 
-use super::block_work::{Proposal, StepResult, Term};
+use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::data::delivery::{MessageReader, MessageSource};
 use crate::data::message_options::routing_options;
 use quorate_machine::{Match, MessageOptions, Op, Scan};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// Maximum number of messages per scan, so that other subscriptions do not wait long.
 const SCAN_MESSAGES_MAX: u64 = 10_000;
-/// Maximum bytes per scan. A step also ends after the scan with which its total reaches this size.
+/// Maximum bytes per scan. A step starts no further scan once its scans have read this many bytes in total.
 const READ_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of scans that are proposed together.
 const STEP_SCANS_MAX: usize = 64;
@@ -28,7 +28,7 @@ const STEP_SCANS_MAX: usize = 64;
 type LastScan = Option<(TopicId, SubscriptionId)>;
 
 /// Scans for a group's subscriptions until the term ends.
-pub(super) async fn run(term: &Term) {
+pub(super) async fn run(term: &LeaderTerm) {
     let mut scan_pending = term.group.scan_pending();
     let (mut reader, mut last_scan) = (MessageReader::new(Arc::clone(&term.messages)), None);
     while scan_pending.wait_for(|is_pending| *is_pending).await.is_ok() && !term.has_ended() {
@@ -36,7 +36,7 @@ pub(super) async fn run(term: &Term) {
     }
 }
 
-async fn step(term: &Term, reader: &mut MessageReader, last_scan: &mut LastScan) -> StepResult {
+async fn step(term: &LeaderTerm, reader: &mut MessageReader, last_scan: &mut LastScan) -> StepResult {
     let scans = term.group.read(|m| m.shard().map(|shard| shard.scans(*last_scan, STEP_SCANS_MAX)));
     let (mut proposals, mut bytes_read) = (Vec::new(), 0);
     for scan in scans.unwrap_or_default() {
@@ -94,8 +94,8 @@ async fn run_scan(
         // Matching up to 1,000 filters against 10,000 messages must not starve other tasks.
         tokio::task::yield_now().await;
     }
-    // The state machine retains the blocks that a backfill needs, so a missing block means that the subscription has
-    // changed. Fail and scan again: otherwise unread messages would be treated as non-matching.
+    // The reader skips blocks that it cannot find. If the topic's retained messages differ from those that were read,
+    // fail and scan again: otherwise unread messages would be treated as non-matching.
     let retained = messages.locate(topic, from, range.end - from).slices;
     let scanned_count: u64 = range.runs.iter().map(|run| run.end() - run.first()).sum();
     if retained.iter().map(|slice| u64::from(slice.count)).sum::<u64>() != scanned_count {

@@ -25,7 +25,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 pub(super) const STEP_BYTES_MAX: u64 = 1 << 20;
 
 /// One term in which this node leads a group.
-pub(super) struct Term {
+pub(super) struct LeaderTerm {
     pub(super) gateway: Gateway,
     pub(super) group: Group,
     pub(super) number: u64,
@@ -33,7 +33,7 @@ pub(super) struct Term {
     pub(super) messages: Arc<dyn MessageSource>,
 }
 
-impl Term {
+impl LeaderTerm {
     /// Returns whether this node is stopping, or no longer leads the group in this term.
     pub(super) fn has_ended(&self) -> bool {
         !self.group.leadership().borrow().is_leader_in(self.number) || self.gateway.stopping().is_cancelled()

@@ -8,7 +8,7 @@
 //! A *tombstone* is a message that deletes its key. A *block* holds a topic's payloads in one entry, and a *run* is
 //! consecutive messages of a block. A *step* copies a bounded amount and makes one proposal.
 
-use super::block_work::{Proposal, STEP_BYTES_MAX, StepResult, Term, append_fragment};
+use super::block_work::{LeaderTerm, Proposal, STEP_BYTES_MAX, StepResult, append_fragment};
 use crate::data::delivery::{BlockReader, MessageSource};
 use bytes::BytesMut;
 use quorate_machine::{CompactableBlock, CompactedBlock, Machine, Op, RetainedRun};
@@ -29,7 +29,7 @@ const TOMBSTONE_SEARCH_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Compacts a group's topics until the term ends, whenever that frees at least `bytes_min`.
-pub(super) async fn run(term: &Term, bytes_min: u64) {
+pub(super) async fn run(term: &LeaderTerm, bytes_min: u64) {
     let mut compactable_bytes = term.group.compactable_bytes();
     let (mut tombstone_search_at, mut last_examined) = (Instant::now() + RETRY_AFTER, None);
     loop {
@@ -56,7 +56,7 @@ pub(super) async fn run(term: &Term, bytes_min: u64) {
 }
 
 /// Copies from the entries after `last_examined`, or from the blocks that keep expired tombstones on disk.
-async fn step(term: &Term, is_tombstone_search: bool, last_examined: &mut Option<u64>) -> StepResult {
+async fn step(term: &LeaderTerm, is_tombstone_search: bool, last_examined: &mut Option<u64>) -> StepResult {
     // The log's time does not advance while nothing is proposed, so use the wall clock as well.
     let wall = term.gateway.leader_clock().wall();
     let find_blocks = |m: &Machine| {

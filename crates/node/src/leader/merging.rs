@@ -7,7 +7,7 @@
 //! The small blocks that make up a merged block are its *parts*. A *step* merges a bounded amount and makes one
 //! proposal.
 
-use super::block_work::{Proposal, STEP_BYTES_MAX, StepResult, Term, append_fragment};
+use super::block_work::{LeaderTerm, Proposal, STEP_BYTES_MAX, StepResult, append_fragment};
 use crate::data::delivery::BlockReader;
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{MergedBlock, Op, Shard, SmallBlocks};
@@ -28,7 +28,7 @@ const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
 /// Merges a group's blocks until the term ends. `entries_min` is
 /// [`quorate_consensus::ConsensusOptions::merge_entries_min`].
-pub(super) async fn run(term: &Term, entries_min: u64) {
+pub(super) async fn run(term: &LeaderTerm, entries_min: u64) {
     let parts_min = usize::try_from(entries_min.clamp(2, PARTS_MIN)).unwrap_or(usize::MAX);
     let (mut needs_merge, mut resume_at) = (term.group.needs_merge(), None);
     while needs_merge.wait_for(|is_needed| *is_needed).await.is_ok() && !term.has_ended() {
@@ -40,7 +40,7 @@ pub(super) async fn run(term: &Term, entries_min: u64) {
 }
 
 /// Merges runs of at least `parts_min` blocks, from the topic and offset `resume_at`. `None` means the first topic.
-async fn step(term: &Term, parts_min: usize, resume_at: &mut Option<(TopicId, u64)>) -> StepResult {
+async fn step(term: &LeaderTerm, parts_min: usize, resume_at: &mut Option<(TopicId, u64)>) -> StepResult {
     let find_blocks = |shard: &Shard| shard.find_small_blocks(*resume_at, parts_min, VISITS_MAX);
     let (candidates, next) = term.group.read(|m| m.shard().map(find_blocks)).unwrap_or_default();
     *resume_at = next;

@@ -5,7 +5,7 @@
 //!
 //! A *search* visits all blocks (the payloads of one topic in one entry), a bounded number at a time.
 
-use super::block_work::{StepResult, Term};
+use super::block_work::{LeaderTerm, StepResult};
 use super::compaction::CompactionBatch;
 use quorate_consensus::Group;
 use quorate_machine::{CompactableBlock, Machine, SparseSearch};
@@ -22,7 +22,7 @@ const WASTE_BYTES_MIN: u64 = 4 << 10;
 
 /// Compacts a group's sparse entries until the term ends. `interval` is [`crate::Config::compaction_interval`], and
 /// `bytes_min` is [`crate::Config::compaction_bytes_min`].
-pub(super) async fn run(term: &Term, interval: Duration, bytes_min: u64) {
+pub(super) async fn run(term: &LeaderTerm, interval: Duration, bytes_min: u64) {
     let mut compaction =
         SparseCompaction { waste_bytes_min: bytes_min.min(WASTE_BYTES_MIN), ..Default::default() };
     while !term.has_ended() {
@@ -60,7 +60,7 @@ impl SparseCompaction {
         self.pending_blocks.pop()
     }
 
-    async fn step(&mut self, term: &Term) -> StepResult {
+    async fn step(&mut self, term: &LeaderTerm) -> StepResult {
         let mut copies = CompactionBatch::new(Arc::clone(&term.messages));
         while let Some(mut block) = self.next_block(&term.group).await {
             if copies.is_full(&block) {

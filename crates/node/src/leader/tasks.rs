@@ -1,6 +1,6 @@
 //! The background tasks of a group's leader.
 
-use super::block_work::Term;
+use super::block_work::LeaderTerm;
 use super::cooldown::Cooldown;
 use super::{Handover, backfill, compaction, machine_version, membership, merging, sparse_compaction};
 use crate::cluster::leader_clock::SKEW_MAX;
@@ -53,7 +53,7 @@ impl LeaderTasks {
             };
             let Ok(local_group) = self.gateway.local_group(group.id()) else { return };
             let messages = local_group.delivery.replica();
-            let term = Term { gateway: self.gateway.clone(), group: group.clone(), number, messages };
+            let term = LeaderTerm { gateway: self.gateway.clone(), group: group.clone(), number, messages };
             let Config { compaction_bytes_min, compaction_interval, consensus, .. } = &self.config;
             let background = join5(
                 self.watch_for_shortage(&group),
@@ -81,7 +81,7 @@ impl LeaderTasks {
     }
 
     /// Fires timers and maintains node sessions, membership and leadership, until the term ends.
-    async fn lead(&self, term: &Term) {
+    async fn lead(&self, term: &LeaderTerm) {
         let group = &term.group;
         let term_start = Instant::now();
         let next_maintenance = || self.tick_schedule.next(MAINTENANCE_INTERVAL);
@@ -133,7 +133,7 @@ impl LeaderTasks {
 
     /// Proposes a tick, the operation that makes the state machine handle its timers, if a timer is due. Returns how
     /// long until the next timer: zero if more may be due now, `None` if no timer is set.
-    async fn fire_timers(&self, term: &Term) -> Option<Duration> {
+    async fn fire_timers(&self, term: &LeaderTerm) -> Option<Duration> {
         let group = &term.group;
         let (due, now) = group.read(|m| (m.next_due(), m.now()));
         let due = due?;

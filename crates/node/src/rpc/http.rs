@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 /// Maximum size of a request's head. This is the smallest limit that hyper allows.
 const REQUEST_BYTES_MAX: usize = 8 << 10;
 
-/// A page of metrics that is still being sent is used for other requests for this long. Otherwise each client that reads slowly would
-/// hold its own page, which can have megabytes.
+/// How long after rendering a metrics page is reused for new requests, provided that a response still holds it.
+/// Otherwise each slow client would hold its own copy, which can be several megabytes.
 const SHARE_METRICS_FOR: Duration = Duration::from_secs(1);
 
 /// The data sources of the endpoints.
@@ -37,8 +37,8 @@ pub(crate) struct Endpoints {
     pub(crate) is_restart: bool,
 }
 
-/// Serves until stopped. Each connection serves one request. Its client is never identified, so the port closes the
-/// connection after 10 s at the latest.
+/// Serves until stopped. Each connection serves one request. These endpoints do not identify clients, so [`Port`]
+/// treats every connection as anonymous and closes it after 10 s at the latest.
 pub(crate) async fn serve(port: Port, endpoints: Endpoints, stop: CancellationToken) {
     let latest = Arc::new(Mutex::new(LatestMetrics { text: Weak::new(), rendered: Instant::now() }));
     let router = Router::new()

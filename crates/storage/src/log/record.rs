@@ -18,7 +18,7 @@ pub(crate) const ALIGN: u64 = 8;
 /// Maximum length of a record body. It is far above the 4 MiB of a batch, and still small enough to allocate safely.
 pub const BODY_BYTES_MAX: usize = 32 << 20;
 
-/// The offset in a header of the segment's random salt. See [`SegmentId::salt`].
+/// The offset of the salt field in a record header. See [`SegmentId::salt`].
 const SALT_OFFSET: usize = 18;
 const SALT_LEN: usize = 6;
 
@@ -52,7 +52,8 @@ pub(crate) enum Kind {
     Install = 9,
     /// The group was removed.
     Remove = 10,
-    /// An empty record. It terminates a torn write, or proves that the previous write was complete.
+    /// An empty record. It proves that the previous write was complete. Recovery also appends one after the valid part
+    /// of a torn write, to mark where that write ends.
     Noop = 11,
 }
 
@@ -229,8 +230,8 @@ pub(crate) struct GroupMetadata {
     pub(crate) purged: Option<LogId>,
     pub(crate) last: Option<LogId>,
     pub(crate) vote: Option<Vec<u8>>,
-    /// The location of the newest [`Kind::Install`], whose segment may have been deleted since. Blocks that were
-    /// received before this location, up to the snapshot's last entry, are part of the group.
+    /// The location of the newest [`Kind::Install`], whose segment may have been deleted since. A [`Kind::Received`]
+    /// block counts as installed if its record precedes this location and its index is at most the purge point.
     pub(crate) last_install: Option<Location>,
 }
 

@@ -4,7 +4,8 @@
 //!
 //! A *segment* is one file of the log, and a [`Slot`] is the index data of one entry. A record is *live* until a later
 //! durable record *releases* it. To *relocate* an entry is to copy it to the end of the log. A *block* is the message
-//! payloads of an entry.
+//! payloads of an entry, and a *received block* is one that arrived with a snapshot. To *retire* a segment is to delete
+//! its file or keep it as a [`Spare`].
 
 use super::group::{GroupLog, Released, ReleasedRecord, Slot};
 use super::record::{GroupMetadata, Header, Kind, Location, record_size};
@@ -44,7 +45,7 @@ impl QueuedRecord {
         Self { header, body, metadata: None, released: Vec::new(), old_location: None, append_id: 0 }
     }
 
-    /// Creates an empty record. It proves to the next start that the previous write was complete.
+    /// Creates an empty record. After a restart, it proves that the write before it was complete.
     pub(crate) fn noop() -> Self {
         Self::new(Kind::Noop, GroupId::SYSTEM, LogId::default(), Bytes::new())
     }
@@ -56,7 +57,7 @@ impl QueuedRecord {
         metadata: &GroupMetadata,
         released: Released,
     ) -> Self {
-        // This record changes neither the vote nor the stored install location, so both are omitted.
+        // Replay reads neither `vote` nor `last_install` from this record, so both are omitted.
         let metadata = GroupMetadata { vote: None, last_install: None, ..metadata.clone() };
         let body = Bytes::from(metadata.encode());
         let id = metadata.last.unwrap_or_default();
@@ -162,8 +163,8 @@ pub(crate) struct State {
     cache: VecDeque<CachedEntry>,
     pub(super) cache_bytes: u64,
     last_append_id: u64,
-    /// The locations, by append ID, of entries that were written after a later queued record had already removed them.
-    /// They stay live until that record is durable, because they are valid again if it is lost.
+    /// The locations, by append ID, of entries that a later record removed while they were still in the write queue.
+    /// They stay live until the removing record is durable, because a crash before that would make them valid again.
     superseded: BTreeMap<u64, Location>,
     /// The locations of the damaged entries, by group and index.
     pub(super) damaged: BTreeMap<(GroupId, u64), Location>,
@@ -217,7 +218,7 @@ impl State {
     }
 
     /// Assigns an append ID to a new entry or received block, and registers its bytes with the cache so that they are
-    /// evicted later. Returns the slot for the group's index.
+    /// evicted later. Returns the slot that the caller must add to the [`GroupLog`].
     pub(crate) fn cache_entry(&mut self, record: &mut QueuedRecord) -> Slot {
         self.last_append_id += 1;
         record.append_id = self.last_append_id;
@@ -287,7 +288,7 @@ impl State {
         }
     }
 
-    pub(crate) fn is_idle(&self) -> bool {
+    pub(crate) fn is_queue_empty(&self) -> bool {
         self.queue.is_empty()
     }
 }

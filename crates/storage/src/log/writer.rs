@@ -125,7 +125,7 @@ impl Writer {
                 if state.stop_error.is_some() {
                     return None;
                 }
-                if !state.is_idle() {
+                if !state.is_queue_empty() {
                     return Some(state.dequeue(self.log.options.write_bytes_max));
                 }
                 if state.is_closed {

@@ -24,8 +24,9 @@ pub struct ServerFiles {
     pub identity: KeyFiles,
     /// PEM file with the authorities that issue client certificates. `None`: clients are not asked for a certificate.
     pub ca: Option<PathBuf>,
-    /// Whether clients without a certificate are rejected. Ignored without `ca`.
-    pub required: bool,
+    /// Whether clients without a certificate are rejected. Ignored without `ca`. If `names` is not empty, they are
+    /// rejected in any case.
+    pub client_cert_required: bool,
     /// If not empty, a client's certificate must have one of these names: a DNS name (whose first label may be `*`), a
     /// common name or an address.
     pub names: Vec<String>,

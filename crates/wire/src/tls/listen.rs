@@ -64,7 +64,8 @@ fn build_config(settings: &ServerFiles, contents: &Contents) -> Result<Loaded<Se
         Some(ca) => {
             let roots = Arc::new(files::authorities(contents, ca)?);
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider());
-            let verifier = if settings.required { verifier } else { verifier.allow_unauthenticated() };
+            let verifier =
+                if settings.client_cert_required { verifier } else { verifier.allow_unauthenticated() };
             let verifier = verifier.build().map_err(|error| TlsError::unusable(ca, error))?;
             builder.with_client_cert_verifier(verifier)
         }

@@ -81,7 +81,8 @@ struct Shared {
 struct Queue {
     /// Frames that have not been written to the connection yet.
     bytes: BytesMut,
-    /// For each unconfirmed message, oldest first: its caller, and its share of the limit on unconfirmed messages.
+    /// For each unconfirmed message, oldest first: the sender that resolves its `Confirm`, and its permit from
+    /// `FloorProducer::window`, which limits the number of unconfirmed messages.
     unconfirmed: VecDeque<(oneshot::Sender<()>, OwnedSemaphorePermit)>,
     closed: bool,
 }
@@ -130,7 +131,7 @@ impl Producer for FloorProducer {
     }
 }
 
-/// Resolves when two of the three processes have synced the message.
+/// Resolves when the leader and one of its two followers have synced the message to disk.
 type Confirm = MapErr<oneshot::Receiver<()>, fn(oneshot::error::RecvError) -> FloorError>;
 
 async fn write_frames(mut output: OwnedWriteHalf, shared: Arc<Shared>) {

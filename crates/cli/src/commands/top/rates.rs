@@ -86,7 +86,8 @@ impl Frame {
     pub(super) fn between(before: &[NodeStats], current: &[NodeStats]) -> Self {
         let previous: BTreeMap<u64, &NodeStats> =
             before.iter().filter(|node| node.reachable).map(|node| (node.node, node)).collect();
-        // The leader may have changed between the samples, but a group's counters are the same on all of its replicas.
+        // Group, topic and subscription rates use the longest interval that any node measured. The leader's own
+        // interval is 0 if it restarted or was unreachable, but its counters are replicated and remain comparable.
         let interval_seconds = current
             .iter()
             .map(|node| elapsed_seconds(previous.get(&node.node).copied(), node))

@@ -15,13 +15,15 @@ pub(crate) enum Holding {
     /// At most one message.
     #[default]
     One,
-    /// One message without attempts left. The consumer receives no other until that lease ends.
+    /// One message that has used all its attempts, but could not be blamed for the last failure. It is delivered once
+    /// more, and the consumer receives no other message until that lease ends.
     Isolated,
     /// More than one message.
     Several,
 }
 
-/// Stored as one row, so the order of the fields must not change.
+/// A consumer that is attached to a subscription. Its row stores the fields by position, so their order must not
+/// change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Consumer {
     /// Stored in the key of the row.
@@ -42,7 +44,8 @@ pub(crate) struct Consumer {
     /// Number of messages that the consumer holds. Rebuilt on load.
     #[serde(skip)]
     pub(crate) outstanding: u64,
-    /// First positions of the consumer's leases. Rebuilt on load.
+    /// The position (message number in the subscription) at which each of the consumer's leases starts. Rebuilt on
+    /// load.
     #[serde(skip)]
     pub(crate) lease_starts: BTreeSet<u64>,
 }

@@ -17,12 +17,12 @@ pub struct TraceRoute {
     pub subscription: SubscriptionName,
     /// The current selectors that match the message. Empty if the message is no longer retained.
     pub selectors: Vec<Selector>,
-    /// The subscription's backfill has not reached the message yet.
+    /// Whether the subscription's backfill (the routing of the topic's older messages) has yet to reach the message.
     pub awaits_backfill: bool,
-    /// Where the message is unsettled or a dead letter. Has several elements only if the message was routed more than
-    /// once. If this and `outcomes` are empty, the message was never routed here or its outcome is no longer
-    /// remembered.
-    pub unsettled: Vec<PeekedRun>,
+    /// The copies of the message that the subscription still holds, either unsettled or as a dead letter. There are
+    /// several only if the message was routed more than once. If this and `outcomes` are empty, the message was never
+    /// routed here or its outcome is no longer remembered.
+    pub occurrences: Vec<PeekedRun>,
     /// The message's outcomes, oldest first. There are several if it was routed more than once.
     pub outcomes: Vec<FinishedRun>,
     /// Whether the whole subscription was searched. If not, the message may be unsettled in the remaining part.
@@ -50,14 +50,14 @@ impl Shard {
         let names =
             self.subscription_names.iter().filter_map(|(n, id)| Some((n, self.subscriptions.get(id)?)));
         let route = |(name, subscription): (&SubscriptionName, &Subscription)| {
-            let (unsettled, is_complete) = match has_unsettled {
+            let (occurrences, is_complete) = match has_unsettled {
                 true => self.find_occurrences(subscription, (topic, offset), &mut visits_left),
                 false => (Vec::new(), true),
             };
             let matching = outcomes.iter().filter(|outcomes| outcomes.subscription == subscription.id);
             let outcomes: Vec<FinishedRun> = matching.copied().collect();
             let bindings = topic_state.bindings.get(&subscription.id);
-            if bindings.is_none() && unsettled.is_empty() && outcomes.is_empty() && is_complete {
+            if bindings.is_none() && occurrences.is_empty() && outcomes.is_empty() && is_complete {
                 return None;
             }
             let bound = bindings.into_iter().flat_map(BTreeMap::iter);
@@ -68,7 +68,7 @@ impl Shard {
                 subscription: name.clone(),
                 selectors: selectors.map(|(selector, _)| selector.clone()).collect(),
                 awaits_backfill: backfill.is_some_and(|backfill| backfill.cursor <= offset),
-                unsettled,
+                occurrences,
                 outcomes,
                 is_complete,
             })

@@ -102,7 +102,7 @@ impl Pair {
             let routes = (0u64..)
                 .zip(stored)
                 .flat_map(|(offset, m)| state.trace(*topic, offset, (&m.subject, &[]), &[]));
-            traced += routes.map(|route| route.unsettled.len()).sum::<usize>();
+            traced += routes.map(|route| route.occurrences.len()).sum::<usize>();
         }
         for queue in self.model.subscriptions.values() {
             unsettled += queue.messages.iter().filter(|m| m.state.is_present()).count();

@@ -1,4 +1,4 @@
-//! Step 2 of a publish: finds the target shard.
+//! Finds the target shard of a publish request. This is step 2 of the steps that the parent module lists.
 //!
 //! The messages of a topic belong to its *home shard*, which is derived from its name. If the topic is *spread*, each
 //! message belongs to the shard of its key instead, or to any shard if it has no key.
@@ -22,8 +22,8 @@ pub(super) struct Route {
 }
 
 impl Route {
-    /// Whether another request has the same route. In a namespace with several shards, this requires a session with the
-    /// same shard.
+    /// Whether `request` can reuse this route. In a namespace with several shards, only a request whose session was
+    /// opened on this route's shard can.
     fn matches_request(&self, request: &v1::PublishRequest) -> bool {
         let ShardLocation { group, place: ShardPlace { shard, shards } } = self.shard;
         let is_same_shard = match request.session {
@@ -44,7 +44,8 @@ pub(super) async fn route(
     request: &v1::PublishRequest,
     previous: Option<Route>,
 ) -> Result<Route, Refusal> {
-    // A draining node takes no requests, which is noticed when the replica is looked up again.
+    // A draining node must refuse requests. Discard the cached route, so that `submit` looks up the replica again,
+    // which fails while the node is draining.
     if let Some(previous) = previous.filter(|route| route.matches_request(request) && !gateway.is_draining())
     {
         return Ok(previous);
@@ -54,11 +55,12 @@ pub(super) async fn route(
     Ok(Route { namespace, shard, replica: None, checked_session: SessionId::NONE })
 }
 
-/// The shard of the request's session. Without a session, the shard that the request names, or else the only shard that all of its
-/// messages belong to.
+/// Returns the target shard. The first of these that exists is used: the shard of the request's session, the shard that
+/// the request names, the namespace's only shard, the shard that all of the request's messages belong to.
 ///
 /// # Errors
-/// `WRONG_SHARD` if the request does not determine one shard, `CROSS_SHARD` if it is a commit whose messages belong to several.
+/// `WRONG_SHARD` if the request does not determine one shard. `CROSS_SHARD` if it is a commit (an atomic request that
+/// can both publish and settle messages) whose messages belong to several shards.
 async fn find_shard(gateway: &Gateway, request: &v1::PublishRequest) -> Result<ShardLocation, Refusal> {
     let namespace_shards = gateway.shards(&request.namespace).await?;
     if request.session != 0 {
@@ -68,7 +70,8 @@ async fn find_shard(gateway: &Gateway, request: &v1::PublishRequest) -> Result<S
         return namespace_shards.given_or_only(request.shard);
     }
     if request::settlement_count(request) > 0 {
-        // Each shard counts the positions of a subscription on its own, so the request must name the shard.
+        // The commit settles messages by their position in a subscription. Each shard has its own positions, so refuse
+        // the request because it names no shard.
         return namespace_shards.given_or_only(None);
     }
     let mut selector = ShardSelector::new(namespace_shards.shards(), request.commit.is_some());
@@ -155,7 +158,8 @@ mod tests {
         keys.iter().map(|key| message(key).encode_to_vec().into()).collect()
     }
 
-    /// With four shards the home of topic `orders` is 1 and that of `invoices` is 2. Keys `k0` and `k4` belong to 3, `k1` to 1.
+    /// With four shards, the home shard of topic `orders` is 1 and that of `invoices` is 2. Keys `k0` and `k4` belong
+    /// to shard 3, and `k1` to shard 1.
     fn select(is_commit: bool, lists: &[(&str, bool, &[&'static str])]) -> Result<u32, Reason> {
         let mut selector = ShardSelector::new(Shards::new(4).unwrap(), is_commit);
         for (topic, spread, keys) in lists {

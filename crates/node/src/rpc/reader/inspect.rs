@@ -145,7 +145,7 @@ fn status_to_proto(peeked: &PeekedRun, skip: u64) -> v1::MessageStatus {
 }
 
 fn route_to_proto(route: &TraceRoute, shard: &Shard) -> v1::TraceRoute {
-    let outcome = if !route.unsettled.is_empty() {
+    let outcome = if !route.occurrences.is_empty() {
         v1::TraceOutcome::Unsettled
     } else if !route.is_complete {
         v1::TraceOutcome::Unknown
@@ -160,7 +160,7 @@ fn route_to_proto(route: &TraceRoute, shard: &Shard) -> v1::TraceRoute {
         subscription: route.subscription.to_string(),
         filters: route.selectors.iter().map(ToString::to_string).collect(),
         outcome: outcome.into(),
-        statuses: route.unsettled.iter().map(|peeked| status_to_proto(peeked, 0)).collect(),
+        statuses: route.occurrences.iter().map(|peeked| status_to_proto(peeked, 0)).collect(),
         backfill_pending: route.awaits_backfill,
         history: route.outcomes.iter().map(|finished| finished_to_proto(finished, shard)).collect(),
     }
@@ -225,19 +225,19 @@ mod tests {
             };
             outcomes.iter().map(one).collect()
         };
-        let with = |unsettled: Vec<PeekedRun>, finished, awaits_backfill, is_complete| {
+        let with = |occurrences: Vec<PeekedRun>, finished, awaits_backfill, is_complete| {
             let subscription = wire::subscription("s").unwrap();
             let route = TraceRoute {
                 subscription,
                 selectors: Vec::new(),
                 awaits_backfill,
-                unsettled,
+                occurrences,
                 outcomes: finished,
                 is_complete,
             };
             route_to_proto(&route, &Shard::default())
         };
-        let route = |unsettled, is_ahead, is_whole| with(unsettled, Vec::new(), is_ahead, is_whole);
+        let route = |occurrences, is_ahead, is_whole| with(occurrences, Vec::new(), is_ahead, is_whole);
         let consumer = ConsumerId { session: SessionId::new(4), number: 9 };
         let leased = PeekedState::Leased { consumer, node: Some(NodeId::new(2)), until: Millis::new(1_500) };
         let found = route(vec![peeked(leased)], true, true);

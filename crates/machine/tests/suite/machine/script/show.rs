@@ -275,17 +275,17 @@ pub(super) fn trace(driver: &Driver, name: &TopicName, offset: u64, subject: &st
     history.record(&driver.finished);
     let topic = shard.topic(name).unwrap().id;
     let line = |route: &TraceRoute| {
-        let unsettled = match route.unsettled.is_empty() {
+        let unsettled = match route.occurrences.is_empty() {
             true if route.awaits_backfill => "awaits backfill".to_owned(),
             true if route.outcomes.is_empty() => "settled, or never routed".to_owned(),
             true => String::new(),
-            false => join(route.unsettled.iter().map(peeked), " and "),
+            false => join(route.occurrences.iter().map(peeked), " and "),
         };
         let outcomes = join(route.outcomes.iter().map(|e| outcome(shard, e)), ", ");
         let outcomes =
             if unsettled.is_empty() || outcomes.is_empty() { outcomes } else { format!("{outcomes}, ") };
         let ahead =
-            if route.awaits_backfill && !route.unsettled.is_empty() { ", and awaits backfill" } else { "" };
+            if route.awaits_backfill && !route.occurrences.is_empty() { ", and awaits backfill" } else { "" };
         let filters = join(&route.selectors, " ");
         let part = if route.is_complete { "" } else { " (incomplete)" };
         format!("{} [{filters}]: {outcomes}{unsettled}{ahead}{part}", route.subscription)

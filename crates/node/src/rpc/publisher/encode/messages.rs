@@ -33,8 +33,8 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Validates the publish to the topic with this index. `runs` must be empty, and is filled with the routing data:
-    /// one run for each sequence of messages with the same subject and options.
+    /// Validates the messages for one topic. `index` is the topic's position in the request. `runs` must be empty, and
+    /// is filled with the routing data: one run for each sequence of messages with the same subject and options.
     pub(super) fn check_publish<'a, 'request: 'a>(
         &self,
         index: usize,
@@ -57,8 +57,8 @@ impl Encoder<'_> {
             })?;
         }
         let fragment_bytes = u32::try_from(block::fragment_bytes(messages.len(), bytes)).unwrap_or(u32::MAX);
-        // A topic is created only on its home shard, which is derived from its name. The shard checks this, too, once
-        // it is open.
+        // A topic is created only on its home shard, which is derived from its name. The shard checks this too, but
+        // only after `Op::OpenShard` has given it its shard number.
         let create_topic = self.limits.auto_create_topics && self.shard.is_home_of(topic);
         let runs = Runs::Listed(runs);
         Ok(PublishView { topic, runs, fragment_bytes, message_bytes_max, create_topic, mandatory })
