@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "7e6fa3fbb5dc8a2c11c8ab9caac555c15e5dcd5f";
+pub(crate) const OLDER_COMMIT: &str = "73bf4f109371c85d4707b8f72440cfa7a371ee38";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
