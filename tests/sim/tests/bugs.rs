@@ -18,11 +18,11 @@ const SAMPLE: &[&str] = &["skip the fsync", "apply an entry twice", "confirm bef
 /// instead.
 const KNOWN: &[(&str, u64)] = &[
     ("ignore the attempt number of a settlement", 133),
-    ("ignore checksums", 26),
+    ("ignore checksums", 25),
     ("write rows ahead of the log", 47),
     ("deliver expired messages", 26),
     ("a slow leader keeps leading", 25),
-    ("connect by name only", 22),
+    ("connect by name only", 14),
     ("a full backlog does not evict", 18),
     ("a full backlog accepts publishes", 13),
     ("a duplicate message ID is not detected", 10),
