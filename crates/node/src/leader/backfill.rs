@@ -94,7 +94,7 @@ async fn run_scan(
         // Matching up to 1,000 filters against 10,000 messages must not starve other tasks.
         tokio::task::yield_now().await;
     }
-    // The reader skips blocks that it cannot find. If the topic's retained messages differ from those that were read,
+    // The reader skips blocks that it cannot find. If the topic's retained messages differ from the messages read,
     // fail and scan again: otherwise unread messages would be treated as non-matching.
     let retained = messages.locate(topic, from, range.end - from).slices;
     let scanned_count: u64 = range.runs.iter().map(|run| run.end() - run.first()).sum();

@@ -145,8 +145,7 @@ impl Queue {
             Err(Reason::SequenceGap | Reason::SessionNotFound) if numbering == Numbering::Gateway => {
                 return NextStep::OpenSession;
             }
-            // The operation may have been applied before its session ended, so the client must be told that the
-            // outcome is unknown.
+            // The operation may have been applied before its session ended, so its outcome is unknown.
             Err(reason)
                 if reason.ends_session()
                     && outcome_unknown

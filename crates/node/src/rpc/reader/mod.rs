@@ -155,7 +155,7 @@ struct ReadCursor {
     window: u64,
 }
 
-/// What a read of a compacted topic needs to notice that messages were removed.
+/// Lets a read of a compacted topic detect that messages were removed.
 struct CompactedTopic {
     local_group: LocalGroup,
     name: TopicName,
