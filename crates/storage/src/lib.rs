@@ -41,7 +41,7 @@ pub use envelope::Malformed;
 pub use error::{OpenError, StorageError};
 pub use group_storage::{Checkpoint, GroupStorage, Recovered};
 pub use log::record::BODY_BYTES_MAX;
-pub use log::{DamagedEntry, DurableCallback, FoundEntry, Log, Record};
+pub use log::{DamagedEntry, DurableCallback, FoundEntry, Log, Record, newest_segment};
 pub use options::StorageOptions;
 pub use snapshot::{Row, StoredSnapshot};
 pub use stats::{SYNC_BUCKETS_US, StorageStats};

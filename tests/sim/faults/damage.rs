@@ -7,6 +7,7 @@ use super::{FaultKind, Undo};
 use crate::cluster::ProcessState;
 use crate::rng::Rng;
 use crate::world::World;
+use quorate_storage::newest_segment;
 
 pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> Option<String> {
     let node_index = world
@@ -90,18 +91,21 @@ pub(super) fn inject_while_running(world: &mut World<'_>, kind: FaultKind, rng: 
 /// Picks a file and an offset to damage. Excludes the log's last write, where a flipped bit is indistinguishable from a
 /// torn write. Unless `include_newest` is set, excludes the whole newest segment: a log that is truncated between two
 /// writes looks intact.
+///
+/// The newest segment is not always the last file: a start deletes segment files whose first write is incomplete. Those
+/// files have the same exclusions as the newest segment.
 fn pick_damage_location(
     world: &World<'_>,
     node_index: usize,
     include_newest: bool,
     rng: &mut Rng,
 ) -> Option<(String, usize)> {
-    let files = world.cluster.node(node_index).disk.files();
-    let last_segment =
-        files.iter().map(|(path, ..)| path).filter(|path| path.ends_with(".seg")).max().cloned();
+    let disk = &world.cluster.node(node_index).disk;
+    let newest = newest_segment(disk);
     let mut candidates = Vec::new();
-    for (path, len, last_write) in files {
-        let limit = if Some(&path) != last_segment.as_ref() {
+    for (path, len, last_write) in disk.files() {
+        let is_end_of_log = path.ends_with(".seg") && newest.as_ref().is_none_or(|newest| path >= *newest);
+        let limit = if !is_end_of_log {
             len
         } else if include_newest {
             last_write

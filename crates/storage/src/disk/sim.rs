@@ -64,6 +64,13 @@ impl SimDisk {
         Arc::new(Mount { disk: self.clone(), epoch: self.state.lock().epoch })
     }
 
+    /// Returns an independent disk with the same files. It has no latency, stalls or scheduled faults.
+    pub(crate) fn copy_files(&self) -> Self {
+        let copy = Self::new(0);
+        copy.state.lock().files = self.state.lock().files.clone();
+        copy
+    }
+
     /// Simulates a power cut and invalidates all mounts. Each unsynced change is lost, kept or torn, depending on the
     /// seed.
     pub fn crash(&self) {

@@ -44,7 +44,7 @@ impl Change {
 }
 
 /// One file.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
     durable: Vec<u8>,
     current: Vec<u8>,
@@ -149,7 +149,7 @@ impl Inode {
 /// The write failures of a file, modelled on Linux (`errseq_t`, Documentation/core-api/errseq.rst). Each open handle
 /// reports a failure once, at its next sync. A handle that is opened later reports it only if no other handle has done
 /// so.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Failures {
     count: u64,
     has_unreported: bool,
@@ -159,7 +159,7 @@ struct Failures {
 type NameChange = Vec<(String, Option<u64>)>;
 
 /// The files of one simulated directory.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Files {
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,

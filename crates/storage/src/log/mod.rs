@@ -13,6 +13,7 @@ mod damage;
 mod flipped_bit;
 mod group;
 pub(crate) mod index;
+mod inspect;
 mod maintenance;
 mod read;
 pub(crate) mod record;
@@ -26,6 +27,7 @@ mod writer;
 
 pub use damage::{DamagedEntry, FoundEntry};
 pub(crate) use group::{GroupLog, Released, Slot};
+pub use inspect::newest_segment;
 pub(crate) use replay::{Replay, replay};
 pub(crate) use salvage::salvage;
 pub(crate) use segment::DIR;

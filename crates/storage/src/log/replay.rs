@@ -283,9 +283,7 @@ async fn last_segment(
         let path = segment.path();
         let file = open_file(disk, &path, false).await?;
         let segment_scan = scan(&file, segment, None, OnDestroyed::Fail).await?;
-        if segment_scan.write_number > 1
-            || (segment_scan.is_write_complete && !segment_scan.records.is_empty())
-        {
+        if segment_scan.is_first_write_complete() {
             // The segment may have been sealed and indexed just before a crash. That index would lack the records
             // written from now on.
             remove_if_exists(disk, &index_path(segment.number)).await?;

@@ -58,6 +58,11 @@ impl Scan {
         Self { records, end, write_number, is_write_complete: true, ..Self::default() }
     }
 
+    /// Returns true if the segment's first write is complete. Until then, the segment is not part of the log.
+    pub(crate) fn is_first_write_complete(&self) -> bool {
+        self.write_number > 1 || (self.is_write_complete && !self.records.is_empty())
+    }
+
     /// Returns true if a record with this header may come next: it continues an incomplete write or starts the next
     /// write.
     fn continues_with(&self, header: &Header) -> bool {

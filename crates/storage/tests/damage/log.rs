@@ -3,7 +3,7 @@
 
 use crate::support::{GROUP, append, entry, eventually, id, read_all};
 use crate::{cut_power, open, segment, ten_entries};
-use quorate_storage::{OpenError, Record, SimDisk, SimStore, StorageError};
+use quorate_storage::{OpenError, Record, SimDisk, SimStore, StorageError, newest_segment};
 use std::time::Duration;
 
 #[tokio::test]
@@ -130,6 +130,38 @@ async fn old_records_in_reused_segment_are_invalid() {
         cut_power(&disk, &store);
     }
     assert!(recycled);
+}
+
+#[tokio::test]
+async fn newest_segment_is_the_last_one_that_a_start_keeps() {
+    // A file that is empty, cut off within its first write, or reused and full of old records, is not a segment yet.
+    for (len, is_reused, newest) in
+        [(None, false, 2), (Some(0), false, 1), (Some(500), false, 1), (None, true, 1)]
+    {
+        let (disk, store) = (SimDisk::new(1), SimStore::new(1));
+        let storage = open(&disk, &store).await.unwrap();
+        // Each entry fills a segment.
+        for index in 0..2 {
+            append(&storage.group(GROUP), vec![entry(1, index, 15_000)]).await.unwrap();
+        }
+        cut_power(&disk, &store);
+        let (first, second) = (segment(&disk, 1), segment(&disk, 2));
+        if let Some(len) = len {
+            disk.truncate_file(&second, len).unwrap();
+        }
+        if is_reused {
+            let mount = disk.mount();
+            let old_records = mount.open(&first, false).await.unwrap().read_at(0, 16 << 10).await.unwrap();
+            mount.open(&second, false).await.unwrap().write_at(0, old_records).await.unwrap();
+        }
+        let files = disk.files();
+        assert_eq!(newest_segment(&disk), Some(segment(&disk, newest)), "{len:?}, {is_reused}");
+        assert_eq!(disk.files(), files);
+        let _storage = open(&disk, &store).await.unwrap();
+        let is_second_kept = disk.files().iter().any(|(path, ..)| *path == second);
+        assert_eq!(is_second_kept, newest == 2, "{len:?}, {is_reused}");
+    }
+    assert_eq!(newest_segment(&SimDisk::new(1)), None);
 }
 
 #[tokio::test]
