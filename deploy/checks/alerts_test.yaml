@@ -34,7 +34,7 @@ tests:
       - { series: 'quorate_subscription_messages{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s", state="acked"}', values: 0+5x200 }
       - { series: 'quorate_subscription_dead_letters_full{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s"}', values: 0x200 }
       - { series: 'quorate_subscription_dead_letters_expiry_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s"}', values: 604800x200 }
-      - { series: 'quorate_subscription_oldest_unsettled_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s"}', values: 0+60x200 }
+      - { series: 'quorate_subscription_oldest_due_timestamp_seconds{namespace="q", exported_namespace="default", job="quorate-peers", instance="a", group="1", subscription="s"}', values: 0+60x200 }
       - { series: 'quorate_tls_certificate_expiry_seconds{namespace="q", job="quorate-peers", instance="a", port="client"}', values: 2592000x200 }
       - { series: 'quorate_build_info{namespace="q", job="quorate-peers", instance="a", version="1.0.0"}', values: 1x200 }
       - { series: 'quorate_build_info{namespace="q", job="quorate-peers", instance="b", version="1.0.0"}', values: 1x200 }
@@ -74,7 +74,7 @@ tests:
       - { series: 'quorate_subscription_messages{job="q", instance="a", namespace="default", group="1", subscription="s", state="dead_lettered"}', values: 0+4x200 }
       - { series: 'quorate_subscription_dead_letters_full{job="q", instance="a", namespace="default", group="1", subscription="s"}', values: 1x200 }
       - { series: 'quorate_subscription_dead_letters_expiry_timestamp_seconds{job="q", instance="a", namespace="default", group="1", subscription="s"}', values: 80000x200 }
-      - { series: 'quorate_subscription_oldest_unsettled_timestamp_seconds{job="q", instance="a", namespace="default", group="1", subscription="s"}', values: 0x200 }
+      - { series: 'quorate_subscription_oldest_due_timestamp_seconds{job="q", instance="a", namespace="default", group="1", subscription="s"}', values: 0x200 }
       - { series: 'quorate_tls_certificate_expiry_seconds{job="q", instance="a", port="client"}', values: 86400x200 }
       - { series: 'quorate_build_info{job="q", instance="a", version="1.0.0"}', values: 1x200 }
       - { series: 'quorate_build_info{job="q", instance="b", version="1.1.0"}', values: 1x200 }
@@ -100,9 +100,9 @@ tests:
           - { labels: '{alertname="QuorateDeadLettersExpiring"}', value: 1 }
           - { labels: '{alertname="QuorateDeadLettersFull"}', value: 1 }
           - { labels: '{alertname="QuorateCertificateExpires"}', value: 1 }
-      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~"QuorateDiskFilling|QuorateOldestUnsettled|QuorateVersionsMixed"})
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~"QuorateDiskFilling|QuorateSubscriptionBehind|QuorateVersionsMixed"})
         eval_time: 180m
         exp_samples:
           - { labels: '{alertname="QuorateDiskFilling"}', value: 1 }
-          - { labels: '{alertname="QuorateOldestUnsettled"}', value: 1 }
+          - { labels: '{alertname="QuorateSubscriptionBehind"}', value: 1 }
           - { labels: '{alertname="QuorateVersionsMixed"}', value: 1 }

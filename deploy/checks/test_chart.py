@@ -52,6 +52,31 @@ class ExternalClients(unittest.TestCase):
             secure(podServices={"enabled": True}, advertisedAddress="example.com:7411")
 
 
+class Dashboard(unittest.TestCase):
+    def test_dashboard_listens_on_loopback_by_default(self):
+        o = secure()
+        config = o.named("ConfigMap", "quorate")["data"]["quorate.toml"]
+        listen = effective_config(image_environment() | o.environment(0), config)[2]["listen"]
+        self.assertEqual(listen["dashboard"], "127.0.0.1:7441")
+        self.assertNotIn("dashboard", o.ports)
+
+    def test_exposed_dashboard_has_a_port_on_each_pod(self):
+        o = secure(
+            dashboard={"expose": True, "advertisedUrl": "https://{pod}.example.com"},
+            podServices={"enabled": True},
+            advertisedAddress="{pod}.example.com:7411",
+        )
+        self.assertEqual(consistency.problems(o.all), [])
+        self.assertEqual([schema_problem(item, VERSIONS[-1]) for item in o.all], [None] * len(o.all))
+        services = [s["metadata"]["name"] for s in o.of("Service") if 7441 in [p["port"] for p in s["spec"]["ports"]]]
+        self.assertEqual(sorted(services), ["quorate-0", "quorate-1", "quorate-2", "quorate-peers"])
+        self.assertEqual(o.environment(2)["QUORATE_ADVERTISE_DASHBOARD"], "https://quorate-2.example.com")
+
+    def test_dashboard_is_not_exposed_without_authentication(self):
+        with self.assertRaisesRegex(Exception, "dashboard.expose needs"):
+            rendered("base", insecure=True, dashboard={"expose": True})
+
+
 class Security(unittest.TestCase):
     def test_authentication_without_tls_is_refused(self):
         with self.assertRaisesRegex(Exception, "auth.enabled needs tls.enabled"):

@@ -2,9 +2,12 @@
 #
 #   docker compose -f deploy/docker/compose.yaml up --build --detach
 #   quorate cluster status
+#
+# The dashboard is at http://127.0.0.1:7441.
 x-environment: &environment
   QUORATE_PEERS: 1=quorate-1:7421,2=quorate-2:7421,3=quorate-3:7421
   QUORATE_INSECURE: "true"
+  QUORATE_LISTEN_DASHBOARD: 0.0.0.0:7441
 
 x-node: &node
   image: quorate:0.1.0
@@ -19,19 +22,31 @@ x-node: &node
 services:
   quorate-1:
     <<: *node
-    environment: { <<: *environment, QUORATE_NODE: 1, QUORATE_ADVERTISE_CLIENT: "quorate-1:7411" }
+    environment:
+      <<: *environment
+      QUORATE_NODE: 1
+      QUORATE_ADVERTISE_CLIENT: quorate-1:7411
+      QUORATE_ADVERTISE_DASHBOARD: http://127.0.0.1:7441
     # The `quorate` command connects to ports 7411, 7412 and 7413 by default.
-    ports: ["127.0.0.1:7411:7411", "127.0.0.1:7431:7431"]
+    ports: ["127.0.0.1:7411:7411", "127.0.0.1:7431:7431", "127.0.0.1:7441:7441"]
     volumes: ["data-1:/var/lib/quorate"]
   quorate-2:
     <<: *node
-    environment: { <<: *environment, QUORATE_NODE: 2, QUORATE_ADVERTISE_CLIENT: "quorate-2:7411" }
-    ports: ["127.0.0.1:7412:7411"]
+    environment:
+      <<: *environment
+      QUORATE_NODE: 2
+      QUORATE_ADVERTISE_CLIENT: quorate-2:7411
+      QUORATE_ADVERTISE_DASHBOARD: http://127.0.0.1:7442
+    ports: ["127.0.0.1:7412:7411", "127.0.0.1:7442:7441"]
     volumes: ["data-2:/var/lib/quorate"]
   quorate-3:
     <<: *node
-    environment: { <<: *environment, QUORATE_NODE: 3, QUORATE_ADVERTISE_CLIENT: "quorate-3:7411" }
-    ports: ["127.0.0.1:7413:7411"]
+    environment:
+      <<: *environment
+      QUORATE_NODE: 3
+      QUORATE_ADVERTISE_CLIENT: quorate-3:7411
+      QUORATE_ADVERTISE_DASHBOARD: http://127.0.0.1:7443
+    ports: ["127.0.0.1:7413:7411", "127.0.0.1:7443:7441"]
     volumes: ["data-3:/var/lib/quorate"]
 
 volumes:

@@ -18,6 +18,7 @@ mod attacks;
 mod backup;
 mod commands;
 mod compacted_read;
+mod connections;
 mod damage;
 mod dead_letters;
 mod disk;

@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, consume, get, numbered_payloads, publish, run, wait_until};
 use anyhow::{Context, Result, ensure};
-use quorate_client::{Reason, v1};
+use quorate_client::{Message, Reason, v1};
 use quorate_wire::peer::{ForwardRequest, Link, Member, peers_client::PeersClient};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -73,13 +73,25 @@ async fn growing_and_shrinking_under_load_loses_nothing() -> Result<()> {
     cluster.finish().await
 }
 
-/// Runs operations that involve all four shards of a namespace: deleting a topic, and restoring a backup.
+/// Runs operations that involve all four shards of a namespace: deleting a topic, listing, and restoring a backup.
 async fn change_sharded_namespace(cluster: &Cluster) -> Result<()> {
     let client = cluster.client_of(0)?;
     let shop = client.namespace("shop");
     shop.create_topic("parcels", Default::default()).await?;
     shop.create_topic("rest", Default::default()).await?;
     shop.delete_topic("rest").await?;
+    shop.create_subscription("idle", Default::default(), &[]).await?;
+    shop.create_subscription("sorting", Default::default(), &[("parcels", "#")]).await?;
+    shop.publisher(Default::default()).publish("parcels", Message::new("a book")).await?;
+    let order = v1::SubscriptionOrder::Oldest.into();
+    let page = shop
+        .list_subscriptions(v1::ListSubscriptionsRequest { order, limit: 1, ..Default::default() })
+        .await?;
+    let first = page.subscriptions.first().context("the page is empty")?;
+    ensure!(
+        first.name == "sorting" && first.shards.len() == 4 && page.total == 2 && page.has_more,
+        "{page:?}"
+    );
 
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("shop.backup");

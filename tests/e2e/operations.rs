@@ -16,7 +16,7 @@ use tokio::time::timeout;
 /// The timeout for the whole script, which takes about a minute on an idle host.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Number of consecutive ports that the guide uses.
-const PORTS: u16 = 40;
+const PORTS: u16 = 50;
 /// The pages in docs/operations that have runnable blocks, in the order in which they are run.
 const PAGES: [&str; 2] = ["scaling-and-upgrades.md", "backup.md"];
 

@@ -63,6 +63,7 @@ fn start_as_pid_1(arguments: &[&str], node: &Node) -> Result<Child> {
         .arg(format!("--listen-client=127.0.0.1:{}", node.ports.client))
         .arg(format!("--listen-peer=127.0.0.1:{}", node.ports.peer))
         .arg(format!("--listen-http=127.0.0.1:{}", node.ports.http))
+        .arg(format!("--listen-dashboard=127.0.0.1:{}", node.ports.dashboard))
         .arg(format!("--peers={}", node.peers))
         .env_clear()
         .envs(inherited_env)

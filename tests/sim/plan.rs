@@ -128,6 +128,7 @@ impl Plan {
             advertise: AdvertiseConfig {
                 client: Some(format!("{}:{CLIENT_PORT}", self::host(node))),
                 peer: (node.get() > NODES).then(|| host(node.get())),
+                dashboard: None,
             },
             join: node.get() > NODES,
             disk_free_bytes_min: match self.shortage {
@@ -161,6 +162,7 @@ fn choose_config(rng: &mut Rng) -> Config {
             client: format!("0.0.0.0:{CLIENT_PORT}"),
             peer: format!("0.0.0.0:{PEER_PORT}"),
             http: None,
+            dashboard: None,
         },
         // The simulated network has no untrusted hosts.
         insecure: true,

@@ -13,6 +13,7 @@ pub const ALL: &[&str] = &[
     "consensus",
     "node",
     "client",
+    "dashboard",
     "processes",
     "bench",
     "cli",
@@ -30,10 +31,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("consensus", &["types", "machine", "storage", "wire"]),
     ("node", &["types", "machine", "storage", "wire", "consensus"]),
     ("client", &["types", "wire"]),
+    // Uses the node only for its port and its logins. It gets all data through the client, as the command line does.
+    ("dashboard", &["types", "node", "client"]),
     // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),
     ("bench", &["types", "client", "processes"]),
-    ("cli", &["types", "node", "client", "processes", "bench"]),
+    ("cli", &["types", "node", "client", "dashboard", "processes", "bench"]),
     // Helpers shared by fuzz targets, independent of the formats under test.
     ("fuzz", &[]),
     ("tests", ALL),

@@ -65,8 +65,8 @@ fn crates_depend_only_on_lower_crates() {
 }
 
 #[test]
-fn folders_of_the_node_use_only_lower_ones() {
-    enforce_in_every_source(modules::node_folders_are_in_order);
+fn folders_use_only_lower_ones() {
+    enforce_in_every_source(modules::folders_are_in_order);
 }
 
 #[test]

@@ -1,29 +1,37 @@
-//! Enforces the dependency order of the folders in the crate `node`. Without it, any module could import any other, and
-//! none could be understood alone.
+//! Enforces the dependency order of the folders in the crates `node` and `dashboard`. Without it, any module could import
+//! any other, and none could be understood alone.
 
 use crate::source::{Scope, Source, Violation};
 use syn::visit::{self, Visit};
 use syn::{Path, UseTree};
 
-/// The folders of `crates/node/src`, lowest first. A folder may use those before it.
-const NODE_FOLDERS: &[&str] =
-    &["config", "auth", "observe", "net", "environment", "cluster", "data", "leader", "rpc", "node"];
+/// The folders in `src` of each crate, lowest first. A folder may use those before it.
+const FOLDERS: &[(&str, &[&str])] = &[
+    (
+        "node",
+        &["config", "auth", "observe", "net", "environment", "cluster", "data", "leader", "rpc", "node"],
+    ),
+    ("dashboard", &["view", "monitor", "diagnosis", "visit", "pages", "actions", "server"]),
+];
 
-/// Reports imports from higher folders, and folders that are not in [`NODE_FOLDERS`].
-pub fn node_folders_are_in_order(source: &Source) -> Vec<Violation> {
-    if source.krate != "node" || source.scope != Scope::Shipped || source.is_lib() {
+/// Reports imports from higher folders, and folders that are not in [`FOLDERS`].
+pub fn folders_are_in_order(source: &Source) -> Vec<Violation> {
+    let of_crate = FOLDERS.iter().find(|(krate, _)| source.krate == *krate);
+    let Some((krate, folders)) = of_crate.filter(|_| source.scope == Scope::Shipped && !source.is_lib())
+    else {
         return Vec::new();
-    }
-    let folder = source.path.strip_prefix("crates/node/src").ok().and_then(|path| path.iter().next());
+    };
+    let folder =
+        source.path.strip_prefix(format!("crates/{krate}/src")).ok().and_then(|path| path.iter().next());
     let folder = folder.map(|folder| folder.to_string_lossy().into_owned()).unwrap_or_default();
-    let Some(own) = NODE_FOLDERS.iter().position(|known| *known == folder) else {
+    let Some(own) = folders.iter().position(|known| *known == folder) else {
         return vec![
             source.violation(1, format!("{folder} is not a folder of this crate: see tests/tidy/modules.rs")),
         ];
     };
     let mut imports = Imports(Vec::new());
     source.shipped.iter().for_each(|item| imports.visit_item(item));
-    let upwards = imports.0.into_iter().filter(|(_, name)| NODE_FOLDERS[own + 1..].contains(&name.as_str()));
+    let upwards = imports.0.into_iter().filter(|(_, name)| folders[own + 1..].contains(&name.as_str()));
     upwards.map(|(line, name)| source.violation(line, format!("{folder} must not use {name}"))).collect()
 }
 
@@ -69,7 +77,7 @@ impl<'ast> Visit<'ast> for Imports {
 #[test]
 fn import_from_a_higher_folder_is_reported() {
     let count = |path: &str, text: &str| {
-        node_folders_are_in_order(&Source::snippet("node", &format!("crates/node/src/{path}"), text)).len()
+        folders_are_in_order(&Source::snippet("node", &format!("crates/node/src/{path}"), text)).len()
     };
     assert_eq!(count("rpc/a.rs", "use crate::data::gateway::Gateway;"), 0);
     assert_eq!(count("data/a.rs", "use crate::rpc::Service;"), 1);

@@ -15,8 +15,9 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("rustls", &["wire"]),
     ("tokio-rustls", &["wire"]),
     ("argon2", &["node"]),
-    ("ring", &["node", "cli"]),
-    ("axum", &["node"]),
+    ("ring", &["node", "dashboard", "cli"]),
+    ("axum", &["node", "dashboard"]),
+    ("askama", &["dashboard"]),
     ("prometheus-client", &["node"]),
     // A test collects the spans that nodes export.
     ("opentelemetry", &["node", "tests"]),

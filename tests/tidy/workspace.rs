@@ -197,7 +197,8 @@ fn documents(root: &Path) -> Result<Vec<Document>> {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let is_included = [".ci", ".cargo"].contains(&name.as_str());
-            if path.is_dir() && name != "target" && (is_included || !name.starts_with('.')) {
+            let is_generated = ["target", "node_modules"].contains(&name.as_str());
+            if path.is_dir() && !is_generated && (is_included || !name.starts_with('.')) {
                 directories.push(path);
             } else if path.is_file() && (is_included || is_document(&name)) {
                 let text = std::fs::read_to_string(&path)?;

@@ -2,9 +2,9 @@
 
 use crate::access::AccessArgs;
 use crate::commands::{
-    backup, bench, cluster, completion, consume, dead_letters, dev, export, health, import, move_messages,
-    namespace, producer, profile, prove, publish, quota, read, request, restore, role, serve, subscription,
-    token, top, topic, user,
+    backup, bench, cluster, completion, connection, consume, dead_letters, dev, export, health, import,
+    move_messages, namespace, producer, profile, prove, publish, quota, read, request, restore, role, serve,
+    subscription, token, top, topic, user,
 };
 use crate::output::Format;
 use clap::{Args, Parser, Subcommand};
@@ -44,7 +44,7 @@ pub(crate) enum Command {
     /// Create, list, describe, configure and delete topics.
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// Create, list, describe, bind, unbind, purge and delete subscriptions.
+    /// Create, list, describe, bind, pause, purge and delete subscriptions.
     #[command(subcommand)]
     Subscription(subscription::SubscriptionCommand),
     /// Create, list and delete namespaces.
@@ -56,6 +56,9 @@ pub(crate) enum Command {
     /// List, show and delete producers.
     #[command(subcommand)]
     Producer(producer::ProducerCommand),
+    /// List and close client connections.
+    #[command(subcommand)]
+    Connection(connection::ConnectionCommand),
     /// Create, change, list and delete users.
     #[command(subcommand)]
     User(user::UserCommand),

@@ -2,6 +2,7 @@
 
 use crate::config::ConfigFailure;
 use quorate_bench::{BenchError, QuorateError};
+use quorate_client::syntax;
 use quorate_client::{
     CallError, ConnectError, ConsumeError, FormatError, PublishError, Reason, Refusal, RequestError,
 };
@@ -36,7 +37,7 @@ impl From<Exit> for ExitCode {
 pub(crate) enum Failure {
     #[error("{}", .0.message)]
     Refused(Refusal),
-    #[error("timed out after {after:?} (tried {nodes}); last error: {last}")]
+    #[error("timed out after {} (tried {nodes}); last error: {last}", syntax::format_duration(*.after))]
     TimedOut { after: std::time::Duration, nodes: String, last: Refusal },
     #[error("{0}")]
     Nodes(ConnectError),
@@ -92,7 +93,7 @@ pub(crate) enum Failure {
     ClusterBroken(String),
     #[error("{0}")]
     ClusterDegraded(String),
-    #[error("stopped waiting after {after:?}: {waited_for}")]
+    #[error("stopped waiting after {}: {waited_for}", syntax::format_duration(*.after))]
     WaitTimedOut { after: std::time::Duration, waited_for: String },
     #[error("the test is inconclusive: {0}")]
     Inconclusive(String),

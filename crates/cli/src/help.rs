@@ -21,7 +21,8 @@ Topics and subscriptions                  Backup
   topic         Manage topics               backup   Save namespaces to a file
   subscription  Manage subscriptions        restore  Restore a backup
   namespace     Manage namespaces           export   Write messages as JSON
-  producer      Manage named publishers     import   Publish messages from JSON";
+  producer      Manage named publishers     import   Publish messages from JSON
+  connection    List and close connections";
 
 /// The headings in [`COMMANDS`], which are printed in bold.
 const HEADINGS: [&str; 6] = ["Start", "Messages", "Topics and subscriptions", "Cluster", "Access", "Backup"];
@@ -72,7 +73,7 @@ fn overview() -> String {
     format!(
         "Quorate is a clustered, durable publish/subscribe broker.\n\
          {BOLD}Usage:{RESET} quorate <COMMAND> [OPTIONS]     New here? Start with `quorate dev`.\n\n\
-         {commands}\n\n\
+         {commands}\n\
          {BOLD}Common options:{RESET} --nodes, --profile, --namespace, --output, --help, --version\n\
          See `quorate options` for all of them, and for the exit statuses.\n"
     )
@@ -110,7 +111,7 @@ mod tests {
         let cli = Cli::command();
         let mut commands: Vec<&str> = cli.get_subcommands().map(Command::get_name).collect();
         // The right half starts in column 42. Commands are indented, and headings are not.
-        let halves = COMMANDS.lines().flat_map(|line| <[&str; 2]>::from(line.split_at(42)));
+        let halves = COMMANDS.lines().flat_map(|line| <[&str; 2]>::from(line.split_at(line.len().min(42))));
         let mut listed: Vec<&str> =
             halves.filter_map(|half| half.strip_prefix("  ")?.split(' ').next()).collect();
         // The last line of the overview names this command.

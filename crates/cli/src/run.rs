@@ -44,6 +44,7 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Namespace(args) => Box::pin(commands::namespace::run(args, output)),
         Command::Quota(args) => Box::pin(commands::quota::run(args, output)),
         Command::Producer(args) => Box::pin(commands::producer::run(args, output)),
+        Command::Connection(args) => Box::pin(commands::connection::run(args, output)),
         Command::User(args) => Box::pin(commands::user::run(args, output)),
         Command::Role(args) => Box::pin(commands::role::run(args, output)),
         Command::Publish(args) => Box::pin(commands::publish::run(args, output)),

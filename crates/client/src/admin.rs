@@ -79,15 +79,28 @@ impl Client {
         self.call(request, async |node, r| node.admin().describe_topic(r).await).await
     }
 
-    /// Lists all topics, sorted by name.
+    /// Returns one page of the topics for which the user has a permission. The client sets `namespace` and `shard`.
+    ///
+    /// # Errors
+    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
+    pub async fn list_topics(
+        &self,
+        request: v1::ListTopicsRequest,
+    ) -> Result<v1::ListTopicsResponse, CallError> {
+        let request =
+            v1::ListTopicsRequest { namespace: self.namespace_name(), shard: self.shard, ..request };
+        self.call(request, async |node, r| node.admin().list_topics(r).await).await
+    }
+
+    /// Lists all topics for which the user has a permission, sorted by name.
     ///
     /// # Errors
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
     pub async fn topics(&self) -> Result<Vec<v1::Topic>, CallError> {
         let page = |after| async move {
-            let namespace = self.namespace_name();
-            let request = v1::ListTopicsRequest { namespace, after, limit: PAGE_SIZE, shard: self.shard };
-            let page = self.call(request, async |node, r| node.admin().list_topics(r).await).await?;
+            let page = self
+                .list_topics(v1::ListTopicsRequest { after, limit: PAGE_SIZE, ..Default::default() })
+                .await?;
             Ok((page.topics, page.has_more))
         };
         all_pages(|item: &v1::Topic| &item.name, page).await
@@ -152,16 +165,27 @@ impl Client {
         self.call(request, async |node, r| node.admin().describe_subscription(r).await).await
     }
 
-    /// Lists all subscriptions, sorted by name.
+    /// Returns one page of the subscriptions for which the user has a permission. The client sets `namespace` and `shard`.
+    ///
+    /// # Errors
+    /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn list_subscriptions(
+        &self,
+        request: v1::ListSubscriptionsRequest,
+    ) -> Result<v1::ListSubscriptionsResponse, CallError> {
+        let request =
+            v1::ListSubscriptionsRequest { namespace: self.namespace_name(), shard: self.shard, ..request };
+        self.call(request, async |node, r| node.admin().list_subscriptions(r).await).await
+    }
+
+    /// Lists all subscriptions for which the user has a permission, sorted by name.
     ///
     /// # Errors
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
     pub async fn subscriptions(&self) -> Result<Vec<v1::Subscription>, CallError> {
         let page = |after| async move {
-            let namespace = self.namespace_name();
-            let request =
-                v1::ListSubscriptionsRequest { namespace, after, limit: PAGE_SIZE, shard: self.shard };
-            let page = self.call(request, async |node, r| node.admin().list_subscriptions(r).await).await?;
+            let request = v1::ListSubscriptionsRequest { after, limit: PAGE_SIZE, ..Default::default() };
+            let page = self.list_subscriptions(request).await?;
             Ok((page.subscriptions, page.has_more))
         };
         all_pages(|item: &v1::Subscription| &item.name, page).await
@@ -218,6 +242,46 @@ impl Client {
         let (namespace, subscription) = self.full_name(subscription);
         let request = v1::PurgeSubscriptionRequest { namespace, subscription, ..Default::default() };
         Ok(self.change(request, async |node, r| node.admin().purge_subscription(r).await).await?.messages)
+    }
+
+    /// Like [`Client::purge_subscription`], but only for messages below `position`. Pass
+    /// [`v1::Subscription::next_position`] to keep the messages that have arrived since you described the subscription.
+    ///
+    /// Each shard has its own positions, so a namespace with several shards requires [`Client::on_shard`].
+    ///
+    /// # Errors
+    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `WRONG_SHARD`, `LIMIT_REACHED`, or no answer.
+    pub async fn purge_subscription_before(
+        &self,
+        subscription: &str,
+        position: u64,
+    ) -> Result<u64, CallError> {
+        let (namespace, subscription) = self.full_name(subscription);
+        let before_position = Some(position);
+        let request =
+            v1::PurgeSubscriptionRequest { namespace, subscription, before_position, ..Default::default() };
+        Ok(self.change(request, async |node, r| node.admin().purge_subscription(r).await).await?.messages)
+    }
+
+    /// Stops the deliveries of a subscription until [`Client::resume_subscription`]. Consumers stay attached and can
+    /// settle the messages that they hold. Does nothing if the subscription is already paused.
+    ///
+    /// # Errors
+    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, or no answer. After an error, only some shards may be paused.
+    pub async fn pause_subscription(&self, subscription: &str) -> Result<(), CallError> {
+        let (namespace, subscription) = self.full_name(subscription);
+        let request = v1::PauseSubscriptionRequest { namespace, subscription, ..Default::default() };
+        self.change(request, async |node, r| node.admin().pause_subscription(r).await).await.map(drop)
+    }
+
+    /// Resumes the deliveries of a subscription. Does nothing if the subscription is not paused.
+    ///
+    /// # Errors
+    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, or no answer. After an error, some shards may still be paused.
+    pub async fn resume_subscription(&self, subscription: &str) -> Result<(), CallError> {
+        let (namespace, subscription) = self.full_name(subscription);
+        let request = v1::ResumeSubscriptionRequest { namespace, subscription, ..Default::default() };
+        self.change(request, async |node, r| node.admin().resume_subscription(r).await).await.map(drop)
     }
 
     /// Cancels the scheduled message at `offset` of a topic. Returns the number of subscriptions in which it was

@@ -1,17 +1,20 @@
-//! A gRPC channel to a node that adds the client's credentials to every call.
+//! A gRPC channel to a node, over the network or within this process.
 
 use crate::credentials::Credentials;
-use quorate_wire::{CLIENT_BYTES_MAX, v1};
+use futures::future::{BoxFuture, FutureExt, TryFutureExt};
+use quorate_wire::{CLIENT_BYTES_MAX, InProcess, v1};
 use std::task::{Context, Poll};
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::transport;
 
-/// A channel that sets the `authorization` header of every call. Cheap to clone.
+/// A channel to one node. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Channel {
-    pub(crate) inner: transport::Channel,
-    pub(crate) credentials: Option<Credentials>,
+pub(crate) enum Channel {
+    /// A connection. The credentials become the `authorization` header of every call.
+    Network { inner: transport::Channel, credentials: Option<Credentials> },
+    /// The services of a node in this process.
+    InProcess(InProcess),
 }
 
 /// Defines one method per gRPC service. It returns the service's client, which accepts responses of the maximum size.
@@ -40,16 +43,24 @@ impl Channel {
 impl Service<http::Request<Body>> for Channel {
     type Response = http::Response<Body>;
     type Error = transport::Error;
-    type Future = <transport::Channel as Service<http::Request<Body>>>::Future;
+    type Future = BoxFuture<'static, Result<Self::Response, transport::Error>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), transport::Error>> {
-        Service::<http::Request<Body>>::poll_ready(&mut self.inner, cx)
+        match self {
+            Self::Network { inner, .. } => Service::<http::Request<Body>>::poll_ready(inner, cx),
+            Self::InProcess(services) => services.poll_ready(cx).map_err(|never| match never {}),
+        }
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        if let Some(credentials) = &self.credentials {
-            request.headers_mut().insert(http::header::AUTHORIZATION, credentials.header());
+        match self {
+            Self::Network { inner, credentials } => {
+                if let Some(credentials) = credentials {
+                    request.headers_mut().insert(http::header::AUTHORIZATION, credentials.header());
+                }
+                inner.call(request).boxed()
+            }
+            Self::InProcess(services) => services.call(request).map_err(|never| match never {}).boxed(),
         }
-        self.inner.call(request)
     }
 }

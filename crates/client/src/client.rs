@@ -13,6 +13,7 @@ use crate::transport::Requests;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_types::{Reason, Refusal};
+use quorate_wire::InProcess;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -76,6 +77,15 @@ impl Client {
         Ok(Self::from_nodes(nodes, Arc::new(options)))
     }
 
+    /// Creates a client for a node that runs in this process. This opens no socket and spawns no task.
+    ///
+    /// `services` determines the user, so the options for credentials, TLS and connections have no effect. The client
+    /// has no other node to fail over to: it retries on this node until the call timeout.
+    #[must_use]
+    pub fn in_process(services: InProcess, options: ClientOptions) -> Self {
+        Self::from_nodes(Nodes::in_process(services, &options), Arc::new(options))
+    }
+
     /// Returns a client for another namespace that shares this client's connections.
     #[must_use]
     pub fn namespace(&self, namespace: &str) -> Self {
@@ -88,13 +98,16 @@ impl Client {
     /// # Errors
     /// [`ConnectError::Insecure`] if the password would be sent to another machine in plain text.
     pub fn check_can_send_password(&self) -> Result<(), ConnectError> {
+        if self.nodes.is_in_process() {
+            return Ok(());
+        }
         Nodes::new(&self.nodes.addresses, &self.options, Requests::WithPasswords).map(drop)
     }
 
     /// Returns a client for a request that contains `password`. The restrictions on sending credentials in plain
     /// text also apply to a new password.
     pub(crate) fn for_password(&self, password: Option<&str>) -> Result<Self, CallError> {
-        if password.is_none() || self.options.credentials.is_some() {
+        if password.is_none() || self.options.credentials.is_some() || self.nodes.is_in_process() {
             return Ok(self.clone());
         }
         let nodes = Nodes::new(&self.nodes.addresses, &self.options, Requests::WithPasswords)
@@ -190,7 +203,9 @@ impl Client {
                         }
                         return CallOutcome { result: Err(failure.refusal.into()), retried };
                     }
-                    failure.refusal.message = format!("{address}: {}", failure.refusal.message);
+                    if !self.nodes.is_in_process() {
+                        failure.refusal.message = format!("{address}: {}", failure.refusal.message);
+                    }
                     failure
                 }
                 Err(_) => Failure::unavailable(format!("{address} did not answer within {limit:?}")),

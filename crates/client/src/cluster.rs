@@ -1,8 +1,9 @@
-//! [`Client`] methods that show the state of the cluster and manage its nodes and leaders.
+//! [`Client`] methods that show the state of the cluster and manage its nodes, leaders and connections.
 
 use crate::client::Client;
 use crate::error::CallError;
 use crate::options::millis;
+use quorate_types::Reason;
 use quorate_wire::v1;
 use std::time::Duration;
 
@@ -18,8 +19,9 @@ impl Client {
         self.call(v1::StatusRequest {}, async |node, r| node.cluster().status(r).await).await
     }
 
-    /// Returns the statistics of every node. Each node reports at most `limit` topics and `limit` subscriptions, oldest
-    /// first. The maximum is 1,000, and 0 selects the maximum. To compute rates, subtract the results of two calls.
+    /// Returns the statistics of every node. From the groups that it leads, each node reports the `limit` oldest topics
+    /// and the `limit` subscriptions that are furthest behind. The maximum is 1,000, and 0 selects the maximum. To
+    /// compute rates, subtract the results of two calls.
     ///
     /// # Errors
     /// [`CallError::TimedOut`] when no node answers.
@@ -80,5 +82,37 @@ impl Client {
     pub async fn remove_node(&self, node: u64) -> Result<(), CallError> {
         let request = v1::RemoveNodeRequest { node };
         self.call(request, async |node, r| node.cluster().remove_node(r).await).await.map(drop)
+    }
+
+    /// Returns one page of the client connections of all nodes. `request.subscription` refers to this client's namespace,
+    /// and `request.namespace` is ignored.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for a malformed name or ID; [`CallError::TimedOut`].
+    pub async fn list_connections(
+        &self,
+        request: v1::ListConnectionsRequest,
+    ) -> Result<v1::ListConnectionsResponse, CallError> {
+        let request = v1::ListConnectionsRequest { namespace: self.namespace_name(), ..request };
+        self.call(request, async |node, r| node.cluster().list_connections(r).await).await
+    }
+
+    /// Closes a client connection. The messages that its consumers hold are requeued.
+    ///
+    /// # Errors
+    /// `CONNECTION_NOT_FOUND` if the connection is already closed; [`CallError::TimedOut`] if its node does not respond.
+    pub async fn close_connection(&self, id: &str) -> Result<(), CallError> {
+        let request = v1::CloseConnectionRequest { id: id.to_owned() };
+        let outcome =
+            self.call_with_outcome(request, async |node, r| node.cluster().close_connection(r).await).await;
+        match outcome.result {
+            // An earlier attempt may have closed the connection.
+            Err(CallError::Refused(refusal))
+                if outcome.retried && refusal.reason == Reason::ConnectionNotFound =>
+            {
+                Ok(())
+            }
+            result => result.map(drop),
+        }
     }
 }

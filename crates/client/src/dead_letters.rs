@@ -82,10 +82,37 @@ impl Client {
         subscription: &str,
         ranges: &[v1::DeadLetterRange],
     ) -> Result<u64, CallError> {
+        self.discard_ranges(subscription, ranges, false).await
+    }
+
+    /// Like [`Client::discard`], but for a subscription of a dead-letter topic: deletes its queued messages. Leased
+    /// messages and messages that are not dead letters are skipped. See [`Client::redrive_to_origin`] for `positions`.
+    ///
+    /// # Errors
+    /// As [`Client::discard`].
+    pub async fn discard_queued(
+        &self,
+        subscription: &str,
+        positions: &[v1::DeadLetterRange],
+    ) -> Result<u64, CallError> {
+        self.discard_ranges(subscription, positions, true).await
+    }
+
+    async fn discard_ranges(
+        &self,
+        subscription: &str,
+        ranges: &[v1::DeadLetterRange],
+        queued: bool,
+    ) -> Result<u64, CallError> {
         let step = |client: Self, ranges| async move {
             let (namespace, subscription) = self.full_name(subscription);
-            let request =
-                v1::DiscardDeadLettersRequest { namespace, subscription, ranges, ..Default::default() };
+            let request = v1::DiscardDeadLettersRequest {
+                namespace,
+                subscription,
+                ranges,
+                queued,
+                ..Default::default()
+            };
             let response =
                 client.change(request, async |node, r| node.admin().discard_dead_letters(r).await).await?;
             Ok((response.messages, response.remaining))

@@ -31,6 +31,8 @@
 // A caller must be able to name every type that it receives or passes.
 #![deny(unnameable_types)]
 
+pub mod syntax;
+
 mod admin;
 mod backoff;
 mod backup;
@@ -85,7 +87,8 @@ pub use quorate_types::{
 };
 pub use quorate_wire::v1;
 pub use quorate_wire::{
-    AddressError, ChannelOptions, ClientFiles, ClientTls, Connect, KeyFiles, TcpNet, TlsError, TlsNet,
+    AddressError, ChannelOptions, ClientFiles, ClientTls, Connect, InProcess, KeyFiles, TcpNet, TlsError,
+    TlsNet,
 };
 pub use reader::{ReadFrom, ReadOptions, Reader, StoredMessage};
 pub use routing::Headers;

@@ -8,12 +8,15 @@ use crate::transport::{Requests, Transport};
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use parking_lot::Mutex;
 use quorate_types::{Entropy, Kind, Reason, Refusal};
-use quorate_wire::{ChannelOptions, refusal_of};
+use quorate_wire::{ChannelOptions, InProcess, refusal_of};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
+
+/// Stands for the address of a node in this process, in error messages.
+const IN_PROCESS_NAME: &str = "this node";
 
 /// A health check in progress. Resolves to `true` if the node is alive.
 pub(crate) type HealthCheck = Shared<BoxFuture<'static, bool>>;
@@ -26,7 +29,8 @@ pub(crate) struct Nodes {
     channels: BTreeMap<String, Channel>,
     /// The health checks in flight. All streams to a silent node share one check.
     health_checks: Mutex<BTreeMap<String, WeakShared<BoxFuture<'static, bool>>>>,
-    transport: Transport,
+    /// `None` if the only node runs in this process.
+    transport: Option<Transport>,
     entropy: Arc<dyn Entropy>,
 }
 
@@ -75,8 +79,23 @@ impl Nodes {
         for address in &addresses {
             channels.insert(address.clone(), transport.channel(address)?);
         }
-        let entropy = Arc::clone(&options.entropy);
+        let (transport, entropy) = (Some(transport), Arc::clone(&options.entropy));
         Ok(Arc::new(Self { addresses, channels, health_checks: Mutex::default(), transport, entropy }))
+    }
+
+    /// A single node that runs in this process.
+    pub(crate) fn in_process(services: InProcess, options: &ClientOptions) -> Arc<Self> {
+        Arc::new(Self {
+            addresses: vec![IN_PROCESS_NAME.to_owned()],
+            channels: BTreeMap::from([(IN_PROCESS_NAME.to_owned(), Channel::InProcess(services))]),
+            health_checks: Mutex::default(),
+            transport: None,
+            entropy: Arc::clone(&options.entropy),
+        })
+    }
+
+    pub(crate) fn is_in_process(&self) -> bool {
+        self.transport.is_none()
     }
 
     /// Creates a route that starts at a random node, so that clients spread evenly over the nodes.
@@ -90,6 +109,8 @@ impl Nodes {
     /// Checks over a new connection whether a node responds within `check_timeout`. A node that accepts the connection
     /// and closes it is at its connection limit, and counts as alive.
     pub(crate) fn check_health(&self, address: &str, check_timeout: Duration) -> HealthCheck {
+        // A node in this process runs whenever this code does.
+        let Some(transport) = &self.transport else { return std::future::ready(true).boxed().shared() };
         let mut checks = self.health_checks.lock();
         if let Some(check) = checks.get(address).and_then(WeakShared::upgrade).filter(|a| a.peek().is_none())
         {
@@ -97,9 +118,9 @@ impl Nodes {
         }
         // A hung node must fail by the check's timeout. An earlier connect error would make it look like a node that
         // refuses connections.
-        let options = ChannelOptions { connect_timeout: 2 * check_timeout, ..self.transport.options.clone() };
-        let channel = self.transport.connect.channel(address, &options);
-        let (connect, node) = (Arc::clone(&self.transport.connect), address.to_owned());
+        let options = ChannelOptions { connect_timeout: 2 * check_timeout, ..transport.options.clone() };
+        let channel = transport.connect.channel(address, &options);
+        let (connect, node) = (Arc::clone(&transport.connect), address.to_owned());
         let is_alive = async move {
             let Ok(channel) = channel else { return false };
             quorate_wire::ping(channel).await.is_ok() || connect.probe(&node).await.is_ok()

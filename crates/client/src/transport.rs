@@ -48,7 +48,7 @@ impl Transport {
             let local = loopback_address(address).ok_or_else(insecure)?;
             channel = self.connect.channel(&local.to_string(), &self.options)?;
         }
-        Ok(Channel { inner: channel, credentials: self.credentials.clone() })
+        Ok(Channel::Network { inner: channel, credentials: self.credentials.clone() })
     }
 }
 

@@ -63,9 +63,10 @@ pub use rows::{LoadError, entry_of_block};
 pub use sessions::NodeSession;
 pub use sessions::producers::ProducerView;
 pub use shard::{
-    BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, MarkView,
+    BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, MarkView, Pause,
     PeekPage, PeekStates, PeekedRun, PeekedState, Scan, Shard, ShardStats, SmallBlocks, SparseSearch,
-    SubscriptionStats, SubscriptionView, TopicBindingView, TopicStats, TopicView, TraceRoute, Violation,
+    SubscriptionStats, SubscriptionSummary, SubscriptionView, TopicBindingView, TopicStats, TopicView,
+    TraceRoute, Violation,
 };
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};

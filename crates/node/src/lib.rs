@@ -15,7 +15,7 @@ mod node;
 mod observe;
 mod rpc;
 
-pub use auth::{TokenKeys, TokenKeysError};
+pub use auth::{Login, TokenKeys, TokenKeysError, WebCredentials};
 pub use cluster::drain_wait::WAITING_TO_DRAIN;
 pub use cluster::identity::IdentityError;
 pub use cluster::recovery::{RecoverableGroup, Recovery, RecoveryError};
@@ -27,4 +27,5 @@ pub use environment::production::{EnvironmentError, SystemClock};
 pub use node::{Addresses, Failure, Node, StartError};
 pub use quorate_consensus::ConsensusOptions;
 pub use quorate_storage::{DiskOpenError, StorageOptions};
-pub use quorate_wire::TlsError;
+pub use quorate_wire::{InProcess, TlsError};
+pub use rpc::web::WebConnection;

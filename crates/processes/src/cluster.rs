@@ -78,6 +78,11 @@ impl LocalCluster {
         self.nodes.iter().map(|n| format!("127.0.0.1:{}", n.spec().ports.client)).collect()
     }
 
+    /// Returns the URLs of the nodes' dashboards, for nodes without TLS on the client port.
+    pub fn dashboard_urls(&self) -> Vec<String> {
+        self.nodes.iter().map(|n| format!("http://127.0.0.1:{}", n.spec().ports.dashboard)).collect()
+    }
+
     /// Starts every node that is not running.
     ///
     /// # Errors

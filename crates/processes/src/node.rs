@@ -64,8 +64,11 @@ fn command(binary: &Path, spec: &NodeSpec, extra_arguments: &[String]) -> Comman
         name: format!("node {}", spec.id),
         program: binary.to_owned(),
         arguments: arguments.collect(),
-        // An environment variable instead of a flag, because older versions fail on flags that they do not know.
-        environment: vec![("QUORATE_WORKER_THREADS".to_owned(), spec.worker_threads.to_string())],
+        // Environment variables instead of flags, because older versions fail on flags that they do not know.
+        environment: vec![
+            ("QUORATE_WORKER_THREADS".to_owned(), spec.worker_threads.to_string()),
+            ("QUORATE_LISTEN_DASHBOARD".to_owned(), format!("127.0.0.1:{}", spec.ports.dashboard)),
+        ],
         log: spec.log.clone(),
     }
 }

@@ -7,10 +7,10 @@ use thiserror::Error;
 /// that an outgoing connection cannot take the port of a node while that node is down.
 const SEARCH_RANGE: std::ops::Range<u16> = 20_000..32_000;
 
-/// Distance between the ranges of client, peer and HTTP ports. A local cluster has at most 9 nodes.
+/// Distance between the ranges of client, peer, HTTP and dashboard ports. A local cluster has at most 9 nodes.
 const STRIDE: u16 = 10;
 
-/// The three ports of one node.
+/// The ports of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ports {
     /// The port for clients.
@@ -19,12 +19,14 @@ pub struct Ports {
     pub peer: u16,
     /// The port for metrics and health checks.
     pub http: u16,
+    /// The port for the dashboard.
+    pub dashboard: u16,
 }
 
 /// Why ports could not be allocated.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PortsError {
-    /// The ranges of client, peer and HTTP ports are too small for this many nodes.
+    /// The ranges of client, peer, HTTP and dashboard ports are too small for this many nodes.
     #[error("a base port has room for at most {} nodes, but {nodes} were requested", STRIDE - 1)]
     TooManyNodes {
         /// Number of nodes.
@@ -49,7 +51,8 @@ pub enum PortsError {
 }
 
 impl Ports {
-    /// Assigns fixed ports: client ports start at `base`, peer ports at `base + 10`, HTTP ports at `base + 20`.
+    /// Assigns fixed ports: client ports start at `base`, peer ports at `base + 10`, HTTP ports at `base + 20`, and
+    /// dashboard ports at `base + 30`.
     ///
     /// # Errors
     /// [`PortsError::TooManyNodes`] and [`PortsError::BaseTooHigh`].
@@ -57,13 +60,22 @@ impl Ports {
         if nodes >= STRIDE {
             return Err(PortsError::TooManyNodes { nodes });
         }
-        let max = u16::MAX - 3 * STRIDE;
+        let max = u16::MAX - 4 * STRIDE;
         if base >= max {
             return Err(PortsError::BaseTooHigh { base, nodes, max });
         }
-        Ok((0..nodes)
-            .map(|i| Self { client: base + i, peer: base + STRIDE + i, http: base + 2 * STRIDE + i })
-            .collect())
+        let ports = |client| Self {
+            client,
+            peer: client + STRIDE,
+            http: client + 2 * STRIDE,
+            dashboard: client + 3 * STRIDE,
+        };
+        Ok((base..base + nodes).map(ports).collect())
+    }
+
+    /// All ports of the node.
+    pub fn all(self) -> [u16; 4] {
+        [self.client, self.peer, self.http, self.dashboard]
     }
 
     /// Finds ports that are free now. The search starts at an offset derived from the process id, so that two clusters
@@ -77,8 +89,10 @@ impl Ports {
         let mut free = (0..span)
             .filter_map(|i| u16::try_from((offset + i) % span).ok().map(|p| SEARCH_RANGE.start + p))
             .filter(|&port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok());
-        let mut next = || free.next().ok_or(PortsError::NoneFree { needed: 3 * nodes });
-        (0..nodes).map(|_| Ok(Self { client: next()?, peer: next()?, http: next()? })).collect()
+        let mut next = || free.next().ok_or(PortsError::NoneFree { needed: 4 * nodes });
+        (0..nodes)
+            .map(|_| Ok(Self { client: next()?, peer: next()?, http: next()?, dashboard: next()? }))
+            .collect()
     }
 }
 
@@ -90,8 +104,8 @@ mod tests {
     #[test]
     fn base_port_gives_the_documented_blocks() {
         let ports = Ports::from_base(7411, 3).unwrap();
-        assert_eq!(ports[0], Ports { client: 7411, peer: 7421, http: 7431 });
-        assert_eq!(ports[2], Ports { client: 7413, peer: 7423, http: 7433 });
+        assert_eq!(ports[0], Ports { client: 7411, peer: 7421, http: 7431, dashboard: 7441 });
+        assert_eq!(ports[2], Ports { client: 7413, peer: 7423, http: 7433, dashboard: 7443 });
         assert!(matches!(Ports::from_base(65_530, 3), Err(PortsError::BaseTooHigh { .. })));
         assert_eq!(Ports::from_base(7411, 10), Err(PortsError::TooManyNodes { nodes: 10 }));
     }
@@ -99,7 +113,7 @@ mod tests {
     #[test]
     fn free_ports_are_distinct() {
         let ports = Ports::find_free(5).unwrap();
-        let all: BTreeSet<u16> = ports.iter().flat_map(|p| [p.client, p.peer, p.http]).collect();
-        assert_eq!(all.len(), 15);
+        let all: BTreeSet<u16> = ports.iter().flat_map(|p| p.all()).collect();
+        assert_eq!(all.len(), 20);
     }
 }

@@ -13,7 +13,7 @@ pub enum Permission {
     Publish,
     /// Read a topic, and consume from or inspect a subscription.
     Consume,
-    /// Create, change and delete topics, subscriptions and bindings; purge, seek and cancel.
+    /// Create, change and delete topics, subscriptions and bindings; pause, purge, seek and cancel.
     Configure,
     /// Create and delete namespaces. If granted for all namespaces, also administer the cluster, its users and roles.
     Administer,

@@ -86,6 +86,11 @@ impl Filter {
     /// The filter that matches every subject.
     pub const ALL: &'static str = "#";
 
+    /// Returns the filter [`Self::ALL`].
+    pub fn all() -> Self {
+        Self(Self::ALL.into())
+    }
+
     /// Checks and wraps a filter.
     ///
     /// # Errors

@@ -35,5 +35,5 @@ pub use refusal::{Kind, Reason, Refusal};
 pub use rope::Rope;
 pub use selector::{HeaderMatch, HeaderMatchError, MatchRule, Selector};
 pub use shards::{ShardPlace, Shards, ShardsError};
-pub use time::{Clock, Entropy, Millis};
+pub use time::{BEHIND_AFTER, Clock, Entropy, Millis};
 pub use traceparent::{TraceParent, TraceParentError};

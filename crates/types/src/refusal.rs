@@ -144,6 +144,8 @@ reasons! {
     PermissionDenied = "PERMISSION_DENIED", Refused;
     /// No such node in the cluster.
     NodeNotFound = "NODE_NOT_FOUND", Refused;
+    /// No open client connection has this ID.
+    ConnectionNotFound = "CONNECTION_NOT_FOUND", Refused;
     /// The node was removed from the cluster. This incarnation cannot rejoin.
     NodeRemoved = "NODE_REMOVED", Refused;
     /// A Raft group would lose its majority, or could lose it with the next failure.

@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
+/// A subscription is *behind* if its oldest ready or leased message has been due for longer than this. One minute is long
+/// enough to ignore a restart of its consumers or a change of leader.
+pub const BEHIND_AFTER: Duration = Duration::from_secs(60);
+
 /// Milliseconds since the Unix epoch, UTC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]

@@ -184,11 +184,16 @@ change_requests! {
         }
     };
     DeleteSubscriptionRequest -> DeleteSubscriptionResponse, |_r| Scope::DeleteSubscription;
-    PurgeSubscriptionRequest -> PurgeSubscriptionResponse, |_r| Scope::Subscription(None), {
+    PurgeSubscriptionRequest -> PurgeSubscriptionResponse, |r| match r.before_position {
+        Some(_) => Scope::OneShard,
+        None => Scope::Subscription(None),
+    }, {
         fn merge_responses(responses: Vec<Self::Response>) -> Self::Response {
             v1::PurgeSubscriptionResponse { messages: responses.iter().map(|r| r.messages).sum() }
         }
     };
+    PauseSubscriptionRequest -> PauseSubscriptionResponse, |_r| Scope::Subscription(None);
+    ResumeSubscriptionRequest -> ResumeSubscriptionResponse, |_r| Scope::Subscription(None);
     SeekSubscriptionRequest -> SeekSubscriptionResponse, |r| match r.to {
         Some(v1::seek_subscription_request::To::Offset(_)) => Scope::OneShard,
         _ => Scope::Subscription(None),
@@ -271,6 +276,13 @@ mod tests {
         assert_eq!(done.map(|response| response.messages), Ok(33));
         assert_eq!(order(&asked), [0, 1, 2]);
         assert!(asked.iter().all(|(shard, request)| request.shard == Some(*shard)));
+    }
+
+    #[tokio::test]
+    async fn purge_before_a_position_must_name_its_shard() {
+        let purge = v1::PurgeSubscriptionRequest { before_position: Some(0), ..Default::default() };
+        let (refused, asked) = change(purge, None, |_| Ok(Default::default())).await;
+        assert_eq!((refused, asked.len()), (Err(Reason::WrongShard), 0));
     }
 
     #[tokio::test]

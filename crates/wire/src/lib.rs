@@ -16,6 +16,7 @@ mod fields;
 #[cfg(test)]
 mod fuzz;
 mod headers;
+mod in_process;
 mod known_addresses;
 mod limits;
 mod net;
@@ -31,6 +32,7 @@ mod view;
 
 pub use change::{ChangeError, ChangeRequest, change_shards};
 pub use headers::{add_headers, headers};
+pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
 pub use limits::{CLIENT_BYTES_MAX, CONCURRENT_STREAMS_MAX, PEER_BYTES_MAX};
 pub use net::{

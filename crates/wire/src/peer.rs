@@ -3,4 +3,9 @@
 
 #![allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all, reason = "generated")]
 
-tonic::include_proto!("quorate.peer.v1");
+pub use generated::*;
+
+/// The generated code refers to `quorate.v1` as `super::super::v1`, so it must be two levels below the crate root.
+mod generated {
+    tonic::include_proto!("quorate.peer.v1");
+}

@@ -35,6 +35,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::ProducerNotFound
         | Reason::NoInbox
         | Reason::NodeNotFound
+        | Reason::ConnectionNotFound
         | Reason::UserNotFound
         | Reason::RoleNotFound
         | Reason::SessionNotFound => Code::NotFound,

@@ -103,6 +103,7 @@ impl Node {
             .arg(format!("--listen-client={address}:{}", self.ports.client))
             .arg(format!("--listen-peer={address}:{}", self.ports.peer))
             .arg(format!("--listen-http={address}:{}", self.ports.http))
+            .arg(format!("--listen-dashboard={address}:{}", self.ports.dashboard))
             .arg(format!("--peers={}", self.peers))
             // The node stops when our end of its stdin closes, so a killed test leaves no process behind.
             .arg("--exit-with-parent")

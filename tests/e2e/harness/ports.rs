@@ -18,11 +18,12 @@ pub struct Ports {
     pub client: u16,
     pub peer: u16,
     pub http: u16,
+    pub dashboard: u16,
 }
 
 impl Ports {
-    pub fn all(self) -> [u16; 3] {
-        [self.client, self.peer, self.http]
+    pub fn all(self) -> [u16; 4] {
+        [self.client, self.peer, self.http, self.dashboard]
     }
 }
 
@@ -43,10 +44,10 @@ pub fn free_block(count: u16) -> Result<u16> {
 /// Returns ports on which nothing listens, for this number of nodes.
 pub fn free_ports(nodes: usize) -> Result<Vec<Ports>> {
     let nodes = u16::try_from(nodes)?;
-    let first = free_block(3 * nodes)?;
+    let first = free_block(4 * nodes)?;
     let ports = |node: u16| {
-        let client = first + 3 * node;
-        Ports { client, peer: client + 1, http: client + 2 }
+        let client = first + 4 * node;
+        Ports { client, peer: client + 1, http: client + 2, dashboard: client + 3 }
     };
     Ok((0..nodes).map(ports).collect())
 }

@@ -34,7 +34,8 @@ const DISCARD_EXAMPLES: &str = "\
 Examples:
   quorate discard packing --reason rejected --dry-run     show what would be deleted
   quorate discard packing --number 17
-  quorate discard packing                                 delete all dead letters";
+  quorate discard packing                                 delete all dead letters
+  quorate discard failed --queued                         failed is bound to the dead-letter topic of packing";
 
 #[derive(Args, Debug)]
 #[command(after_help = REDRIVE_EXAMPLES)]
@@ -53,6 +54,11 @@ pub(crate) struct RedriveArgs {
 pub(crate) struct DiscardArgs {
     #[command(flatten)]
     selection: Selection,
+    /// Delete the dead letters that arrived from a dead-letter topic.
+    ///
+    /// SUBSCRIPTION is a subscription of the dead-letter topic. Messages that are leased to consumers are not deleted.
+    #[arg(long)]
+    queued: bool,
 }
 
 /// The options that select dead letters.
@@ -62,7 +68,7 @@ struct Selection {
     subscription: String,
     /// Only these dead letters, such as 17 or 20-29; may be repeated.
     ///
-    /// Requires --shard if the namespace has several shards. With --to-origin, the numbers are positions.
+    /// Requires --shard if the namespace has several shards. With --to-origin or --queued, the numbers are positions.
     #[arg(long, value_name = "N", value_parser = parse_range)]
     number: Vec<(u64, u64)>,
     /// Only this reason: rejected, max_attempts, expired or backlog_full.
@@ -95,10 +101,11 @@ fn parse_range(text: &str) -> Result<(u64, u64), String> {
 }
 
 impl Selection {
-    fn selects_all(&self) -> bool {
-        self.number.is_empty()
-            && self.limit.is_none()
-            && (&self.reason, &self.topic, &self.subject) == (&None, &None, &None)
+    /// Whether the command has to look at the messages, which needs the permission `consume`.
+    fn needs_messages(&self) -> bool {
+        self.dry_run
+            || self.limit.is_some()
+            || (&self.reason, &self.topic, &self.subject) != (&None, &None, &None)
     }
 
     fn matches(&self, dead_letter: &PeekedMessage) -> bool {
@@ -118,6 +125,9 @@ impl Selection {
         limit: u64,
         output: Output,
     ) -> Result<Vec<v1::DeadLetterRange>, Failure> {
+        if !self.needs_messages() {
+            return Ok(merge_ranges(self.number.clone()));
+        }
         let (mut selected, mut count) = (Vec::new(), 0);
         let position = self.number.iter().map(|(first, _)| *first).min().unwrap_or(0);
         let last = self.number.iter().map(|(_, last)| *last).max().unwrap_or(u64::MAX);
@@ -128,23 +138,27 @@ impl Selection {
         {
             if self.matches(&dead_letter) {
                 count += 1;
-                push_number(&mut selected, dead_letter.position);
+                selected.push((dead_letter.position, dead_letter.position));
                 if self.dry_run {
                     print_dead_letter(shard, &dead_letter, output)?;
                 }
             }
         }
-        Ok(selected)
+        Ok(merge_ranges(selected))
     }
 }
 
-/// Appends `number` to `ranges`, extending the last range if possible. `number` must be higher than all earlier
-/// numbers.
-fn push_number(ranges: &mut Vec<v1::DeadLetterRange>, number: u64) {
-    match ranges.last_mut() {
-        Some(range) if range.last + 1 == number => range.last = number,
-        _ => ranges.push(v1::DeadLetterRange { first: number, last: number }),
+/// Sorts inclusive ranges, and merges adjacent and overlapping ones.
+fn merge_ranges(mut ranges: Vec<(u64, u64)>) -> Vec<v1::DeadLetterRange> {
+    ranges.sort_unstable();
+    let mut merged: Vec<v1::DeadLetterRange> = Vec::new();
+    for (first, last) in ranges {
+        match merged.last_mut() {
+            Some(range) if first <= range.last.saturating_add(1) => range.last = range.last.max(last),
+            _ => merged.push(v1::DeadLetterRange { first, last }),
+        }
     }
+    merged
 }
 
 fn print_dead_letter(shard: Option<u32>, dead_letter: &PeekedMessage, output: Output) -> Result<(), Failure> {
@@ -187,6 +201,7 @@ enum Action {
     Redrive,
     RedriveToOrigin,
     Discard,
+    DiscardQueued,
 }
 
 impl Action {
@@ -194,7 +209,7 @@ impl Action {
     fn states(self) -> Vec<v1::PeekState> {
         match self {
             Self::Redrive | Self::Discard => vec![v1::PeekState::Dead],
-            Self::RedriveToOrigin => vec![v1::PeekState::Ready, v1::PeekState::Delayed],
+            Self::RedriveToOrigin | Self::DiscardQueued => vec![v1::PeekState::Ready, v1::PeekState::Delayed],
         }
     }
 
@@ -204,12 +219,12 @@ impl Action {
         subscription: &str,
         ranges: &[v1::DeadLetterRange],
     ) -> Result<RedriveResult, Failure> {
+        let discarded = |messages| RedriveResult { messages, is_full: false };
         Ok(match self {
             Self::Redrive => client.redrive(subscription, ranges).await?,
             Self::RedriveToOrigin => client.redrive_to_origin(subscription, ranges).await?,
-            Self::Discard => {
-                RedriveResult { messages: client.discard(subscription, ranges).await?, is_full: false }
-            }
+            Self::Discard => discarded(client.discard(subscription, ranges).await?),
+            Self::DiscardQueued => discarded(client.discard_queued(subscription, ranges).await?),
         })
     }
 }
@@ -236,9 +251,13 @@ pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Fai
 
 pub(crate) async fn discard(args: DiscardArgs, output: Output) -> Result<(), Failure> {
     let name = &args.selection.subscription;
-    let result = apply_to_selection(&args.selection, Action::Discard, output).await?;
+    let action = if args.queued { Action::DiscardQueued } else { Action::Discard };
+    let result = apply_to_selection(&args.selection, action, output).await?;
     let Some(RedriveResult { messages, .. }) = result else { return Ok(()) };
-    let text = format!("deleted {} from {name}", counted(messages, "dead letter"));
+    let mut text = format!("deleted {} from {name}", counted(messages, "dead letter"));
+    if messages == 0 && !args.queued {
+        text += "; if this subscription is bound to a dead-letter topic, use --queued to delete its messages";
+    }
     output.result(text, &json!({ "subscription": name, "discarded": messages }))
 }
 
@@ -249,7 +268,7 @@ async fn apply_to_selection(
     output: Output,
 ) -> Result<Option<RedriveResult>, Failure> {
     let client = connect(&selection.client).await?;
-    if selection.selects_all() && !selection.dry_run {
+    if selection.number.is_empty() && !selection.needs_messages() {
         return action.run(&client, &selection.subscription, &[]).await.map(Some);
     }
     let (mut result, mut remaining) = (RedriveResult::default(), selection.limit.unwrap_or(u64::MAX));
@@ -262,7 +281,9 @@ async fn apply_to_selection(
     }
     for (shard, client) in shards {
         let selected = selection.select(action, (shard, &client), remaining, output).await?;
-        remaining -= selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
+        if selection.limit.is_some() {
+            remaining -= selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
+        }
         for part in selected.chunks(RANGES_MAX).filter(|_| !selection.dry_run) {
             let part = action.run(&client, &selection.subscription, part).await?;
             result.messages += part.messages;
@@ -284,8 +305,7 @@ mod tests {
 
     #[test]
     fn consecutive_numbers_are_merged_into_a_range() {
-        let mut ranges = Vec::new();
-        [3, 4, 5, 9].into_iter().for_each(|number| push_number(&mut ranges, number));
+        let ranges = merge_ranges(vec![(9, 9), (3, 4), (4, 4), (5, 5)]);
         let range = |first, last| v1::DeadLetterRange { first, last };
         assert_eq!(ranges, [range(3, 5), range(9, 9)]);
     }

@@ -1,6 +1,5 @@
 //! `quorate export`: writes the messages of a topic or subscription as JSON lines.
 
-use super::time;
 use crate::args::ClientArgs;
 use crate::clients::{clients_by_shard, connect};
 use crate::failure::Failure;
@@ -9,6 +8,7 @@ use crate::output::{Output, counted, write_failure};
 use crate::peeker::Peeker;
 use crate::terminal;
 use clap::Args;
+use quorate_client::syntax;
 use quorate_client::{Client, PeekOptions, ReadFrom, ReadOptions, StoredMessage};
 use quorate_types::Millis;
 use serde_json::json;
@@ -43,7 +43,7 @@ pub(crate) struct ExportArgs {
     #[arg(long, value_name = "N", conflicts_with = "time")]
     offset: Option<u64>,
     /// Start at this time (RFC 3339, or milliseconds since 1970).
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", value_parser = syntax::parse_time)]
     time: Option<Millis>,
     /// Export at most N messages.
     #[arg(long, value_name = "N")]

@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use crate::output::Output;
 use clap::Args;
+use quorate_client::syntax;
 use serde_json::json;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -32,7 +33,8 @@ pub(crate) async fn run(args: HealthArgs, output: Output) -> Result<(), Failure>
     let (address, path) = split_url(&args.url)?;
     let unhealthy = |why: String| Failure::Unhealthy { url: args.url.clone(), why };
     let response = tokio::time::timeout(args.timeout, get(address, path)).await;
-    let response = response.map_err(|_| unhealthy(format!("no response within {:?}", args.timeout)))?;
+    let response = response
+        .map_err(|_| unhealthy(format!("no response within {}", syntax::format_duration(args.timeout))))?;
     let response = response.map_err(|error| unhealthy(error.to_string()))?;
     match parse_response(&response) {
         (Some(200), body) => output.result(body, &json!({ "url": args.url, "answer": body })),

@@ -11,7 +11,7 @@ use crate::message_text::{message_document, message_line};
 use crate::output::Output;
 use crate::peeker::Peeker;
 use clap::{Args, ValueEnum};
-use quorate_client::{MessageTrace, PeekOptions, PeekedMessage, PeekedState, TraceRoute, v1};
+use quorate_client::{Client, MessageTrace, PeekOptions, PeekedMessage, PeekedState, TraceRoute, v1};
 use serde_json::{Value, json};
 
 #[derive(Args, Debug)]
@@ -50,7 +50,7 @@ pub(crate) struct TraceArgs {
 }
 
 /// The state of an unsettled message.
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum State {
     /// Waiting for a consumer.
     Ready,
@@ -71,16 +71,29 @@ impl State {
             Self::Dead => v1::PeekState::Dead,
         }
     }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Leased => "leased",
+            Self::Delayed => "delayed",
+            Self::Dead => "dead",
+        }
+    }
 }
 
 pub(super) async fn peek(args: PeekArgs, output: Output) -> Result<(), Failure> {
     let states = args.state.iter().map(|state| state.to_proto()).collect();
     let options = PeekOptions { position: args.position, limit: 0, states, linearizable: args.linearizable };
-    for (shard, client) in clients_by_shard(&connect(&args.client).await?).await? {
+    let client = connect(&args.client).await?;
+    let shards = clients_by_shard(&client).await?;
+    let mut is_empty = true;
+    for (shard, client) in &shards {
         let shard_prefix = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
-        let mut peeker = Peeker::new(client, &args.subscription, options.clone(), args.limit);
+        let mut peeker = Peeker::new(client.clone(), &args.subscription, options.clone(), args.limit);
         for _ in 0..args.limit {
             let Some(peeked) = peeker.next().await? else { break };
+            is_empty = false;
             if output.is_json() {
                 output.document(&peeked_document(&peeked))?;
             } else {
@@ -90,7 +103,42 @@ pub(super) async fn peek(args: PeekArgs, output: Output) -> Result<(), Failure> 
             }
         }
     }
+    if is_empty && args.limit > 0 && !output.is_json() {
+        let mut note = no_messages_text(&args, client.shard());
+        if !args.state.contains(&State::Dead) && has_dead_letters(&args, shards).await? {
+            note += "; show its dead letters with `--state dead`";
+        }
+        output.note(note);
+    }
     Ok(())
+}
+
+/// Says that a peek found no messages, and names the options that restricted the search.
+fn no_messages_text(args: &PeekArgs, shard: Option<u32>) -> String {
+    let messages = match args.state.as_slice() {
+        [] => "unsettled messages".to_owned(),
+        [State::Dead] => "dead letters".to_owned(),
+        states => {
+            let names: Vec<&str> = states.iter().map(|state| state.name()).collect();
+            format!("{} messages", names.join(" or "))
+        }
+    };
+    let shard = shard.map(|shard| format!(" in shard {shard}")).unwrap_or_default();
+    let position =
+        if args.position > 0 { format!(" from position {} on", args.position) } else { String::new() };
+    format!("subscription `{}` has no {messages}{shard}{position}", args.subscription)
+}
+
+/// Returns true if the subscription stores a dead letter on any of `shards`.
+async fn has_dead_letters(args: &PeekArgs, shards: Vec<(Option<u32>, Client)>) -> Result<bool, Failure> {
+    let states = vec![v1::PeekState::Dead];
+    let options = PeekOptions { states, linearizable: args.linearizable, ..PeekOptions::default() };
+    for (_, client) in shards {
+        if Peeker::new(client, &args.subscription, options.clone(), 1).next().await?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn peeked_document(peeked: &PeekedMessage) -> Value {

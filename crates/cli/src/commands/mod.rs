@@ -1,11 +1,11 @@
 //! The commands of the binary. Each has a module with its arguments and a `run` function.
 
-mod backoff;
 pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod completion;
 mod configure;
+pub(crate) mod connection;
 pub(crate) mod consume;
 pub(crate) mod dead_letters;
 pub(crate) mod dev;

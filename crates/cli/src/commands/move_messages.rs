@@ -13,8 +13,8 @@ use bytes::Bytes;
 use clap::Args;
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_client::{
-    Commit, Consumer, ConsumerOptions, Delivery, Message, PublishError, Publisher, PublisherOptions, Reason,
-    Refusal,
+    Client, Commit, Consumer, ConsumerOptions, Delivery, Message, PublishError, Publisher, PublisherOptions,
+    Reason, Refusal,
 };
 use quorate_types::Limits;
 use serde::Serialize;
@@ -99,7 +99,9 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
         let client = connect(&args.client).await?;
         let options =
             ConsumerOptions { credit: credit_for(args.credit, args.count), ..ConsumerOptions::default() };
-        Ok::<_, Failure>((client.consume(&args.subscription, options).await?, client))
+        let consumer = client.consume(&args.subscription, options).await?;
+        note_if_paused(&client, &args.subscription, output).await;
+        Ok::<_, Failure>((consumer, client))
     };
     let Some((mut consumer, client)) = signals.cancel_on_signal(attach).await.transpose()? else {
         return Ok(());
@@ -132,6 +134,16 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
         args.subscription, refusal.message
     );
     Err(Failure::Refused(Refusal::new(refusal.reason, text)))
+}
+
+/// Explains why no messages arrive from a paused subscription. The note is only advice, so errors are ignored.
+async fn note_if_paused(client: &Client, name: &str, output: Output) {
+    let Ok(description) = client.describe_subscription(name).await else { return };
+    if description.subscription.is_some_and(|subscription| subscription.pause.is_some()) {
+        output.note(format!(
+            "subscription {name} is paused: no messages are moved until you run `quorate subscription resume {name}`"
+        ));
+    }
 }
 
 async fn move_messages(

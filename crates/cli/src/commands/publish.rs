@@ -1,6 +1,5 @@
 //! `quorate publish`: publishes one message, or one message per line of a file or of standard input.
 
-use super::time;
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
@@ -10,6 +9,7 @@ use crate::suggest::closest;
 use bytes::Bytes;
 use clap::Args;
 use futures::future::Either;
+use quorate_client::syntax;
 use quorate_client::{
     Client, Message, OsEntropy, Producer, ProducerOptions, PublishError, Publisher, PublisherOptions,
     Receipt, TraceParent,
@@ -79,7 +79,7 @@ pub(crate) struct PublishArgs {
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     delay: Option<Duration>,
     /// Deliver at this time (RFC 3339, or milliseconds since 1970).
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", value_parser = syntax::parse_time)]
     deliver_at: Option<Millis>,
     /// Priority from 0 to 9; higher priorities are delivered first.
     ///

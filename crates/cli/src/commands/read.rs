@@ -1,12 +1,12 @@
 //! `quorate read`: prints the retained messages of a topic without consuming them.
 
-use super::time;
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
 use crate::message_text::{message_document, message_line, raw_line};
 use crate::output::Output;
 use clap::Args;
+use quorate_client::syntax;
 use quorate_client::{ReadFrom, ReadOptions};
 use quorate_types::Millis;
 
@@ -32,7 +32,7 @@ pub(crate) struct ReadArgs {
     #[arg(long, value_name = "N", group = "from")]
     offset: Option<u64>,
     /// Start at this time (RFC 3339, or milliseconds since 1970).
-    #[arg(long, value_name = "TIME", group = "from", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", group = "from", value_parser = syntax::parse_time)]
     time: Option<Millis>,
     /// Only the newest N messages of each shard.
     #[arg(long, value_name = "N", group = "from")]

@@ -104,14 +104,21 @@ fn parse_grant(text: &str) -> Result<v1::Grant, String> {
     Ok(v1::Grant { permissions, namespace, name_filter })
 }
 
+/// Formats a grant as it is typed.
+pub(super) fn format_grant(grant: &v1::Grant) -> String {
+    format!("{}@{}:{}", grant.permissions.join(","), grant.namespace, grant.name_filter)
+}
+
 fn format_grants(role: &v1::UserRole) -> Vec<String> {
-    let format = |g: &v1::Grant| format!("{}@{}:{}", g.permissions.join(","), g.namespace, g.name_filter);
-    role.grants.iter().map(format).collect()
+    role.grants.iter().map(format_grant).collect()
+}
+
+pub(super) fn grant_document(grant: &v1::Grant) -> Value {
+    json!({ "permissions": grant.permissions, "namespace": grant.namespace, "names": grant.name_filter })
 }
 
 fn document(role: &v1::UserRole) -> Value {
-    let grant = |g: &v1::Grant| json!({ "permissions": g.permissions, "namespace": g.namespace, "names": g.name_filter });
-    json!({ "role": role.name, "grants": role.grants.iter().map(grant).collect::<Vec<_>>() })
+    json!({ "role": role.name, "grants": role.grants.iter().map(grant_document).collect::<Vec<_>>() })
 }
 
 #[cfg(test)]

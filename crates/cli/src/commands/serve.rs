@@ -65,19 +65,23 @@ async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure
     let environment = Environment::production(&settings.data_dir, &settings.node)?;
     // Reading a long log takes time. The node has confirmed nothing until that is done, so a signal can stop it
     // immediately, just as a kill could.
-    let node = tokio::select! {
+    let mut node = tokio::select! {
         biased;
         signal = signals.wait() => {
             tracing::info!(cause = signal, "stopped before the data directory was open");
             return Ok(());
         }
-        started = Node::start(settings.node, environment) => started?,
+        started = Node::start(settings.node.clone(), environment) => started?,
     };
     let addresses = node.addresses();
+    if addresses.dashboard.is_some() {
+        node.serve_web(quorate_dashboard::router(node.services()));
+    }
     tracing::info!(
         client = %addresses.client,
         peer = %addresses.peer,
         http = addresses.http.map(tracing::field::display),
+        dashboard = addresses.dashboard.map(|bound| tracing::field::display(settings.node.dashboard_url(bound))),
         data_dir = %settings.data_dir.display(),
         "listening"
     );

@@ -2,14 +2,13 @@
 
 use super::configure::{Confirmation, OrNone, nothing_to_change, or_none, set_if_given, suggest_yes};
 use super::inspect::{self, TraceArgs};
-use super::subscription::backlog;
-use super::subscription::binding::{MATCH_ALL, binding_text, bindings_document};
-use super::time;
+use super::subscription::binding::{MATCH_ALL, bindings_document};
 use crate::args::ClientArgs;
 use crate::clients::connect;
 use crate::failure::Failure;
 use crate::output::{Column, Output, counted};
 use clap::{Args, Subcommand};
+use quorate_client::syntax;
 use quorate_client::{Client, TopicSettings, v1};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -46,7 +45,13 @@ pub(crate) enum TopicCommand {
         client: ClientArgs,
     },
     /// List the topics of the namespace.
-    List(ClientArgs),
+    List {
+        /// List only topics whose name contains this text.
+        #[arg(long, value_name = "TEXT")]
+        contains: Option<String>,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
     /// Show a topic and its bindings.
     Describe {
         /// Name of the topic.
@@ -115,7 +120,7 @@ pub(crate) struct Settings {
     /// Retain settled messages up to this size, such as 10GB, or `none`.
     ///
     /// A message is deleted when it exceeds either retention limit. Without any limit, settled messages are not retained.
-    #[arg(long, value_name = "SIZE", value_parser = or_none(backlog::parse_size))]
+    #[arg(long, value_name = "SIZE", value_parser = or_none(syntax::parse_size))]
     retention_bytes: Option<OrNone<u64>>,
     /// Expire messages that wait longer than this, or `none`.
     #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
@@ -170,9 +175,7 @@ pub(crate) async fn run(command: TopicCommand, output: Output) -> Result<(), Fai
             connect(&client).await?.create_topic(&topic, config).await?;
             output.result(format!("topic {topic} is ready"), &json!({ "topic": topic }))
         }
-        TopicCommand::List(client) => {
-            output.list(&connect(&client).await?.topics().await?, COLUMNS, document)
-        }
+        TopicCommand::List { contains, client } => list(&connect(&client).await?, contains, output).await,
         TopicCommand::Describe { topic, client } => describe(&connect(&client).await?, &topic, output).await,
         TopicCommand::Configure { topic, settings, confirmation, client } => {
             let settings = TopicSettings::from(settings);
@@ -222,6 +225,21 @@ async fn check_dead_letters(client: &Client, topic: &str) -> Result<(), Failure>
     )))
 }
 
+async fn list(client: &Client, contains: Option<String>, output: Output) -> Result<(), Failure> {
+    let mut request =
+        v1::ListTopicsRequest { name_contains: contains.unwrap_or_default(), ..Default::default() };
+    let mut topics = Vec::new();
+    loop {
+        let page = client.list_topics(request.clone()).await?;
+        let next_after = page.topics.last().filter(|_| page.has_more).map(|last| last.name.clone());
+        topics.extend(page.topics);
+        match next_after {
+            Some(after) => request.after = after,
+            None => return output.list(&topics, COLUMNS, document),
+        }
+    }
+}
+
 async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let description = client.describe_topic(name).await?;
     let topic = description.topic.unwrap_or_default();
@@ -233,10 +251,11 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     text += &format!("\nretained     {messages} messages, {bytes} bytes, from offset {first_offset}");
     text += &format!("\nunrouted     {}", topic.unrouted);
     text += &format!("\nretention    {}", format_retention(&topic));
-    text += &format!("\ntime to live {}", config.ttl_ms.map_or("none".to_owned(), time::format_duration));
+    text +=
+        &format!("\ntime to live {}", config.ttl_ms.map_or("none".to_owned(), syntax::format_duration_ms));
     text += &format!("\ngroup        {}", format_groups(&topic));
     for binding in bindings {
-        text += &format!("\nbinding      {} -> {}", binding_text(binding), binding.subscription);
+        text += &format!("\nbinding      {} -> {}", syntax::format_binding(binding), binding.subscription);
     }
     for binding in &description.topic_bindings {
         text += &format!("\nbinding      {} -> topic {}", binding.filter, binding.to);
@@ -244,7 +263,7 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     if config.compacted {
         text += &format!("\ncompacted    {} keys, about {} bytes", topic.keys, topic.live_bytes);
     }
-    if let Some(window) = config.message_id_window_ms.map(time::format_duration) {
+    if let Some(window) = config.message_id_window_ms.map(syntax::format_duration_ms) {
         text += &format!("\nmessage ids  {} within {window}", topic.message_ids);
     }
     if let Some(to) = alternate(&topic) {
@@ -306,6 +325,8 @@ fn document(topic: &v1::Topic) -> Value {
         "live_bytes": topic.live_bytes,
         "alternate_topic": alternate(topic),
         "spread_by_key": config.spread_by_key,
+        "bound_subscriptions": topic.bound_subscriptions,
+        "bound_topics": topic.bound_topics,
         "group": topic.group,
         "shards": topic.shards.iter().map(shard_document).collect::<Vec<_>>(),
     })
@@ -325,7 +346,7 @@ fn shard_document(shard: &v1::TopicShard) -> Value {
 
 fn format_retention(topic: &v1::Topic) -> String {
     let config = topic.config.clone().unwrap_or_default();
-    let age = config.retention_ms.map(time::format_duration);
+    let age = config.retention_ms.map(syntax::format_duration_ms);
     let bytes = config.retention_bytes.map(|bytes| format!("{bytes} bytes"));
     match (age, bytes) {
         (None, None) => "until settled".to_owned(),

@@ -1,5 +1,6 @@
 //! `quorate user`: manages users, their passwords and their roles.
 
+use super::role::{format_grant, grant_document};
 use crate::args::ClientArgs;
 use crate::clients::{connect, lazy_client};
 use crate::failure::Failure;
@@ -84,7 +85,7 @@ pub(crate) enum UserCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show the user and roles of your credentials.
+    /// Show the user, roles and grants of your credentials.
     Whoami(ClientArgs),
 }
 
@@ -112,15 +113,20 @@ pub(crate) async fn run(command: UserCommand, output: Output) -> Result<(), Fail
             connect(&client).await?.delete_user(&name).await?;
             output.result(format!("deleted user {name}"), &json!({ "user": name }))
         }
-        UserCommand::Whoami(client) => {
-            let v1::WhoAmIResponse { user, roles } = connect(&client).await?.who_am_i().await?;
-            let text = match user.as_str() {
-                "" => "this cluster does not require a login; everything is permitted".to_owned(),
-                user => format!("{user}, with the roles: {}", roles.join(", ")),
-            };
-            output.result(text, &json!({ "user": user, "roles": roles }))
-        }
+        UserCommand::Whoami(client) => show_caller(&connect(&client).await?, output).await,
     }
+}
+
+async fn show_caller(client: &Client, output: Output) -> Result<(), Failure> {
+    let v1::WhoAmIResponse { user, roles, grants } = client.who_am_i().await?;
+    let text = if user.is_empty() {
+        "this cluster does not require a login; everything is permitted".to_owned()
+    } else {
+        let lines: String = grants.iter().map(|grant| format!("\n  {}", format_grant(grant))).collect();
+        format!("{user}, with the roles: {}{lines}", roles.join(", "))
+    };
+    let grants: Vec<Value> = grants.iter().map(grant_document).collect();
+    output.result(text, &json!({ "user": user, "roles": roles, "grants": grants }))
 }
 
 const COLUMNS: &[Column<v1::User>] = &[

@@ -108,6 +108,11 @@ section! {
         /// Serves /metrics, /healthz, /startupz and /readyz.
         #[arg(id = "listen.http", long = "listen-http", value_name = "HOST:PORT", env = "QUORATE_LISTEN_HTTP")]
         http: String,
+        /// Address for the dashboard, or "off".
+        ///
+        /// The dashboard uses the certificate and the users of the client port.
+        #[arg(id = "listen.dashboard", long = "listen-dashboard", value_name = "HOST:PORT", env = "QUORATE_LISTEN_DASHBOARD")]
+        dashboard: String,
     }
 }
 
@@ -121,6 +126,12 @@ section! {
         /// Address that other nodes use [default: the listen address].
         #[arg(id = "advertise.peer", long = "advertise-peer", value_name = "HOST:PORT", env = "QUORATE_ADVERTISE_PEER")]
         peer: String,
+        /// URL that browsers use for the dashboard [default: the listen address].
+        ///
+        /// Without TLS, the dashboard answers only to IP addresses, localhost, and the hosts of this URL and of the
+        /// advertised client address.
+        #[arg(id = "advertise.dashboard", long = "advertise-dashboard", value_name = "URL", env = "QUORATE_ADVERTISE_DASHBOARD")]
+        dashboard: String,
     }
 }
 
@@ -340,7 +351,11 @@ mod tests {
         let lower = RawSettings {
             node: Some(3),
             auto_create_topics: Some(true),
-            listen: Listen { client: Some("b:1".to_owned()), peer: Some("b:2".to_owned()), http: None },
+            listen: Listen {
+                client: Some("b:1".to_owned()),
+                peer: Some("b:2".to_owned()),
+                ..Listen::default()
+            },
             ..RawSettings::default()
         };
         let merged = upper.or(lower);

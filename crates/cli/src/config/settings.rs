@@ -14,6 +14,9 @@ use std::time::Duration;
 /// The value that disables an optional address.
 const OFF: &str = "off";
 
+/// The default of `listen.dashboard`. The node library has none, because the dashboard is not part of it.
+const DASHBOARD_ADDRESS: &str = "127.0.0.1:7441";
+
 /// The validated settings of `quorate serve`.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -46,8 +49,10 @@ pub(crate) enum LogFormat {
 
 impl Default for Settings {
     fn default() -> Self {
+        let mut node = Config::default();
+        node.listen.dashboard = Some(DASHBOARD_ADDRESS.to_owned());
         Self {
-            node: Config::default(),
+            node,
             data_dir: PathBuf::from("quorate-data"),
             worker_threads: 0,
             // openraft warns about every message that it cannot send to a dead peer. The node itself logs a dead peer
@@ -75,8 +80,13 @@ impl Settings {
         set(&mut config.listen.client, listen.client);
         set(&mut config.listen.peer, listen.peer);
         set(&mut config.listen.http, listen.http.map(|http| (http != OFF).then_some(http)));
+        set(
+            &mut config.listen.dashboard,
+            listen.dashboard.map(|address| (address != OFF).then_some(address)),
+        );
         set(&mut config.advertise.client, advertise.client.map(Some));
         set(&mut config.advertise.peer, advertise.peer.map(Some));
+        set(&mut config.advertise.dashboard, advertise.dashboard.map(Some));
         set(&mut config.insecure, raw.insecure);
         config.tls = tls_config(raw.tls);
         config.auth = auth_config(raw.auth);
@@ -131,10 +141,12 @@ impl Settings {
                 client: Some(config.listen.client.clone()),
                 peer: Some(config.listen.peer.clone()),
                 http: Some(config.listen.http.clone().unwrap_or_else(|| OFF.to_owned())),
+                dashboard: Some(config.listen.dashboard.clone().unwrap_or_else(|| OFF.to_owned())),
             },
             advertise: Advertise {
                 client: config.advertise.client.clone(),
                 peer: config.advertise.peer.clone(),
+                dashboard: config.advertise.dashboard.clone(),
             },
             tls: raw_tls(&config.tls),
             auth: raw_auth(&config.auth),
@@ -248,11 +260,14 @@ mod tests {
         typed.node = Some(2);
         typed.peers = Some(vec!["1=a:1".parse().unwrap(), "2=b:1".parse().unwrap()]);
         typed.listen.http = Some(OFF.to_owned());
+        typed.listen.dashboard = Some(OFF.to_owned());
+        typed.advertise.dashboard = Some("https://public".to_owned());
         typed.advertise.client = Some("public:7411".to_owned());
         typed.limits.session_timeout_ms = Some(2_000);
         typed.worker_threads = Some(3);
         let settings = Settings::resolve(typed.clone()).unwrap();
         assert_eq!(settings.node.listen.http, None);
+        assert_eq!(settings.node.listen.dashboard, None);
         assert_eq!(settings.node.session_timeout, Duration::from_secs(2));
         assert_eq!(settings.worker_threads().map(NonZeroUsize::get), Some(3));
         let printed = toml::to_string(&settings.to_raw()).unwrap();

@@ -60,6 +60,59 @@ fn text_output_shows_key_and_dead_letter_reason() {
 }
 
 #[test]
+fn peek_without_messages_says_so_and_points_to_dead_letters() {
+    let dev = Dev::start(&["--nodes=1"]);
+    let note = |options: &str| {
+        let output =
+            dev.command(&format!("subscription peek packing --linearizable{options}")).output().unwrap();
+        assert!(output.status.success() && output.stdout.is_empty(), "{options}: {output:?}");
+        stderr(&output)
+    };
+    dev.run("subscription create packing orders");
+    assert_eq!(note(""), "subscription `packing` has no unsettled messages\n");
+    assert_eq!(note(" --state dead"), "subscription `packing` has no dead letters\n");
+    dev.run("publish orders book");
+    assert_eq!(
+        note(" --state leased --state delayed"),
+        "subscription `packing` has no leased or delayed messages\n"
+    );
+    assert_eq!(
+        note(" --position 9"),
+        "subscription `packing` has no unsettled messages from position 9 on\n"
+    );
+    let output = dev.command("subscription peek packing --linearizable").output().unwrap();
+    assert!(!output.stdout.is_empty() && output.stderr.is_empty(), "{output:?}");
+    dev.run("consume packing --reject --count 1");
+    assert_eq!(
+        note(""),
+        "subscription `packing` has no unsettled messages; show its dead letters with `--state dead`\n"
+    );
+    assert_eq!(note(" --output json"), "");
+}
+
+#[test]
+fn pause_holds_messages_and_purge_and_discard_delete_only_selected_ones() {
+    let dev = Dev::start(&["--nodes=1", "--auth"]);
+    dev.run("subscription create repair failed");
+    dev.run("subscription create packing orders --dead-letter-topic failed");
+    dev.run("subscription pause packing");
+    let lines = crate::write_file(dev.dir(), "lines", "a\nb\nc\nd\n");
+    dev.run(&format!("publish orders --lines --file {lines}"));
+    let described = dev.run("subscription describe packing");
+    assert!(described.contains("paused         by admin at "), "{described}");
+    assert!(described.contains("next position  4\n"), "{described}");
+    let moved = dev.command("move packing archive --idle 100ms").output().unwrap();
+    assert!(stderr(&moved).contains("subscription packing is paused"), "{}", stderr(&moved));
+
+    assert_eq!(dev.run("subscription purge packing --before-position 2"), "purged 2 messages from packing\n");
+    dev.run("subscription resume packing");
+    assert!(!dev.run("subscription describe packing").contains("paused"));
+    dev.run("consume packing --reject --count 2");
+    assert_eq!(dev.run("discard repair --queued --number 0"), "deleted 1 dead letter from repair\n");
+    assert_eq!(dev.run("consume repair --count 1 --raw"), "d\n");
+}
+
+#[test]
 fn seek_returns_when_the_messages_are_ready() {
     let dev = Dev::start(&["--nodes=1"]);
     dev.run("topic create orders --retention-age 1h");

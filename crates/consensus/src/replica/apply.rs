@@ -65,7 +65,10 @@ impl Replica {
                 state.pending_drops.push(*index);
                 false
             }
-            Effect::Deliver(_) | Effect::CloseConsumer { .. } | Effect::PlacementChanged => true,
+            Effect::Deliver(_)
+            | Effect::CloseConsumer { .. }
+            | Effect::RecordAck { .. }
+            | Effect::PlacementChanged => true,
         });
         let (voter, group, hash) = (self.me, self.group, state.machine.hash());
         simulation::record(|| Fact::Applied { voter, group, id: at, state: hash });

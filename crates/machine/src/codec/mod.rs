@@ -28,7 +28,7 @@ pub enum DecodeError {
 }
 
 /// The format version of rows. It is separate from the version of the state machine, [`crate::Machine::VERSION`].
-const ROW_VERSION: u8 = 1;
+const ROW_VERSION: u8 = 2;
 
 /// No stored value is larger than this. A greater length means corruption, and is refused before any memory is
 /// allocated.
@@ -146,4 +146,14 @@ pub fn encode_reply(reply: &crate::RenderedReply) -> Bytes {
 /// [`DecodeError`] if the bytes are malformed or have an unsupported version.
 pub fn decode_reply(bytes: &[u8]) -> Result<crate::RenderedReply, DecodeError> {
     decode_row(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn row_of_an_older_format_is_refused_with_its_version() {
+        assert_eq!(decode_row::<u8>(&[1, 7]), Err(DecodeError::Version { found: 1, known: ROW_VERSION }));
+    }
 }

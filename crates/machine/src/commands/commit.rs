@@ -9,7 +9,7 @@ use super::publish::{self, ValidatedPublish};
 use super::settle;
 use crate::config::TopicConfig;
 use crate::message::options::KeyHash;
-use crate::op::applied::{Answer, Reply};
+use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::publishes::Publishes;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{Commit, CommitSettle, ConsumerToken};
@@ -58,6 +58,7 @@ impl Shard {
         };
         let admitted = self.admit_publishes(commit, ctx)?;
         self.check_commit_backlogs(&pending, (&commit.publishes, &admitted), ctx)?;
+        self.report_acks(&pending, ctx);
         for PendingSettlement { consumer, subscription, settlement, .. } in pending {
             let result = self.settle_range(consumer, subscription, settlement, ctx);
             debug_assert_eq!(result.stale, 0, "all leases of the commit were checked beforehand");
@@ -85,6 +86,15 @@ impl Shard {
         }
         simulation::reached("settled and published in one commit");
         Ok(Answer::Committed { appended, log_id: ctx.id })
+    }
+
+    /// Emits one [`Effect::RecordAck`] for each consumer that acks a message.
+    fn report_acks(&self, pending: &[PendingSettlement<'_>], ctx: &mut Context<'_>) {
+        let acks = pending.iter().filter(|one| one.settlement.verdict == Verdict::Ack);
+        let ids: BTreeSet<ConsumerId> = acks.map(|one| one.consumer).collect();
+        for consumer in ids.iter().filter_map(|id| self.consumers.get(id)) {
+            ctx.effects.push(Effect::RecordAck { node: consumer.node, consumer: consumer.id });
+        }
     }
 
     /// Resolves the settlements of a commit, and checks that their consumers hold all the messages.

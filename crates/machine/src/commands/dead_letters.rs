@@ -14,6 +14,8 @@ use quorate_types::{SubscriptionId, SubscriptionName, simulation};
 struct UnleasedRun {
     position: u64,
     run: ReadyRun,
+    /// Another subscription dead-lettered the messages. A message that has returned to its origin is not a dead letter.
+    is_dead_letter: bool,
     /// The subscription that dead-lettered the messages, if it still exists and is not the one that holds them now.
     origin: Option<SubscriptionId>,
 }
@@ -123,7 +125,8 @@ impl Shard {
         let mut messages = 0;
         for DeadLetterRange { first, last } in ranges {
             let (mut from, last) = (*first, newest.min(*last));
-            while let Some(UnleasedRun { position, run, origin }) = self.next_unleased_run(id, (from, last)) {
+            while let Some(unleased) = self.next_unleased_run(id, (from, last)) {
+                let UnleasedRun { position, run, origin, .. } = unleased;
                 let remaining = |first| Some(DeadLetterRange { first, last });
                 if !ctx.spend() {
                     return Ok(Answer::DeadLetters { messages, remaining: remaining(position) });
@@ -156,10 +159,14 @@ impl Shard {
         let mut blocks = self.topics.get(&run.topic)?.blocks_in(run.offset, run.offset + run.count);
         let (begin, block) = blocks.next()?;
         let count = run.count.min(begin + u64::from(block.count) - run.offset);
-        let death = block.origin.as_deref().and_then(|origin| origin.provenance.death());
+        let death = block.death().filter(|death| death.subscription != subscription.name);
         let origin = death.and_then(|death| self.subscription_names.get(&death.subscription)).copied();
-        let origin = origin.filter(|origin| *origin != id);
-        Some(UnleasedRun { position, run: ReadyRun { count, ..run }, origin })
+        Some(UnleasedRun {
+            position,
+            run: ReadyRun { count, ..run },
+            is_dead_letter: death.is_some(),
+            origin,
+        })
     }
 
     fn move_to_origin(
@@ -175,15 +182,56 @@ impl Shard {
             topic.add_unsettled_range((run.offset, run.count), target.tracks_bytes(), ctx);
             target.add_backlog_bytes(Some(topic), (run.offset, run.count));
         }
-        let label = target.relevant_label(run.label.without_expiry());
-        target.enqueue(ReadyRun { attempts: 0, label, ..run }, ctx.now, ctx);
+        let redriven = run.redriven(self.topics.get(&run.topic), ctx.now);
+        target.enqueue(ReadyRun { label: target.relevant_label(redriven.label), ..redriven }, ctx.now, ctx);
         // The messages may now be queued after messages with higher offsets of the same topic.
         target.last_rewind_position = target.next_position;
+        self.purge_unleased((id, position), &run, ctx);
+    }
+
+    /// Removes messages that [`Self::next_unleased_run`] returned, and counts them as purged.
+    fn purge_unleased(
+        &mut self,
+        (id, position): (SubscriptionId, u64),
+        run: &ReadyRun,
+        ctx: &mut Context<'_>,
+    ) {
         if let Some(subscription) = self.subscriptions.get_mut(&id) {
             subscription.take_unleased((position, run.count), ctx);
             ctx.touch_subscription(id);
         }
-        self.finish_messages(id, &run, Outcome::Purged, ctx);
+        self.finish_messages(id, run, Outcome::Purged, ctx);
+    }
+
+    /// Deletes dead letters that wait in a subscription of a dead-letter topic, even if their origin no longer exists.
+    /// Messages that are leased or are not dead letters are skipped.
+    pub(crate) fn discard_queued(
+        &mut self,
+        name: &SubscriptionName,
+        ranges: &[DeadLetterRange],
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let id = self.subscription_id(name)?;
+        validate_ranges(ranges)?;
+        // Exclude messages that are added to the queue after this point.
+        let newest = self.subscriptions.get(&id).map_or(0, |s| s.next_position.saturating_sub(1));
+        let mut messages = 0;
+        for DeadLetterRange { first, last } in ranges {
+            let (mut from, last) = (*first, newest.min(*last));
+            while let Some(unleased) = self.next_unleased_run(id, (from, last)) {
+                let UnleasedRun { position, run, is_dead_letter, .. } = unleased;
+                if !ctx.spend() {
+                    let remaining = Some(DeadLetterRange { first: position, last });
+                    return Ok(Answer::DeadLetters { messages, remaining });
+                }
+                from = position + run.count;
+                if is_dead_letter {
+                    self.purge_unleased((id, position), &run, ctx);
+                    messages += run.count;
+                }
+            }
+        }
+        Ok(Answer::DeadLetters { messages, remaining: None })
     }
 
     /// Deletes dead letters of a subscription. If the log entry's work budget runs out, the reply says which remain.

@@ -14,6 +14,7 @@ mod drain;
 mod move_group;
 mod namespaces;
 mod nodes;
+mod pause;
 mod producers;
 mod publish;
 mod quotas;

@@ -46,6 +46,7 @@ impl Shard {
         self.subscriptions.insert(id, Subscription { next_position: self.first_position, ..subscription });
         self.subscription_names.insert(name.clone(), id);
         self.backlog_limits.add(config);
+        self.dead_letter_topics.add(config);
         ctx.touch_subscription(id);
         Ok(Answer::Done)
     }
@@ -87,6 +88,31 @@ impl Shard {
         Ok(Answer::Purged { messages })
     }
 
+    /// Like [`Self::purge`], but only for messages below `position`. The reply does not count messages that an
+    /// unfinished purge or seek already covers.
+    pub(crate) fn purge_before(
+        &mut self,
+        name: &SubscriptionName,
+        position: u64,
+        ctx: &mut Context<'_>,
+    ) -> Reply {
+        let id = self.subscription_id(name)?;
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
+        // A large purge lasts several entries, and must not cover messages that are routed during that time.
+        let end = position.min(subscription.next_position);
+        let mut messages = 0;
+        for count in subscription.unleased_counts(subscription.purge_below, end) {
+            ctx.count_steps(1);
+            refuse_if!(ctx.steps_left() == 0, Limit::PurgeWork(name.clone()));
+            messages += count;
+        }
+        if messages > 0 {
+            subscription.purge_below = end;
+            self.start_purge(id, ctx);
+        }
+        Ok(Answer::Purged { messages })
+    }
+
     /// Deletes a subscription; its consumers are closed.
     ///
     /// The name is freed and the consumers are closed immediately. The messages are removed within the work budget of
@@ -98,6 +124,7 @@ impl Shard {
         subscription.deleting = true;
         self.first_position = self.first_position.max(subscription.next_position);
         self.backlog_limits.remove(&subscription.config);
+        self.dead_letter_topics.remove(&subscription.config);
         subscription.with_credit.clear();
         subscription.standby_order.clear();
         subscription.identities.clear();
@@ -246,6 +273,8 @@ impl Shard {
         }
         self.backlog_limits.remove(&subscription.config);
         self.backlog_limits.add(&config);
+        self.dead_letter_topics.remove(&subscription.config);
+        self.dead_letter_topics.add(&config);
         subscription.config = config;
         ctx.touch_subscription(id);
     }

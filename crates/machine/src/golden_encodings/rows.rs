@@ -18,12 +18,12 @@ use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
 use crate::sessions::{Session, SessionKind};
 use crate::shard::{
     Backfill, Block, Closing, Consumer, DeadLetters, DeadRun, DelayedRun, KeyIndex, LatestEntry, Lease, Mark,
-    MessageIdRecord, MessageIds, Origin, ReadyRun, Subscription, SweepCursor, Timestamps, Topic,
+    MessageIdRecord, MessageIds, Origin, Pause, ReadyRun, Subscription, SweepCursor, Timestamps, Topic,
 };
 use crate::system::{NamespaceView, Placement};
 use quorate_types::{
     BootId, Filter, GroupId, Incarnation, Limits, LogId, MarkName, Millis, NamespaceId, NodeId, ProducerName,
-    SessionId, ShardPlace, Shards, SubscriptionId, TopicId, Voter,
+    SessionId, ShardPlace, Shards, SubscriptionId, TopicId, UserName, Voter,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -206,7 +206,8 @@ fn topic_rows() -> Vec<Example> {
 
 fn subscription_rows() -> Vec<Example> {
     let mut all = Vec::new();
-    let full = Subscription::new(SUBSCRIPTION, subscription(), subscription_config());
+    let mut full = Subscription::new(SUBSCRIPTION, subscription(), subscription_config());
+    full.pause = Some(Pause { user: UserName::parse("ann").ok(), at: Millis::new(1 << 41) });
     let plain = Subscription::new(SUBSCRIPTION, subscription(), SubscriptionConfig::default());
     for (name, mut subscription) in [("plain", plain), ("full", full)] {
         (subscription.attach_count, subscription.backlog_bytes) = (1 << 40, 1 << 50);

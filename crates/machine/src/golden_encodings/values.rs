@@ -24,7 +24,7 @@ use bytes::Bytes;
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName, MatchRule, Millis,
     NamespaceId, NamespaceName, NodeId, ProducerName, Reason, Refusal, Selector, SessionId, ShardPlace,
-    Shards, Subject, SubscriptionId, SubscriptionName, TopicId, TopicName,
+    Shards, Subject, SubscriptionId, SubscriptionName, TopicId, TopicName, UserName,
 };
 use std::time::Duration;
 
@@ -54,7 +54,13 @@ pub(super) fn consumer() -> ConsumerId {
 }
 
 pub(super) fn label() -> Label {
-    Label { key: KeyHash::of(b"customer 7"), priority: 9, expires: Millis::new(1 << 42) }
+    Label {
+        key: KeyHash::of(b"customer 7"),
+        priority: 9,
+        expires: Millis::new(1 << 42),
+        due_after_secs: 3_600,
+        rest_due_after_secs: 7_200,
+    }
 }
 
 pub(super) fn topic_config() -> TopicConfig {
@@ -194,6 +200,10 @@ fn metadata_ops() -> Vec<Op> {
         },
         Op::RedriveToOrigin { subscription: subscription(), positions: vec![DeadLetterRange::ALL] },
         Op::Discard { subscription: subscription(), numbers: vec![DeadLetterRange::ALL] },
+        Op::DiscardQueued { subscription: subscription(), positions: vec![DeadLetterRange::ALL] },
+        Op::PurgeBefore { subscription: subscription(), position: 70_000 },
+        Op::Pause { subscription: subscription(), user: UserName::parse("ann").ok() },
+        Op::Resume { subscription: subscription() },
         Op::CloseShard { revision: 300 },
         Op::OpenShard { revision: 301, place: ShardPlace { shard: 2, shards: Shards::new(3).unwrap() } },
     ]
@@ -326,6 +336,7 @@ fn effects() -> Vec<Effect> {
         },
         Effect::DropBlock { index: 70_000 },
         Effect::PlacementChanged,
+        Effect::RecordAck { node: NodeId::new(3), consumer: consumer() },
     ]
 }
 

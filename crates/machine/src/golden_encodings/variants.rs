@@ -53,6 +53,7 @@ variants! {
         CloseShard OpenShard Publish PublishEach Commit Attach Detach SetCredit Settle FormCluster RegisterNode CreateNamespace
         CancelNamespaceDeletion DeleteNamespace RaiseVersion MergeBlocks Restore RestoreNamespace Access PutQuota DeleteQuota JoinNode RemoveNode
         ForgetNode MoveGroup GroupMoved BeginDrain EndDrain Redrive RedriveToOrigin Discard ConfigureSubscription
+        Pause Resume PurgeBefore DiscardQueued
     }
     "answer" Answer {
         Done SessionOpened ProducerOpened Published PublishedEach Committed Settled Purged Cancelled NamespaceCreated Restored DeadLetters
@@ -63,7 +64,7 @@ variants! {
         ExpiredProducers TopicBinding MessageIds KeyIndex Timestamps Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters
     }
-    "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged }
+    "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck }
     "origin" Origin { Session Leader }
     "start" Start { Latest Offset Time }
     "seek" SeekTo { Start Mark }

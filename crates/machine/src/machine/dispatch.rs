@@ -82,6 +82,13 @@ impl Machine {
             }
             Op::Commit(commit) => self.shard_for_session(origin)?.commit(commit, payloads(fragment)?, ctx),
             Op::Purge { subscription } => self.shard_for_session(origin)?.purge(subscription, ctx),
+            Op::PurgeBefore { subscription, position } => {
+                self.shard_for_session(origin)?.purge_before(subscription, *position, ctx)
+            }
+            Op::Pause { subscription, user } => {
+                self.shard_for_session(origin)?.pause(subscription, user.as_ref(), ctx)
+            }
+            Op::Resume { subscription } => self.shard_for_session(origin)?.resume(subscription, ctx),
             Op::Cancel { topic, offset } => self.shard_for_session(origin)?.cancel(topic, *offset, ctx),
             Op::Seek { subscription, to } => self.shard_for_session(origin)?.seek(subscription, to, ctx),
             Op::Mark { subscription, mark } => self.shard_for_session(origin)?.mark(subscription, mark, ctx),
@@ -96,6 +103,9 @@ impl Machine {
             }
             Op::Discard { subscription, numbers } => {
                 self.shard_for_session(origin)?.discard(subscription, numbers, ctx)
+            }
+            Op::DiscardQueued { subscription, positions } => {
+                self.shard_for_session(origin)?.discard_queued(subscription, positions, ctx)
             }
             Op::JoinNode { node, zone, allow_new } => {
                 self.require_system()?.join_node(node, zone, *allow_new, ctx)

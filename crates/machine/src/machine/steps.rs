@@ -93,6 +93,15 @@ impl Machine {
             Op::Attach { credit, .. } | Op::SetCredit { credit, .. } => {
                 1 + u64::from(self.limits.credit_max.min(*credit)) * STEPS_PER_LEASE
             }
+            Op::Resume { subscription } => {
+                let id = shard.subscription_names.get(subscription);
+                let leases = id.and_then(|id| shard.subscriptions.get(id)).map_or(0, |s| {
+                    // Each lease uses up a ready run, or the share of a consumer.
+                    let consumers = s.consumers.len() as u64;
+                    (s.ready.len() as u64 + consumers).min(consumers * u64::from(self.limits.credit_max))
+                });
+                1 + leases * STEPS_PER_LEASE
+            }
             Op::Detach { consumer, .. } => {
                 1 + shard.consumers.get(consumer).map_or(0, |c| c.lease_starts.len() as u64) * STEPS_PER_LEASE
             }

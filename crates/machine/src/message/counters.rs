@@ -31,6 +31,14 @@ pub struct MessageCounters {
 }
 
 impl MessageCounters {
+    /// Number of deliveries that are in progress, were acked, or led to a redelivery.
+    ///
+    /// It omits a delivery that ends in a dead letter, a release or a purge, because the counters cannot distinguish such
+    /// messages from messages that were never delivered. It therefore decreases when a lease ends in one of these ways.
+    pub fn delivered(&self) -> u64 {
+        self.leased + self.acked + self.redelivered
+    }
+
     /// Whether the counts of all states add up to `routed`.
     pub fn is_conserved(&self) -> bool {
         let states = [

@@ -45,12 +45,45 @@ pub(crate) struct Label {
     pub(crate) priority: u8,
     /// The log time at which the messages expire. 0 means never.
     pub(crate) expires: Millis,
+    /// Whole seconds from storing the run's first message until it becomes due: at its scheduled time, or when it was
+    /// last redriven.
+    pub(crate) due_after_secs: u32,
+    /// An upper bound of the same duration for the run's other messages, so that they never appear older than they are.
+    /// The first message has its own value, so that merging more messages into a stuck run does not lower its age.
+    pub(crate) rest_due_after_secs: u32,
 }
 
 impl Label {
     /// A copy of the label without an expiry time.
     pub(crate) fn without_expiry(self) -> Self {
         Self { expires: Millis::default(), ..self }
+    }
+
+    /// A copy of the label for messages that were stored at `stored_at` and become due at `due`.
+    pub(crate) fn with_due_time(self, stored_at: Millis, due: Millis) -> Self {
+        let seconds = due.get().saturating_sub(stored_at.get()) / 1_000;
+        self.with_due_after(u32::try_from(seconds).unwrap_or(u32::MAX))
+    }
+
+    /// The label of the messages that follow the first `skipped` of a run.
+    pub(crate) fn after_skipping(self, skipped: u64) -> Self {
+        if skipped == 0 { self } else { self.with_due_after(self.rest_due_after_secs) }
+    }
+
+    /// Whether messages with the label `next` can be appended to a run with this label. Their due times may differ, except
+    /// that messages without a delay stay apart from a delayed first message, which would hide their age.
+    pub(crate) fn can_merge_with(self, next: Self) -> bool {
+        let hides_age = self.due_after_secs > 0 && next.due_after_secs == 0;
+        !hides_age && self.with_due_after(0) == next.with_due_after(0)
+    }
+
+    fn with_due_after(self, seconds: u32) -> Self {
+        Self { due_after_secs: seconds, rest_due_after_secs: seconds, ..self }
+    }
+
+    /// The time at which the run's first message, stored at `stored_at`, becomes due. It is at most a second too early.
+    pub(crate) fn due_time(self, stored_at: Millis) -> Millis {
+        stored_at.after(Duration::from_secs(self.due_after_secs.into()))
     }
 }
 
@@ -117,8 +150,10 @@ impl MessageOptions {
     pub(crate) fn label(&self, stored_at: Millis, topic_ttl: Option<Duration>) -> Label {
         let own_ttl = Some(Duration::from_millis(self.ttl_ms)).filter(|ttl| !ttl.is_zero());
         let ttl = own_ttl.into_iter().chain(topic_ttl).min();
-        let expires = ttl.map_or(Millis::default(), |ttl| self.delivery_time(stored_at).after(ttl));
-        Label { key: self.key, priority: self.priority, expires }
+        let due = self.delivery_time(stored_at);
+        let expires = ttl.map_or(Millis::default(), |ttl| due.after(ttl));
+        Label { key: self.key, priority: self.priority, expires, ..Label::default() }
+            .with_due_time(stored_at, due)
     }
 
     /// Checks the priority and the delivery time.

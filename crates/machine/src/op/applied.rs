@@ -86,7 +86,7 @@ pub enum Answer {
         /// One result per settlement, in order.
         results: Vec<SettleResult>,
     },
-    /// The answer to `Purge` and `Seek`.
+    /// The answer to `Purge`, `PurgeBefore` and `Seek`.
     Purged {
         /// Number of purged messages: all ready and delayed messages, and for a seek also the leased ones. If they span
         /// more blocks than one entry may process, later ticks remove the rest, but none of them is delivered.
@@ -113,7 +113,7 @@ pub enum Answer {
         /// The hash of all rows that have been restored so far.
         hash: ContentHash,
     },
-    /// The answer to `Redrive`, `RedriveToOrigin` and `Discard`.
+    /// The answer to `Redrive`, `RedriveToOrigin`, `Discard` and `DiscardQueued`.
     DeadLetters {
         /// Number of messages that were redriven or discarded.
         messages: u64,
@@ -181,6 +181,14 @@ pub enum Effect {
     },
     /// Nodes, namespaces, placement, users, roles or quotas changed (system group only).
     PlacementChanged,
+    /// Record the time of a consumer's last ack. Only a commit has this effect: it can arrive through any node, so the
+    /// consumer's node does not see the request.
+    RecordAck {
+        /// The node that the consumer is attached to.
+        node: NodeId,
+        /// The consumer whose messages were acked.
+        consumer: ConsumerId,
+    },
 }
 
 /// Leases granted to one consumer by one entry.

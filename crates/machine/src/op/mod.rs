@@ -35,7 +35,7 @@ use crate::system::users::AccessChange;
 use publishes::{PublishView, Publishes};
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, MarkName, NamespaceId, NamespaceName, NodeId, ProducerName,
-    Selector, SessionId, ShardPlace, SubscriptionId, SubscriptionName, TopicId, TopicName,
+    Selector, SessionId, ShardPlace, SubscriptionId, SubscriptionName, TopicId, TopicName, UserName,
 };
 use serde::{Deserialize, Serialize};
 use settlement::Settlement;
@@ -480,6 +480,32 @@ pub enum Op {
         settings: Vec<SubscriptionSetting>,
         /// Whether messages and dead letters beyond the new limits may be deleted.
         mode: ConfigureMode,
+    },
+    /// Stops granting leases in a subscription until [`Op::Resume`]. Does nothing if the subscription is already paused.
+    Pause {
+        /// The subscription to pause.
+        subscription: SubscriptionName,
+        /// The user who sent the request; `None` if authentication is disabled.
+        user: Option<UserName>,
+    },
+    /// Ends the pause of a subscription. Does nothing if the subscription is not paused.
+    Resume {
+        /// The subscription to resume.
+        subscription: SubscriptionName,
+    },
+    /// Like [`Op::Purge`], but only for messages below a position. Answer: [`crate::Answer::Purged`].
+    PurgeBefore {
+        /// The subscription to purge.
+        subscription: SubscriptionName,
+        /// The first position that stays.
+        position: u64,
+    },
+    /// Deletes dead letters that wait in a subscription of a dead-letter topic. Answer: [`crate::Answer::DeadLetters`].
+    DiscardQueued {
+        /// The subscription in which the dead letters are waiting.
+        subscription: SubscriptionName,
+        /// The positions of the dead letters in that subscription, in ascending order.
+        positions: Vec<DeadLetterRange>,
     },
 }
 

@@ -90,4 +90,8 @@ pub enum Limit {
         "the backlog of subscription {0} is too large to apply the new limit at once: reduce the backlog first, or lower the limit of messages in several steps"
     )]
     BacklogChange(SubscriptionName),
+    #[error(
+        "nothing was purged, because subscription {0} has too many messages to count in one request: purge before a lower position first, or purge all messages"
+    )]
+    PurgeWork(SubscriptionName),
 }

@@ -4,7 +4,7 @@
 use crate::codec::{DecodeError, decode_row, encode_row};
 use crate::shard::{DeadLetters, DeadRun};
 
-/// Dead-letter numbers per page. In the worst case each is a separate run of up to 70 bytes.
+/// Dead-letter numbers per page. In the worst case each is a separate run of up to 80 bytes.
 pub(crate) const NUMBERS_PER_PAGE: u64 = 512;
 
 /// Runs with their first numbers, relative to the start of the page.
@@ -32,7 +32,13 @@ mod tests {
 
     #[test]
     fn round_trip() {
-        let label = Label { key: KeyHash::of(b"k"), priority: 9, expires: Millis::default() };
+        let label = Label {
+            key: KeyHash::of(b"k"),
+            priority: 9,
+            expires: Millis::default(),
+            due_after_secs: u32::MAX,
+            rest_due_after_secs: u32::MAX,
+        };
         let run = ReadyRun { topic: TopicId::new(7), offset: u64::MAX - 3, count: 2, attempts: 5, label };
         let dead_run = DeadRun {
             run,

@@ -6,7 +6,7 @@ use crate::shard::{DelayedRun, Lease, ReadyRun, Subscription};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Positions per page. In the worst case each is a separate lease of up to 90 bytes, so the row stays within 64 KiB.
+/// Positions per page. In the worst case each is a separate lease of up to 100 bytes, so the row stays within 64 KiB.
 pub(crate) const POSITIONS_PER_PAGE: u64 = 512;
 
 /// The runs of one page with their first positions, relative to the start of the page.
@@ -64,7 +64,13 @@ mod tests {
     }
 
     fn label() -> Label {
-        Label { key: KeyHash::of(b"k"), priority: 9, expires: Millis::new(1 << 42) }
+        Label {
+            key: KeyHash::of(b"k"),
+            priority: 9,
+            expires: Millis::new(1 << 42),
+            due_after_secs: u32::MAX,
+            rest_due_after_secs: u32::MAX,
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::config::SubscriptionConfig;
 use crate::message::counters::MessageCounters;
-use crate::shard::{DeadLetters, Subscription};
+use crate::shard::{DeadLetters, Pause, Subscription};
 use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName};
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +23,8 @@ pub(crate) struct SubscriptionRow {
     next_dead_letter: u64,
     last_served: Option<ConsumerId>,
     attach_count: u64,
+    pause: Option<Pause>,
+    has_deferred_grants: bool,
 }
 
 pub(crate) fn encode(subscription: &Subscription) -> Vec<u8> {
@@ -39,6 +41,8 @@ pub(crate) fn encode(subscription: &Subscription) -> Vec<u8> {
         next_dead_letter: subscription.dead_letters.next_number,
         last_served: subscription.last_served,
         attach_count: subscription.attach_count,
+        pause: subscription.pause.clone(),
+        has_deferred_grants: subscription.has_deferred_grants,
     })
 }
 
@@ -64,6 +68,8 @@ pub(crate) fn decode(id: SubscriptionId, bytes: &[u8]) -> Result<Subscription, D
         dead_letters: DeadLetters::with_next_number(row.next_dead_letter),
         last_served: row.last_served,
         attach_count: row.attach_count,
+        pause: row.pause,
+        has_deferred_grants: row.has_deferred_grants,
         ..Subscription::new(id, row.name, row.config)
     })
 }
@@ -72,7 +78,7 @@ pub(crate) fn decode(id: SubscriptionId, bytes: &[u8]) -> Result<Subscription, D
 mod tests {
     use super::*;
     use crate::config::SubscriptionKind;
-    use quorate_types::SessionId;
+    use quorate_types::{Millis, SessionId, UserName};
 
     #[test]
     fn round_trip() {
@@ -84,6 +90,8 @@ mod tests {
         (subscription.next_position, subscription.deleting, subscription.purge_below) = (10, true, 5);
         (subscription.leases_revoked, subscription.last_rewind_position) = (true, 300);
         subscription.dead_letters.next_number = 17;
+        subscription.has_deferred_grants = true;
+        subscription.pause = Some(Pause { user: UserName::parse("ops").ok(), at: Millis::new(9) });
         subscription.last_served = Some(ConsumerId { session: SessionId::new(1), number: 2 });
         assert_eq!(decode(subscription.id, &encode(&subscription)), Ok(subscription));
     }

@@ -73,8 +73,8 @@ impl Shard {
             if let Some(topic) = subscription.missing_dead_letter_topic(&self.topic_names) {
                 report(&format!("dead-letter topic {topic} does not exist"));
             }
-            let is_paused = subscription.grants_are_paused(now);
-            if self.can_grant(subscription) && !is_paused && self.deleting_topics.is_empty() {
+            let is_blocked = subscription.grants_are_blocked(now) || subscription.has_deferred_grants;
+            if self.can_grant(subscription) && !is_blocked && self.deleting_topics.is_empty() {
                 report("messages are ready although a consumer has credit");
             }
         }
@@ -203,6 +203,11 @@ impl Shard {
         self.subscriptions.values().filter(|s| !s.deleting).for_each(|s| limits.add(&s.config));
         if limits != self.backlog_limits {
             report("the count of subscriptions with a backlog limit is wrong");
+        }
+        let mut dead_letter_topics = super::DeadLetterTopics::default();
+        self.subscriptions.values().filter(|s| !s.deleting).for_each(|s| dead_letter_topics.add(&s.config));
+        if dead_letter_topics != self.dead_letter_topics {
+            report("the set of dead-letter topics is wrong");
         }
         if self.compaction != self.rebuild_compaction_index() {
             report("the compaction index does not match the blocks");

@@ -15,6 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The smallest unit of progress visits a queue, a run and a block. With a lower budget, some work would never finish.
 const TRANSITIONS_MIN: u32 = 3;
 
+/// One entry creates enough leases to fill this many consumers with the highest credit, one message per lease. By
+/// default that is 100,000 leases, about as many as the settlements of a full entry can end.
+const FULL_CONSUMERS_PER_ENTRY: u32 = 10;
+
 /// Everything except the state itself that operations read or change while one log entry is applied.
 pub(crate) struct Context<'a> {
     /// The entry that is being applied.
@@ -48,6 +52,8 @@ pub(crate) struct Context<'a> {
     pub(crate) overflow_budget: Budget,
     /// Blocks that this entry may still evict from full backlogs: as much work as one operation may cause.
     pub(crate) eviction_budget: Budget,
+    /// Leases that this entry may still create. Ticks grant the rest.
+    pub(crate) grant_budget: Budget,
     /// Runs that this entry may still visit to compute marks. When it runs out, a mark gets the oldest retained offset
     /// of each remaining topic.
     pub(crate) mark_budget: Budget,
@@ -80,6 +86,7 @@ impl<'a> Context<'a> {
             budget,
             overflow_budget: budget,
             eviction_budget: Budget(u32::try_from(evictions).unwrap_or(u32::MAX).max(1)),
+            grant_budget: Budget(limits.credit_max.saturating_mul(FULL_CONSUMERS_PER_ENTRY).max(1)),
             mark_budget: budget,
             steps: 0,
             steps_before: 0,
@@ -180,6 +187,10 @@ impl Budget {
         let is_available = self.0 > 0;
         self.0 = self.0.saturating_sub(1);
         is_available
+    }
+
+    pub(crate) fn is_exhausted(self) -> bool {
+        self.0 == 0
     }
 }
 

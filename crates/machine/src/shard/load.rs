@@ -247,6 +247,7 @@ impl Shard {
         for subscription in self.subscriptions.values_mut() {
             if !subscription.deleting {
                 self.backlog_limits.add(&subscription.config);
+                self.dead_letter_topics.add(&subscription.config);
             }
             let key = RowKey::Subscription(subscription.id);
             refuse_if!(!subscription.counters.is_conserved(), LoadError::contradiction(key));

@@ -37,6 +37,7 @@ pub(crate) use delivery::consumer::{Consumer, Holding};
 pub(crate) use delivery::requeue::LeaseEndReason;
 pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState};
 pub use query::stats::{ShardStats, SubscriptionStats, TopicStats};
+pub use query::summary::SubscriptionSummary;
 pub use query::trace::TraceRoute;
 pub use query::view::{
     BackfillView, BindingView, BlockSlice, ConsumerView, MarkView, SubscriptionView, TopicBindingView,
@@ -52,8 +53,10 @@ pub(crate) use subscription::Subscription;
 pub(crate) use subscription::backlog::{BacklogLimitCounts, byte_share};
 pub use subscription::dead_letter_store::DeadLettersView;
 pub(crate) use subscription::dead_letter_store::{DeadLetters, DeadRun};
+use subscription::dead_letter_topics::DeadLetterTopics;
 pub(crate) use subscription::finish::RemovedRun;
 pub(crate) use subscription::mark::Mark;
+pub use subscription::pause::Pause;
 pub(crate) use subscription::queue::LeasePart;
 pub(crate) use subscription::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 pub(crate) use topic::message_ids::{MessageIdRecord, MessageIds};
@@ -107,6 +110,8 @@ pub struct Shard {
     pending_scans: BTreeSet<(TopicId, SubscriptionId)>,
     /// Number of subscriptions with each kind of backlog limit. Derived.
     pub(crate) backlog_limits: BacklogLimitCounts,
+    /// Topics that are the dead-letter topic of a subscription. Derived.
+    pub(crate) dead_letter_topics: DeadLetterTopics,
     /// Timer tasks, ordered by when they are due. Derived.
     timers: TimerQueue<TimerTask>,
 }
@@ -123,6 +128,16 @@ impl Shard {
     /// The topic with this name, unless it does not exist or was deleted.
     pub(crate) fn find_topic(&self, name: &str) -> Option<&Topic> {
         self.topics.get(&self.topic_names.get(name)?)
+    }
+
+    /// The subscription with this name, unless it does not exist or was deleted.
+    fn find_subscription(&self, name: &str) -> Option<&Subscription> {
+        self.subscriptions.get(self.subscription_names.get(name)?)
+    }
+
+    /// The subscriptions that are not deleted, in order of creation.
+    fn live_subscriptions(&self) -> impl Iterator<Item = &Subscription> {
+        self.subscriptions.values().filter(|subscription| !subscription.deleting)
     }
 
     /// The topics that are not deleted.

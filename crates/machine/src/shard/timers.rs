@@ -23,7 +23,7 @@ pub(crate) enum TimerTask {
     Purge(SubscriptionId),
     /// Removes a deleted topic's messages from all subscriptions.
     Sweep(TopicId),
-    /// Handles a subscription's expired leases, delays, TTLs and dead letters.
+    /// Handles a subscription's expired leases, delays, TTLs and dead letters, and its deferred grants.
     Timeouts(SubscriptionId),
     /// Removes blocks that retention no longer covers.
     Retention(TopicId),
@@ -66,6 +66,7 @@ impl Shard {
             TimerTask::Purge(id) => self.continue_purge(id, ctx),
             TimerTask::Sweep(id) => self.sweep_topic(id, ctx),
             TimerTask::Timeouts(id) => {
+                self.continue_grants(id, ctx);
                 self.expire_leases(id, ctx);
                 self.end_delays(id, ctx);
                 self.expire_messages(id, ctx);
@@ -166,8 +167,10 @@ impl Shard {
             let leased = subscription.leases.keys().next().copied().filter(|_| takes_leases);
             may_continue = if let Some(position) = ready {
                 self.purge_ready(id, position, purge_end - position, ctx)
-            } else if let Some(position) = delayed.or(leased) {
-                self.purge_lease_or_delayed(id, position, ctx)
+            } else if let Some(position) = delayed {
+                self.purge_lease_or_delayed(id, position, purge_end - position, ctx)
+            } else if let Some(position) = leased {
+                self.purge_lease_or_delayed(id, position, u64::MAX, ctx)
             } else if subscription.deleting
                 && let Some((number, dead_run)) = subscription.dead_letters.next_in(0, u64::MAX)
             {
@@ -210,7 +213,7 @@ impl Shard {
                     let may_advance = match queued {
                         _ if topic != id => true,
                         QueuedRun::Ready(_) => self.purge_ready(subscription, begin, count, ctx),
-                        _ => self.purge_lease_or_delayed(subscription, begin, ctx),
+                        _ => self.purge_lease_or_delayed(subscription, begin, count, ctx),
                     };
                     if !may_advance {
                         return;
@@ -267,12 +270,19 @@ impl Shard {
         purged == count
     }
 
-    /// Purges the whole lease or delayed run at `position`. Its size is bounded by a consumer's credit or by one block.
-    fn purge_lease_or_delayed(&mut self, id: SubscriptionId, position: u64, ctx: &mut Context<'_>) -> bool {
+    /// Purges up to `count` messages of the lease or delayed run at `position`. Its size is bounded by a consumer's credit
+    /// or by one block.
+    fn purge_lease_or_delayed(
+        &mut self,
+        id: SubscriptionId,
+        position: u64,
+        count: u64,
+        ctx: &mut Context<'_>,
+    ) -> bool {
         if !ctx.spend() {
             return false;
         }
-        let Some(removed) = self.take_first((id, position), u64::MAX, ctx) else { return false };
+        let Some(removed) = self.take_first((id, position), count, ctx) else { return false };
         self.finish_messages(id, removed, Outcome::Purged, ctx);
         true
     }

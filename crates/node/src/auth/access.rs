@@ -13,6 +13,7 @@ use super::token::TokenKeys;
 use super::view::AccessView;
 use futures::FutureExt;
 use parking_lot::RwLock;
+use quorate_machine::Grant;
 use quorate_types::{Clock, Entropy, Reason, Refusal};
 use quorate_wire::ConnectionInfo;
 use std::fmt::Display;
@@ -222,6 +223,11 @@ impl AccessControl {
 
     pub(super) fn roles_of(&self, identity: &AuthenticatedUser) -> Result<Arc<[String]>, Refusal> {
         self.current_roles(&*self.view()?, &identity.user, &identity.proof)
+    }
+
+    pub(super) fn grants_of(&self, identity: &AuthenticatedUser) -> Result<Vec<Grant>, Refusal> {
+        let view = self.view()?;
+        Ok(view.grants(&self.current_roles(&view, &identity.user, &identity.proof)?))
     }
 
     pub(super) fn check(&self, identity: &AuthenticatedUser, need: Requirement<'_>) -> Result<(), Refusal> {

@@ -3,7 +3,7 @@
 use super::caller::{Caller, Requirement};
 use super::layer::AuthLayer;
 use super::password::hash;
-use super::{AccessControl, AccessView, CALLER_HEADER, LastLogin};
+use super::{AccessControl, AccessView, CALLER_HEADER, LastLogin, Login, WebCredentials};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::stream::FuturesUnordered;
@@ -118,4 +118,21 @@ async fn call_on_the_peer_port_without_an_identity_has_no_permissions() {
         }
         AuthLayer::for_peers(Some(node())).layer(service).oneshot(request).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn web_login_moves_to_other_connections_until_the_password_changes() {
+    let access = node();
+    let connection = ConnectionInfo { remote: ([10, 0, 0, 1], 1).into(), certified: None };
+    let password = |password| WebCredentials::Password { user: "admin", password };
+    for wrong in [password("wrong"), WebCredentials::Token("a\nb"), WebCredentials::Connection] {
+        let refusal = Login::new(Some(&access), wrong, &connection).await.unwrap_err();
+        assert_eq!(refusal.reason, Reason::Unauthenticated);
+    }
+    let login = Login::new(Some(&access), password("correct horse"), &connection).await.unwrap();
+    let elsewhere = ([10, 0, 0, 2], 2).into();
+    let caller = login.caller_at(elsewhere).unwrap();
+    assert_eq!((caller.user(), caller.remote(), login.is_valid()), (Some("admin"), Some(elsewhere), true));
+    set_password(&access, "battery staple");
+    assert!(!login.is_valid() && login.caller_at(elsewhere).is_err());
 }

@@ -2,6 +2,7 @@
 
 use super::access::AccessControl;
 use futures::future::BoxFuture;
+use quorate_machine::Grant;
 use quorate_types::{Permission, Reason, Refusal};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
@@ -19,6 +20,8 @@ pub(crate) enum Requirement<'a> {
     OnSomeName(Permission, &'a str),
     /// Any permission for the named topic or subscription. This is enough to see that it exists.
     AnyOnName(&'a str, &'a str),
+    /// At least one of two permissions for the named topic or subscription.
+    EitherOnName([Permission; 2], &'a str, &'a str),
     /// Any permission in the namespace.
     AnyInNamespace(&'a str),
     /// The permission for all topics and subscriptions of the namespace.
@@ -39,6 +42,9 @@ impl fmt::Display for Requirement<'_> {
             }
             Self::AnyOnName(namespace, name) => {
                 write!(f, "any permission for {} in namespace {}", quoted(name), ns(namespace))
+            }
+            Self::EitherOnName([first, second], namespace, name) => {
+                write!(f, "{first} or {second} for {} in namespace {}", quoted(name), ns(namespace))
             }
             Self::AnyInNamespace(namespace) => write!(f, "any permission in namespace {}", ns(namespace)),
             Self::OnAllNames(permission, namespace) => {
@@ -119,6 +125,18 @@ impl Caller {
     pub(crate) fn roles(&self) -> Vec<String> {
         let roles = self.as_user().and_then(|identity| identity.access.roles_of(identity).ok());
         roles.map(|roles| roles.to_vec()).unwrap_or_default()
+    }
+
+    /// The grants of the caller's current roles.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED` if the credentials are no longer valid.
+    pub(crate) fn grants(&self) -> Result<Vec<Grant>, Refusal> {
+        match self {
+            Self::Unrestricted => Ok(vec![super::view::unlimited_grant()]),
+            Self::Anonymous => Err(unauthenticated()),
+            Self::User(identity) => identity.access.grants_of(identity),
+        }
     }
 
     /// Checks that the caller currently has the required permission.
@@ -211,6 +229,11 @@ impl CachedCaller {
     /// The user's name, if the caller is a user.
     pub(crate) fn user(&self) -> Option<&str> {
         self.caller.user()
+    }
+
+    /// The client's address, if the caller is a user.
+    pub(crate) fn remote(&self) -> Option<SocketAddr> {
+        self.caller.remote()
     }
 
     /// Whether the caller has all permissions without being a user.

@@ -24,6 +24,13 @@ const NODE: &str = "node";
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AsNode;
 
+impl AsNode {
+    /// The value of [`CALLER_HEADER`] in such a call.
+    pub(crate) const fn header() -> HeaderValue {
+        HeaderValue::from_static(NODE)
+    }
+}
+
 impl Interceptor for AsNode {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         request.metadata_mut().insert(CALLER_HEADER, MetadataValue::from_static(NODE));

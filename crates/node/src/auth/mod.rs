@@ -19,6 +19,7 @@ mod password;
 mod queues;
 mod token;
 mod view;
+mod web_login;
 
 pub(crate) use access::AccessControl;
 pub(crate) use caller::{CachedCaller, Caller, Requirement};
@@ -28,4 +29,5 @@ pub(crate) use layer::{AuthLayer, Authenticated, is_health_check};
 pub(crate) use log_limit::LogLimit;
 pub(crate) use password::Passwords;
 pub use token::{TokenKeys, TokenKeysError};
-pub(crate) use view::{AccessView, namespace_or_default};
+pub(crate) use view::{AccessView, VisibleNames, namespace_or_default};
+pub use web_login::{Login, WebCredentials};

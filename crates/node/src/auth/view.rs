@@ -3,7 +3,7 @@
 
 use super::caller::{NAME_BYTES_MAX, Requirement};
 use quorate_machine::{Grant, PasswordHash, System};
-use quorate_types::{Permission, RoleName};
+use quorate_types::{Filter, Permission, RoleName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -38,6 +38,44 @@ impl AccessView {
             role == RoleName::ADMIN || grants().any(|grant| required.is_met_by(grant))
         })
     }
+
+    /// The grants of all `roles`. The built-in admin role makes all other grants redundant.
+    pub(super) fn grants(&self, roles: &[String]) -> Vec<Grant> {
+        if roles.iter().any(|role| role == RoleName::ADMIN) {
+            return vec![unlimited_grant()];
+        }
+        roles.iter().filter_map(|role| self.roles.get(role)).flatten().cloned().collect()
+    }
+}
+
+/// The grant that permits everything. It describes the built-in admin role, and callers that need no login.
+pub(super) fn unlimited_grant() -> Grant {
+    Grant { permissions: Permission::ALL.to_vec(), namespace: None, names: Filter::all() }
+}
+
+/// The names in one namespace for which a caller has any permission. It evaluates [`Requirement::AnyOnName`] for many
+/// names.
+#[derive(Debug)]
+pub(crate) enum VisibleNames {
+    All,
+    Matching(Vec<Filter>),
+}
+
+impl VisibleNames {
+    pub(crate) fn new(mut grants: Vec<Grant>, namespace: &str) -> Self {
+        grants.retain(|grant| Requirement::AnyInNamespace(namespace).is_met_by(grant));
+        if grants.iter().any(|grant| grant.names.matches_all()) {
+            return Self::All;
+        }
+        Self::Matching(grants.into_iter().map(|grant| grant.names).collect())
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Matching(filters) => filters.iter().any(|filter| filter.matches(name)),
+        }
+    }
 }
 
 impl Requirement<'_> {
@@ -48,6 +86,10 @@ impl Requirement<'_> {
             }
             Self::OnSomeName(permission, namespace) => {
                 grant.permits_somewhere(permission, namespace_or_default(namespace))
+            }
+            Self::EitherOnName(permissions, namespace, name) => {
+                let name = matched_part(name);
+                permissions.iter().any(|p| grant.permits(*p, namespace_or_default(namespace), name))
             }
             Self::AnyOnName(namespace, name) => {
                 let name = matched_part(name);
@@ -91,7 +133,7 @@ impl AccessView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_types::{Filter, NamespaceName};
+    use quorate_types::NamespaceName;
 
     fn grant(permission: Permission, namespace: Option<&str>, names: &str) -> Grant {
         Grant {
@@ -121,6 +163,26 @@ mod tests {
         assert!(!may(Requirement::Global(Administer)) && may(Requirement::Global(Configure)));
         assert!(!view.permits(&["other".to_owned()], Requirement::AnyInNamespace("shop")));
         assert!(view.permits(&["admin".to_owned()], Requirement::Global(Administer)));
+    }
+
+    #[test]
+    fn visible_names_agree_with_the_permission_check() {
+        let grants = vec![
+            grant(Permission::Publish, Some("default"), "orders.#"),
+            grant(Permission::Consume, None, "bills"),
+            grant(Permission::Configure, Some("shop"), "#"),
+        ];
+        let view = AccessView::with_user("clerk", None, grants);
+        for role in ["clerk", "admin", "unknown"] {
+            let roles = [role.to_owned()];
+            for namespace in ["", "shop", "other"] {
+                let visible = VisibleNames::new(view.grants(&roles), namespace);
+                for name in ["orders.eu", "bills", "salaries"] {
+                    let is_permitted = view.permits(&roles, Requirement::AnyOnName(namespace, name));
+                    assert_eq!(visible.contains(name), is_permitted, "{role} {namespace} {name}");
+                }
+            }
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The settings of a node and their validation. The binary parses them from flags, environment variables and a file.
 
 pub(crate) mod auth;
+mod dashboard;
 pub(crate) mod tls;
 
 use crate::config::auth::AuthConfig;
@@ -99,6 +100,8 @@ pub struct ListenConfig {
     pub peer: String,
     /// For `/metrics`, `/healthz`, `/startupz`, `/readyz`; `None`: not served.
     pub http: Option<String>,
+    /// For the router that is passed to [`crate::Node::serve_web`]. Default `None`: not served.
+    pub dashboard: Option<String>,
 }
 
 /// The `host:port` addresses that the node advertises. `None` means the bound address.
@@ -108,6 +111,8 @@ pub struct AdvertiseConfig {
     pub client: Option<String>,
     /// For peers.
     pub peer: Option<String>,
+    /// For browsers. This is a URL without a path, such as `https://quorate-1.example.com:7441`.
+    pub dashboard: Option<String>,
 }
 
 /// Why a configuration is invalid.
@@ -134,6 +139,14 @@ pub enum ConfigError {
         what: &'static str,
         /// The invalid address.
         address: String,
+    },
+    /// The advertised URL of the dashboard is malformed.
+    #[error(
+        "advertise.dashboard {url:?} is not a URL without a path: use a value such as https://quorate-1.example.com:7441"
+    )]
+    DashboardUrl {
+        /// The invalid URL.
+        url: String,
     },
     /// A setting is present without another setting that it requires.
     #[error("{given} requires {missing}")]
@@ -173,6 +186,7 @@ impl Default for Config {
                 client: "127.0.0.1:7411".to_owned(),
                 peer: "127.0.0.1:7421".to_owned(),
                 http: Some("127.0.0.1:7431".to_owned()),
+                dashboard: None,
             },
             advertise: AdvertiseConfig::default(),
             peers: BTreeMap::new(),
@@ -217,6 +231,7 @@ impl Config {
         let listen = [("listen.client", &self.listen.client), ("listen.peer", &self.listen.peer)];
         let optional = [
             ("listen.http", &self.listen.http),
+            ("listen.dashboard", &self.listen.dashboard),
             ("advertise.client", &self.advertise.client),
             ("advertise.peer", &self.advertise.peer),
             ("trace.collector", &self.trace.collector),
@@ -226,6 +241,7 @@ impl Config {
         for (what, address) in listen.into_iter().chain(optional).chain(peers) {
             check_address(what, address)?;
         }
+        self.validate_dashboard_url()?;
         self.tls.validate()?;
         self.auth.validate()?;
         if self.auth.enabled && self.tls.peer().is_none() {

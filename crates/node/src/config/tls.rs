@@ -89,7 +89,7 @@ pub enum ExposureError {
         "{address} is reachable from other machines, but clients are not authenticated: set auth.enabled = true, or tls.client_ca, listen on 127.0.0.1, or pass --insecure"
     )]
     UnauthenticatedClients {
-        /// The listen address of the client port.
+        /// The listen address of the client port or the dashboard.
         address: String,
     },
     /// Client traffic, including passwords, is not encrypted.
@@ -97,7 +97,7 @@ pub enum ExposureError {
         "{address} is reachable from other machines, but client traffic is not encrypted: set tls.client_cert and tls.client_key, listen on 127.0.0.1, or pass --insecure"
     )]
     ClientsInPlainText {
-        /// The listen address of the client port.
+        /// The listen address of the client port or the dashboard.
         address: String,
     },
     /// Peers are not authenticated, so any connection to the peer port is trusted as a node.
@@ -127,8 +127,8 @@ impl Config {
         if self.insecure {
             return Ok(());
         }
-        if !is_loopback(&self.listen.client) {
-            let address = self.listen.client.clone();
+        let mut for_clients = std::iter::once(&self.listen.client).chain(&self.listen.dashboard);
+        if let Some(address) = for_clients.find(|address| !is_loopback(address)).cloned() {
             if self.tls.client_cert.is_none() {
                 return Err(ExposureError::ClientsInPlainText { address });
             }
@@ -192,6 +192,20 @@ mod tests {
             assert_eq!(config.check_exposure(), Ok(()));
             assert_eq!(Config { insecure: true, ..listening(host) }.check_exposure(), Ok(()));
         }
+    }
+
+    #[test]
+    fn exposed_dashboard_needs_tls_and_authentication() {
+        let (mut config, address) = (Config::default(), "0.0.0.0:7441".to_owned());
+        config.listen.dashboard = Some("127.0.0.1:7441".to_owned());
+        assert_eq!(config.check_exposure(), Ok(()));
+        config.listen.dashboard = Some(address.clone());
+        let plain_text = ExposureError::ClientsInPlainText { address: address.clone() };
+        assert_eq!(config.check_exposure(), Err(plain_text));
+        (config.tls.client_cert, config.tls.client_key) = (path("c"), path("k"));
+        assert_eq!(config.check_exposure(), Err(ExposureError::UnauthenticatedClients { address }));
+        config.auth.enabled = true;
+        assert_eq!(config.check_exposure(), Ok(()));
     }
 
     #[test]

@@ -3,8 +3,8 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Each of the three ports may use one share of the limit. The fourth is for the log, the store and outgoing
-/// connections.
+/// The client, peer and HTTP ports may each use one share of the limit, and the dashboard counts as part of the client
+/// port. The fourth share is for the log, the store and outgoing connections.
 const SHARES: u64 = 4;
 
 /// macOS reports an unlimited maximum, but grants no more than this (`OPEN_MAX`).

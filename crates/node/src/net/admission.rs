@@ -7,11 +7,13 @@
 //! has its own limit. To *evict* a connection is to close it to make room for others.
 
 use super::user_share::UserShare;
+use super::{ConnectionDetails, Origin};
 use crate::observe::metrics::Connections;
 use parking_lot::Mutex;
 use quorate_types::{Reason, Refusal};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::Bound;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -57,11 +59,12 @@ struct Table {
 }
 
 /// The state that a connection shares with the table.
-#[derive(Default)]
 struct Slot {
     /// Newer connections have higher ids.
     id: u64,
+    details: Arc<ConnectionDetails>,
     bytes: AtomicUsize,
+    /// Also cancelled when an operator closes the connection.
     evicted: CancellationToken,
     /// Set when the connection is established.
     user_share: OnceLock<Arc<UserShare>>,
@@ -74,17 +77,23 @@ impl ConnectionTable {
 
     /// Registers a new connection as anonymous. At the limit, this evicts the oldest anonymous connection of the source that has the
     /// most.
-    pub(crate) fn admit(self: &Arc<Self>, source: IpAddr) -> Arc<Admission> {
+    pub(crate) fn admit(self: &Arc<Self>, source: IpAddr, origin: Origin) -> Arc<Admission> {
         let source = source.to_string();
         let mut table = self.table.lock();
-        if table.anonymous.count >= self.limits.anonymous_max
+        if table.anonymous.by_id.len() >= self.limits.anonymous_max
             && let Some((owner, slots)) = table.anonymous.largest()
             && let Some(oldest) = slots.keys().next().copied()
         {
             self.evict(&mut table.anonymous, &owner, oldest);
         }
         table.last_id += 1;
-        let slot = Arc::new(Slot { id: table.last_id, ..Slot::default() });
+        let slot = Arc::new(Slot {
+            id: table.last_id,
+            details: Arc::new(ConnectionDetails::new(table.last_id, origin)),
+            bytes: AtomicUsize::new(0),
+            evicted: CancellationToken::new(),
+            user_share: OnceLock::new(),
+        });
         table.anonymous.insert(&source, &slot);
         self.metrics.accepted.inc();
         self.metrics.open.inc();
@@ -94,9 +103,26 @@ impl ConnectionTable {
             source,
             owner: OnceLock::new(),
             has_request: AtomicBool::new(false),
+            anonymous_bytes: AtomicUsize::new(0),
             unread_bytes: AtomicUsize::new(0),
             last_read: Mutex::new(Instant::now()),
         })
+    }
+
+    /// Returns up to `limit` established connections whose number is higher than `after`, oldest first.
+    pub(crate) fn established(&self, after: u64, limit: usize) -> Vec<Arc<ConnectionDetails>> {
+        let table = self.table.lock();
+        let slots = table.established.by_id.range((Bound::Excluded(after), Bound::Unbounded));
+        slots.take(limit).map(|(_, (_, slot))| Arc::clone(&slot.details)).collect()
+    }
+
+    /// Closes an established connection for an operator. Returns whether the connection was open.
+    pub(crate) fn close(&self, number: u64) -> bool {
+        let established = &mut self.table.lock().established;
+        let Some((owner, slot)) = established.by_id.get(&number).cloned() else { return false };
+        established.remove(&owner, number);
+        slot.evicted.cancel();
+        true
     }
 
     fn evict(&self, owners: &mut Owners, owner: &str, id: u64) {
@@ -137,13 +163,14 @@ fn bytes_of(slots: &Slots) -> usize {
 #[derive(Default)]
 struct Owners {
     slots: BTreeMap<String, Slots>,
-    count: usize,
+    /// The same connections with their owners, oldest first.
+    by_id: BTreeMap<u64, (String, Arc<Slot>)>,
 }
 
 impl Owners {
     fn insert(&mut self, owner: &str, slot: &Arc<Slot>) {
         self.slots.entry(owner.to_owned()).or_default().insert(slot.id, Arc::clone(slot));
-        self.count += 1;
+        self.by_id.insert(slot.id, (owner.to_owned(), Arc::clone(slot)));
     }
 
     fn remove(&mut self, owner: &str, id: u64) -> Option<Arc<Slot>> {
@@ -152,7 +179,7 @@ impl Owners {
         if slots.is_empty() {
             self.slots.remove(owner);
         }
-        self.count -= 1;
+        self.by_id.remove(&id);
         Some(slot)
     }
 
@@ -174,11 +201,22 @@ pub(crate) struct Admission {
     /// Set when the connection is established.
     owner: OnceLock<String>,
     has_request: AtomicBool,
+    anonymous_bytes: AtomicUsize,
     unread_bytes: AtomicUsize,
     last_read: Mutex<Instant>,
 }
 
 impl Admission {
+    /// An established connection of `owner` that belongs to no port: it is never listed or evicted, and no metric counts it.
+    pub(crate) fn unlisted(owner: &str, origin: Origin) -> Arc<Self> {
+        let limits = PortLimits { anonymous_max: 1, established_max: 1, bytes_max: usize::MAX };
+        let admission =
+            ConnectionTable::new(limits, Connections::default()).admit(origin.remote.ip(), origin);
+        // This cannot fail, because the table holds no other connection.
+        drop(admission.establish(Some(owner)));
+        admission
+    }
+
     /// Makes this an established connection of `user`, or of its source address if there is no user.
     ///
     /// At the connection limit, this evicts the newest connection of the owner that has the most, if that makes the shares more equal.
@@ -195,7 +233,7 @@ impl Admission {
         if self.slot.evicted.is_cancelled() {
             return Err(limit_reached());
         }
-        if table.established.count >= self.port.limits.established_max {
+        if table.established.by_id.len() >= self.port.limits.established_max {
             let own_count = table.established.slots.get(owner).map_or(0, Slots::len);
             let largest = table.established.largest().filter(|(_, slots)| slots.len() > own_count + 1);
             let newest = largest.and_then(|(other, slots)| Some((other, *slots.keys().next_back()?)));
@@ -206,6 +244,9 @@ impl Admission {
         let sibling = table.established.slots.get(owner).and_then(|slots| slots.values().next());
         let user_share = sibling.and_then(|slot| slot.user_share.get().cloned());
         self.slot.user_share.get_or_init(|| user_share.unwrap_or_else(|| Arc::new(UserShare::new())));
+        if let Some(user) = user {
+            self.slot.details.user.get_or_init(|| user.to_owned());
+        }
         table.established.insert(self.owner.get_or_init(|| owner.to_owned()), &self.slot);
         self.note_request();
         Ok(())
@@ -224,6 +265,10 @@ impl Admission {
         self.owner.get().unwrap_or(&self.source)
     }
 
+    pub(crate) fn details(&self) -> &Arc<ConnectionDetails> {
+        &self.slot.details
+    }
+
     pub(crate) fn is_established(&self) -> bool {
         self.owner.get().is_some()
     }
@@ -237,6 +282,15 @@ impl Admission {
         self.has_request.load(Relaxed)
     }
 
+    /// The bytes that the node has read while the connection was anonymous, including the TLS handshake.
+    pub(crate) fn anonymous_bytes(&self) -> usize {
+        self.anonymous_bytes.load(Relaxed)
+    }
+
+    pub(super) fn add_anonymous_bytes(&self, bytes: usize) {
+        self.anonymous_bytes.fetch_add(bytes, Relaxed);
+    }
+
     pub(super) fn note_read(&self) {
         *self.last_read.lock() = Instant::now();
     }
@@ -246,7 +300,7 @@ impl Admission {
         *self.last_read.lock()
     }
 
-    /// Completes when the connection must be closed to make room for others.
+    /// Completes when the connection must be closed: to make room for others, or because an operator asked for it.
     pub(crate) async fn evicted(&self) {
         self.slot.evicted.cancelled().await;
     }

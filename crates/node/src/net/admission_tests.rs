@@ -1,10 +1,10 @@
 //! Tests of which connection is evicted at each limit, and of the CPU shares.
 
-use super::{Admission, ConnectionTable, PortLimits, spawn_for_client};
+use super::{Admission, ConnectionTable, Origin, PortLimits, Protocol, spawn_for_client};
 use crate::observe::metrics::Connections;
 use futures::FutureExt;
 use quorate_types::Reason;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -13,12 +13,13 @@ fn port(metrics: Connections) -> Arc<ConnectionTable> {
     ConnectionTable::new(PortLimits { anonymous_max: 3, established_max: 4, bytes_max: 1_000 }, metrics)
 }
 
-fn host(number: u8) -> IpAddr {
-    [10, 0, 0, number].into()
+fn admit(port: &Arc<ConnectionTable>, host: u8) -> Arc<Admission> {
+    let remote = SocketAddr::from(([10, 0, 0, host], 50_000));
+    port.admit(remote.ip(), Origin { remote, protocol: Protocol::Grpc, tls: false })
 }
 
 fn log_in(port: &Arc<ConnectionTable>, user: &str) -> Arc<Admission> {
-    let admission = port.admit(host(1));
+    let admission = admit(port, 1);
     admission.establish(Some(user)).unwrap();
     admission
 }
@@ -31,8 +32,8 @@ fn is_evicted(admission: &Arc<Admission>) -> bool {
 async fn flood_of_anonymous_connections_evicts_only_its_own() {
     let metrics = Connections::default();
     let port = port(metrics.clone());
-    let (established, logging_in) = (log_in(&port, "ann"), port.admit(host(2)));
-    let flood: Vec<_> = (0..5).map(|_| port.admit(host(1))).collect();
+    let (established, logging_in) = (log_in(&port, "ann"), admit(&port, 2));
+    let flood: Vec<_> = (0..5).map(|_| admit(&port, 1)).collect();
     assert_eq!(flood.iter().map(is_evicted).collect::<Vec<_>>(), [true, true, true, false, false]);
     assert!(!is_evicted(&established) && !is_evicted(&logging_in));
     assert!(flood[0].establish(None).is_err());
@@ -44,7 +45,7 @@ async fn flood_of_anonymous_connections_evicts_only_its_own() {
 async fn one_user_cannot_keep_all_connections() {
     let port = port(Connections::default());
     let greedy: Vec<_> = (0..4).map(|_| log_in(&port, "eve")).collect();
-    let refusal = |user| port.admit(host(1)).establish(Some(user)).unwrap_err().reason;
+    let refusal = |user| admit(&port, 1).establish(Some(user)).unwrap_err().reason;
     assert_eq!(refusal("eve"), Reason::Unavailable);
     let others = [log_in(&port, "ann"), log_in(&port, "ann")];
     assert_eq!(greedy.iter().map(is_evicted).collect::<Vec<_>>(), [false, false, true, true]);
@@ -96,11 +97,37 @@ async fn busy_user_does_not_delay_the_tasks_of_another_user() {
 async fn connections_that_were_handed_over_do_not_count_against_the_limits() {
     let port = port(Connections::default());
     let hand_over = |_| {
-        let admission = port.admit(host(1));
+        let admission = admit(&port, 1);
         admission.hand_over();
         admission
     };
     let handed_over: Vec<_> = (0..10).map(hand_over).collect();
     let _nodes: Vec<_> = (0..4).map(|_| log_in(&port, "nodes")).collect();
     assert!(handed_over.iter().all(|admission| admission.is_established() && !is_evicted(admission)));
+}
+
+#[tokio::test]
+async fn only_established_connections_are_listed_oldest_first() {
+    let port = port(Connections::default());
+    let (_eve, _anonymous, _ann) = (log_in(&port, "eve"), admit(&port, 2), log_in(&port, "ann"));
+    drop(log_in(&port, "bob"));
+    let users = |after, limit| -> Vec<String> {
+        port.established(after, limit).iter().map(|details| details.user().unwrap().to_owned()).collect()
+    };
+    assert_eq!(users(0, 10), ["eve", "ann"]);
+    assert_eq!(users(0, 1), ["eve"]);
+    assert_eq!(users(1, 10), ["ann"]);
+}
+
+#[tokio::test]
+async fn closing_a_connection_is_not_an_eviction() {
+    let metrics = Connections::default();
+    let port = port(metrics.clone());
+    let all = [log_in(&port, "ann"), log_in(&port, "ann"), admit(&port, 2)];
+    assert!(port.close(all[0].details().number));
+    assert!(!port.close(all[0].details().number), "the connection is already closed");
+    assert!(!port.close(all[2].details().number), "the connection is anonymous");
+    assert_eq!(all.iter().map(is_evicted).collect::<Vec<_>>(), [true, false, false]);
+    drop(all);
+    assert_eq!((metrics.open.get(), metrics.evicted.get()), (0, 0));
 }

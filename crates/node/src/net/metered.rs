@@ -18,7 +18,6 @@ pub(super) struct MeteredSocket {
     /// Buffers only the first byte. Later reads bypass the buffer.
     socket: BufReader<Connection>,
     admission: Arc<Admission>,
-    anonymous_bytes: usize,
 }
 
 impl MeteredSocket {
@@ -28,7 +27,7 @@ impl MeteredSocket {
         if socket.fill_buf().await?.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        Ok(Self { socket, admission, anonymous_bytes: 0 })
+        Ok(Self { socket, admission })
     }
 }
 
@@ -39,13 +38,13 @@ impl AsyncRead for MeteredSocket {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let is_anonymous = !self.admission.is_established();
-        if is_anonymous && self.anonymous_bytes >= ANONYMOUS_BYTES_MAX {
+        if is_anonymous && self.admission.anonymous_bytes() >= ANONYMOUS_BYTES_MAX {
             return Poll::Ready(Err(io::Error::other("the client sent too much before it authenticated")));
         }
         let filled_bytes = buf.filled().len();
         ready!(Pin::new(&mut self.socket).poll_read(cx, buf))?;
         if is_anonymous {
-            self.anonymous_bytes += buf.filled().len() - filled_bytes;
+            self.admission.add_anonymous_bytes(buf.filled().len() - filled_bytes);
         }
         self.admission.note_read();
         Poll::Ready(Ok(()))

@@ -6,6 +6,7 @@
 mod admission;
 #[cfg(test)]
 mod admission_tests;
+mod details;
 mod metered;
 mod port;
 #[cfg(test)]
@@ -13,4 +14,5 @@ mod port_tests;
 mod user_share;
 
 pub(crate) use admission::{Admission, Charge, ConnectionTable, PortLimits, spawn_for_client};
+pub(crate) use details::{ConnectionDetails, ConsumerDetails, LastAck, Origin, Protocol};
 pub(crate) use port::Port;

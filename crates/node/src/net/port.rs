@@ -1,7 +1,7 @@
 //! The accept loop of a port.
 
 use super::metered::MeteredSocket;
-use super::{Admission, ConnectionTable};
+use super::{Admission, ConnectionTable, Origin, Protocol};
 use futures::StreamExt;
 use quorate_wire::{Connection, Listener, ServerTls};
 use std::io;
@@ -17,23 +17,24 @@ pub(super) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A bound port.
 pub(crate) struct Port {
     pub(crate) listener: Listener,
+    pub(crate) protocol: Protocol,
     /// `None` for plain text.
     pub(crate) tls: Option<ServerTls>,
     pub(crate) connection_table: Arc<ConnectionTable>,
 }
 
 impl Port {
-    /// Runs `protocol` in a task for each connection, after the TLS handshake. The task is cancelled if the connection
-    /// is evicted (closed to make room for others), or if the protocol does not call [`Admission::note_request`] in
-    /// time.
+    /// Runs `handler` in a task for each connection, after the TLS handshake. The task is cancelled if the connection
+    /// is evicted (closed to make room for others) or closed by an operator, or if the handler does not call
+    /// [`Admission::note_request`] in time.
     ///
     /// When `stop` is cancelled, this closes the port and waits for the tasks. Dropping the future cancels them.
-    pub(crate) async fn serve<P, F>(self, stop: CancellationToken, protocol: P)
+    pub(crate) async fn serve<P, F>(self, stop: CancellationToken, handler: P)
     where
         P: FnOnce(Connection, Arc<Admission>) -> F + Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        let Self { listener: Listener { mut incoming, .. }, tls, connection_table } = self;
+        let Self { listener: Listener { mut incoming, .. }, protocol, tls, connection_table } = self;
         let mut tasks = JoinSet::new();
         loop {
             let socket = tokio::select! {
@@ -49,8 +50,12 @@ impl Port {
                     None => break,
                 },
             };
-            let admission = connection_table.admit(socket.info().source());
-            tasks.spawn(serve_connection(socket, admission, tls.clone(), protocol.clone()));
+            let info = socket.info();
+            // A connection that another port has handed over has already passed that port's mutual TLS.
+            let origin =
+                Origin { remote: info.remote, protocol, tls: tls.is_some() || info.certified.is_some() };
+            let admission = connection_table.admit(info.source(), origin);
+            tasks.spawn(serve_connection(socket, admission, tls.clone(), handler.clone()));
         }
         drop(incoming);
         while tasks.join_next().await.is_some() {}
@@ -61,7 +66,7 @@ async fn serve_connection<F: Future<Output = ()>>(
     socket: Connection,
     admission: Arc<Admission>,
     tls: Option<ServerTls>,
-    protocol: impl FnOnce(Connection, Arc<Admission>) -> F,
+    handler: impl FnOnce(Connection, Arc<Admission>) -> F,
 ) {
     let remote = socket.info().remote;
     let serve = async {
@@ -71,7 +76,7 @@ async fn serve_connection<F: Future<Output = ()>>(
         if let Some(tls) = tls {
             connection = Box::pin(tls.accept(connection)).await?;
         }
-        Box::pin(protocol(connection, Arc::clone(&admission))).await;
+        Box::pin(handler(connection, Arc::clone(&admission))).await;
         Ok::<(), io::Error>(())
     };
     let timed_out = async {
@@ -82,7 +87,7 @@ async fn serve_connection<F: Future<Output = ()>>(
     };
     tokio::select! {
         biased;
-        () = admission.evicted() => tracing::debug!(%remote, "closed a connection to make room for others"),
+        () = admission.evicted() => tracing::debug!(%remote, "closed a connection to make room, or on request"),
         served = serve => if let Err(error) = served {
             tracing::debug!(%remote, %error, "a connection failed before its first request");
         },

@@ -1,7 +1,7 @@
 //! Tests of the limits on a connection before its client is identified.
 
 use super::port::FIRST_REQUEST_TIMEOUT;
-use super::{Admission, ConnectionTable, Port, PortLimits};
+use super::{Admission, ConnectionTable, Port, PortLimits, Protocol};
 use crate::observe::metrics::Connections;
 use futures::{StreamExt, stream};
 use quorate_wire::{Connection, Listener};
@@ -16,7 +16,8 @@ fn connect() -> DuplexStream {
     let address = ([127, 0, 0, 1], 1).into();
     let incoming = stream::iter([Ok(Connection::new(server, address))]).boxed();
     let connection_table = ConnectionTable::new(PortLimits::new(100), Connections::default());
-    let port = Port { listener: Listener { address, incoming }, tls: None, connection_table };
+    let listener = Listener { address, incoming };
+    let port = Port { listener, protocol: Protocol::Grpc, tls: None, connection_table };
     let protocol = |mut connection: Connection, admission: Arc<Admission>| async move {
         if connection.read_u8().await.unwrap() == b'!' {
             admission.establish(None).unwrap();

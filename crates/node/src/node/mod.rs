@@ -17,16 +17,20 @@ use crate::config::tls::ExposureError;
 use crate::config::{Config, ConfigError};
 use crate::environment::Environment;
 use crate::rpc::cluster::drain::Drain;
+use crate::rpc::in_process;
+use crate::rpc::servers::ClientServices;
+use axum::Router;
 use failure::FailureSignal;
 use futures::future::BoxFuture;
 use quorate_consensus::Group;
 use quorate_storage::{OpenError, Storage};
+use quorate_wire::InProcess;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -48,7 +52,7 @@ pub enum StartError {
     Bind {
         /// The configured address.
         address: String,
-        /// The purpose of the port: clients, peers or HTTP.
+        /// The purpose of the port: clients, peers, HTTP or the dashboard.
         what: &'static str,
         /// The I/O error.
         source: io::Error,
@@ -83,6 +87,8 @@ pub struct Addresses {
     pub peer: SocketAddr,
     /// The HTTP port for metrics and health checks, if enabled.
     pub http: Option<SocketAddr>,
+    /// The port for the dashboard, if enabled.
+    pub dashboard: Option<SocketAddr>,
 }
 
 /// A running node. Dropping it stops nothing: call [`Node::shutdown`].
@@ -90,6 +96,9 @@ pub struct Node {
     addresses: Addresses,
     /// The handles that a shutdown needs. Set once the node belongs to a cluster.
     serving: Arc<OnceLock<Drain>>,
+    clients: ClientServices,
+    /// Passes the router to the task of the dashboard port. `None` once it is used.
+    web_router: Option<oneshot::Sender<Router>>,
     storage: Storage,
     failure: FailureSignal,
     stop: CancellationToken,
@@ -110,6 +119,21 @@ impl Node {
     /// Returns the addresses that the node has bound.
     pub fn addresses(&self) -> Addresses {
         self.addresses
+    }
+
+    /// Serves `router` on the dashboard port until the node stops. Each request has a [`crate::WebConnection`] in its
+    /// extensions. Does nothing if the port is off, or if it already has a router.
+    pub fn serve_web(&mut self, router: Router) {
+        if let Some(sender) = self.web_router.take() {
+            // This fails only if the port is off.
+            drop(sender.send(router));
+        }
+    }
+
+    /// Returns the node's client services with all permissions, for the program that runs the node. Their calls do not
+    /// count as a connection.
+    pub fn services(&self) -> InProcess {
+        in_process::unrestricted(self.clients.clone())
     }
 
     /// Returns a watch of the failure that forces the node to stop. Its value is `None` while the node is healthy.

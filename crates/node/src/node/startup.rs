@@ -25,8 +25,10 @@ use crate::data::inboxes::Inboxes;
 use crate::data::pressure::{Pressure, Watermarks};
 use crate::environment::Environment;
 use crate::leader::{Cooldown, Handover, LeaderTasks};
+use crate::net::ConnectionTable;
 use crate::observe::metrics::{Expiry, Metrics};
 use crate::observe::traces::{TraceEnvironment, Traces};
+use crate::rpc::cluster::connections::LocalConnections;
 use crate::rpc::cluster::drain::Drain;
 use crate::rpc::cluster::reports::Reporter;
 use crate::rpc::http::{self, Endpoints};
@@ -34,12 +36,15 @@ use crate::rpc::node_status::{NodeStatus, Sources};
 use crate::rpc::peers::{PeersService, Serving};
 use crate::rpc::proxy::Proxy;
 use crate::rpc::servers::{ClientParts, ClientServices, DeferredRaft, serve_clients, serve_peers};
+use crate::rpc::web::WebServer;
+use axum::Router;
 use quorate_consensus::Registry;
 use quorate_machine::NodeRecord;
 use quorate_storage::Storage;
 use quorate_types::ClusterId;
 use quorate_wire::ServerTls;
 use std::sync::{Arc, OnceLock};
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -54,6 +59,7 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
         client: listeners.client.listener.address,
         peer: listeners.peer.listener.address,
         http: listeners.http.as_ref().map(|port| port.listener.address),
+        dashboard: listeners.dashboard.as_ref().map(|port| port.listener.address),
     };
     let (identity, storage) = data_directory::open(&config, &environment, &addresses).await?;
     let me = own_record(&config, &identity, &addresses);
@@ -70,6 +76,8 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
         peers,
         raft: DeferredRaft::default(),
         clients: ClientServices::default(),
+        client_connections: Arc::clone(&listeners.client.connection_table),
+        dashboard_url: addresses.dashboard.map(|bound| config.dashboard_url(bound)).unwrap_or_default(),
         access: config.auth.enabled.then(new_access_control),
         config,
         environment,
@@ -81,9 +89,10 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
         failure: failure.clone(),
         stop: stop.clone(),
     };
-    let mut tasks = startup.listen(listeners);
+    let (clients, (web_router, router)) = (startup.clients.clone(), oneshot::channel());
+    let mut tasks = startup.listen(listeners, router);
     tasks.push(tokio::spawn(startup.run()));
-    Ok(Node { addresses, serving, storage, failure, stop, tasks })
+    Ok(Node { addresses, serving, clients, web_router: Some(web_router), storage, failure, stop, tasks })
 }
 
 /// Returns, for each port with TLS, a function that reads the expiry of its certificate.
@@ -120,6 +129,9 @@ pub(super) struct Startup {
     peers: PeersService,
     raft: DeferredRaft,
     clients: ClientServices,
+    client_connections: Arc<ConnectionTable>,
+    /// Empty if the node has no dashboard.
+    dashboard_url: String,
     /// `None` if clients need not authenticate.
     access: Option<AccessControl>,
     serving: Arc<OnceLock<Drain>>,
@@ -135,7 +147,8 @@ struct DataPlane {
 }
 
 impl Startup {
-    fn listen(&self, listeners: Listeners) -> Vec<JoinHandle<()>> {
+    /// Serves all ports. The dashboard port waits for its router.
+    fn listen(&self, listeners: Listeners, router: oneshot::Receiver<Router>) -> Vec<JoinHandle<()>> {
         let stop = || self.stop.clone();
         let (access, raft) = (self.access.clone(), self.raft.clone());
         let ports = (listeners.peer, Arc::clone(&listeners.client.connection_table));
@@ -144,6 +157,15 @@ impl Startup {
         let mut tasks = vec![tokio::spawn(peers), tokio::spawn(clients)];
         if let Some(port) = listeners.http {
             tasks.push(tokio::spawn(http::serve(port, self.pages.clone(), stop())));
+        }
+        if let Some(port) = listeners.dashboard {
+            let server = WebServer::new(&self.config, self.clients.clone(), self.access.clone(), &port);
+            let stop = stop();
+            tasks.push(tokio::spawn(async move {
+                if let Ok(router) = router.await {
+                    server.serve(port, router, stop).await;
+                }
+            }));
         }
         tasks
     }
@@ -297,6 +319,13 @@ impl Startup {
             state: state.clone(),
             started: Instant::now(),
             drain_wait: DrainWait::default(),
+            connections: LocalConnections {
+                node: self.me.node,
+                boot: self.identity.boot.get(),
+                table: Arc::clone(&self.client_connections),
+            },
+            tls: self.environment.client_tls.iter().chain(&self.environment.peer_tls).cloned().collect(),
+            dashboard_url: self.dashboard_url.clone(),
         });
         let inboxes = Inboxes::new(self.pages.metrics.data.clone());
         self.peers.serve(Serving { inboxes: inboxes.clone(), status: status.clone() });

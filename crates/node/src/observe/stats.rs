@@ -7,7 +7,7 @@ use quorate_types::MemoryUse;
 use std::time::Duration;
 
 /// The maximum number of topics, and of subscriptions, with individual stats on one node. It keeps the metrics page
-/// small enough to be scraped every few seconds. The oldest ones are reported.
+/// small enough to be scraped every few seconds. That page reports the oldest ones, so that its series are stable.
 pub(crate) const REPORTED_MAX: usize = 1_000;
 
 /// The stats of a node at one moment.

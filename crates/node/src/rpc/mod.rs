@@ -11,6 +11,7 @@ mod fuzz;
 mod guards;
 pub(crate) mod http;
 mod http2;
+pub(crate) mod in_process;
 pub(crate) mod node_status;
 pub(crate) mod peers;
 pub(crate) mod proxy;
@@ -20,6 +21,7 @@ mod reader;
 mod requests;
 pub(crate) mod servers;
 mod session;
+pub(crate) mod web;
 
 use crate::auth::{CachedCaller, Caller};
 use crate::net::Admission;
@@ -45,8 +47,8 @@ fn admission<R>(request: &tonic::Request<R>) -> Result<Arc<Admission>, tonic::St
     request.extensions().get().cloned().ok_or_else(not_from_client)
 }
 
-/// The error for a call that did not arrive through [`http2`], which attaches the client's connection to every request.
-/// The services that need the connection are not offered in any other way.
+/// The error for a call that did not arrive through [`http2`] or [`in_process`], which attach the client's connection to
+/// every request. The services that need the connection are not offered in any other way.
 fn not_from_client() -> tonic::Status {
     tonic::Status::internal("the call did not arrive on a client connection")
 }

@@ -4,10 +4,12 @@ use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::observe::stats::{GroupStats, NodeStats};
+use crate::rpc::cluster::connections::LocalConnections;
 use quorate_consensus::{Group, Registry, TickSchedule};
 use quorate_machine::{Machine, System};
 use quorate_storage::Storage;
 use quorate_types::{GroupId, Millis, NodeId};
+use quorate_wire::ServerTls;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -30,6 +32,11 @@ pub(crate) struct Sources {
     pub(crate) state: ClusterState,
     pub(crate) started: Instant,
     pub(crate) drain_wait: DrainWait,
+    pub(crate) connections: LocalConnections,
+    /// The TLS settings of the ports that use TLS.
+    pub(crate) tls: Vec<ServerTls>,
+    /// Empty if the node has no dashboard.
+    pub(crate) dashboard_url: String,
 }
 
 impl Deref for NodeStatus {
@@ -53,6 +60,12 @@ impl NodeStatus {
     /// This node's wall clock.
     pub(crate) fn wall_clock(&self) -> Millis {
         self.gateway.leader_clock().wall()
+    }
+
+    /// When the first of this node's certificates expires. `None` without TLS.
+    pub(crate) fn certificate_expires_at_ms(&self) -> Option<u64> {
+        let seconds = self.tls.iter().filter_map(ServerTls::expiry).min()?;
+        Some(u64::try_from(seconds).unwrap_or_default().saturating_mul(1_000))
     }
 
     /// The shared schedule of this node's periodic tasks.

@@ -5,7 +5,7 @@ use crate::auth::{AccessControl, AuthLayer, Passwords};
 use crate::config::Config;
 use crate::data::gateway::Gateway;
 use crate::data::inboxes::Inboxes;
-use crate::net::{Admission, ConnectionTable, Port};
+use crate::net::{Admission, ConnectionTable, Port, Protocol};
 use crate::rpc::cluster::drain::Drain;
 use crate::rpc::deferred_service::DeferredService;
 use crate::rpc::guards::Guarded;
@@ -88,6 +88,19 @@ impl ClientServices {
         self.access.set(AccessServer::new(access).max_decoding_message_size(max));
         self.proxy.set(proxy);
     }
+
+    /// The services as clients see them: a call for a shard that has no replica here is passed on to another node.
+    pub(crate) fn into_routes(self) -> Routes {
+        Routes::new(Proxied::new(self.publisher, self.proxy.clone()))
+            .add_service(Proxied::new(self.consumer, self.proxy.clone()))
+            .add_service(Proxied::new(self.reader, self.proxy.clone()))
+            .add_service(self.requests)
+            .add_service(Proxied::new(self.admin, self.proxy.clone()))
+            .add_service(self.quotas)
+            .add_service(self.cluster)
+            .add_service(Proxied::new(self.backup, self.proxy))
+            .add_service(self.access)
+    }
 }
 
 /// The components that the public services use.
@@ -130,8 +143,9 @@ pub(crate) async fn serve_peers(
     let (proxy_sender, proxy_connections) = mpsc::channel(1);
     let incoming = Box::pin(ReceiverStream::new(proxy_connections));
     let listener = Listener { address: port.listener.address, incoming };
-    let serve_proxies = Port { listener, tls: None, connection_table: client_table }
-        .serve(stop.clone(), move |connection, admission| proxied.serve(connection, admission));
+    let serve_proxies =
+        Port { listener, protocol: Protocol::Proxy, tls: None, connection_table: client_table }
+            .serve(stop.clone(), move |connection, admission| proxied.serve(connection, admission));
 
     // A connection that gets this far is from a node: it has passed mutual TLS, or the port is trusted without it.
     let dispatch = move |mut connection: Connection, admission: Arc<Admission>| async move {
@@ -162,16 +176,8 @@ pub(crate) async fn serve_clients(
 ) {
     let (reporter, health) = health_reporter();
     tokio::spawn(report_health(services.status.clone(), reporter, stop.clone()));
-    let mut routes = Routes::new(health.max_decoding_message_size(NAME_REQUEST_BYTES_MAX))
-        .add_service(Proxied::new(services.publisher, services.proxy.clone()))
-        .add_service(Proxied::new(services.consumer, services.proxy.clone()))
-        .add_service(Proxied::new(services.reader, services.proxy.clone()))
-        .add_service(services.requests)
-        .add_service(Proxied::new(services.admin, services.proxy.clone()))
-        .add_service(services.quotas)
-        .add_service(services.cluster)
-        .add_service(Proxied::new(services.backup, services.proxy))
-        .add_service(services.access);
+    let mut routes =
+        services.into_routes().add_service(health.max_decoding_message_size(NAME_REQUEST_BYTES_MAX));
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
         .build_v1();

@@ -17,6 +17,8 @@ use tokio_rustls::TlsAcceptor;
 pub struct ServerTls {
     reloader: Arc<Reloader<ServerConfig>>,
     names: Arc<Vec<String>>,
+    /// The port speaks HTTP/1.1 instead of HTTP/2.
+    is_http1: bool,
 }
 
 impl ServerTls {
@@ -27,7 +29,13 @@ impl ServerTls {
     pub fn new(files: ServerFiles) -> Result<Self, TlsError> {
         let names = Arc::new(files.names.clone());
         let reloader = Reloader::start(files.paths(), move |contents| build_config(&files, contents))?;
-        Ok(Self { reloader, names })
+        Ok(Self { reloader, names, is_http1: false })
+    }
+
+    /// The same certificates for a port that speaks HTTP/1.1. Both ports share one task that reloads the files.
+    #[must_use]
+    pub fn for_http1(&self) -> Self {
+        Self { is_http1: true, ..self.clone() }
     }
 
     /// When the port's certificate expires, in seconds since 1970.
@@ -42,7 +50,12 @@ impl ServerTls {
     pub async fn accept(self, connection: Connection) -> io::Result<Connection> {
         let remote = connection.info().remote;
         let connection = plaintext::require_tls(connection).await?;
-        let stream = TlsAcceptor::from(self.reloader.current()).accept(connection).await?;
+        let mut config = self.reloader.current();
+        if self.is_http1 {
+            // The copy is cheap, because it shares the certificates and keys.
+            Arc::make_mut(&mut config).alpn_protocols = vec![b"http/1.1".to_vec()];
+        }
+        let stream = TlsAcceptor::from(config).accept(connection).await?;
         let (_, session) = stream.get_ref();
         let names = session.peer_certificates().and_then(<[_]>::first).and_then(CertifiedNames::from_der);
         if !self.names.is_empty() && !names.as_ref().is_some_and(|names| names.matches_any(&self.names)) {

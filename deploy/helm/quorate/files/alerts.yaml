@@ -160,14 +160,14 @@ groups:
           summary: "Subscription {{ $labels.subscription }} of {{ $labels.job }} has reached its dead-letter limit"
           description: "Failed messages are requeued and redelivered instead of being dead-lettered."
 
-      - alert: QuorateOldestUnsettled
+      - alert: QuorateSubscriptionBehind
         expr: |
-          time() - min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_oldest_unsettled_timestamp_seconds) > 3600
-        for: 10m
+          time() - min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_oldest_due_timestamp_seconds) > 60
+        for: 1h
         labels: { severity: warning }
         annotations:
           summary: "Subscription {{ $labels.subscription }} of {{ $labels.job }} is behind"
-          description: "Its oldest unsettled message was stored {{ $value | humanizeDuration }} ago."
+          description: "Its oldest ready or leased message is {{ $value | humanizeDuration }} old."
 
       - alert: QuorateCertificateExpires
         expr: quorate_tls_certificate_expiry_seconds - time() < 7 * 24 * 3600

@@ -86,6 +86,7 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 
 {{- define "quorate.toml" -}}
 {{- $listen := dict "client" "0.0.0.0:7411" "peer" "0.0.0.0:7421" "http" "0.0.0.0:7431" -}}
+{{- if .Values.dashboard.expose }}{{ $_ := set $listen "dashboard" "0.0.0.0:7441" }}{{ end -}}
 {{- $own := dict "data_dir" "/var/lib/quorate" "listen" $listen -}}
 {{- $all := mergeOverwrite (deepCopy .Values.config) $own -}}
 {{ include "quorate.settings" $all }}
@@ -111,6 +112,9 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- end -}}
 {{- if not (or .Values.insecure .Values.auth.enabled) -}}
 {{- fail "authentication is off: use values-tls.yaml, or set insecure=true if only trusted programs can reach the cluster" -}}
+{{- end -}}
+{{- if and .Values.dashboard.expose (not .Values.auth.enabled) -}}
+{{- fail "dashboard.expose needs tls.enabled and auth.enabled: use values-tls.yaml, or reach the dashboard with kubectl port-forward" -}}
 {{- end -}}
 {{- if and .Values.service.nodePort (eq .Values.service.type "ClusterIP") -}}
 {{- fail "service.nodePort needs service.type NodePort or LoadBalancer" -}}

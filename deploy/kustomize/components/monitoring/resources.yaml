@@ -429,8 +429,8 @@ data:
         {
           "id": 11,
           "type": "timeseries",
-          "title": "Backlog",
-          "description": "Ready, leased and delayed messages of the ten subscriptions with the largest backlogs",
+          "title": "Waiting",
+          "description": "Ready and delayed messages of the ten subscriptions that have the most",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -447,7 +447,7 @@ data:
                 "type": "prometheus",
                 "uid": "${datasource}"
               },
-              "expr": "topk(10, sum by (group, subscription) (max by (group, subscription, state) (quorate_subscription_messages{job=~\"$job\", state=~\"ready|leased|delayed\"})))",
+              "expr": "topk(10, sum by (group, subscription) (max by (group, subscription, state) (quorate_subscription_messages{job=~\"$job\", state=~\"ready|delayed\"})))",
               "legendFormat": "{{subscription}} ({{group}})",
               "refId": "A"
             }
@@ -463,8 +463,8 @@ data:
         {
           "id": 12,
           "type": "timeseries",
-          "title": "Age of the oldest unsettled message",
-          "description": "The ten subscriptions with the oldest unsettled messages",
+          "title": "Oldest",
+          "description": "Age of the oldest ready or leased message in the ten subscriptions furthest behind. Above one minute, a subscription is behind",
           "datasource": {
             "type": "prometheus",
             "uid": "${datasource}"
@@ -481,7 +481,7 @@ data:
                 "type": "prometheus",
                 "uid": "${datasource}"
               },
-              "expr": "topk(10, time() - min by (group, subscription) (quorate_subscription_oldest_unsettled_timestamp_seconds{job=~\"$job\"}))",
+              "expr": "topk(10, time() - min by (group, subscription) (quorate_subscription_oldest_due_timestamp_seconds{job=~\"$job\"}))",
               "legendFormat": "{{subscription}} ({{group}})",
               "refId": "A"
             }
@@ -979,15 +979,15 @@ spec:
           annotations:
             summary: Subscription {{ $labels.subscription }} of {{ $labels.job }} has reached its dead-letter limit
             description: Failed messages are requeued and redelivered instead of being dead-lettered.
-        - alert: QuorateOldestUnsettled
+        - alert: QuorateSubscriptionBehind
           expr: |
-            time() - min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_oldest_unsettled_timestamp_seconds) > 3600
-          for: 10m
+            time() - min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_oldest_due_timestamp_seconds) > 60
+          for: 1h
           labels:
             severity: warning
           annotations:
             summary: Subscription {{ $labels.subscription }} of {{ $labels.job }} is behind
-            description: Its oldest unsettled message was stored {{ $value | humanizeDuration }} ago.
+            description: Its oldest ready or leased message is {{ $value | humanizeDuration }} old.
         - alert: QuorateCertificateExpires
           expr: quorate_tls_certificate_expiry_seconds - time() < 7 * 24 * 3600
           for: 1h

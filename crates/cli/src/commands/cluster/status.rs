@@ -2,9 +2,9 @@
 //!
 //! A *group* is a Raft group. Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
-use crate::commands::time;
 use crate::failure::Failure;
 use crate::output::table;
+use quorate_client::syntax;
 use quorate_client::v1;
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ pub(super) fn text(status: &v1::StatusResponse) -> String {
             state_name(n).to_owned(),
             n.client_address.clone(),
             n.peer_address.clone(),
-            if_reachable(time::format_duration(n.uptime_ms - n.uptime_ms % 1000)),
+            if_reachable(syntax::format_duration_ms(n.uptime_ms - n.uptime_ms % 1000)),
             if_reachable(format!("{} MB{}", n.free_bytes / 1_000_000, if n.disk_low { " LOW" } else { "" })),
             if_reachable(format_memory(n)),
             if_reachable(n.version.clone()),
@@ -144,6 +144,8 @@ fn node_document(node: &v1::Node) -> Value {
         "unready": node.not_ready_reason,
         "silent_ms": node.since_last_contact_ms,
         "data_lost": node.data_lost,
+        "certificate_expires_at_ms": node.certificate_expires_at_ms,
+        "dashboard_url": Some(&node.dashboard_url).filter(|url| !url.is_empty()),
     })
 }
 

@@ -43,7 +43,8 @@ pub(crate) struct DevArgs {
     dir: PathBuf,
     /// Client port of the first node.
     ///
-    /// The other nodes use the following ports. Peer ports are 10 higher, and HTTP ports 20 higher.
+    /// The other nodes use the following ports. Peer ports are 10 higher, HTTP ports 20 higher, and dashboard
+    /// ports 30 higher.
     #[arg(long, value_name = "PORT", default_value_t = 7411)]
     base_port: u16,
     /// Require clients to log in, and create the user `admin`.
@@ -83,8 +84,7 @@ fn check_ports(ports: &[Ports]) -> Result<(), Failure> {
         TcpListener::bind((Ipv4Addr::LOCALHOST, *port))
             .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
     };
-    let mut taken: Vec<u16> =
-        ports.iter().flat_map(|ports| [ports.client, ports.peer, ports.http]).filter(is_taken).collect();
+    let mut taken: Vec<u16> = ports.iter().flat_map(|ports| ports.all()).filter(is_taken).collect();
     taken.sort_unstable();
     let taken: Vec<String> = taken.iter().map(u16::to_string).collect();
     let subject = match taken.as_slice() {
@@ -181,26 +181,34 @@ fn print_welcome(
     output: Output,
 ) -> Result<(), Failure> {
     let addresses = processes.addresses();
+    let dashboards = processes.dashboard_urls();
     let password_file = auth.map(|auth| auth.password_file.display().to_string());
     if output.is_json() {
         let pids: Vec<_> = processes.nodes().iter().map(|n| n.pid()).collect();
-        return output.document(
-            &json!({ "ready": true, "nodes": addresses, "pids": pids, "password_file": password_file }),
-        );
+        return output.document(&json!({
+            "ready": true,
+            "nodes": addresses,
+            "dashboards": dashboards,
+            "pids": pids,
+            "password_file": password_file,
+        }));
     }
+    let mut dashboard = dashboards.first().cloned().unwrap_or_default();
     let mut exports = String::new();
     // By default, commands connect to the default ports of `dev`.
     if args.base_port != 7411 {
         exports += &format!("  export QUORATE_NODES={}\n", addresses.join(","));
     }
     if let Some(file) = password_file {
+        dashboard += &format!(" (sign in as admin, with the password in {file})");
         let quoted = file.replace('\'', r"'\''");
         exports += &format!("  export QUORATE_USER=admin QUORATE_PASSWORD_FILE='{quoted}'\n");
     }
     let pids: Vec<String> =
         processes.nodes().iter().filter_map(|n| n.pid()).map(|pid| pid.to_string()).collect();
     output.text(format!(
-        "\nThe cluster is ready (processes {}). Try, in another terminal:\n\n{exports}  \
+        "\nThe cluster is ready (processes {}).\n\nDashboard: {dashboard}\n\n\
+         Try, in another terminal:\n\n{exports}  \
          quorate subscription create packing orders '*.paid'\n  \
          quorate publish orders 'a book' --subject 7.paid\n  \
          quorate consume packing --count 1\n  \

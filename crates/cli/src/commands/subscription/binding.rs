@@ -49,7 +49,12 @@ impl Binding {
 
     /// Formats the subject filter and the required headers.
     pub(super) fn text(&self) -> String {
-        format_selector(&self.filter, self.rule, self.headers.iter().map(|(n, v)| format!("{n}={v}")))
+        let headers: Vec<String> =
+            self.headers.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        match headers.as_slice() {
+            [] => self.filter.clone(),
+            _ => format!("{} with {} of {}", self.filter, rule_name(self.rule), headers.join(" ")),
+        }
     }
 
     pub(super) fn document(&self) -> Value {
@@ -63,12 +68,6 @@ fn rule_name(rule: Rule) -> &'static str {
         Rule::All => "all",
         Rule::Any => "any",
     }
-}
-
-fn format_selector(filter: &str, rule: Rule, headers: impl Iterator<Item = String>) -> String {
-    let headers = headers.collect::<Vec<_>>().join(" ");
-    let rule = rule_name(rule);
-    if headers.is_empty() { filter.to_owned() } else { format!("{filter} with {rule} of {headers}") }
 }
 
 fn document<'a>(
@@ -93,12 +92,6 @@ fn rule_of(binding: &v1::Binding) -> Rule {
 
 fn headers_of(binding: &v1::Binding) -> impl Iterator<Item = &v1::Header> {
     binding.headers.iter().flat_map(|header_match| &header_match.headers)
-}
-
-/// Formats the subject filter and the required headers of an existing binding.
-pub(in crate::commands) fn binding_text(binding: &v1::Binding) -> String {
-    let header = |h: &v1::Header| format!("{}={}", h.name, h.value.escape_ascii());
-    format_selector(&binding.filter, rule_of(binding), headers_of(binding).map(header))
 }
 
 /// Returns the bindings as a JSON array.

@@ -2,7 +2,8 @@
 
 pub(super) mod backlog;
 pub(super) mod binding;
-mod position;
+mod consumer_clients;
+mod list;
 mod seek;
 mod settings;
 mod show;
@@ -15,7 +16,7 @@ use crate::failure::Failure;
 use crate::output::{Output, counted};
 use binding::{Binding, MATCH_ALL};
 use clap::{Args, Subcommand, ValueEnum};
-use position::{parse_seek_target, parse_start};
+use quorate_client::syntax::{parse_seek_target, parse_start};
 use quorate_client::{Client, SeekTo, Start, SubscriptionSettings, v1};
 use serde_json::json;
 use settings::{ConfigureArgs, Settings};
@@ -36,8 +37,12 @@ Examples:
   quorate subscription bind vip orders --header tier=gold --header tier=platinum --match any
   quorate subscription configure packing --max-attempts 5 --lease-timeout 2m
   quorate subscription configure packing --topic orders --filter '*.paid' --filter '*.free'
+  quorate subscription list --state behind --sort oldest
   quorate subscription describe packing
+  quorate subscription pause packing
+  quorate subscription resume packing
   quorate subscription purge packing
+  quorate subscription purge packing --before-position 1200     keep newer messages
   quorate subscription mark packing before-release
   quorate subscription seek packing mark:before-release
   quorate subscription seek audit time:2026-01-31T12:00:00Z
@@ -67,7 +72,7 @@ pub(crate) enum SubscriptionCommand {
         client: ClientArgs,
     },
     /// List the subscriptions of the namespace.
-    List(ClientArgs),
+    List(list::ListArgs),
     /// Show a subscription's settings, bindings, consumers and counters.
     Describe {
         /// Name of the subscription.
@@ -107,6 +112,23 @@ pub(crate) enum SubscriptionCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// Stop delivering the messages of a subscription.
+    ///
+    /// Consumers stay attached and can settle the messages that they hold. New messages wait in the subscription. Times
+    /// to live and backlog limits still apply.
+    Pause {
+        /// Name of the subscription.
+        subscription: String,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Deliver the messages of a paused subscription again.
+    Resume {
+        /// Name of the subscription.
+        subscription: String,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
     /// Delete the waiting messages of a subscription.
     ///
     /// Messages that are leased to consumers are not deleted. If the subscription is still catching up with a topic,
@@ -114,6 +136,12 @@ pub(crate) enum SubscriptionCommand {
     Purge {
         /// Name of the subscription.
         subscription: String,
+        /// Delete only messages below this position.
+        ///
+        /// `describe` shows the next position, and `peek` shows the position of each message. Requires --shard if the
+        /// namespace has several shards.
+        #[arg(long, value_name = "N")]
+        before_position: Option<u64>,
         #[command(flatten)]
         client: ClientArgs,
     },
@@ -212,7 +240,7 @@ pub(crate) async fn run(command: SubscriptionCommand, output: Output) -> Result<
             client.create_subscription_from(&name, settings.config(), bound.as_slice(), start).await?;
             report_created(&name, bound, output)
         }
-        SubscriptionCommand::List(client) => show::list(&connect(&client).await?, output).await,
+        SubscriptionCommand::List(args) => list::run(args, output).await,
         SubscriptionCommand::Describe { subscription, client } => {
             show::describe(&connect(&client).await?, &subscription, output).await
         }
@@ -242,8 +270,23 @@ pub(crate) async fn run(command: SubscriptionCommand, output: Output) -> Result<
             let text = format!("removed binding {topic} {} -> {subscription}", binding.text());
             output.result(text, &binding.document())
         }
-        SubscriptionCommand::Purge { subscription: name, client } => {
-            let messages = connect(&client).await?.purge_subscription(&name).await?;
+        SubscriptionCommand::Pause { subscription: name, client } => {
+            connect(&client).await?.pause_subscription(&name).await?;
+            let text =
+                format!("paused subscription {name}; resume it with `quorate subscription resume {name}`");
+            output.result(text, &json!({ "subscription": name, "paused": true }))
+        }
+        SubscriptionCommand::Resume { subscription: name, client } => {
+            connect(&client).await?.resume_subscription(&name).await?;
+            let document = json!({ "subscription": name, "paused": false });
+            output.result(format!("resumed subscription {name}"), &document)
+        }
+        SubscriptionCommand::Purge { subscription: name, before_position, client } => {
+            let client = connect(&client).await?;
+            let messages = match before_position {
+                None => client.purge_subscription(&name).await?,
+                Some(position) => client.purge_subscription_before(&name, position).await?,
+            };
             let text = format!("purged {} from {name}", counted(messages, "message"));
             output.result(text, &json!({ "subscription": name, "purged": messages }))
         }

@@ -1,15 +1,15 @@
 //! The settings of a subscription, and `quorate subscription configure`.
 
-use super::backlog::{self, WhenFull};
+use super::backlog::WhenFull;
 use crate::args::ClientArgs;
 use crate::clients::connect;
-use crate::commands::backoff;
 use crate::commands::configure::{
     Confirmation, OrNone, nothing_to_change, or_none, set_if_given, suggest_yes,
 };
 use crate::failure::Failure;
 use crate::output::Output;
 use clap::Args;
+use quorate_client::syntax;
 use quorate_client::{Client, SubscriptionSettings, v1};
 use quorate_types::Filter;
 use std::num::{NonZeroU32, NonZeroU64};
@@ -27,7 +27,7 @@ pub(super) struct Settings {
     /// Delay after a nack or a lease timeout [initially: exponential:100ms:1m].
     ///
     /// One of none, fixed:DELAY, linear:STEP:MAX and exponential:FIRST:MAX.
-    #[arg(long, value_name = "BACKOFF", value_parser = backoff::parse)]
+    #[arg(long, value_name = "BACKOFF", value_parser = syntax::parse_backoff)]
     backoff: Option<v1::Backoff>,
     /// Existing topic for dead letters; `none` keeps them in the subscription.
     #[arg(long, value_name = "TOPIC", value_parser = or_none(str::parse::<String>))]
@@ -42,13 +42,13 @@ pub(super) struct Settings {
     #[arg(long, value_name = "N")]
     dead_letter_messages_max: Option<u64>,
     /// Maximum size of all dead letters [initially: 1GiB].
-    #[arg(long, value_name = "SIZE", value_parser = backlog::parse_size)]
+    #[arg(long, value_name = "SIZE", value_parser = syntax::parse_size)]
     dead_letter_bytes_max: Option<u64>,
     /// Maximum number of unsettled messages [initially: none].
     #[arg(long, value_name = "N", value_parser = or_none(str::parse::<NonZeroU64>))]
     backlog_messages_max: Option<OrNone<NonZeroU64>>,
     /// Maximum size of all unsettled messages, such as 500MB [initially: none].
-    #[arg(long, value_name = "SIZE", value_parser = or_none(backlog::parse_size))]
+    #[arg(long, value_name = "SIZE", value_parser = or_none(syntax::parse_size))]
     backlog_bytes_max: Option<OrNone<u64>>,
     /// Action when the backlog reaches its limit [initially: reject-publish].
     #[arg(long, value_enum)]

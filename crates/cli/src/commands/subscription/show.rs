@@ -1,39 +1,41 @@
 //! `quorate subscription list` and `describe`: format subscriptions as text and JSON.
 
 use super::backlog;
-use super::binding::{binding_text, bindings_document};
-use crate::commands::{backoff, time};
+use super::binding::bindings_document;
+use super::consumer_clients::ConsumerClients;
+use crate::commands::time;
 use crate::failure::Failure;
 use crate::output::{Column, Output};
+use quorate_client::syntax;
 use quorate_client::{Client, v1};
 use serde_json::{Value, json};
 
-pub(super) async fn list(client: &Client, output: Output) -> Result<(), Failure> {
-    output.list(&client.subscriptions().await?, COLUMNS, document)
+pub(super) fn list(subscriptions: &[v1::Subscription], output: Output) -> Result<(), Failure> {
+    output.list(subscriptions, COLUMNS, document)
 }
 
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let description = client.describe_subscription(name).await?;
+    let clients = ConsumerClients::fetch(client, name, &description.consumers).await;
     let subscription = description.subscription.clone().unwrap_or_default();
     let counters = subscription.counters.unwrap_or_default();
     let config = subscription.config.clone().unwrap_or_default();
-    let since = subscription.oldest_stored_ms.map(|ms| format!(", stored at {}", time::format_millis(ms)));
-    let oldest = match (subscription.oldest_unsettled, &since) {
-        (Some(position), _) => format!("from position {position}{}", since.unwrap_or_default()),
-        // With several shards there is no single position, because each shard counts its own.
-        (None, Some(since)) => format!("some messages{since}"),
-        (None, None) => "none".to_owned(),
-    };
     let mut lines = Vec::new();
     let mut line = |label: &str, value: String| lines.push(format!("{label:<15}{value}"));
     line("subscription", subscription.name.clone());
+    if let Some(pause) = &subscription.pause {
+        line("paused", pause_text(pause));
+    }
     line("kind", kind_name(&subscription).to_owned());
     line("consumers", subscription.consumers.to_string());
-    line("lease timeout", time::format_duration(config.lease_timeout_ms));
-    line("unsettled", oldest);
+    line("lease timeout", syntax::format_duration_ms(config.lease_timeout_ms));
+    line("unsettled", unsettled_text(&subscription));
+    if let Some(position) = subscription.next_position {
+        line("next position", position.to_string());
+    }
     line("group", subscription.group.to_string());
     line("max attempts", config.max_attempts.map_or("unlimited".to_owned(), |n| n.to_string()));
-    line("backoff", backoff::format_backoff(config.backoff.as_ref()));
+    line("backoff", syntax::format_backoff(config.backoff.as_ref()));
     line("dead letters", dead_letters_text(&config, &subscription.dead_letters.unwrap_or_default()));
     line("expired", if config.dead_letter_expired { "dead letters" } else { "dropped" }.to_owned());
     line("backlog", backlog::format_limit(config.backlog.as_ref(), subscription.backlog_bytes));
@@ -42,7 +44,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         line(label, count.to_string());
     }
     for binding in &description.bindings {
-        line("binding", format!("{} {}", binding.topic, binding_text(binding)));
+        line("binding", format!("{} {}", binding.topic, syntax::format_binding(binding)));
     }
     for shard in &subscription.shards {
         line(&format!("shard {}", shard.shard), shard_text(shard));
@@ -64,20 +66,41 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         let name = on_shard(&consumer.consumer, consumer.shard);
         let active = if consumer.active { ", active" } else { "" };
         let state = format!("holds {outstanding} of {credit}, priority {priority}{active}");
-        line("consumer", format!("{name} on node {node}: {state}"));
+        line("consumer", format!("{name} on node {node}: {state}{}", clients.text(consumer)));
     }
     let mut document = document(&subscription);
     document["catching_up"] = description.backfills.iter().map(backfill_document).collect();
     document["marks"] = description.marks.iter().map(mark_document).collect();
-    document["attached"] = description.consumers.iter().map(consumer_document).collect();
+    document["attached"] =
+        description.consumers.iter().map(|c| clients.add_fields(c, consumer_document(c))).collect();
     document["bindings"] = bindings_document(&description.bindings);
     output.result(lines.join("\n"), &document)
+}
+
+/// Describes who paused a subscription, and when.
+fn pause_text(pause: &v1::Pause) -> String {
+    let time = time::format_millis(pause.at_ms);
+    match pause.user.as_str() {
+        "" => format!("at {time}"),
+        user => format!("by {user} at {time}"),
+    }
+}
+
+/// Describes the oldest unsettled message.
+fn unsettled_text(subscription: &v1::Subscription) -> String {
+    let since = subscription.oldest_stored_ms.map(|ms| format!(", stored at {}", time::format_millis(ms)));
+    match (subscription.oldest_unsettled, since) {
+        (Some(position), since) => format!("from position {position}{}", since.unwrap_or_default()),
+        // With several shards there is no single position, because each shard counts its own.
+        (None, Some(since)) => format!("some messages{since}"),
+        (None, None) => "none".to_owned(),
+    }
 }
 
 /// Describes where dead letters are stored and how long they are retained.
 fn dead_letters_text(config: &v1::SubscriptionConfig, dead_letters: &v1::DeadLetterStats) -> String {
     let limits = config.dead_letters.unwrap_or_default();
-    let age = time::format_duration(limits.age_ms());
+    let age = syntax::format_duration_ms(limits.age_ms());
     let (messages_max, bytes_max) = (limits.messages_max(), limits.bytes_max());
     let local_policy = match messages_max {
         0 => "dropped".to_owned(),
@@ -162,6 +185,10 @@ const COLUMNS: &[Column<v1::Subscription>] = &[
     ("REDELIVERED", |subscription| subscription.counters.unwrap_or_default().redelivered.to_string()),
     ("CONSUMERS", |subscription| subscription.consumers.to_string()),
     ("GROUP", |subscription| subscription.group.to_string()),
+    ("OLDEST", |subscription| {
+        let due_ms = subscription.oldest_due_ms.filter(|_| !subscription.holds_dead_letters);
+        due_ms.map_or_else(|| "-".to_owned(), time::format_seconds)
+    }),
 ];
 
 fn document(subscription: &v1::Subscription) -> Value {
@@ -172,7 +199,7 @@ fn document(subscription: &v1::Subscription) -> Value {
         "kind": kind_name(subscription),
         "lease_timeout_ms": config.lease_timeout_ms,
         "max_attempts": config.max_attempts,
-        "backoff": config.backoff.as_ref().map(|backoff| backoff::format_backoff(Some(backoff))),
+        "backoff": config.backoff.as_ref().map(|backoff| syntax::format_backoff(Some(backoff))),
         "dead_letter_expired": config.dead_letter_expired,
         "backlog": backlog::document(config.backlog.as_ref()),
         "backlog_bytes": subscription.backlog_bytes,
@@ -181,6 +208,11 @@ fn document(subscription: &v1::Subscription) -> Value {
         "dead_letter_topic": Some(config.dead_letter_topic).filter(|topic| !topic.is_empty()),
         "oldest_unsettled": subscription.oldest_unsettled,
         "oldest_stored_ms": subscription.oldest_stored_ms,
+        "oldest_due_ms": subscription.oldest_due_ms,
+        "holds_dead_letters": subscription.holds_dead_letters,
+        "credit": subscription.credit,
+        "next_position": subscription.next_position,
+        "pause": subscription.pause.as_ref().map(pause_document),
         "group": subscription.group,
     });
     for (name, count) in named_counters(&subscription.counters.unwrap_or_default()) {
@@ -188,6 +220,10 @@ fn document(subscription: &v1::Subscription) -> Value {
     }
     document["shards"] = subscription.shards.iter().map(shard_document).collect();
     document
+}
+
+fn pause_document(pause: &v1::Pause) -> Value {
+    json!({ "user": Some(&pause.user).filter(|user| !user.is_empty()), "at_ms": pause.at_ms })
 }
 
 fn dead_letters_document(subscription: &v1::Subscription, limits: v1::DeadLetterLimits) -> Value {

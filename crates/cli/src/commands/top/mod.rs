@@ -31,14 +31,14 @@ pub(crate) struct TopArgs {
     /// Print one update and exit.
     #[arg(long)]
     once: bool,
-    /// Number of topics and subscriptions to show, busiest first.
+    /// Number of topics (busiest first) and subscriptions (furthest behind first).
     #[arg(long, value_name = "COUNT", default_value_t = 10)]
     rows: usize,
     #[command(flatten)]
     client: ClientArgs,
 }
 
-/// Maximum number of topics and subscriptions to request from each node. Only the busiest are shown.
+/// Maximum number of topics and subscriptions to request from each node. Only the first `--rows` are shown.
 const ROWS_REQUESTED: u32 = 1_000;
 
 pub(crate) async fn run(args: TopArgs, output: Output) -> Result<(), Failure> {

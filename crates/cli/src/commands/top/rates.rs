@@ -4,8 +4,10 @@
 //! newer sample.
 
 use quorate_client::v1::{self, NodeStats, Role};
+use quorate_types::BEHIND_AFTER;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The rows of one update of the display.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -14,7 +16,7 @@ pub(super) struct Frame {
     pub(super) groups: Vec<GroupRow>,
     /// Sorted by publish rate, highest first.
     pub(super) topics: Vec<TopicRow>,
-    /// Sorted by the rate of routed and acked messages, then by the number of unsettled messages; highest first.
+    /// Furthest behind first. Ties are sorted by dead letters, unsettled messages and activity; highest first.
     pub(super) subscriptions: Vec<SubscriptionRow>,
 }
 
@@ -65,13 +67,23 @@ pub(super) struct SubscriptionRow {
     pub(super) routed: f64,
     pub(super) acked: f64,
     pub(super) redelivered: f64,
-    /// Age of the oldest unsettled message, in seconds.
-    pub(super) age_seconds: Option<u64>,
+    /// Age of the oldest ready or leased message. `None` without such a message, or if the subscription holds dead letters.
+    pub(super) age_ms: Option<u64>,
 }
 
 impl SubscriptionRow {
     pub(super) fn unsettled(&self) -> u64 {
         self.stats.ready + self.stats.leased + self.stats.delayed
+    }
+
+    /// The subscription's own dead letters, plus the waiting messages from dead-letter topics.
+    pub(super) fn dead_letters(&self) -> u64 {
+        let stats = &self.stats;
+        stats.dead + if stats.holds_dead_letters { stats.ready + stats.delayed } else { 0 }
+    }
+
+    pub(super) fn is_behind(&self) -> bool {
+        self.age_ms.is_some_and(|ms| Duration::from_millis(ms) > BEHIND_AFTER)
     }
 }
 
@@ -115,23 +127,24 @@ impl Frame {
             }
             for stats in &group.subscriptions {
                 let previous = subscriptions.get(&stats.name).copied();
+                let due_ms = stats.oldest_due_ms.filter(|_| !stats.holds_dead_letters);
                 frame.subscriptions.push(SubscriptionRow {
                     group: group.group,
                     namespace: group.namespace.clone(),
                     routed: rate(previous.map(|f| f.routed), stats.routed, interval_seconds),
                     acked: rate(previous.map(|f| f.acked), stats.acked, interval_seconds),
                     redelivered: rate(previous.map(|f| f.redelivered), stats.redelivered, interval_seconds),
-                    age_seconds: (stats.oldest_stored_ms > 0)
-                        .then(|| node.clock_ms.saturating_sub(stats.oldest_stored_ms) / 1_000),
+                    age_ms: due_ms.map(|ms| node.clock_ms.saturating_sub(ms)),
                     stats: stats.clone(),
                 });
             }
         }
         frame.topics.sort_by(|a, b| b.published.total_cmp(&a.published));
         let activity = |s: &SubscriptionRow| s.routed + s.acked;
+        let urgency = |s: &SubscriptionRow| (s.age_ms, s.dead_letters(), s.unsettled());
         frame
             .subscriptions
-            .sort_by(|a, b| activity(b).total_cmp(&activity(a)).then(b.unsettled().cmp(&a.unsettled())));
+            .sort_by(|a, b| urgency(b).cmp(&urgency(a)).then(activity(b).total_cmp(&activity(a))));
         frame
     }
 }
@@ -258,6 +271,29 @@ mod tests {
             [("b", 10.0), ("a", 0.0), ("c", 0.0)],
             "busiest first; a new topic has no rate yet"
         );
+    }
+
+    #[test]
+    fn subscriptions_are_sorted_by_their_oldest_ready_or_leased_message() {
+        let subscription = |name: &str, oldest_due_ms, holds_dead_letters| v1::SubscriptionStats {
+            name: name.to_owned(),
+            ready: 1,
+            oldest_due_ms: Some(oldest_due_ms),
+            holds_dead_letters,
+            ..Default::default()
+        };
+        let subscriptions = vec![
+            v1::SubscriptionStats { name: "scheduled".to_owned(), delayed: 9, ..Default::default() },
+            subscription("failed", 1, true),
+            subscription("recent", 99_000, false),
+            subscription("stuck", 5_000, false),
+        ];
+        let now =
+            [node(1, 1_000, 0, vec![v1::GroupStats { subscriptions, ..group(Role::Leader, 1, 1, &[]) }])];
+        let frame = Frame::between(&now, &now);
+        let rows: Vec<_> =
+            frame.subscriptions.iter().map(|s| (s.stats.name.as_str(), s.is_behind())).collect();
+        assert_eq!(rows, [("stuck", true), ("recent", false), ("failed", false), ("scheduled", false)]);
     }
 
     #[test]

@@ -86,10 +86,10 @@ fn node_cells(row: &NodeRow) -> Vec<String> {
 const NODE_COLUMNS: &[Column<NodeRow>] = &[
     ("NODE", |row| row.stats.node.to_string()),
     ("LEADS", |row| row.groups_led.to_string()),
-    ("PUB/S", |row| format_rate(row.published)),
+    ("PUBLISHED/S", |row| format_rate(row.published)),
     ("MB/S", |row| format_rate(row.published_bytes / 1e6)),
     ("REFUSED/S", |row| format_rate(row.refused)),
-    ("DELIV/S", |row| format_rate(row.delivered)),
+    ("DELIVERED/S", |row| format_rate(row.delivered)),
     ("SETTLED/S", |row| format_rate(row.settled)),
     ("FSYNC/S", |row| format_rate(row.fsyncs)),
     ("FSYNC MS", |row| format!("{:.2}", row.fsync_ms)),
@@ -116,7 +116,7 @@ const TOPIC_COLUMNS: &[Column<TopicRow>] = &[
     ("TOPIC", |row| row.stats.name.clone()),
     ("NAMESPACE", |row| row.namespace.clone()),
     ("GROUP", |row| row.group.to_string()),
-    ("PUB/S", |row| format_rate(row.published)),
+    ("PUBLISHED/S", |row| format_rate(row.published)),
     ("PUBLISHED", |row| row.stats.published.to_string()),
     ("RETAINED", |row| row.stats.messages.to_string()),
     ("MB", |row| format!("{:.1}", row.stats.bytes as f64 / 1e6)),
@@ -126,15 +126,27 @@ const SUBSCRIPTION_COLUMNS: &[Column<SubscriptionRow>] = &[
     ("SUBSCRIPTION", |row| row.stats.name.clone()),
     ("NAMESPACE", |row| row.namespace.clone()),
     ("GROUP", |row| row.group.to_string()),
-    ("CONSUMERS", |row| row.stats.consumers.to_string()),
-    ("IN/S", |row| format_rate(row.routed)),
-    ("ACKED/S", |row| format_rate(row.acked)),
-    ("REDELIV/S", |row| format_rate(row.redelivered)),
+    ("OLDEST", |row| row.age_ms.map_or_else(|| "-".to_owned(), |ms| format!("{} s", ms / 1_000))),
     ("READY", |row| row.stats.ready.to_string()),
     ("LEASED", |row| row.stats.leased.to_string()),
     ("DELAYED", |row| row.stats.delayed.to_string()),
-    ("OLDEST", |row| row.age_seconds.map_or_else(|| "-".to_owned(), |seconds| format!("{seconds} s"))),
+    ("DEAD LETTERS", |row| row.dead_letters().to_string()),
+    ("IN/S", |row| format_rate(row.routed)),
+    ("ACKED/S", |row| format_rate(row.acked)),
+    ("REDELIVERED/S", |row| format_rate(row.redelivered)),
+    ("CONSUMERS", |row| row.stats.consumers.to_string()),
+    ("STATE", subscription_state),
 ];
+
+fn subscription_state(row: &SubscriptionRow) -> String {
+    let state = match (row.stats.pause.is_some(), row.is_behind()) {
+        (true, true) => "paused, behind",
+        (true, false) => "paused",
+        (false, true) => "behind",
+        (false, false) => "",
+    };
+    state.to_owned()
+}
 
 fn document(frame: &Frame, rows: usize) -> Value {
     let node = |row: &NodeRow| {
@@ -183,7 +195,10 @@ fn document(frame: &Frame, rows: usize) -> Value {
             "ready": row.stats.ready,
             "leased": row.stats.leased,
             "delayed": row.stats.delayed,
-            "oldest_age_seconds": row.age_seconds,
+            "dead_letters": row.dead_letters(),
+            "oldest_age_seconds": row.age_ms.map(|ms| ms / 1_000),
+            "behind": row.is_behind(),
+            "paused": row.stats.pause.is_some(),
         })
     };
     json!({

@@ -15,14 +15,37 @@ use quorate_types::{ConsumerId, SubscriptionId};
 use std::collections::BTreeMap;
 
 impl Shard {
+    /// Leases ready messages within the entry's grant budget. If the budget runs out, a tick continues.
+    pub(crate) fn grant(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+        self.grant_in_passes(id, ctx);
+        if ctx.grant_budget.is_exhausted()
+            && let Some(subscription) = self.subscriptions.get_mut(&id)
+            && subscription.counters.ready > 0
+        {
+            subscription.has_deferred_grants = true;
+            ctx.touch(RowKey::Subscription(id));
+        }
+    }
+
+    /// If an earlier entry deferred grants, marks the subscription as changed, so that this entry grants at its end.
+    pub(crate) fn continue_grants(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+        if let Some(subscription) = self.subscriptions.get_mut(&id)
+            && subscription.has_deferred_grants
+            && ctx.spend()
+        {
+            subscription.has_deferred_grants = false;
+            ctx.touch_subscription(id);
+        }
+    }
+
     /// Leases ready messages to consumers with credit, in order of position. Each round-robin pass divides the ready
     /// messages evenly, so that one consumer does not receive a whole burst and none starves.
-    pub(crate) fn grant(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    fn grant_in_passes(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
         // Found once, because no consumer becomes idle during a grant.
         let mut idle = None;
         while let Some(subscription) = self.subscriptions.get(&id) {
             let turns = self.eligible_consumer_count(subscription).min(subscription.counters.ready);
-            if turns == 0 || subscription.grants_are_paused(ctx.now) {
+            if turns == 0 || subscription.grants_are_blocked(ctx.now) {
                 return;
             }
             if subscription.config.kind.has_sticky_keys() {
@@ -197,13 +220,17 @@ fn grantable_active_consumer(
     (is_sole_holder && consumer.available_credit() > 0).then_some(consumer.id)
 }
 
-/// Leases up to `max` messages of the run at `position` to a consumer, and returns how many.
+/// Leases up to `max` messages of the run at `position` to a consumer, and returns how many. Returns 0 if the
+/// entry's grant budget is exhausted.
 pub(crate) fn lease_run(
     subscription: &mut Subscription,
     consumer: &mut Consumer,
     (position, max): (u64, u64),
     ctx: &mut Context<'_>,
 ) -> u64 {
+    if !ctx.grant_budget.spend() {
+        return 0;
+    }
     let Some(run) = subscription.take_from_run(position, (0, max), ctx) else { return 0 };
     let lease = Lease {
         topic: run.topic,

@@ -1,6 +1,7 @@
-//! Read-only queries on a shard: views, statistics, peeking and tracing.
+//! Read-only queries on a shard: views, summaries, statistics, peeking and tracing.
 
 pub(super) mod peek;
 pub(super) mod stats;
+pub(super) mod summary;
 pub(super) mod trace;
 pub(super) mod view;

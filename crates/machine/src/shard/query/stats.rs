@@ -1,7 +1,7 @@
 //! Statistics of a shard for monitoring. They are cheap to compute even for a large shard, and their size is bounded.
 
 use crate::message::counters::MessageCounters;
-use crate::shard::{DeadLettersView, Shard, Subscription, Topic};
+use crate::shard::{DeadLettersView, Pause, Shard, Subscription, Topic};
 use quorate_types::{Millis, SubscriptionName, TopicName};
 
 /// Point-in-time statistics of a shard.
@@ -57,8 +57,14 @@ pub struct SubscriptionStats {
     pub counters: MessageCounters,
     /// Bytes of all unsettled messages, if the backlog has a byte limit.
     pub backlog_bytes: Option<u64>,
-    /// Log time at which the oldest unsettled message was stored.
-    pub oldest_stored: Option<Millis>,
+    /// See [`crate::SubscriptionView::oldest_due`].
+    pub oldest_due: Option<Millis>,
+    /// See [`crate::SubscriptionView::holds_dead_letters`].
+    pub holds_dead_letters: bool,
+    /// Number of messages that the consumers can hold together. Consumers on standby do not count.
+    pub credit: u64,
+    /// Set while deliveries are paused.
+    pub pause: Option<Pause>,
     /// The dead letters retained in the subscription.
     pub dead_letters: DeadLettersView,
 }
@@ -68,7 +74,7 @@ impl Shard {
     /// subscriptions.
     pub fn stats(&self, topics_max: usize, subscriptions_max: usize) -> ShardStats {
         let mut stats = ShardStats {
-            topics: self.live_topics().take(topics_max).map(topic_stats).collect(),
+            topics: self.oldest_topic_stats(topics_max),
             topics_total: self.topic_names.len(),
             subscriptions_total: self.subscription_names.len(),
             consumers: self.consumers.len(),
@@ -76,27 +82,41 @@ impl Shard {
             compactable_bytes: self.compactable_bytes(),
             ..ShardStats::default()
         };
-        for subscription in self.subscriptions.values() {
-            // Skip deleted subscriptions that are still being emptied. A new subscription may already use the name.
-            if self.subscription_names.get(&subscription.name) != Some(&subscription.id) {
-                continue;
-            }
+        for subscription in self.live_subscriptions() {
             stats.unsettled += subscription.backlog();
             stats.violations += usize::from(!subscription.counters.is_conserved());
             if stats.subscriptions.len() < subscriptions_max {
-                stats.subscriptions.push(self.subscription_stats(subscription));
+                stats.subscriptions.push(self.stats_of(subscription));
             }
         }
         stats
     }
 
-    fn subscription_stats(&self, subscription: &Subscription) -> SubscriptionStats {
+    /// Statistics of the oldest topics, at most `max` of them.
+    pub fn oldest_topic_stats(&self, max: usize) -> Vec<TopicStats> {
+        self.live_topics().take(max).map(topic_stats).collect()
+    }
+
+    /// Number of messages that were ever published to the current topics.
+    pub fn published(&self) -> u64 {
+        self.live_topics().map(|topic| topic.next_offset).sum()
+    }
+
+    /// Statistics of one subscription.
+    pub fn subscription_stats(&self, name: &SubscriptionName) -> Option<SubscriptionStats> {
+        self.find_subscription(name.as_str()).map(|subscription| self.stats_of(subscription))
+    }
+
+    fn stats_of(&self, subscription: &Subscription) -> SubscriptionStats {
         SubscriptionStats {
             name: subscription.name.clone(),
             consumers: subscription.consumers.len(),
             counters: subscription.counters,
             backlog_bytes: subscription.tracks_bytes().then_some(subscription.backlog_bytes),
-            oldest_stored: self.oldest_stored(subscription),
+            oldest_due: self.oldest_due(subscription),
+            holds_dead_letters: self.holds_dead_letters(subscription),
+            credit: self.total_credit(subscription),
+            pause: subscription.pause.clone(),
             dead_letters: subscription.view_dead_letters(),
         }
     }

@@ -5,7 +5,7 @@ use crate::message::counters::MessageCounters;
 use crate::message::provenance::Provenance;
 use crate::op::applied::LeaseRun;
 use crate::shard::topic::Piece;
-use crate::shard::{Consumer, DeadLettersView, Mark, Shard, Subscription, Topic};
+use crate::shard::{Consumer, DeadLettersView, Mark, Pause, Shard, Subscription, Topic};
 use quorate_types::{
     ConsumerId, Filter, MarkName, Millis, NodeId, Selector, SubscriptionId, SubscriptionName, TopicId,
     TopicName,
@@ -88,6 +88,8 @@ pub struct SubscriptionView {
     pub name: SubscriptionName,
     /// The subscription's settings.
     pub config: SubscriptionConfig,
+    /// Set while deliveries are paused.
+    pub pause: Option<Pause>,
     /// Number of attached consumers.
     pub consumers: u32,
     /// The active consumer, if the subscription's kind has one: the highest-ranked consumer, or its predecessor while
@@ -101,6 +103,22 @@ pub struct SubscriptionView {
     pub oldest_unsettled: Option<u64>,
     /// Log time at which the oldest unsettled message was stored.
     pub oldest_stored: Option<Millis>,
+    /// Log time at which the oldest ready or leased message became due: when it was stored, reached its scheduled time, or
+    /// was redriven. A retry does not reset it, and priorities do not affect it.
+    ///
+    /// Only the front of the queue is examined. A replayed message, or a message behind many scheduled messages, may be
+    /// older than this time. Among consecutive messages with different delays, the time can be too late by the longest
+    /// of the delays.
+    pub oldest_due: Option<Millis>,
+    /// Whether the subscription is bound to dead-letter topics only, has no dead-letter topic of its own, and its first
+    /// unsettled message, if any, is a dead letter.
+    pub holds_dead_letters: bool,
+    /// Number of messages that the consumers can hold together. Consumers on standby do not count.
+    pub credit: u64,
+    /// Position of the next message that is routed to the subscription.
+    pub next_position: u64,
+    /// Number of the next dead letter.
+    pub next_dead_letter: u64,
     /// The dead letters retained in the subscription.
     pub dead_letters: DeadLettersView,
     /// The subscription's bindings, ordered by topic and selector.
@@ -176,7 +194,20 @@ impl Shard {
 
     /// All topics, ordered by name.
     pub fn topics(&self) -> Vec<TopicView> {
-        let topics = self.topic_names.ids().filter_map(|id| self.topics.get(&id));
+        self.view_topics(self.topic_names.ids().filter_map(|id| self.topics.get(&id)))
+    }
+
+    /// The topics with these names, in the same order. Unknown names are skipped.
+    pub fn topics_named<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<TopicView> {
+        self.view_topics(names.filter_map(|name| self.find_topic(name)))
+    }
+
+    /// The names of all topics, in order of creation.
+    pub fn topic_names(&self) -> impl Iterator<Item = &TopicName> {
+        self.live_topics().map(|topic| &topic.name)
+    }
+
+    fn view_topics<'a>(&self, topics: impl Iterator<Item = &'a Topic>) -> Vec<TopicView> {
         let mut dead_letters: BTreeMap<TopicId, u64> = BTreeMap::new();
         for (_, dead_run) in self.subscriptions.values().flat_map(|s| s.dead_letters.runs()) {
             *dead_letters.entry(dead_run.run.topic).or_default() += dead_run.run.count;
@@ -254,7 +285,7 @@ impl Shard {
         consumers.into_iter().map(|c| view_consumer(c, subscription)).collect()
     }
 
-    fn active_consumer(&self, subscription: &Subscription) -> Option<ConsumerId> {
+    pub(super) fn active_consumer(&self, subscription: &Subscription) -> Option<ConsumerId> {
         let first = subscription.active_consumer()?;
         let holds_messages = |id: &&ConsumerId| self.consumers.get(*id).is_some_and(|c| c.outstanding > 0);
         let is_idle = self.consumers.get(&first).is_none_or(|c| c.outstanding == 0);
@@ -304,6 +335,11 @@ impl Shard {
         Some(subscription.config.lease_timeout)
     }
 
+    /// The number of messages that a consumer holds. 0 if the consumer is not attached.
+    pub fn outstanding_of(&self, consumer: ConsumerId) -> u64 {
+        self.consumers.get(&consumer).map_or(0, |consumer| consumer.outstanding)
+    }
+
     fn view_topic(&self, topic: &Topic, dead_letters: u64) -> TopicView {
         let subscriptions = topic.bindings.keys().filter_map(|id| self.subscriptions.get(id));
         let filters = topic.topic_bindings.iter().flat_map(|(id, all)| all.keys().map(move |f| (id, f)));
@@ -329,12 +365,6 @@ impl Shard {
         }
     }
 
-    pub(crate) fn oldest_stored(&self, subscription: &Subscription) -> Option<Millis> {
-        let run = subscription.next_run(0)?.1.messages();
-        let mut pieces = self.topics.get(&run.topic)?.pieces(run.offset, run.offset.saturating_add(1));
-        pieces.next().map(|piece| piece.timestamp)
-    }
-
     fn view_subscription(&self, subscription: &Subscription) -> SubscriptionView {
         let topics = self.bound_topics(subscription);
         let backfills = topics.iter().filter_map(|topic| {
@@ -348,12 +378,18 @@ impl Shard {
             id: subscription.id,
             name: subscription.name.clone(),
             config: subscription.config.clone(),
+            pause: subscription.pause.clone(),
             consumers: u32::try_from(subscription.consumers.len()).unwrap_or(u32::MAX),
             active: self.active_consumer(subscription),
             counters: subscription.counters,
             backlog_bytes: subscription.tracks_bytes().then_some(subscription.backlog_bytes),
             oldest_unsettled: subscription.next_run(0).map(|(position, _)| position),
-            oldest_stored: self.oldest_stored(subscription),
+            oldest_stored: subscription.next_run(0).and_then(|(_, run)| self.stored_at(&run.messages())),
+            oldest_due: self.oldest_due(subscription),
+            holds_dead_letters: self.holds_dead_letters(subscription),
+            credit: self.total_credit(subscription),
+            next_position: subscription.next_position,
+            next_dead_letter: subscription.dead_letters.next_number,
             dead_letters: subscription.view_dead_letters(),
             bindings: topics.iter().flat_map(|topic| view_bindings(topic, subscription)).collect(),
             backfills: backfills.collect(),

@@ -323,7 +323,7 @@ impl Shard {
     ) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         let Some(dead_run) = subscription.take_dead_letters(number, count, ctx) else { return };
-        let run = ReadyRun { attempts: 0, ..dead_run.run };
+        let run = dead_run.run.redriven(self.topics.get(&dead_run.run.topic), ctx.now);
         if subscription.tracks_bytes()
             && let Some(topic) = self.topics.get_mut(&run.topic)
         {

@@ -4,16 +4,18 @@
 //! topics. A *run* is a range of consecutive messages in the same state. Adjacent ready runs are merged, so a backlog
 //! of ten million messages from one topic can be a single run.
 //!
-//! To *grant* messages is to lease them to a consumer. A run's [`Label`] holds its key, priority and expiry time.
+//! To *grant* messages is to lease them to a consumer. A run's [`Label`] holds its key, priority, due time and expiry time.
 //!
 //! *Derived* fields are not stored in rows; they are rebuilt on load.
 
 pub(super) mod backlog;
 pub(super) mod dead_letter_store;
+pub(super) mod dead_letter_topics;
 mod dead_lettering;
 mod expiry;
 pub(super) mod finish;
 pub(super) mod mark;
+pub(super) mod pause;
 pub(super) mod queue;
 pub(super) mod run;
 
@@ -30,6 +32,7 @@ use crate::rows::RowKey;
 use crate::rows::message_page::POSITIONS_PER_PAGE;
 use dead_letter_store::DeadLetters;
 use mark::Mark;
+use pause::Pause;
 use queue::RunIndexes;
 use quorate_types::simulation;
 use quorate_types::{ConsumerId, MarkName, Millis, SubscriptionId, SubscriptionName, TopicId, TopicName};
@@ -48,11 +51,15 @@ pub(crate) struct Subscription {
     pub(crate) next_position: u64,
     /// The subscription was deleted, but still has messages to drop.
     pub(crate) deleting: bool,
+    /// Set while the subscription is paused. A paused subscription grants no leases.
+    pub(crate) pause: Option<Pause>,
     /// A purge is in progress for positions below this one; 0 if there is no purge.
     pub(crate) purge_below: u64,
     /// A seek moved the subscription, so the purge also removes leased messages. No lease is granted until the purge
     /// ends, so this one flag makes all remaining leases stale at once.
     pub(crate) leases_revoked: bool,
+    /// An entry used up its grant budget while messages were ready, so the next tick must grant again.
+    pub(crate) has_deferred_grants: bool,
     /// The value of `next_position` when the subscription last started a backfill or redrove dead letters. Below this
     /// position, a later position may have an earlier offset.
     pub(crate) last_rewind_position: u64,
@@ -95,8 +102,10 @@ impl Subscription {
             backlog_bytes: 0,
             next_position: 0,
             deleting: false,
+            pause: None,
             purge_below: 0,
             leases_revoked: false,
+            has_deferred_grants: false,
             last_rewind_position: 0,
             last_served: None,
             attach_count: 0,
@@ -121,13 +130,20 @@ impl Subscription {
         topic.filter(|name| topics.get(name.as_str()).is_none())
     }
 
-    /// Whether grants must wait because the subscription is being deleted or purged, or has expired messages to remove.
-    pub(super) fn grants_are_paused(&self, now: Millis) -> bool {
-        self.deleting || self.purge_below > 0 || first_due(&self.indexes.expiry_times, now).is_some()
+    /// Whether grants must wait because the subscription is paused, is being deleted or purged, or has expired
+    /// messages to remove.
+    pub(super) fn grants_are_blocked(&self, now: Millis) -> bool {
+        self.pause.is_some()
+            || self.deleting
+            || self.purge_below > 0
+            || first_due(&self.indexes.expiry_times, now).is_some()
     }
 
-    /// The earliest time at which a lease, a delay, a TTL or a dead letter expires.
+    /// The earliest time at which a lease, a delay, a TTL or a dead letter expires. 0 if grants are deferred.
     pub(crate) fn next_timeout(&self) -> Option<Millis> {
+        if self.has_deferred_grants {
+            return Some(Millis::new(0));
+        }
         let RunIndexes { lease_deadlines, delay_times, expiry_times, .. } = &self.indexes;
         let queue = [lease_deadlines, delay_times, expiry_times].map(|times| Some(times.first()?.0));
         queue.into_iter().chain([self.dead_letters.next_expiry(&self.config.dead_letters)]).flatten().min()
@@ -178,12 +194,12 @@ impl Subscription {
 
     /// Clears the parts of a label that this subscription ignores, so that they do not split runs.
     pub(crate) fn relevant_label(&self, label: Label) -> Label {
-        let Label { key, priority, expires } = label;
+        let Label { key, priority, .. } = label;
         let has_sticky_keys = self.config.kind.has_sticky_keys();
         Label {
             key: if has_sticky_keys { key } else { KeyHash::NONE },
             priority: if self.config.priorities { priority } else { 0 },
-            expires,
+            ..label
         }
     }
 }

@@ -56,13 +56,13 @@ impl Subscription {
             && run.is_continued_by(&next)
         {
             self.take_from_run(next_start, (0, next.count), ctx);
-            run.count += next.count;
+            run.append(&next);
         }
         if let Some((&previous_start, previous)) = self.ready.range_mut(..position).next_back()
             && previous_start + previous.count == position
             && previous.is_continued_by(&run)
         {
-            previous.count += run.count;
+            previous.append(&run);
             self.counters.ready += run.count;
             ctx.touch(self.page_key(previous_start));
             return;
@@ -217,6 +217,12 @@ impl Subscription {
         Some((position, queued.messages()))
     }
 
+    /// For each ready or delayed run that overlaps the positions `from..end`, the number of its messages in that range.
+    pub(crate) fn unleased_counts(&self, from: u64, end: u64) -> impl Iterator<Item = u64> {
+        let ready = counts_in_range(&self.ready, QueuedRun::Ready, (from, end));
+        ready.chain(counts_in_range(&self.delayed, QueuedRun::Delayed, (from, end)))
+    }
+
     /// All runs: first the ready ones, then the leases, then the delayed ones.
     pub(crate) fn runs_by_state(&self) -> impl Iterator<Item = (u64, QueuedRun)> {
         let ready = self.ready.iter().map(|(start, run)| (*start, QueuedRun::Ready(*run)));
@@ -242,6 +248,20 @@ impl Subscription {
     pub(crate) fn runs(&self) -> impl Iterator<Item = ReadyRun> {
         self.runs_from(0).map(|(_, queued)| queued.messages())
     }
+}
+
+/// For each run in the map of one state that overlaps the positions `from..end`, the number of its messages in that range.
+fn counts_in_range<T: Copy>(
+    runs: &BTreeMap<u64, T>,
+    state: fn(T) -> QueuedRun,
+    (from, end): (u64, u64),
+) -> impl Iterator<Item = u64> {
+    let candidates = runs.range(..from).next_back().into_iter().chain(runs.range(from..end.max(from)));
+    let counts = candidates.map(move |(&start, run)| {
+        let run_end = start + state(*run).messages().count;
+        run_end.min(end).saturating_sub(start.max(from))
+    });
+    counts.filter(|count| *count > 0)
 }
 
 /// The first messages at or after position `from` in the map of one state, with their position.

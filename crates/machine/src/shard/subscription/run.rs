@@ -1,6 +1,7 @@
 //! Runs: consecutive messages of a subscription that are in the same state.
 
 use crate::message::options::Label;
+use crate::shard::Topic;
 use quorate_types::{ConsumerId, Millis, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -51,14 +52,28 @@ pub(crate) struct ReadyRun {
 impl ReadyRun {
     /// The `count` messages that follow the first `skipped`.
     pub(crate) fn part(&self, skipped: u64, count: u64) -> Self {
-        Self { offset: self.offset + skipped, count, ..*self }
+        Self { offset: self.offset + skipped, count, label: self.label.after_skipping(skipped), ..*self }
+    }
+
+    /// The messages after a redrive at `now`: without attempts and time to live, and due from `now` on. If they were
+    /// stored at different times, only the first has the exact due time, and the others appear to be due later.
+    pub(crate) fn redriven(&self, topic: Option<&Topic>, now: Millis) -> Self {
+        let stored_at = topic.and_then(|topic| topic.stored_at(self.offset)).unwrap_or(now);
+        Self { attempts: 0, label: self.label.without_expiry().with_due_time(stored_at, now), ..*self }
     }
 
     pub(super) fn is_continued_by(&self, next: &Self) -> bool {
         self.topic == next.topic
             && self.attempts == next.attempts
             && self.offset + self.count == next.offset
-            && self.label == next.label
+            && self.label.can_merge_with(next.label)
+    }
+
+    /// Appends the messages of a run that continues this one.
+    pub(super) fn append(&mut self, next: &Self) {
+        let rest_secs = |run: &Self| if run.count > 1 { run.label.rest_due_after_secs } else { 0 };
+        self.label.rest_due_after_secs = rest_secs(self).max(next.label.due_after_secs).max(rest_secs(next));
+        self.count += next.count;
     }
 }
 
@@ -79,7 +94,8 @@ pub(crate) struct Lease {
 impl Lease {
     /// The `count` messages of the lease that follow its first `skipped` messages.
     pub(crate) fn part(&self, skipped: u64, count: u64) -> Self {
-        Self { offset: self.offset + skipped, granted_before: self.granted_before + skipped, count, ..*self }
+        let (offset, granted_before) = (self.offset + skipped, self.granted_before + skipped);
+        Self { offset, granted_before, count, label: self.label.after_skipping(skipped), ..*self }
     }
 
     /// The messages as a ready run with this number of attempts.

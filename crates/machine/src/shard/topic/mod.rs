@@ -452,6 +452,12 @@ impl Topic {
         })
     }
 
+    /// Log time at which the message at `offset` was stored. `None` if it is not retained.
+    pub(crate) fn stored_at(&self, offset: u64) -> Option<Millis> {
+        let (first, block) = self.block_at(offset)?;
+        block.pieces(first, (offset, offset + 1)).next().map(|piece| piece.timestamp)
+    }
+
     /// The oldest retained offset, or `next_offset` if no message is retained.
     pub(crate) fn first_offset(&self) -> u64 {
         self.blocks.first_key_value().map_or(self.next_offset, |(first, _)| *first)

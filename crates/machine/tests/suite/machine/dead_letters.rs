@@ -1,7 +1,66 @@
 //! Tests of the dead letters that a subscription retains.
 
-use crate::common::{Driver, bind_from, selector, sub, topic};
-use quorate_machine::{Op, SeekTo, Start, Verdict};
+use crate::common::{self, Driver, SHARD, bind, bind_from, selector, sub, topic};
+use quorate_machine::{Answer, DeadLetterRange, Op, SeekTo, Start, SubscriptionConfig, Verdict};
+use quorate_types::{Limits, SessionId};
+
+/// Creates 20 dead letters, each in its own block, with a budget of 4 transitions per entry. They stay in subscription
+/// `s`, or wait in subscription `triage` if `use_topic` is set.
+fn twenty_dead_letters(use_topic: bool) -> (Driver, SessionId) {
+    let mut driver = Driver::with_limits(SHARD, Limits { transitions_max: 4, ..Limits::default() });
+    let session = driver.hello(1, 1);
+    driver.create_topic(session, "t");
+    driver.create_topic(session, "failed");
+    driver.subscribe(session, "triage", "failed", "#");
+    let config =
+        SubscriptionConfig { dead_letter_topic: use_topic.then(|| topic("failed")), ..Default::default() };
+    driver.run_ok(session, common::create_subscription("s", config));
+    driver.run_ok(session, bind("t", "s", "#"));
+    let (consumer, _) = driver.attach(session, 1, "s", 100);
+    for position in 0..20 {
+        driver.time += 1;
+        driver.publish(session, "t", &[("a", 1)]);
+        driver.settle(consumer, position, position, 1, Verdict::Reject);
+    }
+    (driver, session)
+}
+
+/// Repeats an operation with the remaining range until it is complete. Returns the number of messages.
+fn run_in_steps(
+    driver: &mut Driver,
+    session: SessionId,
+    op: fn(Vec<DeadLetterRange>) -> Op,
+    last: u64,
+) -> u64 {
+    let (mut range, mut total) = (DeadLetterRange { first: 0, last }, 0);
+    for _ in 0..20 {
+        let (reply, _) = driver.run(session, op(vec![range]));
+        driver.check();
+        let Ok(Answer::DeadLetters { messages, remaining }) = reply else { panic!("{reply:?}") };
+        total += messages;
+        let Some(remaining) = remaining else { return total };
+        range = remaining;
+    }
+    panic!("the work must depend on the number of dead letters, not on the width of the range");
+}
+
+#[test]
+fn one_wide_range_selects_exactly_the_dead_letters_up_to_its_end() {
+    for (use_topic, op) in [
+        (false, (|numbers| Op::Redrive { subscription: sub("s"), numbers }) as fn(_) -> _),
+        (false, |numbers| Op::Discard { subscription: sub("s"), numbers }),
+        (true, |positions| Op::RedriveToOrigin { subscription: sub("triage"), positions }),
+        (true, |positions| Op::DiscardQueued { subscription: sub("triage"), positions }),
+    ] {
+        let (mut driver, session) = twenty_dead_letters(use_topic);
+        let left = |driver: &Driver| {
+            driver.subscription("s").counters.dead + driver.subscription("triage").counters.ready
+        };
+        assert_eq!((run_in_steps(&mut driver, session, op, 14), left(&driver)), (15, 5));
+        assert_eq!(run_in_steps(&mut driver, session, op, 14), 0, "the remaining five are above the range");
+        assert_eq!((run_in_steps(&mut driver, session, op, 1 << 40), left(&driver)), (5, 0));
+    }
+}
 
 #[test]
 fn seek_removes_dead_letters_of_messages_that_were_routed_twice() {

@@ -216,6 +216,42 @@ fn large_purge_spares_messages_that_are_requeued_later() {
 }
 
 #[test]
+fn large_purge_before_a_position_counts_each_message_once_and_keeps_later_messages() {
+    let (mut driver, session) = setup();
+    publish_separate_runs(&mut driver, session, "t");
+    let purge = |driver: &mut Driver, position| {
+        let reply = driver.run(session, Op::PurgeBefore { subscription: sub("s"), position }).0;
+        driver.check();
+        reply
+    };
+    assert_eq!(purge(&mut driver, MANY - 100), Ok(Answer::Purged { messages: MANY - 100 }));
+    assert!(driver.subscription("s").counters.ready > 100, "the purge must still be in progress");
+    assert_eq!(purge(&mut driver, 5), Ok(Answer::Purged { messages: 0 }));
+    assert_eq!(purge(&mut driver, MANY - 10), Ok(Answer::Purged { messages: 90 }));
+    finish_timer_tasks(&mut driver);
+    let view = driver.subscription("s");
+    assert_eq!((view.counters.ready, view.oldest_unsettled), (10, Some(MANY - 10)));
+
+    publish_separate_runs(&mut driver, session, "t");
+    assert_eq!(purge(&mut driver, u64::MAX), Ok(Answer::Purged { messages: MANY + 10 }));
+    driver.publish(session, "t", &[("a", 1)]);
+    finish_timer_tasks(&mut driver);
+    assert_eq!(driver.subscription("s").counters.ready, 1, "a message published during the purge stays");
+}
+
+#[test]
+fn purge_before_a_position_does_not_shorten_a_seek() {
+    let (mut driver, session) = setup();
+    publish_separate_runs(&mut driver, session, "t");
+    driver.run_ok(session, Op::Seek { subscription: sub("s"), to: SeekTo::Start(Start::Latest) });
+    assert!(driver.subscription("s").counters.ready > 1, "the seek must still be in progress");
+    let (reply, _) = driver.run(session, Op::PurgeBefore { subscription: sub("s"), position: MANY - 1 });
+    assert_eq!(reply, Ok(Answer::Purged { messages: 0 }));
+    finish_timer_tasks(&mut driver);
+    assert_eq!(driver.subscription("s").counters.purged, MANY);
+}
+
+#[test]
 fn one_settle_of_many_leases_settles_each_once() {
     let (mut driver, session) = setup();
     let [first, second] = many_leases(&mut driver, session);

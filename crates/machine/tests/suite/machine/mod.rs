@@ -16,5 +16,6 @@ mod rules;
 mod scenarios;
 mod script;
 mod stats;
+mod summaries;
 mod takeover;
 mod work_limits;

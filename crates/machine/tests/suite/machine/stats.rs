@@ -49,7 +49,10 @@ fn stats_agree_with_views() {
             consumers: view.consumers as usize,
             counters: view.counters,
             backlog_bytes: view.backlog_bytes,
-            oldest_stored: view.oldest_stored,
+            oldest_due: view.oldest_due,
+            holds_dead_letters: view.holds_dead_letters,
+            credit: view.credit,
+            pause: view.pause,
             dead_letters: view.dead_letters,
         }
     };

@@ -6,7 +6,7 @@ use crate::common::{
 };
 use quorate_machine::{
     Answer, BacklogLimit, CommitSettle, KeyHash, MessageOptions, Op, Settlement, Start, SubscriptionConfig,
-    Verdict, WhenFull,
+    SubscriptionKind, Verdict, WhenFull,
 };
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 use std::time::Duration;
@@ -97,6 +97,35 @@ fn eviction_beyond_the_entry_budget_continues_in_ticks() {
     driver.advance(0);
     assert_eq!(dropped(&driver), 1_000);
     driver.check();
+}
+
+#[test]
+fn grants_beyond_the_entry_budget_continue_in_ticks() {
+    for kind in [SubscriptionKind::Shared, SubscriptionKind::KeyShared] {
+        // One entry may create 20 leases.
+        let mut driver = Driver::with_limits(SHARD, Limits { credit_max: 2, ..Limits::default() });
+        let session = driver.hello(1, 1);
+        driver.create_topic(session, "t");
+        let config = SubscriptionConfig { kind, ..SubscriptionConfig::default() };
+        driver.run_ok(session, create_subscription("s", config));
+        driver.run_ok(session, bind("t", "s", "a"));
+        driver.run_ok(session, Op::Pause { subscription: common::sub("s"), user: None });
+        driver.publish(session, "t", &alternating_runs(70));
+        for number in 1..=30 {
+            driver.attach(session, number, "s", 2);
+        }
+
+        driver.run_ok(session, Op::Resume { subscription: common::sub("s") });
+        for leased in [20, 40, 60] {
+            assert_eq!(driver.subscription("s").counters.leased, leased, "{kind:?}");
+            driver.check();
+            assert_eq!(driver.machine.next_due(), Some(driver.machine.now()));
+            assert_eq!(driver.reloaded().next_due(), driver.machine.next_due());
+            driver.run_leader(Op::Tick).0.unwrap();
+        }
+        assert!(driver.machine.next_due() > Some(driver.machine.now()), "no credit is left");
+        driver.check();
+    }
 }
 
 #[test]

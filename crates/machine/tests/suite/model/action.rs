@@ -46,10 +46,15 @@ pub(crate) enum Action {
     /// Settles part of an existing lease.
     SettleHeld(LeaseChoice),
     Purge(usize),
+    /// Subscription, and the first position that stays.
+    PurgeBefore(usize, u64),
+    Pause(usize),
+    Resume(usize),
     /// Subscription, and ranges of its dead letters.
     Redrive(usize, Vec<DeadLetterRange>),
     RedriveToOrigin(usize, Vec<DeadLetterRange>),
     Discard(usize, Vec<DeadLetterRange>),
+    DiscardQueued(usize, Vec<DeadLetterRange>),
     /// Subscription, and the target.
     Seek(usize, SeekChoice),
     /// Subscription, and the name of the mark.
@@ -196,6 +201,10 @@ pub(crate) fn any_action() -> impl Strategy<Value = Action> {
         12 => (consumer_number(), prop::collection::vec(settlement, 1..4)).prop_map(|(c, list)| Action::Settle(c, list)),
         16 => held.prop_map(Action::SettleHeld),
         1 => n().prop_map(Action::Purge),
+        2 => (n(), number_or_max(12)).prop_map(|(s, position)| Action::PurgeBefore(s, position)),
+        1 => n().prop_map(Action::Pause),
+        4 => n().prop_map(Action::Resume),
+        2 => (n(), dead_letter_ranges()).prop_map(|(s, letters)| Action::DiscardQueued(s, letters)),
         4 => (n(), dead_letter_ranges()).prop_map(|(s, letters)| Action::Redrive(s, letters)),
         4 => (n(), dead_letter_ranges()).prop_map(|(s, letters)| Action::RedriveToOrigin(s, letters)),
         2 => (n(), dead_letter_ranges()).prop_map(|(s, letters)| Action::Discard(s, letters)),

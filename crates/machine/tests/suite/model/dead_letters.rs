@@ -201,6 +201,31 @@ impl Model {
         Ok(Answer::DeadLetters { messages, remaining: None })
     }
 
+    /// Deletes the ready and delayed messages that another subscription dead-lettered.
+    pub(crate) fn discard_queued(
+        &mut self,
+        name: &str,
+        ranges: &[DeadLetterRange],
+    ) -> Result<Answer, Reason> {
+        let name = static_name(&SUBSCRIPTIONS, name);
+        self.subscription_mut(name)?;
+        check_ranges(ranges)?;
+        let mut messages = 0;
+        for position in 0..self.subscriptions[name].messages.len() {
+            let message = &self.subscriptions[name].messages[position];
+            let is_selected =
+                ranges.iter().any(|range| (range.first..=range.last).contains(&(position as u64)));
+            let waits = matches!(message.state, MessageState::Ready { .. } | MessageState::Delayed { .. });
+            let letter = self.provenance.get(&(message.topic, message.offset));
+            let origin = letter.and_then(|letter| letter.deaths.first()).map(|(by, ..)| *by);
+            if is_selected && waits && origin.is_some_and(|origin| origin != name) {
+                messages += 1;
+                self.set_state(name, position, MessageState::Purged);
+            }
+        }
+        Ok(Answer::DeadLetters { messages, remaining: None })
+    }
+
     pub(crate) fn discard(&mut self, name: &str, ranges: &[DeadLetterRange]) -> Result<Answer, Reason> {
         let queue = self.subscription_mut(name)?;
         check_ranges(ranges)?;

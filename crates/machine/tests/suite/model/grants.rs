@@ -55,9 +55,12 @@ impl Model {
     }
 
     /// Whether the subscription's kind and the consumer priorities allow grants to this consumer, provided that it has
-    /// credit.
+    /// credit. A paused subscription allows none.
     pub(crate) fn may_be_granted(&self, id: ConsumerId) -> bool {
         let holder = &self.consumers[&id];
+        if self.subscriptions[holder.subscription].is_paused {
+            return false;
+        }
         let others =
             self.consumers.iter().filter(|(other, h)| h.subscription == holder.subscription && **other != id);
         let precedes =

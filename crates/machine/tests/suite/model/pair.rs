@@ -248,7 +248,15 @@ impl Pair {
             Action::Discard(s, letters) => {
                 Op::Discard { subscription: sub(SUBSCRIPTIONS[s % 2]), numbers: letters.clone() }
             }
+            Action::DiscardQueued(s, positions) => {
+                Op::DiscardQueued { subscription: sub(SUBSCRIPTIONS[s % 2]), positions: positions.clone() }
+            }
             Action::Purge(s) => Op::Purge { subscription: sub(SUBSCRIPTIONS[s % 2]) },
+            Action::PurgeBefore(s, position) => {
+                Op::PurgeBefore { subscription: sub(SUBSCRIPTIONS[s % 2]), position: *position }
+            }
+            Action::Pause(s) => Op::Pause { subscription: sub(SUBSCRIPTIONS[s % 2]), user: None },
+            Action::Resume(s) => Op::Resume { subscription: sub(SUBSCRIPTIONS[s % 2]) },
             Action::Seek(s, to) => Op::Seek {
                 subscription: sub(SUBSCRIPTIONS[s % 2]),
                 to: match to {

@@ -145,15 +145,14 @@ impl Model {
                 let results = settlements.iter().map(settle).collect();
                 Ok(Answer::Settled { results })
             }
-            Op::Purge { subscription } => {
-                let mut purged = 0;
-                for message in &mut self.subscription_mut(subscription.as_str())?.messages {
-                    if matches!(message.state, MessageState::Ready { .. } | MessageState::Delayed { .. }) {
-                        message.state = MessageState::Purged;
-                        purged += 1;
-                    }
-                }
-                Ok(Answer::Purged { messages: purged })
+            Op::Purge { subscription } => self.purge(subscription.as_str(), u64::MAX),
+            Op::PurgeBefore { subscription, position } => self.purge(subscription.as_str(), *position),
+            Op::Pause { subscription, .. } | Op::Resume { subscription } => {
+                self.subscription_mut(subscription.as_str())?.is_paused = matches!(op, Op::Pause { .. });
+                Ok(Answer::Done)
+            }
+            Op::DiscardQueued { subscription, positions } => {
+                self.discard_queued(subscription.as_str(), positions)
             }
             Op::Redrive { subscription, numbers } => self.redrive(subscription.as_str(), numbers),
             Op::RedriveToOrigin { subscription, positions } => {
@@ -174,6 +173,18 @@ impl Model {
             Op::OpenShard { revision, .. } => self.open(*revision),
             other => panic!("not modelled: {other:?}"),
         }
+    }
+
+    /// Purges the ready and delayed messages below position `end`.
+    fn purge(&mut self, name: &str, end: u64) -> Result<Answer, Reason> {
+        let mut purged = 0;
+        for (_, message) in (0..end).zip(&mut self.subscription_mut(name)?.messages) {
+            if matches!(message.state, MessageState::Ready { .. } | MessageState::Delayed { .. }) {
+                message.state = MessageState::Purged;
+                purged += 1;
+            }
+        }
+        Ok(Answer::Purged { messages: purged })
     }
 
     pub(crate) fn subscription_mut(&mut self, name: &str) -> Result<&mut ModelSubscription, Reason> {

@@ -92,6 +92,7 @@ pub(crate) struct ModelSubscription {
     pub(crate) marks: BTreeMap<&'static str, BTreeMap<TopicId, u64>>,
     pub(crate) id: SubscriptionId,
     pub(crate) attach_count: u64,
+    pub(crate) is_paused: bool,
 }
 
 impl ModelSubscription {

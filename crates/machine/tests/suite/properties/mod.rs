@@ -126,6 +126,10 @@ proptest! {
             driver.state().subscriptions().iter().map(of).collect()
         };
         prop_assert_eq!(unsettled(&restored), unsettled(&runner.driver));
+        let pauses = |driver: &Driver| -> Vec<_> {
+            driver.state().subscriptions().into_iter().map(|s| s.pause).collect()
+        };
+        prop_assert_eq!(pauses(&restored), pauses(&runner.driver));
         let names = |machine: &Machine| machine.producers().map(|p| (p.name, p.last_sequence)).collect::<Vec<_>>();
         prop_assert_eq!(names(&restored.machine), names(&runner.driver.machine));
         restored.advance(3_600_000);

@@ -381,7 +381,15 @@ impl ScenarioRunner {
             Action::Discard(pick, first, more) => {
                 Op::Discard { subscription: s(pick), numbers: dead_letters(*first, *more) }
             }
+            Action::DiscardQueued(pick, first, more) => {
+                Op::DiscardQueued { subscription: s(pick), positions: dead_letters(*first, *more) }
+            }
             Action::Purge(pick) => Op::Purge { subscription: s(pick) },
+            Action::PurgeBefore(pick, position) => {
+                Op::PurgeBefore { subscription: s(pick), position: *position }
+            }
+            Action::Pause(pick) => Op::Pause { subscription: s(pick), user: None },
+            Action::Resume(pick) => Op::Resume { subscription: s(pick) },
             Action::Seek(pick, to) => Op::Seek { subscription: s(pick), to: self.seek_target(*to) },
             Action::Mark(pick, name) => Op::Mark { subscription: s(pick), mark: m(name) },
             Action::DeleteMark(pick, name) => Op::DeleteMark { subscription: s(pick), mark: m(name) },

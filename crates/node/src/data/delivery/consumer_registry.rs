@@ -4,9 +4,11 @@
 //! A consumer is identified by the node's session with the group and a number that the node assigns. A *lease* assigns
 //! a message to one consumer, and a *run* ([`LeaseRun`]) is the leases of consecutive messages.
 
+use crate::net::LastAck;
 use quorate_machine::LeaseRun;
 use quorate_types::{ConsumerId, Limits, Reason, Refusal, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -17,6 +19,8 @@ pub(crate) struct ConsumerChannel {
     pub(crate) runs: mpsc::Receiver<LeaseRun>,
     /// Receives the reason when the consumer is closed.
     pub(crate) closed: oneshot::Receiver<Refusal>,
+    /// The connection records the acks on its stream here, and the registry records the acks in commits.
+    pub(crate) last_ack: Arc<LastAck>,
 }
 
 /// A connected consumer, or a disconnected one that the replicated state may still list.
@@ -27,6 +31,7 @@ struct Entry {
     attached_at: Option<Instant>,
     runs: mpsc::Sender<LeaseRun>,
     close: Option<oneshot::Sender<Refusal>>,
+    last_ack: Arc<LastAck>,
     /// Number of messages granted to the consumer so far, as far as this node knows.
     granted_count: u64,
     /// True once the local replica has listed the consumer. If it is missing after that, it was removed; before that,
@@ -55,17 +60,19 @@ impl ConsumerRegistry {
     pub(super) fn register(&mut self, number: u64) -> ConsumerChannel {
         let (runs_tx, runs) = mpsc::channel(runs_max());
         let (close, closed) = oneshot::channel();
+        let last_ack = Arc::<LastAck>::default();
         let entry = Entry {
             session: None,
             attached_at: None,
             runs: runs_tx,
             close: Some(close),
+            last_ack: Arc::clone(&last_ack),
             granted_count: 0,
             seen_in_state: false,
             written_at_disconnect: None,
         };
         self.entries.insert(number, entry);
-        ConsumerChannel { runs, closed }
+        ConsumerChannel { runs, closed, last_ack }
     }
 
     /// Records that the consumer's attach succeeded.
@@ -108,6 +115,14 @@ impl ConsumerRegistry {
         let Some(entry) = self.entries.get_mut(&consumer.number) else { return true };
         entry.seen_in_state = true;
         entry.written_at_disconnect.is_none() && runs.iter().any(|run| !entry.queue(*run, false))
+    }
+
+    /// Records that a commit has acked messages of a consumer.
+    pub(super) fn record_ack(&self, consumer: ConsumerId) {
+        let entry = self.entries.get(&consumer.number);
+        if let Some(entry) = entry.filter(|_| self.session == Some(consumer.session)) {
+            entry.last_ack.record();
+        }
     }
 
     /// Closes a consumer that the state machine has removed.

@@ -36,6 +36,15 @@ fn no_leases(_: ConsumerId) -> Vec<LeaseRun> {
 }
 
 #[test]
+fn ack_in_a_commit_is_recorded_only_for_its_consumer() {
+    let mut registry = ConsumerRegistry::default();
+    let channels = [attach(&mut registry, 1), attach(&mut registry, 2)];
+    registry.record_ack(consumer(1));
+    registry.record_ack(ConsumerId { session: SessionId::new(6), number: 2 });
+    assert_eq!(channels.map(|channel| channel.last_ack.get().is_some()), [true, false]);
+}
+
+#[test]
 fn leases_granted_before_attach_reply_are_delivered() {
     let mut registry = ConsumerRegistry::default();
     registry.session_changed(Some(SESSION));

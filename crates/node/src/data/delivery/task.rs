@@ -117,7 +117,9 @@ impl Delivery {
                 Effect::CloseConsumer { node, consumer, refusal } if node == self.me => {
                     registry.close(consumer, &refusal.into())
                 }
+                Effect::RecordAck { node, consumer } if node == self.me => registry.record_ack(consumer),
                 Effect::Deliver(_)
+                | Effect::RecordAck { .. }
                 | Effect::CloseConsumer { .. }
                 | Effect::DropBlock { .. }
                 | Effect::PlacementChanged => {}

@@ -109,6 +109,22 @@ impl Gateway {
         })
     }
 
+    /// Reads topics or subscriptions for a listing from `remote`, a node that has a replica of the group.
+    ///
+    /// # Errors
+    /// A retryable refusal if the node does not answer in time or cannot bring its replica up to date.
+    pub(crate) async fn list_remote(
+        &self,
+        remote: &NodeRecord,
+        group: GroupId,
+        query: peer::ListQuery,
+    ) -> Result<peer::ListResponse, Refusal> {
+        let link = Some(self.link(remote.voter()));
+        let request = peer::ListRequest { link, group: group.get(), query: Some(query) };
+        let mut client = self.peer(&remote.peer_address)?;
+        await_remote(remote.node, group, self.deadline(), client.list(request)).await
+    }
+
     /// Like [`Self::query`], for a shard that has a replica on this node.
     ///
     /// # Errors

@@ -29,7 +29,10 @@ fn full() -> NodeStats {
         consumers: 1,
         counters: MessageCounters { routed: 6, acked: 6, ..MessageCounters::default() },
         backlog_bytes: Some(10),
-        oldest_stored: Some(Millis::new(5_000)),
+        oldest_due: Some(Millis::new(5_000)),
+        holds_dead_letters: false,
+        credit: 10,
+        pause: None,
         dead_letters: DeadLettersView { next_expiry: Some(Millis::new(9_000)), ..DeadLettersView::default() },
     };
     let status = GroupStatus {
@@ -149,7 +152,7 @@ fn stats_are_rendered_with_their_values() {
         r#"quorate_group_role{group="1",role="leader"} 1"#,
         r#"quorate_topic_published_total{group="1",namespace="shop",topic="orders"} 7"#,
         r#"quorate_subscription_messages{group="1",namespace="shop",subscription="packing",state="acked"} 6"#,
-        r#"quorate_subscription_oldest_unsettled_timestamp_seconds{group="1",namespace="shop",subscription="packing"} 5"#,
+        r#"quorate_subscription_oldest_due_timestamp_seconds{group="1",namespace="shop",subscription="packing"} 5"#,
         "quorate_fsync_seconds_sum 1.5",
         r#"quorate_publish_refused_total{reason="DISK_LOW"} 1"#,
     ] {

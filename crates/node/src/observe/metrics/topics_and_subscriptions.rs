@@ -74,9 +74,10 @@ fn subscriptions(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let expiries = each(|s| Some(s.dead_letters.next_expiry?.get() / 1_000));
     let help = "Time at which the subscription's oldest dead letter expires, in seconds since 1970";
     page.gauges("quorate_subscription_dead_letters_expiry_timestamp_seconds", help, expiries)?;
-    let oldest = each(|s| Some(s.oldest_stored?.get() / 1_000));
-    let help = "Time at which the subscription's oldest unsettled message was stored, in seconds since 1970";
-    page.gauges("quorate_subscription_oldest_unsettled_timestamp_seconds", help, oldest)
+    let oldest = each(|s| Some(s.oldest_due.filter(|_| !s.holds_dead_letters)?.get() / 1_000));
+    let help =
+        "Time at which the subscription's oldest ready or leased message became due, in seconds since 1970";
+    page.gauges("quorate_subscription_oldest_due_timestamp_seconds", help, oldest)
 }
 
 fn counts_by_state(counters: &MessageCounters) -> [(&'static str, u64); 10] {

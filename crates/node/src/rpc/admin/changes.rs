@@ -4,11 +4,11 @@
 
 use crate::data::gateway::{NamespaceShards, ShardLocation};
 use crate::rpc::admin::AdminService;
-use crate::rpc::admin::operations::ShardChange;
+use crate::rpc::admin::operations::{ChangeContext, ShardChange};
 use crate::rpc::session;
 use futures::future::try_join_all;
 use quorate_machine::{Answer, Envelope, Op, Origin};
-use quorate_types::{Reason, Refusal, TopicName};
+use quorate_types::{Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{Scope, change_shards, v1};
 
@@ -28,23 +28,34 @@ impl AdminService {
 
     /// Applies a change to the shard that the request names, or to all affected shards if it names none.
     pub(crate) async fn change<Q: ShardChange>(&self, request: &Q) -> Result<Q::Response, Refusal> {
+        self.change_as(request, None).await
+    }
+
+    /// Like [`Self::change`], for a change that records the user who made it.
+    pub(crate) async fn change_as<Q: ShardChange>(
+        &self,
+        request: &Q,
+        user: Option<UserName>,
+    ) -> Result<Q::Response, Refusal> {
+        let context = &ChangeContext { create_topics: self.create_topics, user };
         // Validate the request before contacting any shard.
-        request.operations(self.create_topics)?;
+        request.operations(context)?;
         let namespace = self.gateway.shards(request.namespace()).await?;
-        let result = self.change_in(&namespace, request).await;
+        let result = self.change_in(&namespace, request, context).await;
         if !result.as_ref().is_err_and(|refusal| refusal.reason == Reason::NamespaceNotFound) {
             return result;
         }
         // The namespace was deleted. It may have been recreated since, with different shards from those that this node
         // knew.
         let current = self.gateway.current_shards(request.namespace()).await?;
-        if current == namespace { result } else { self.change_in(&current, request).await }
+        if current == namespace { result } else { self.change_in(&current, request, context).await }
     }
 
     async fn change_in<Q: ShardChange>(
         &self,
         namespace: &NamespaceShards,
         request: &Q,
+        context: &ChangeContext,
     ) -> Result<Q::Response, Refusal> {
         let is_sharded = namespace.shards().is_sharded();
         let single_shard = match request.shard() {
@@ -61,11 +72,12 @@ impl AdminService {
             self.check_unused(namespace, topic).await?;
         }
         if let Some(location) = single_shard {
-            return self.change_shard(location, request).await;
+            return self.change_shard(location, request, context).await;
         }
         let is_spread = |topic: String| async move { self.is_spread(namespace, &topic).await };
-        let change_shard =
-            |shard, request: Q| async move { self.change_shard(namespace.by_number(shard)?, &request).await };
+        let change_shard = |shard, request: Q| async move {
+            self.change_shard(namespace.by_number(shard)?, &request, context).await
+        };
         change_shards(request, namespace.shards(), is_spread, change_shard).await
     }
 
@@ -73,6 +85,7 @@ impl AdminService {
         &self,
         location: ShardLocation,
         request: &Q,
+        context: &ChangeContext,
     ) -> Result<Q::Response, Refusal> {
         if let Scope::CreateTopic { name, spread: false } = request.scope()
             && !location.place.is_home_of(name)
@@ -81,7 +94,7 @@ impl AdminService {
             return Err(Refusal::new(Reason::WrongShard, text));
         }
         let mut answer = Answer::Done;
-        for (index, op) in (0..).zip(request.operations(self.create_topics)?) {
+        for (index, op) in (0..).zip(request.operations(context)?) {
             if let Op::Cancel { topic, offset } = &op {
                 self.check_backfills_passed(location, topic, *offset).await?;
             }

@@ -4,12 +4,15 @@ use crate::data::gateway::ShardLocation;
 use crate::rpc::{millis, session};
 use bytes::Bytes;
 use quorate_machine::{
-    BackfillView, BacklogLimit, Backoff, BindingView, ConsumerView, DeadLetterLimits, MarkView, ProducerView,
-    SubscriptionConfig, SubscriptionKind, SubscriptionView, TopicBindingView, TopicConfig, TopicView,
-    WhenFull,
+    BackfillView, BacklogLimit, Backoff, BindingView, ConsumerView, DeadLetterLimits, MarkView, Pause,
+    ProducerView, SubscriptionConfig, SubscriptionKind, SubscriptionView, TopicBindingView, TopicConfig,
+    TopicView, WhenFull,
 };
 use quorate_types::{GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
 use quorate_wire::v1::{self, backoff::Kind};
+
+/// Length of `Subscription.first_bindings`: enough for a row of a list to show where messages come from.
+pub(super) const FIRST_BINDINGS_MAX: usize = 4;
 
 pub(crate) fn producer_to_proto(location: ShardLocation, producer: &ProducerView) -> v1::Producer {
     v1::Producer {
@@ -99,6 +102,8 @@ pub(crate) fn namespace_to_proto(name: &str, id: NamespaceId, groups: &[GroupId]
 }
 
 pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView) -> v1::Topic {
+    let subscriptions = topic.bindings.chunk_by(|a, b| a.subscription == b.subscription).count();
+    let topics = topic.topic_bindings.chunk_by(|a, b| a.to == b.to).count();
     v1::Topic {
         name: topic.name.to_string(),
         config: Some(topic_config_to_proto(&topic.config)),
@@ -112,6 +117,8 @@ pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView) -> v1::Topic {
         dead_letters: topic.dead_letters,
         keys: topic.keys,
         live_bytes: topic.newest_bytes,
+        bound_subscriptions: u32::try_from(subscriptions).unwrap_or(u32::MAX),
+        bound_topics: u32::try_from(topics).unwrap_or(u32::MAX),
         shards: Vec::new(),
     }
 }
@@ -146,8 +153,6 @@ pub(crate) fn subscription_details(
     consumers: &[ConsumerView],
 ) -> v1::DescribeSubscriptionResponse {
     let shard = location.place.shard;
-    let mut bindings: Vec<&BindingView> = view.bindings.iter().collect();
-    bindings.sort_by_key(|binding| (&binding.topic, &binding.selector));
     let consumer = |consumer: &ConsumerView| v1::AttachedConsumer {
         consumer: consumer.consumer.to_string(),
         node: consumer.node.get(),
@@ -173,10 +178,24 @@ pub(crate) fn subscription_details(
     };
     v1::DescribeSubscriptionResponse {
         subscription: Some(subscription_to_proto(location.group, view)),
-        bindings: bindings.into_iter().map(binding_to_proto).collect(),
+        bindings: sorted_bindings(view).map(binding_to_proto).collect(),
         consumers: consumers.iter().map(consumer).collect(),
         backfills: view.backfills.iter().map(backfill).collect(),
         marks: view.marks.iter().map(mark).collect(),
+    }
+}
+
+/// The bindings of a subscription, sorted by topic and selector.
+fn sorted_bindings(view: &SubscriptionView) -> impl Iterator<Item = &BindingView> {
+    let mut bindings: Vec<&BindingView> = view.bindings.iter().collect();
+    bindings.sort_by_key(|binding| (&binding.topic, &binding.selector));
+    bindings.into_iter()
+}
+
+pub(crate) fn pause_to_proto(pause: &Pause) -> v1::Pause {
+    v1::Pause {
+        user: pause.user.as_ref().map(ToString::to_string).unwrap_or_default(),
+        at_ms: pause.at.get(),
     }
 }
 
@@ -201,6 +220,13 @@ pub(crate) fn subscription_to_proto(group: GroupId, view: &SubscriptionView) -> 
         }),
         oldest_unsettled: view.oldest_unsettled,
         oldest_stored_ms: view.oldest_stored.map(Millis::get),
+        oldest_due_ms: view.oldest_due.map(Millis::get),
+        pause: view.pause.as_ref().map(pause_to_proto),
+        holds_dead_letters: view.holds_dead_letters,
+        credit: view.credit,
+        next_position: Some(view.next_position),
+        next_dead_letter: Some(view.next_dead_letter),
+        first_bindings: sorted_bindings(view).take(FIRST_BINDINGS_MAX).map(binding_to_proto).collect(),
         backlog_bytes: view.backlog_bytes,
         dead_letters: Some(v1::DeadLetterStats {
             bytes: view.dead_letters.bytes,

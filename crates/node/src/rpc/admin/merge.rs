@@ -1,12 +1,18 @@
 //! Merges the responses of a namespace's shards to an admin query into one response, and splits listings into pages.
 
+use super::convert::FIRST_BINDINGS_MAX;
 use crate::data::gateway::ShardLocation;
 use prost::Message as _;
 use quorate_wire::v1;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of items on one page of a listing.
-const PAGE_MAX: u32 = 1_000;
+pub(super) const PAGE_MAX: u32 = 1_000;
+
+/// Number of items on a page, for the `limit` of a request.
+pub(super) fn page_size(limit: u32) -> usize {
+    (if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) }) as usize
+}
 
 /// Returns the first `limit` items whose name sorts after `after`, and whether more follow. `items` must be sorted by
 /// name.
@@ -16,9 +22,8 @@ pub(crate) fn page<T>(
     after: &str,
     limit: u32,
 ) -> (Vec<T>, bool) {
-    let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) };
     let mut rest = items.filter(|item| after.is_empty() || name(item) > after);
-    let page = rest.by_ref().take(limit as usize).collect();
+    let page = rest.by_ref().take(page_size(limit)).collect();
     (page, rest.next().is_some())
 }
 
@@ -94,7 +99,9 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
     if parts.len() < 2 {
         return parts.into_iter().next().map(|(_, only)| only).unwrap_or_default();
     }
-    let mut merged = v1::Subscription::default();
+    // One shard with an ordinary topic or an ordinary first message is enough to make the backlog a real one.
+    let holds_dead_letters = parts.iter().all(|(_, part)| part.holds_dead_letters);
+    let mut merged = v1::Subscription { holds_dead_letters, ..Default::default() };
     let (mut counters, mut dead_letters) =
         (v1::SubscriptionCounters::default(), v1::DeadLetterStats::default());
     for (location, part) in parts {
@@ -104,6 +111,14 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
             merged.backlog_bytes.into_iter().chain(part.backlog_bytes).reduce(u64::saturating_add);
         merged.consumers = merged.consumers.max(part.consumers);
         merged.oldest_stored_ms = merged.oldest_stored_ms.into_iter().chain(part.oldest_stored_ms).min();
+        merged.oldest_due_ms = merged.oldest_due_ms.into_iter().chain(part.oldest_due_ms).min();
+        merged.pause = merged.pause.into_iter().chain(part.pause).min_by_key(|pause| pause.at_ms);
+        merged.credit += part.credit;
+        for binding in part.first_bindings {
+            if !merged.first_bindings.contains(&binding) {
+                merged.first_bindings.push(binding);
+            }
+        }
         let dead = part.dead_letters.unwrap_or_default();
         dead_letters.bytes += dead.bytes;
         dead_letters.full |= dead.full;
@@ -121,6 +136,8 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
             (merged.name, merged.config, merged.group) = (part.name, part.config, part.group);
         }
     }
+    merged.first_bindings.sort_by(|a, b| (&a.topic, &a.filter).cmp(&(&b.topic, &b.filter)));
+    merged.first_bindings.truncate(FIRST_BINDINGS_MAX);
     merged.counters = Some(counters);
     merged.dead_letters = Some(dead_letters);
     merged
@@ -234,6 +251,37 @@ mod tests {
         assert_eq!((merged.consumers, merged.oldest_stored_ms, merged.oldest_unsettled), (2, Some(9), None));
         assert_eq!(merged.shards.iter().map(|s| s.oldest_unsettled).collect::<Vec<_>>(), [Some(3); 2]);
         assert_eq!(subscription(vec![(location(0), part(5, 2, 1, None))]), part(5, 2, 1, None));
+    }
+
+    #[test]
+    fn subscription_state_is_merged_over_shards() {
+        let bindings = |topics: &[&str]| -> Vec<v1::Binding> {
+            topics
+                .iter()
+                .map(|&topic| v1::Binding { topic: topic.to_owned(), ..Default::default() })
+                .collect()
+        };
+        let pause = Some(v1::Pause { user: "ops".to_owned(), at_ms: 3 });
+        let first = v1::Subscription {
+            name: "s".to_owned(),
+            oldest_due_ms: Some(9),
+            holds_dead_letters: true,
+            credit: 10,
+            next_position: Some(5),
+            first_bindings: bindings(&["a", "c", "e"]),
+            ..Default::default()
+        };
+        let second = v1::Subscription {
+            oldest_due_ms: Some(7),
+            holds_dead_letters: false,
+            pause: pause.clone(),
+            first_bindings: bindings(&["a", "b", "d"]),
+            ..first.clone()
+        };
+        let merged = subscription(vec![(location(0), first), (location(1), second)]);
+        assert_eq!((merged.oldest_due_ms, merged.holds_dead_letters, merged.credit), (Some(7), false, 20));
+        assert_eq!((merged.pause, merged.next_position), (pause, None));
+        assert_eq!(merged.first_bindings, bindings(&["a", "b", "c", "d"]));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 mod changes;
 pub(super) mod convert;
+pub(super) mod listing;
 mod merge;
 pub(crate) mod namespaces;
 mod operations;

@@ -6,19 +6,26 @@ use crate::rpc::admin::parse::{
 use crate::rpc::admin::update_mask;
 use crate::rpc::unexpected_answer;
 use quorate_machine::{Answer, ConfigureMode, DeadLetterRange, Deletion, Op};
-use quorate_types::Refusal;
+use quorate_types::{Refusal, UserName};
 use quorate_wire::{self as wire, ChangeRequest, filter, mark, producer, subscription, topic, v1};
 use std::collections::BTreeMap;
+
+/// The inputs of a change that are not part of its request.
+#[derive(Debug, Default)]
+pub(crate) struct ChangeContext {
+    /// Whether topics that the request names, but that do not exist, are created.
+    pub(super) create_topics: bool,
+    /// The authenticated caller. Set only for changes that record their user.
+    pub(super) user: Option<UserName>,
+}
 
 /// An admin request that can be translated into operations on a shard.
 pub(crate) trait ShardChange: ChangeRequest {
     /// The operations that make the change on one shard, in order: one for each sequence number of the request.
     ///
-    /// `create_topics`: whether topics that the request names, but that do not exist, are created.
-    ///
     /// # Errors
     /// `INVALID_ARGUMENT` if a field of the request is not valid.
-    fn operations(&self, create_topics: bool) -> Result<Vec<Op>, Refusal>;
+    fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal>;
 
     /// Builds a shard's response from its answer to the last operation.
     ///
@@ -34,7 +41,7 @@ pub(crate) trait ShardChange: ChangeRequest {
 macro_rules! single_operations {
     ($($request:ident: |$this:ident| $op:expr $(, |$answer:ident| $response:expr)?;)*) => {$(
         impl ShardChange for v1::$request {
-            fn operations(&self, _: bool) -> Result<Vec<Op>, Refusal> {
+            fn operations(&self, _: &ChangeContext) -> Result<Vec<Op>, Refusal> {
                 let $this = self;
                 Ok(vec![$op])
             }
@@ -50,6 +57,7 @@ single_operations! {
     CreateTopicRequest: |r| Op::CreateTopic { topic: topic(&r.topic)?, config: parse_topic_config(r.config.clone())? };
     DeleteTopicRequest: |r| Op::DeleteTopic { topic: topic(&r.topic)? };
     DeleteSubscriptionRequest: |r| Op::DeleteSubscription { subscription: subscription(&r.subscription)? };
+    ResumeSubscriptionRequest: |r| Op::Resume { subscription: subscription(&r.subscription)? };
     DeleteProducerRequest: |r| Op::DeleteProducer { producer: producer(&r.producer)? };
     MarkSubscriptionRequest: |r| Op::Mark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
     DeleteMarkRequest: |r| Op::DeleteMark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
@@ -69,7 +77,13 @@ single_operations! {
         },
         |answer| v1::ConfigureSubscriptionResponse { deleted: Some(deletion(answer)?) };
     PurgeSubscriptionRequest:
-        |r| Op::Purge { subscription: subscription(&r.subscription)? },
+        |r| {
+            let subscription = subscription(&r.subscription)?;
+            match r.before_position {
+                None => Op::Purge { subscription },
+                Some(position) => Op::PurgeBefore { subscription, position },
+            }
+        },
         |answer| v1::PurgeSubscriptionResponse { messages: purged_messages(answer)? };
     SeekSubscriptionRequest:
         |r| Op::Seek { subscription: subscription(&r.subscription)?, to: parse_seek(r.to.as_ref())? },
@@ -87,7 +101,13 @@ single_operations! {
             v1::RedriveDeadLettersResponse { messages, remaining }
         };
     DiscardDeadLettersRequest:
-        |r| Op::Discard { subscription: subscription(&r.subscription)?, numbers: dead_letter_ranges(&r.ranges) },
+        |r| {
+            let (subscription, ranges) = (subscription(&r.subscription)?, dead_letter_ranges(&r.ranges));
+            match r.queued {
+                false => Op::Discard { subscription, numbers: ranges },
+                true => Op::DiscardQueued { subscription, positions: ranges },
+            }
+        },
         |answer| {
             let (messages, remaining) = dead_letter_result(answer)?;
             v1::DiscardDeadLettersResponse { messages, remaining }
@@ -115,8 +135,8 @@ single_operations! {
 }
 
 impl ShardChange for v1::CreateSubscriptionRequest {
-    fn operations(&self, create_topics: bool) -> Result<Vec<Op>, Refusal> {
-        let subscription = subscription(&self.subscription)?;
+    fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal> {
+        let (subscription, create_topics) = (subscription(&self.subscription)?, context.create_topics);
         let is_foreign = |b: &&v1::Binding| !b.subscription.is_empty() && b.subscription != self.subscription;
         if let Some(binding) = self.bindings.iter().find(is_foreign) {
             let other = &binding.subscription;
@@ -141,10 +161,16 @@ impl ShardChange for v1::CreateSubscriptionRequest {
 }
 
 impl ShardChange for v1::BindRequest {
-    fn operations(&self, create_topics: bool) -> Result<Vec<Op>, Refusal> {
+    fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal> {
         let binding = self.binding.clone().unwrap_or_default();
         let (topic, subscription) = (&binding.topic, &binding.subscription);
-        Ok(vec![bind(topic, subscription, &[&binding], self.start, create_topics)?])
+        Ok(vec![bind(topic, subscription, &[&binding], self.start, context.create_topics)?])
+    }
+}
+
+impl ShardChange for v1::PauseSubscriptionRequest {
+    fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal> {
+        Ok(vec![Op::Pause { subscription: subscription(&self.subscription)?, user: context.user.clone() }])
     }
 }
 
@@ -217,7 +243,7 @@ mod tests {
         let request =
             v1::CreateSubscriptionRequest { subscription: "s".to_owned(), bindings, ..Default::default() };
         let started = tokio::time::Instant::now();
-        assert_eq!(request.operations(false).unwrap().len(), 30_001);
+        assert_eq!(request.operations(&ChangeContext::default()).unwrap().len(), 30_001);
         assert!(started.elapsed().as_secs() < 5, "{:?}", started.elapsed());
     }
 
@@ -234,7 +260,7 @@ mod tests {
             start: Some(v1::Start { from: Some(v1::start::From::Offset(0)) }),
             ..Default::default()
         };
-        let operations = request.operations(false).unwrap();
+        let operations = request.operations(&ChangeContext::default()).unwrap();
         assert_eq!(operations.len() as u64, request.sequence_numbers());
         let bound: Vec<(String, Vec<String>)> = operations
             .into_iter()
@@ -252,6 +278,9 @@ mod tests {
 
         let foreign = v1::Binding { subscription: "other".to_owned(), ..binding("a", "x") };
         let request = v1::CreateSubscriptionRequest { bindings: vec![foreign], ..request };
-        assert_eq!(request.operations(false).map_err(|r| r.reason), Err(Reason::InvalidArgument));
+        assert_eq!(
+            request.operations(&ChangeContext::default()).map_err(|r| r.reason),
+            Err(Reason::InvalidArgument)
+        );
     }
 }

@@ -1,12 +1,10 @@
 //! Queries about topics, subscriptions and producers. Each query is sent to all relevant shards, and their responses
-//! are merged.
+//! are merged. The lists of topics and subscriptions are in [`super::listing`].
 
 use crate::auth::AsNode;
 use crate::data::gateway::ShardLocation;
 use crate::rpc::admin::AdminService;
-use crate::rpc::admin::convert::{
-    producer_to_proto, subscription_details, subscription_to_proto, topic_details, topic_to_proto,
-};
+use crate::rpc::admin::convert::{producer_to_proto, subscription_details, topic_details};
 use crate::rpc::admin::merge::{self, page};
 use crate::rpc::{RpcResult, remote_result};
 use futures::future::join_all;
@@ -21,26 +19,6 @@ use tonic::transport::Channel;
 type ShardResult<R> = Result<(ShardLocation, R), Refusal>;
 
 impl AdminService {
-    pub(crate) async fn fetch_topics(
-        &self,
-        request: &v1::ListTopicsRequest,
-    ) -> Result<v1::ListTopicsResponse, Refusal> {
-        let local = |location: ShardLocation, machine: &Machine| {
-            let topics = shard_of(location, machine)?.topics();
-            let messages = topics.iter().map(|topic| topic_to_proto(location.group, topic));
-            let (topics, has_more) = page(messages, |topic| &topic.name, &request.after, request.limit);
-            Ok(v1::ListTopicsResponse { topics, has_more })
-        };
-        let remote = |mut admin: RemoteAdmin, shard| async move {
-            admin.list_topics(v1::ListTopicsRequest { shard, ..request.clone() }).await
-        };
-        let shards = self.shards(&request.namespace, request.shard).await?;
-        let pages = self.query_shards(shards, request.shard, local, remote).await;
-        let (topics, has_more) =
-            merge_pages(pages, |p| (p.topics, p.has_more), |topic| &topic.name, request.limit)?;
-        Ok(v1::ListTopicsResponse { topics: topics.into_iter().map(merge::topic).collect(), has_more })
-    }
-
     pub(crate) async fn fetch_topic(
         &self,
         request: &v1::DescribeTopicRequest,
@@ -64,27 +42,6 @@ impl AdminService {
             merged.get_or_insert(part);
         }
         Ok(v1::DescribeTopicResponse { topic: Some(merge::topic(parts)), ..merged.unwrap_or_default() })
-    }
-
-    pub(crate) async fn fetch_subscriptions(
-        &self,
-        request: &v1::ListSubscriptionsRequest,
-    ) -> Result<v1::ListSubscriptionsResponse, Refusal> {
-        let local = |location: ShardLocation, machine: &Machine| {
-            let subscriptions = shard_of(location, machine)?.subscriptions();
-            let messages = subscriptions.iter().map(|s| subscription_to_proto(location.group, s));
-            let (subscriptions, has_more) = page(messages, |s| &s.name, &request.after, request.limit);
-            Ok(v1::ListSubscriptionsResponse { subscriptions, has_more })
-        };
-        let remote = |mut admin: RemoteAdmin, shard| async move {
-            admin.list_subscriptions(v1::ListSubscriptionsRequest { shard, ..request.clone() }).await
-        };
-        let shards = self.shards(&request.namespace, request.shard).await?;
-        let pages = self.query_shards(shards, request.shard, local, remote).await;
-        let (parts, has_more) =
-            merge_pages(pages, |p| (p.subscriptions, p.has_more), |s| &s.name, request.limit)?;
-        let subscriptions = parts.into_iter().map(merge::subscription).collect();
-        Ok(v1::ListSubscriptionsResponse { subscriptions, has_more })
     }
 
     pub(crate) async fn fetch_subscription(
@@ -152,7 +109,11 @@ impl AdminService {
     }
 
     /// The shard that a request names, or all shards of the namespace.
-    async fn shards(&self, namespace: &str, named_shard: Option<u32>) -> Result<Vec<ShardLocation>, Refusal> {
+    pub(super) async fn shards(
+        &self,
+        namespace: &str,
+        named_shard: Option<u32>,
+    ) -> Result<Vec<ShardLocation>, Refusal> {
         let namespace_shards = self.gateway.shards(namespace).await?;
         match named_shard {
             Some(shard) => Ok(vec![namespace_shards.by_number(shard)?]),

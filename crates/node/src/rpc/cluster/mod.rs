@@ -1,5 +1,7 @@
-//! `quorate.v1.Cluster`: cluster status and statistics, leadership transfers, and draining and removing nodes.
+//! `quorate.v1.Cluster`: cluster status and statistics, client connections, leadership transfers, and draining and
+//! removing nodes.
 
+pub(crate) mod connections;
 pub(crate) mod drain;
 mod problems;
 pub(crate) mod reports;

@@ -2,6 +2,7 @@
 
 use crate::cluster::drain_wait::WAITING_TO_DRAIN;
 use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
+use quorate_types::Millis;
 use quorate_wire::v1::{Group, Node, Problem, Replica, Role, Severity, StatusResponse};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,9 +11,11 @@ const LAG_MAX: u64 = 1_000;
 /// A group whose log time is further ahead of the nodes' clocks than this is reported. Clocks synchronised by NTP
 /// differ by milliseconds, and a leader whose clock is off by more than this transfers leadership.
 const TIME_AHEAD_MS_MAX: u64 = 5_000;
+/// A certificate that expires within seven days is reported, as in the alert `QuorateCertificateExpires`.
+const CERTIFICATE_REMAINING_MS_MIN: u64 = 7 * 24 * 3_600_000;
 
 /// All problems of the cluster, most severe first.
-pub(crate) fn problems(status: &StatusResponse) -> Vec<Problem> {
+pub(crate) fn problems(status: &StatusResponse, now: Millis) -> Vec<Problem> {
     if status.nodes.is_empty() {
         let text =
             format!("node {} has no data yet, so it does not know the state of its cluster", status.node);
@@ -20,6 +23,7 @@ pub(crate) fn problems(status: &StatusResponse) -> Vec<Problem> {
         return vec![problem(Severity::Critical, "NOT_JOINED", text, advice)];
     }
     let mut problems: Vec<Problem> = status.nodes.iter().flat_map(node_problems).collect();
+    problems.extend(status.nodes.iter().filter_map(|node| expiring_certificate(node, now)));
     let nodes_by_id: BTreeMap<u64, &Node> = status.nodes.iter().map(|node| (node.id, node)).collect();
     problems.extend(status.groups.iter().flat_map(|group| group_problems(group, &nodes_by_id)));
     problems.extend(mixed_versions(status));
@@ -89,6 +93,18 @@ fn node_problems(node: &Node) -> Vec<Problem> {
         problems.push(problem(Severity::Critical, "MEMORY_HIGH", text, advice));
     }
     problems
+}
+
+fn expiring_certificate(node: &Node, now: Millis) -> Option<Problem> {
+    let (expires_ms, now_ms) = (node.certificate_expires_at_ms?, now.get());
+    let (severity, when) = match expires_ms.saturating_sub(now_ms) {
+        0 => (Severity::Critical, format!("expired {} ago", format_duration(now_ms - expires_ms))),
+        CERTIFICATE_REMAINING_MS_MIN.. => return None,
+        remaining_ms => (Severity::Warning, format!("expires in {}", format_duration(remaining_ms))),
+    };
+    let text = format!("a TLS certificate of node {} {when}", node.id);
+    let advice = "replace the certificate and key files, which the node reloads without a restart. New connections fail while a certificate is expired";
+    Some(problem(severity, "CERTIFICATE_EXPIRES", text, advice))
 }
 
 fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {

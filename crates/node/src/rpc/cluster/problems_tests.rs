@@ -2,6 +2,8 @@
 
 use super::*;
 
+const NOW: Millis = Millis::new(1_000_000);
+
 fn node(id: u64) -> Node {
     Node { id, reachable: true, version: "1".to_owned(), machine_version: 2, ..Node::default() }
 }
@@ -25,7 +27,7 @@ fn healthy() -> StatusResponse {
 fn codes(change: impl FnOnce(&mut StatusResponse)) -> Vec<String> {
     let mut status = healthy();
     change(&mut status);
-    let found = problems(&status);
+    let found = problems(&status, NOW);
     assert!(found.iter().all(|problem| !problem.text.is_empty() && !problem.advice.is_empty()));
     found.into_iter().map(|problem| problem.code).collect()
 }
@@ -55,7 +57,7 @@ fn planned_operations_are_only_notices() {
     let mut status = healthy();
     make_unreachable(&mut status, 2);
     status.nodes[2].draining = true;
-    assert!(problems(&status).iter().all(|problem| problem.severity() == Severity::Notice));
+    assert!(problems(&status, NOW).iter().all(|problem| problem.severity() == Severity::Notice));
     assert_eq!(codes(|s| s.nodes[0].leaving = true), ["LEAVING"]);
     assert_eq!(codes(|s| s.groups[0].moving = true), ["MOVING"]);
     let full = codes(|s| s.groups[0].dead_letters_full = vec!["packing".to_owned()]);
@@ -86,7 +88,7 @@ fn recovery_is_advised_only_when_most_of_the_data_is_lost() {
         make_unreachable(&mut status, 1);
         make_unreachable(&mut status, 2);
         data_lost.iter().for_each(|node| status.nodes[*node].data_lost = true);
-        let found = problems(&status);
+        let found = problems(&status, NOW);
         found.into_iter().find(|problem| problem.code == "NO_MAJORITY").unwrap().advice
     };
     assert!(advice(&[]).contains("start its nodes 2, 3 again"), "{}", advice(&[]));
@@ -101,7 +103,7 @@ fn recovery_is_advised_only_when_most_of_the_data_is_lost() {
 #[test]
 fn node_without_data_refers_to_the_other_nodes() {
     let status = StatusResponse { node: 2, groups: vec![Group::default()], ..StatusResponse::default() };
-    let codes: Vec<String> = problems(&status).into_iter().map(|problem| problem.code).collect();
+    let codes: Vec<String> = problems(&status, NOW).into_iter().map(|problem| problem.code).collect();
     assert_eq!(codes, ["NOT_JOINED"]);
 }
 
@@ -109,4 +111,21 @@ fn node_without_data_refers_to_the_other_nodes() {
 fn group_time_ahead_of_the_clocks_is_reported() {
     assert!(codes(|s| s.groups[0].time_ahead_ms = 5_000).is_empty());
     assert_eq!(codes(|s| s.groups[0].time_ahead_ms = 86_400_000), ["TIME_AHEAD"]);
+}
+
+#[test]
+fn certificate_is_reported_a_week_before_it_expires() {
+    let found = |expires_ms| {
+        let mut status = healthy();
+        status.nodes[1].certificate_expires_at_ms = Some(expires_ms);
+        let problem = problems(&status, NOW).pop()?;
+        assert_eq!(problem.code, "CERTIFICATE_EXPIRES");
+        Some((problem.severity(), problem.text))
+    };
+    let in_a_week = NOW.get() + CERTIFICATE_REMAINING_MS_MIN;
+    assert_eq!(found(in_a_week), None);
+    let text = "a TLS certificate of node 2 expires in 167 h".to_owned();
+    assert_eq!(found(in_a_week - 1), Some((Severity::Warning, text)));
+    let text = "a TLS certificate of node 2 expired 5 s ago".to_owned();
+    assert_eq!(found(NOW.get() - 5_000), Some((Severity::Critical, text)));
 }

@@ -76,7 +76,7 @@ impl Reporter {
     ///
     /// # Errors
     /// The reason if the node refused, or `None` if it did not answer in time.
-    async fn call_peer<R, F>(
+    pub(super) async fn call_peer<R, F>(
         &self,
         record: &NodeRecord,
         call: impl FnOnce(PeersClient<Channel>, peer::Link) -> F,
@@ -172,6 +172,8 @@ pub(crate) fn report(status: &NodeStatus, me: &NodeRecord) -> peer::ReportRespon
         replicas: replicas.collect(),
         machine_version: Machine::VERSION,
         not_ready_reason: status.drain_wait.describe(status.unready_reason()),
+        certificate_expires_at_ms: status.certificate_expires_at_ms(),
+        dashboard_url: status.dashboard_url.clone(),
     }
 }
 

@@ -1,16 +1,21 @@
-//! Converts the statistics of this node to their protobuf form.
+//! Collects this node's answer to `Cluster.Stats`. It reads only local replicas, and sends no Raft message.
 
 use super::reports::role;
 use crate::observe::stats::{GroupStats, REPORTED_MAX};
+use crate::rpc::admin::convert::pause_to_proto;
 use crate::rpc::millis;
 use crate::rpc::node_status::NodeStatus;
-use quorate_machine::{SubscriptionStats, TopicStats};
+use quorate_machine::{Shard, SubscriptionStats, SubscriptionSummary, TopicStats};
+use quorate_types::{GroupId, Millis};
 use quorate_wire::v1;
+use std::cmp::Reverse;
 
 /// This node's statistics, with at most `limit` topics and as many subscriptions.
 pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {
     let shown = usize::try_from(limit).ok().filter(|limit| (1..=REPORTED_MAX).contains(limit));
-    let stats = status.stats(shown.unwrap_or(REPORTED_MAX));
+    let stats = status.stats(0);
+    let mut groups: Vec<v1::GroupStats> = stats.groups.iter().map(group_to_proto).collect();
+    add_leader_stats(status, &mut groups, shown.unwrap_or(REPORTED_MAX));
     v1::NodeStats {
         node: stats.node,
         reachable: true,
@@ -27,15 +32,74 @@ pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {
         pending_bytes_max: stats.pending_bytes_max,
         log_bytes: stats.storage.log_bytes,
         log_live_bytes: stats.storage.live_bytes,
-        groups: stats.groups.iter().map(group_to_proto).collect(),
+        groups,
         ..status.gateway.metrics().node_stats()
     }
 }
 
+/// Adds totals, topics and subscriptions to the groups that this node leads. Followers have the same values, so they do
+/// not report them. `limit` applies to all groups together.
+fn add_leader_stats(status: &NodeStatus, groups: &mut [v1::GroupStats], limit: usize) {
+    let now = status.wall_clock();
+    let mut led: Vec<&mut v1::GroupStats> =
+        groups.iter_mut().filter(|g| g.role() == v1::Role::Leader).collect();
+    let (mut topics_left, mut candidates) = (limit, Vec::new());
+    for (index, group) in led.iter_mut().enumerate() {
+        let read = |shard: &Shard| {
+            let (published, dead_letters) = (shard.published(), shard.unsubscribed_dead_letters());
+            let of_topics = v1::GroupTotals { published, dead_letters, ..Default::default() };
+            (of_topics, shard.oldest_topic_stats(topics_left), shard.subscription_summaries())
+        };
+        let (of_topics, topics, summaries) = read_shard(status, group.group, read);
+        topics_left -= topics.len();
+        group.topics = topics.iter().map(topic_to_proto).collect();
+        group.totals = Some(totals(of_topics, &summaries, now));
+        candidates.extend(summaries.into_iter().map(|summary| (index, summary)));
+        keep_furthest_behind(&mut candidates, limit);
+    }
+    candidates.sort_unstable_by(|(a_index, a), (b_index, b)| (a_index, rank(a)).cmp(&(b_index, rank(b))));
+    for of_group in candidates.chunk_by(|a, b| a.0 == b.0) {
+        let group = &mut *led[of_group[0].0];
+        let rows: Vec<SubscriptionStats> = read_shard(status, group.group, |shard| {
+            of_group.iter().filter_map(|(_, summary)| shard.subscription_stats(&summary.name)).collect()
+        });
+        group.subscriptions = rows.iter().map(subscription_to_proto).collect();
+    }
+}
+
+/// Reads the local replica of a shard. Returns the default for group 0, and for a group that has just left this node.
+fn read_shard<R: Default>(status: &NodeStatus, group: u64, read: impl FnOnce(&Shard) -> R) -> R {
+    let replica = status.registry.group(GroupId::new(group));
+    replica.and_then(|replica| replica.read(|machine| machine.shard().map(read))).unwrap_or_default()
+}
+
+/// Adds the subscriptions to the totals of the topics.
+fn totals(mut totals: v1::GroupTotals, summaries: &[SubscriptionSummary], now: Millis) -> v1::GroupTotals {
+    for summary in summaries {
+        totals.delivered += summary.delivered;
+        totals.waiting += summary.waiting();
+        totals.dead_letters += summary.dead_letters();
+        totals.behind += u64::from(summary.is_behind(now));
+    }
+    totals
+}
+
+/// Keeps the `limit` subscriptions with the lowest [`rank`], in no particular order. Each is paired with its group.
+fn keep_furthest_behind(candidates: &mut Vec<(usize, SubscriptionSummary)>, limit: usize) {
+    if candidates.len() > limit {
+        candidates.select_nth_unstable_by(limit, |(_, a), (_, b)| rank(a).cmp(&rank(b)));
+        candidates.truncate(limit);
+    }
+}
+
+/// A sort key that is lowest for the subscription that most needs an operator's attention.
+fn rank(summary: &SubscriptionSummary) -> impl Ord {
+    let amounts = (summary.dead_letters(), summary.unsettled(), summary.routed);
+    (summary.behind_key(), Reverse(amounts), &summary.name)
+}
+
 fn group_to_proto(group: &GroupStats) -> v1::GroupStats {
     let (status, shard) = (&group.status, &group.shard);
-    // Every replica has the same topics and subscriptions: only the leader reports them.
-    let is_leader = group.is_leader();
     v1::GroupStats {
         group: group.id(),
         namespace: group.namespace.clone(),
@@ -48,8 +112,7 @@ fn group_to_proto(group: &GroupStats) -> v1::GroupStats {
         subscriptions_total: shard.subscriptions_total as u64,
         consumers: shard.consumers as u64,
         unsettled: shard.unsettled,
-        topics: shard.topics.iter().filter(|_| is_leader).map(topic_to_proto).collect(),
-        subscriptions: shard.subscriptions.iter().filter(|_| is_leader).map(subscription_to_proto).collect(),
+        ..Default::default()
     }
 }
 
@@ -59,6 +122,7 @@ fn topic_to_proto(topic: &TopicStats) -> v1::TopicStats {
         published: topic.published,
         messages: topic.messages,
         bytes: topic.bytes,
+        unrouted: topic.unrouted,
     }
 }
 
@@ -73,6 +137,64 @@ fn subscription_to_proto(subscription: &SubscriptionStats) -> v1::SubscriptionSt
         ready: counters.ready,
         leased: counters.leased,
         delayed: counters.delayed,
-        oldest_stored_ms: subscription.oldest_stored.map_or(0, |at| at.get()),
+        dead: counters.dead,
+        oldest_due_ms: subscription.oldest_due.map(Millis::get),
+        holds_dead_letters: subscription.holds_dead_letters,
+        credit: subscription.credit,
+        pause: subscription.pause.as_ref().map(pause_to_proto),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Subscriptions in the order of their rank.
+    fn summaries() -> Vec<SubscriptionSummary> {
+        let idle = |name: &str| SubscriptionSummary {
+            name: quorate_wire::subscription(name).unwrap(),
+            routed: 0,
+            delivered: 1,
+            unleased: 0,
+            leased: 0,
+            dead: 0,
+            oldest_due: None,
+            holds_dead_letters: false,
+            has_consumers: true,
+            is_paused: false,
+        };
+        let due = |ms| Some(Millis::new(ms));
+        vec![
+            SubscriptionSummary { leased: 1, oldest_due: due(1_000), ..idle("stuck") },
+            SubscriptionSummary { unleased: 2, dead: 1, oldest_due: due(99_000), ..idle("recent") },
+            SubscriptionSummary {
+                unleased: 4,
+                holds_dead_letters: true,
+                oldest_due: due(1),
+                ..idle("failed")
+            },
+            SubscriptionSummary { unleased: 8, ..idle("scheduled") },
+            SubscriptionSummary { routed: 9, ..idle("used") },
+            idle("a"),
+            idle("b"),
+        ]
+    }
+
+    #[test]
+    fn subscriptions_furthest_behind_are_kept() {
+        let expected = summaries();
+        for limit in 1..=expected.len() {
+            let mut kept: Vec<_> = summaries().into_iter().rev().enumerate().collect();
+            keep_furthest_behind(&mut kept, limit);
+            assert_eq!(kept.len(), limit);
+            assert!(kept.iter().all(|(_, summary)| expected[..limit].contains(summary)), "{kept:?}");
+        }
+    }
+
+    #[test]
+    fn dead_letters_count_neither_as_waiting_nor_as_behind() {
+        let expected =
+            v1::GroupTotals { published: 0, delivered: 7, waiting: 10, dead_letters: 5, behind: 1 };
+        assert_eq!(totals(v1::GroupTotals::default(), &summaries(), Millis::new(100_000)), expected);
     }
 }

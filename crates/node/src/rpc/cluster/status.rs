@@ -15,7 +15,7 @@ impl ClusterService {
         let mut status = self.state.read(|system| self.build_status(system, &reports)).unwrap_or_default();
         status.cluster_id = self.gateway.cluster().to_string();
         status.node = self.me.get();
-        status.problems = problems::problems(&status);
+        status.problems = problems::problems(&status, self.reporter.status.wall_clock());
         Ok(status)
     }
 
@@ -75,6 +75,8 @@ impl ClusterService {
             not_ready_reason: report.not_ready_reason,
             data_lost: reports.data_lost.contains(&record.node),
             since_last_contact_ms: silence.map(millis),
+            certificate_expires_at_ms: report.certificate_expires_at_ms,
+            dashboard_url: report.dashboard_url,
         }
     }
 }

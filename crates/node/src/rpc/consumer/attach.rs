@@ -9,10 +9,13 @@ use crate::data::delivery::{ConsumerChannel, MessageReader};
 use crate::data::forwarder::{Numbering, Operation, wait_for_answer};
 use crate::data::gateway::{Gateway, LocalGroup};
 use crate::data::quotas::{self, OpenStream};
+use crate::net::ConsumerDetails;
 use quorate_machine::{ConsumerIdentity, ConsumerToken, Op};
 use quorate_types::{ConsumerId, Reason, Refusal, Rope, SessionId};
 use quorate_wire as wire;
 use quorate_wire::v1::{self, consume_request::Request, consume_response::Response};
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tonic::Streaming;
@@ -45,11 +48,13 @@ pub(super) async fn serve(
         }
     };
     let user = caller.user().map(str::to_owned);
+    // The connection of a proxied call is from a node, so the address that came with the caller has priority.
+    let remote = caller.remote().unwrap_or(outbox.admission.details().origin.remote);
     let mut permit = Permit::new(caller, request.namespace.clone(), request.subscription.clone());
     if let Err(refusal) = permit.check() {
         return outbox.end(gateway.status(&refusal));
     }
-    match attach(&gateway, &request, user.as_deref()).await {
+    match attach(&gateway, &request, user.as_deref(), remote).await {
         Ok(attached) => run(gateway, attached, requests, outbox, permit).await,
         Err(refusal) => outbox.end(gateway.status(&refusal)),
     }
@@ -60,14 +65,19 @@ struct Attached {
     local_group: LocalGroup,
     channel: ConsumerChannel,
     reader: MessageReader,
-    consumer: ConsumerId,
+    details: ConsumerDetails,
     credit: u32,
     messages_max: u64,
     /// Counts the stream against the quotas of its namespace and user.
     open_stream: OpenStream,
 }
 
-async fn attach(gateway: &Gateway, request: &v1::Attach, user: Option<&str>) -> Result<Attached, Refusal> {
+async fn attach(
+    gateway: &Gateway,
+    request: &v1::Attach,
+    user: Option<&str>,
+    remote: SocketAddr,
+) -> Result<Attached, Refusal> {
     let deadline = gateway.deadline();
     let subscription = wire::subscription(&request.subscription)?;
     let credit = validate_credit(request.credit, gateway)?;
@@ -75,17 +85,18 @@ async fn attach(gateway: &Gateway, request: &v1::Attach, user: Option<&str>) -> 
     let credit_cap = u32::try_from(request.messages_max).unwrap_or(u32::MAX);
     let credit = if credit_cap == 0 { credit } else { credit.min(credit_cap) };
     let identity = identity(request)?;
-    let group = gateway.shard(&request.namespace, request.shard).await?.group;
+    let location = gateway.shard(&request.namespace, request.shard).await?;
+    let (group, namespace) = (location.group, wire::namespace(&request.namespace)?);
     let local_group = gateway.serving_group(group)?;
-    let open_stream =
-        gateway.quotas().open_stream(quotas::quota_keys(&wire::namespace(&request.namespace)?, user))?;
+    let open_stream = gateway.quotas().open_stream(quotas::quota_keys(&namespace, user))?;
     wait_deliverable(gateway, &local_group, deadline).await?;
     let number = gateway.next_consumer_number();
     // Register before submitting the attach, because the first leases can arrive before the answer.
     let channel = local_group.delivery.register(number);
     let consumer = ConsumerId { session: SessionId::NONE, number };
     let reader = MessageReader::new(local_group.delivery.replica()).for_subscription(subscription.clone());
-    let op = Op::Attach { consumer, subscription, credit, priority: request.priority, identity };
+    let priority = request.priority;
+    let op = Op::Attach { consumer, subscription: subscription.clone(), credit, priority, identity };
     let operation = Operation { numbering: Numbering::Gateway, op, fragment: Rope::new() };
     let answer = match local_group.forwarder.submit(operation) {
         Ok(answer) => wait_for_answer(answer, deadline, group).await,
@@ -99,7 +110,17 @@ async fn attach(gateway: &Gateway, request: &v1::Attach, user: Option<&str>) -> 
             let consumer = ConsumerId { session: answer.session, number };
             local_group.delivery.record_attach(consumer);
             let messages_max = request.messages_max;
-            Ok(Attached { local_group, channel, reader, consumer, credit, messages_max, open_stream })
+            let details = ConsumerDetails {
+                id: consumer,
+                namespace,
+                subscription,
+                shard: location.place.shard,
+                group,
+                user: user.map(str::to_owned),
+                remote,
+                last_ack: Arc::clone(&channel.last_ack),
+            };
+            Ok(Attached { local_group, channel, reader, details, credit, messages_max, open_stream })
         }
         Err(refusal) if refusal.is_retryable() => {
             // The attach may still be committed. When this node next compares the shard's consumers with its own
@@ -183,7 +204,9 @@ async fn run(
     outbox: Outbox,
     permit: Permit,
 ) {
-    let Attached { local_group, channel, reader, consumer, credit, messages_max, open_stream } = attached;
+    let Attached { local_group, channel, reader, details, credit, messages_max, open_stream } = attached;
+    let consumer = details.id;
+    let _listed = outbox.admission.details().list_consumer(details);
     let _count = gateway.metrics().consumer();
     let node = gateway.me().node.get();
     let first = v1::Attached { consumer: consumer.to_string(), node, credit };

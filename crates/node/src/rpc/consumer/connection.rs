@@ -12,6 +12,7 @@ use super::{attach, settle, unsent};
 use crate::data::delivery::{ConsumerChannel, MessageReader};
 use crate::data::forwarder::{Answer, Numbering, Operation, wait_for_answer};
 use crate::data::gateway::{Gateway, LocalGroup};
+use crate::net::LastAck;
 use crate::rpc::millis;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
@@ -51,6 +52,7 @@ pub(super) struct Connection {
     granted: mpsc::Receiver<LeaseRun>,
     /// Receives the refusal with which the node ends this connection.
     closed: oneshot::Receiver<Refusal>,
+    last_ack: Arc<LastAck>,
     reader: MessageReader,
     /// Runs that were granted but not yet sent, in order.
     runs: VecDeque<LeaseRun>,
@@ -105,6 +107,7 @@ impl Connection {
             permit,
             granted: channel.runs,
             closed: channel.closed,
+            last_ack: channel.last_ack,
             reader: reader.for_client(Arc::clone(&outbox.admission)),
             outbox,
             runs: VecDeque::new(),
@@ -361,6 +364,9 @@ impl Connection {
 
     fn settle(&mut self, id: u64, requested: &[v1::Settlement]) {
         self.gateway.metrics().settle_requested();
+        if requested.iter().any(|settlement| settlement.verdict() == v1::Verdict::Ack) {
+            self.last_ack.record();
+        }
         let spans = self.traced.settle(&self.gateway, requested);
         let submitted = settle::settlements(requested)
             .and_then(|settlements| self.submit(Op::Settle { consumer: self.consumer, settlements }));

@@ -2,8 +2,10 @@
 
 use super::{AuditEvent, caller, check, guard, guarded};
 use crate::auth::Requirement::Global;
+use crate::rpc::access::grant_to_proto;
 use crate::rpc::{AccessService, RpcResult};
 use quorate_types::Permission::Administer;
+use quorate_wire::status_of;
 use quorate_wire::v1::{self, access_server::Access};
 use tonic::{Request, Response};
 
@@ -12,7 +14,9 @@ guarded! {
         async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> RpcResult<v1::WhoAmIResponse> {
             let caller = caller(&request)?;
             let user = caller.user().unwrap_or_default().to_owned();
-            Ok(Response::new(v1::WhoAmIResponse { user, roles: caller.roles() }))
+            let grants = caller.grants().map_err(|refusal| status_of(&refusal))?;
+            let grants = grants.iter().map(grant_to_proto).collect();
+            Ok(Response::new(v1::WhoAmIResponse { user, roles: caller.roles(), grants }))
         }
 
         async fn update_user(&self, request: Request<v1::UpdateUserRequest>) -> RpcResult<v1::UpdateUserResponse> {

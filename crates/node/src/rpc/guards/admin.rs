@@ -5,6 +5,7 @@ use crate::auth::Requirement::{self, AnyInNamespace, AnyOnName, OnAllNames, OnNa
 use crate::auth::namespace_or_default;
 use crate::rpc::AdminService;
 use quorate_types::Permission::{Administer, Configure, Consume, Publish};
+use quorate_types::UserName;
 use quorate_wire::v1::{self, admin_server::Admin};
 
 /// Permissions to create or configure a topic. An alternate topic receives the messages that match no binding, so
@@ -71,6 +72,11 @@ fn bind_topic(request: &v1::BindTopicRequest) -> [Requirement<'_>; 3] {
     [OnName(Configure, namespace, from), OnName(Consume, namespace, from), OnName(Publish, namespace, to)]
 }
 
+/// The name of the caller; `None` if authentication is disabled. For a proxied call, this is the original client.
+fn user_name<R>(request: &tonic::Request<R>) -> Result<Option<UserName>, tonic::Status> {
+    Ok(super::caller(request)?.user().and_then(|name| UserName::parse(name).ok()))
+}
+
 fn audit_name(namespace: &str, name: &str) -> Option<String> {
     Some(format!("{}/{name}", namespace_or_default(namespace)))
 }
@@ -86,13 +92,15 @@ guarded! {
     configure_topic(ConfigureTopicRequest) -> ConfigureTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref()), audit_name(&m.namespace, &m.topic) => change;
     delete_topic(DeleteTopicRequest) -> DeleteTopicResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => change;
     describe_topic(DescribeTopicRequest) -> DescribeTopicResponse: |m| [AnyOnName(&m.namespace, &m.topic)], None => fetch_topic;
-    list_topics(ListTopicsRequest) -> ListTopicsResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_topics;
+    list_topics(ListTopicsRequest) -> ListTopicsResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_topics with super::caller;
     create_subscription(CreateSubscriptionRequest) -> CreateSubscriptionResponse: |m| subscription(m), audit_name(&m.namespace, &m.subscription) => create_subscription;
     configure_subscription(ConfigureSubscriptionRequest) -> ConfigureSubscriptionResponse: |m| configure_subscription(m), audit_name(&m.namespace, &m.subscription) => change;
     delete_subscription(DeleteSubscriptionRequest) -> DeleteSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
     describe_subscription(DescribeSubscriptionRequest) -> DescribeSubscriptionResponse: |m| [AnyOnName(&m.namespace, &m.subscription)], None => fetch_subscription;
-    list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_subscriptions;
+    list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_subscriptions with super::caller;
     purge_subscription(PurgeSubscriptionRequest) -> PurgeSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
+    pause_subscription(PauseSubscriptionRequest) -> PauseSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change_as with user_name;
+    resume_subscription(ResumeSubscriptionRequest) -> ResumeSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
     redrive_dead_letters(RedriveDeadLettersRequest) -> RedriveDeadLettersResponse: |m| [redrive(m)], audit_name(&m.namespace, &m.subscription) => change;
     discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
     cancel_scheduled(CancelScheduledRequest) -> CancelScheduledResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => change;

@@ -1,9 +1,9 @@
 //! Required permissions for the methods of `quorate.v1.Cluster`.
 
 use super::guarded;
-use crate::auth::Requirement::Global;
+use crate::auth::Requirement::{self, EitherOnName, Global};
 use crate::rpc::ClusterService;
-use quorate_types::Permission::Administer;
+use quorate_types::Permission::{Administer, Configure, Consume};
 use quorate_wire::v1::{self, cluster_server::Cluster};
 
 guarded! {
@@ -17,4 +17,15 @@ guarded! {
     drain(DrainRequest) -> DrainResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => drain;
     undrain(UndrainRequest) -> UndrainResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => undrain;
     remove_node(RemoveNodeRequest) -> RemoveNodeResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => remove_node;
+    list_connections(ListConnectionsRequest) -> ListConnectionsResponse: |m| [to_list_connections(m)], None => list_connections;
+    close_connection(CloseConnectionRequest) -> CloseConnectionResponse: |m| [Global(Administer)], Some(m.id.clone()) => close_connection;
+}
+
+/// A list for one subscription shows the users and addresses of its consumers, which a publisher must not see. The full
+/// list names the subscriptions of all namespaces.
+fn to_list_connections(request: &v1::ListConnectionsRequest) -> Requirement<'_> {
+    match request.subscription.as_str() {
+        "" => Global(Administer),
+        subscription => EitherOnName([Consume, Configure], &request.namespace, subscription),
+    }
 }

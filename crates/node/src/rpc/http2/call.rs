@@ -39,8 +39,7 @@ pub(super) async fn serve(
     let request = Request::from_parts(head, Body::new(body));
     let answered = tokio::select! {
         biased;
-        // Stop at once: the connection is being closed to make room for others, and its calls no longer count against
-        // the memory limit.
+        // Stop at once: the connection is being closed, and its calls no longer count against the memory limit.
         () = admission.evicted() => return,
         never = receive => never,
         answered = answer(services, request, respond, &admission) => answered,

@@ -78,7 +78,8 @@ fn accept(port: &Arc<ConnectionTable>) -> DuplexStream {
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let incoming = Box::pin(futures::stream::iter([Ok(Connection::new(socket, address))]));
     let listener = quorate_wire::Listener { address, incoming };
-    let port = crate::net::Port { listener, tls: None, connection_table: Arc::clone(port) };
+    let protocol = crate::net::Protocol::Grpc;
+    let port = crate::net::Port { listener, protocol, tls: None, connection_table: Arc::clone(port) };
     let routes = Routes::from(axum::Router::new().fallback(read_all));
     let server = ClientServer::new(routes, None, CancellationToken::new());
     tokio::spawn(

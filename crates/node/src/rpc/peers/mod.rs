@@ -8,6 +8,8 @@ use crate::cluster::identity::Identity;
 use crate::cluster::liveness::has_fresh_quorum;
 use crate::data::inboxes::Inboxes;
 use crate::data::pressure::Shortage;
+use crate::rpc::admin::listing;
+use crate::rpc::cluster::connections::list_local;
 use crate::rpc::cluster::reports::report;
 use crate::rpc::cluster::stats::stats_to_proto;
 use crate::rpc::node_status::NodeStatus;
@@ -198,6 +200,28 @@ impl Peers for PeersService {
         Ok(Response::new(peer::StatsResponse { stats: stats.into() }))
     }
 
+    async fn list_connections(
+        &self,
+        request: Request<peer::ListConnectionsRequest>,
+    ) -> RpcResult<peer::ListConnectionsResponse> {
+        let request = request.into_inner();
+        let (local, _) = self.admit(request.link.as_ref())?;
+        let malformed = |_| refuse(Reason::InvalidArgument, "the request is malformed");
+        let request = prost::Message::decode(request.request).map_err(malformed)?;
+        let page = list_local(local, &request).await.map_err(|r| status_of(&r))?;
+        Ok(Response::new(peer::ListConnectionsResponse { page: prost::Message::encode_to_vec(&page).into() }))
+    }
+
+    async fn close_connection(
+        &self,
+        request: Request<peer::CloseConnectionRequest>,
+    ) -> RpcResult<peer::CloseConnectionResponse> {
+        let request = request.into_inner();
+        let (local, _) = self.admit(request.link.as_ref())?;
+        local.connections.close(&request.id).map_err(|r| status_of(&r))?;
+        Ok(Response::new(peer::CloseConnectionResponse {}))
+    }
+
     async fn propose(&self, request: Request<peer::ProposeRequest>) -> RpcResult<peer::ProposeResponse> {
         let request = request.into_inner();
         let (local, _) = self.admit(request.link.as_ref())?;
@@ -213,6 +237,15 @@ impl Peers for PeersService {
         let target = request.target.ok_or_else(unknown)?;
         let gateway = &local.gateway;
         let response = gateway.query_local(GroupId::new(request.group), &target, gateway.deadline()).await;
+        response.map(Response::new).map_err(|r| status_of(&r))
+    }
+
+    async fn list(&self, request: Request<peer::ListRequest>) -> RpcResult<peer::ListResponse> {
+        let peer::ListRequest { link, group, query } = request.into_inner();
+        let (local, _) = self.admit(link.as_ref())?;
+        let replica = local.gateway.current_replica(GroupId::new(group), local.gateway.deadline()).await;
+        let response =
+            replica.and_then(|replica| listing::shard::answer(&replica, &query.unwrap_or_default()));
         response.map(Response::new).map_err(|r| status_of(&r))
     }
 

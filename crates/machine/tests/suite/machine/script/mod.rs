@@ -14,7 +14,8 @@
 //! | `create-subscription S [lease=MS] [attempts=N] [backoff=KIND:MS[:MAX_MS]] [dead=T] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priorities] [KIND] [messages-max=N] [bytes-max=N] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-subscription S`, `purge S` | manage subscriptions |
 //! | `change-topic T OPTION… [yes] [dry-run]`, `change-subscription S …` | change only the named settings; `!OPTION` resets one |
 //! | `redrive S [FIRST-LAST]…`, `discard S [FIRST-LAST]…` | redrive or discard dead letters by number, or all if no range is given |
-//! | `redrive-to-origin S [FIRST-LAST]…` | redrive messages of a subscription of a dead-letter topic, by position |
+//! | `pause S [user=NAME]`, `resume S`, `purge S before=POSITION` | pause and resume deliveries, and purge older messages |
+//! | `redrive-to-origin S [FIRST-LAST]…`, `discard-queued S [FIRST-LAST]…` | redrive or discard messages of a subscription of a dead-letter topic, by position |
 //! | `seek S latest`, `seek S offset=N`, `seek S time=MS`, `seek S mark=M`, `mark S M`, `unmark S M` | seek, and manage marks |
 //! | `bind T S FILTER[,FILTER]… [start=OFFSET] [time=MS] [auto]`, `unbind T S FILTER` | manage bindings; a filter may match headers: `#{all:K=V&K=V}`, `a.*{any:K=V}` |
 //! | `bind-topic FROM TO FILTER[,FILTER]…`, `unbind-topic FROM TO FILTER` | manage bindings between topics |
@@ -54,7 +55,7 @@ use quorate_machine::{
 };
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, Millis, NamespaceId, NamespaceName, NodeId, SessionId, ShardPlace,
-    Shards, SubscriptionId, TopicId,
+    Shards, SubscriptionId, TopicId, UserName,
 };
 use std::time::Duration;
 
@@ -314,7 +315,18 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
             Op::RedriveToOrigin { subscription: sub(s), positions: dead_letters(ranges) }
         }
         ("discard", [s, ranges @ ..]) => Op::Discard { subscription: sub(s), numbers: dead_letters(ranges) },
-        ("purge", [s]) => Op::Purge { subscription: sub(s) },
+        ("discard-queued", [s, ranges @ ..]) => {
+            Op::DiscardQueued { subscription: sub(s), positions: dead_letters(ranges) }
+        }
+        ("purge", [s, options @ ..]) => match number_option(options, "before") {
+            None => Op::Purge { subscription: sub(s) },
+            Some(position) => Op::PurgeBefore { subscription: sub(s), position },
+        },
+        ("pause", [s, options @ ..]) => {
+            let user = text_option(options, "user").map(|name| UserName::parse(name).unwrap());
+            Op::Pause { subscription: sub(s), user }
+        }
+        ("resume", [s]) => Op::Resume { subscription: sub(s) },
         ("seek", [s, to]) => Op::Seek { subscription: sub(s), to: seek_to(to) },
         ("mark", [s, m]) => Op::Mark { subscription: sub(s), mark: mark(m) },
         ("unmark", [s, m]) => Op::DeleteMark { subscription: sub(s), mark: mark(m) },

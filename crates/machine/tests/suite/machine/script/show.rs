@@ -92,6 +92,7 @@ fn effect(effect: &Effect) -> String {
         }
         Effect::DropBlock { index } => format!("drop block {index}"),
         Effect::PlacementChanged => "placement changed".to_owned(),
+        Effect::RecordAck { node, consumer } => format!("record ack of {consumer} on node {node}"),
     }
 }
 
@@ -178,6 +179,10 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
             subscription.name,
             format_counters(&subscription.counters)
         ));
+        if let Some(pause) = &subscription.pause {
+            let user = pause.user.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
+            lines.push(format!("  paused{user} at {}", pause.at.get()));
+        }
         if subscription.dead_letters.is_full {
             lines.push("  dead letters are full".to_owned());
         }

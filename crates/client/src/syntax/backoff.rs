@@ -1,15 +1,12 @@
 //! Parses and formats a subscription's redelivery backoff: `fixed:5s`, `linear:1s:1m`, `exponential:1s:10m`.
 
-use super::time;
-use quorate_client::v1::{Backoff, ExponentialBackoff, LinearBackoff, backoff::Kind};
+use super::{format_duration_ms, parse_duration};
+use quorate_wire::v1::{Backoff, ExponentialBackoff, LinearBackoff, backoff::Kind};
 
-/// Parses the value of `--backoff`.
-///
-/// # Errors
-/// A message for the user if the text is not a valid backoff.
-pub(super) fn parse(text: &str) -> Result<Backoff, String> {
+/// Parses `none`, `fixed:DELAY`, `linear:STEP:MAX` or `exponential:FIRST:MAX`.
+pub fn parse_backoff(text: &str) -> Result<Backoff, String> {
     let ms = |text: &str| {
-        let duration = humantime::parse_duration(text).map_err(|e| format!("{text:?}: {e}"))?;
+        let duration = parse_duration(text)?;
         u64::try_from(duration.as_millis()).map_err(|_| format!("{text:?} is too long"))
     };
     let kind = match text.split(':').collect::<Vec<_>>()[..] {
@@ -25,8 +22,8 @@ pub(super) fn parse(text: &str) -> Result<Backoff, String> {
 }
 
 /// Formats a backoff as it is typed on the command line, or as `none`.
-pub(super) fn format_backoff(backoff: Option<&Backoff>) -> String {
-    let duration = |ms: u64| time::format_duration(ms).replace(' ', "");
+pub fn format_backoff(backoff: Option<&Backoff>) -> String {
+    let duration = |ms: u64| format_duration_ms(ms).replace(' ', "");
     match backoff.and_then(|backoff| backoff.kind.as_ref()) {
         None | Some(Kind::FixedMs(0)) => "none".to_owned(),
         Some(Kind::FixedMs(delay)) => format!("fixed:{}", duration(*delay)),
@@ -41,8 +38,8 @@ mod tests {
 
     #[test]
     fn formatted_backoff_round_trips() {
-        for text in ["none", "fixed:5s", "linear:1s500ms:1m", "exponential:1s:1day"] {
-            assert_eq!(format_backoff(Some(&parse(text).unwrap())), text);
+        for text in ["none", "fixed:5s", "linear:1s500ms:1m", "exponential:1s:1d"] {
+            assert_eq!(format_backoff(Some(&parse_backoff(text).unwrap())), text);
         }
         assert_eq!(format_backoff(None), "none");
     }
@@ -50,7 +47,7 @@ mod tests {
     #[test]
     fn invalid_backoff_is_rejected() {
         for text in ["", "5s", "fixed", "fixed:5", "linear:1s", "exponential:1s:2s:3s", "cubic:1s:2s"] {
-            assert!(parse(text).is_err(), "{text}");
+            assert!(parse_backoff(text).is_err(), "{text}");
         }
     }
 }

@@ -1,10 +1,10 @@
-//! Parses the start position of a binding (`--start`) and the target of `quorate subscription seek`.
+//! Parses the start position of a binding, and the target of a seek.
 
-use crate::commands::time;
-use quorate_client::{SeekTo, Start};
+use super::parse_time;
+use crate::options::{SeekTo, Start};
 
 /// Parses `latest`, `earliest`, `offset:N` or `time:T`.
-pub(super) fn parse_start(text: &str) -> Result<Start, String> {
+pub fn parse_start(text: &str) -> Result<Start, String> {
     match text.split_once(':') {
         None if text == "latest" => Ok(Start::Latest),
         None if text == "earliest" => Ok(Start::Earliest),
@@ -12,13 +12,13 @@ pub(super) fn parse_start(text: &str) -> Result<Start, String> {
             .parse()
             .map(Start::Offset)
             .map_err(|_| format!("invalid offset {offset:?}: expected offset:N")),
-        Some(("time", at)) => time::parse(at).map(Start::Time),
+        Some(("time", at)) => parse_time(at).map(Start::Time),
         _ => Err(format!("{text:?} is not one of latest, earliest, offset:N, time:2026-01-31T12:00:00Z")),
     }
 }
 
 /// Parses a start position or `mark:NAME`.
-pub(super) fn parse_seek_target(text: &str) -> Result<SeekTo, String> {
+pub fn parse_seek_target(text: &str) -> Result<SeekTo, String> {
     if let Some(("mark", name)) = text.split_once(':') {
         return Ok(SeekTo::Mark(name.to_owned()));
     }

@@ -1,0 +1,126 @@
+//! `quorate connection`: lists and closes client connections.
+
+use super::time;
+use crate::args::ClientArgs;
+use crate::clients::connect;
+use crate::failure::Failure;
+use crate::output::{Column, Output};
+use clap::Subcommand;
+use quorate_client::{CallError, Client, v1};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate connection list
+  quorate connection list --subscription mailer --output json
+  quorate connection close 2-19b59f6a2c4-17";
+
+/// The table names this many subscriptions of a connection, so that its rows fit on a terminal.
+const SUBSCRIPTIONS_SHOWN_MAX: usize = 3;
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = EXAMPLES)]
+pub(crate) enum ConnectionCommand {
+    /// List the client connections of all nodes.
+    List {
+        /// List only the connections that consume this subscription.
+        #[arg(long, value_name = "NAME")]
+        subscription: Option<String>,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Close a connection, and requeue the messages that it holds.
+    ///
+    /// The client can connect again, and most clients do so at once.
+    Close {
+        /// ID of the connection, as shown by `quorate connection list`.
+        id: String,
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+}
+
+pub(crate) async fn run(command: ConnectionCommand, output: Output) -> Result<(), Failure> {
+    match command {
+        ConnectionCommand::List { subscription, client } => {
+            let client = connect(&client).await?;
+            let (connections, unreachable) =
+                list_all(&client, subscription.as_deref().unwrap_or_default()).await?;
+            for node in unreachable {
+                output.note(format!("node {node} does not answer, so its connections are missing"));
+            }
+            output.list(&connections, COLUMNS, document)
+        }
+        ConnectionCommand::Close { id, client } => {
+            connect(&client).await?.close_connection(&id).await?;
+            output.result(format!("closed connection {id}"), &json!({ "connection": id }))
+        }
+    }
+}
+
+/// Reads all pages. Returns the connections, and the nodes that did not answer. An empty `subscription` selects all
+/// connections.
+pub(super) async fn list_all(
+    client: &Client,
+    subscription: &str,
+) -> Result<(Vec<v1::ClientConnection>, BTreeSet<u64>), CallError> {
+    let (mut connections, mut unreachable) = (Vec::<v1::ClientConnection>::new(), BTreeSet::new());
+    loop {
+        let after = connections.last().map(|last| last.id.clone()).unwrap_or_default();
+        let request =
+            v1::ListConnectionsRequest { subscription: subscription.to_owned(), after, ..Default::default() };
+        let page = client.list_connections(request).await?;
+        connections.extend(page.connections);
+        unreachable.extend(page.unreachable_nodes);
+        if !page.has_more {
+            return Ok((connections, unreachable));
+        }
+    }
+}
+
+const COLUMNS: &[Column<v1::ClientConnection>] = &[
+    ("CONNECTION", |connection| connection.id.clone()),
+    ("NODE", |connection| connection.node.to_string()),
+    ("USER", |connection| if connection.user.is_empty() { "-" } else { &connection.user }.to_owned()),
+    ("ADDRESS", |connection| connection.address.clone()),
+    ("PROTOCOL", |connection| format!("{}{}", connection.protocol, if connection.tls { "+tls" } else { "" })),
+    ("CONNECTED", |connection| time::format_seconds(connection.connected_at_ms)),
+    ("CONSUMERS", |connection| connection.consumers_total.to_string()),
+    ("UNSETTLED", |connection| connection.unsettled.to_string()),
+    ("SUBSCRIPTIONS", subscriptions_text),
+];
+
+fn subscriptions_text(connection: &v1::ClientConnection) -> String {
+    let names: BTreeSet<&str> = connection.consumers.iter().map(|one| one.subscription.as_str()).collect();
+    let more = (names.len() > SUBSCRIPTIONS_SHOWN_MAX).then_some("…");
+    names.into_iter().take(SUBSCRIPTIONS_SHOWN_MAX).chain(more).collect::<Vec<_>>().join(",")
+}
+
+fn document(connection: &v1::ClientConnection) -> Value {
+    json!({
+        "connection": connection.id,
+        "node": connection.node,
+        "user": Some(&connection.user).filter(|user| !user.is_empty()),
+        "address": connection.address,
+        "protocol": connection.protocol,
+        "tls": connection.tls,
+        "connected_at_ms": connection.connected_at_ms,
+        "consumers": connection.consumers.iter().map(consumer_document).collect::<Value>(),
+        "consumers_total": connection.consumers_total,
+        "unsettled": connection.unsettled,
+    })
+}
+
+fn consumer_document(consumer: &v1::ConnectedConsumer) -> Value {
+    json!({
+        "consumer": consumer.consumer,
+        "namespace": consumer.namespace,
+        "subscription": consumer.subscription,
+        "shard": consumer.shard,
+        "user": Some(&consumer.user).filter(|user| !user.is_empty()),
+        "address": consumer.address,
+        "outstanding": consumer.outstanding,
+        "last_ack_ms": consumer.last_ack_ms,
+    })
+}

@@ -1,0 +1,16 @@
+//! The syntax in which operators write settings, such as `7d`, `10GB` or `exponential:1s:10m`. The command line and the
+//! dashboard share it.
+//!
+//! Each `parse_…` function fails with a message for the user who typed the text.
+
+mod backoff;
+mod position;
+mod routing;
+mod size;
+mod time;
+
+pub use backoff::{format_backoff, parse_backoff};
+pub use position::{parse_seek_target, parse_start};
+pub use routing::format_binding;
+pub use size::{format_size, format_when_full, parse_size};
+pub use time::{format_duration, format_duration_ms, parse_duration, parse_time};

@@ -1,0 +1,143 @@
+//! The changes that the dashboard can make.
+//!
+//! An action has two halves. Its *dialog* says what it will do, asks for input and shows the equivalent command. Its
+//! *effect* calls the node as the viewer. The effect checks no permissions: the node does, and writes the audit log.
+
+mod cluster;
+mod create;
+mod dead_letters;
+mod dialog;
+mod publish;
+mod purge;
+mod seek;
+mod setting_fields;
+mod settings;
+mod subscription;
+
+use crate::pages::{Notice, Page};
+use crate::view::{Command, Sentence, Url};
+use crate::visit::{Failure, Visit};
+use axum::http::StatusCode;
+use dialog::Dialog;
+use futures::future::BoxFuture;
+use quorate_client::v1;
+
+/// An action and the path at which it is served.
+#[derive(Clone, Copy)]
+pub(crate) struct Action {
+    pub(crate) path: &'static str,
+    dialog: for<'a> fn(&'a Visit) -> BoxFuture<'a, Result<Dialog, Failure>>,
+    effect: for<'a> fn(&'a Visit) -> BoxFuture<'a, Result<Done, Failure>>,
+}
+
+macro_rules! actions {
+    ($($name:literal: $dialog:path, $effect:path;)*) => {
+        &[$(Action {
+            path: concat!("/actions/", $name),
+            dialog: |visit| Box::pin($dialog(visit)),
+            effect: |visit| Box::pin($effect(visit)),
+        }),*]
+    };
+}
+
+/// All actions.
+pub(crate) const ACTIONS: &[Action] = actions! {
+    "pause": subscription::pause_dialog, subscription::pause;
+    "resume": subscription::resume_dialog, subscription::resume;
+    "mark": subscription::mark_dialog, subscription::mark;
+    "delete-subscription": subscription::delete_dialog, subscription::delete;
+    "seek": seek::dialog, seek::seek;
+    "purge": purge::dialog, purge::purge;
+    "retry": dead_letters::retry_dialog, dead_letters::retry;
+    "discard": dead_letters::discard_dialog, dead_letters::discard;
+    "create-subscription": create::subscription_dialog, create::subscription;
+    "create-topic": create::topic_dialog, create::topic;
+    "bind": create::bind_dialog, create::bind;
+    "configure-subscription": settings::subscription_dialog, settings::configure_subscription;
+    "configure-topic": settings::topic_dialog, settings::configure_topic;
+    "publish": publish::dialog, publish::publish;
+    "cancel": publish::cancel_dialog, publish::cancel;
+    "drain": cluster::drain_dialog, cluster::drain;
+    "undrain": cluster::undrain_dialog, cluster::undrain;
+    "move-leader": cluster::move_leader_dialog, cluster::move_leader;
+    "rebalance": cluster::rebalance_dialog, cluster::rebalance;
+    "close-connection": cluster::close_dialog, cluster::close;
+};
+
+/// The result of an action that succeeded.
+pub(crate) struct Done {
+    /// The page to show next.
+    pub(crate) next: Url,
+    pub(crate) notice: Notice,
+}
+
+impl Done {
+    fn new(next: Url, text: impl Into<String>) -> Self {
+        Self { next, notice: Notice { text: text.into(), ..Notice::default() } }
+    }
+
+    /// Adds the equivalent command, for an action whose dialog could not know all of its arguments.
+    fn with_command(mut self, command: &Command) -> Self {
+        self.notice.command = command.to_string();
+        self
+    }
+}
+
+impl Action {
+    /// The page with the action's dialog.
+    pub(crate) async fn show(&self, visit: &Visit) -> Page {
+        self.show_with_error(visit, None).await
+    }
+
+    /// Makes the change. If that fails, returns the dialog with the error and the viewer's input.
+    pub(crate) async fn run(&self, visit: &Visit) -> Result<Done, Box<Page>> {
+        let failure = match (self.effect)(visit).await {
+            Ok(done) => return Ok(done),
+            Err(failure) => failure,
+        };
+        let error = Sentence::from_message(&failure.to_string());
+        let page = match failure {
+            Failure::Unconfirmed => self.show(visit).await,
+            _ if failure.status() == StatusCode::FORBIDDEN => Page::failure(visit, &failure),
+            Failure::TimedOut(_) => {
+                let error =
+                    error.text(" The change may or may not have been made: check before you repeat it.");
+                self.show_with_error(visit, Some(error)).await
+            }
+            _ => self.show_with_error(visit, Some(error)).await,
+        };
+        Err(Box::new(Page { status: page.status.max(failure.status()), is_live: false, ..page }))
+    }
+
+    async fn show_with_error(&self, visit: &Visit, error: Option<Sentence>) -> Page {
+        let page = (self.dialog)(visit).await.and_then(|dialog| dialog.into_page(error.as_ref()));
+        let page = page.unwrap_or_else(|failure| {
+            let mut page = Page::failure(visit, &failure);
+            // The error of the change matters more than the reason why its dialog cannot be shown again.
+            page.verdict.evidence = error.unwrap_or(page.verdict.evidence);
+            page
+        });
+        Page { is_live: false, ..page }
+    }
+}
+
+/// Fails unless the viewer has typed the name of the object of a dangerous action.
+fn require_typed_name(visit: &Visit) -> Result<(), Failure> {
+    match visit.params.find("confirm").map(str::trim) {
+        None => Err(Failure::Unconfirmed),
+        Some(typed) if typed == visit.name() => Ok(()),
+        Some(_) => {
+            Err(Failure::invalid(format!("nothing was changed: what you typed is not \"{}\"", visit.name())))
+        }
+    }
+}
+
+/// Describes the subscription that the viewer wants to change.
+async fn subscription_to_change(
+    visit: &Visit,
+) -> Result<(v1::Subscription, v1::DescribeSubscriptionResponse), Failure> {
+    visit.require(quorate_types::Permission::Configure, visit.name())?;
+    visit.require_leader()?;
+    let mut details = visit.client.describe_subscription(visit.name()).await?;
+    Ok((details.subscription.take().unwrap_or_default(), details))
+}

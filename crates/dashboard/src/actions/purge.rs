@@ -1,0 +1,224 @@
+//! Purges the waiting messages of a subscription, up to the newest one that the dialog has counted.
+
+use super::dialog::{Dialog, Field, Input};
+use super::{Done, require_typed_name, subscription_to_change};
+use crate::diagnosis::describe_retention;
+use crate::view::{Count, shorten};
+use crate::visit::{Failure, Visit};
+use futures::future::join_all;
+use quorate_client::{PeekOptions, v1};
+use std::collections::BTreeSet;
+
+/// The dialog checks the retention of this many topics. With more, it promises no way back.
+const TOPICS_CHECKED_MAX: usize = 100;
+
+/// Whether a seek can bring the purged messages back. The text says why.
+#[derive(Debug, PartialEq, Eq)]
+enum Undo {
+    Possible(String),
+    Impossible(String),
+}
+
+pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let (subscription, details) = subscription_to_change(visit).await?;
+    let (name, parts) = (visit.name(), visit.parts_of(&subscription).await?);
+    let counters = || parts.iter().map(|(_, part)| part.counters.unwrap_or_default());
+    let (count, leased) = (
+        counters().map(|part| part.ready + part.delayed).sum::<u64>(),
+        counters().map(|part| part.leased).sum::<u64>(),
+    );
+    let oldest_ms =
+        oldest_waiting_ms(visit, &parts).await.or(subscription.oldest_stored_ms).filter(|_| count > 0);
+    let oldest = visit.oldest_from(oldest_ms);
+    let held = if leased == 0 {
+        String::new()
+    } else {
+        format!("the {} that consumers hold, and ", leased.counted_exactly("message"))
+    };
+    let consequence =
+        format!("{} will never process them. Other subscriptions keep their copies.", shorten(name));
+    let mut dialog = Dialog::of_subscription(visit, "Purge")
+        .asking(format!("Delete {} from {}?", count.counted_exactly("message"), shorten(name)), consequence)
+        .fact("Deleted", format!("all ready and delayed messages: {} now{oldest}", count.grouped()))
+        .fact("Kept", format!("{held}every message that arrives from now on"))
+        .dangerous(visit, "name of the subscription", format!("Delete {}", count.counted_exactly("message")));
+
+    if !details.backfills.is_empty() {
+        dialog = dialog
+            .fact("Still to come", "It is still catching up with a topic, so more old messages will arrive.");
+    }
+    let age_ms = visit.now().0.saturating_sub(oldest_ms.unwrap_or(u64::MAX));
+    dialog = match undo(&bound_topics(visit, &details).await, age_ms) {
+        Undo::Impossible(why) => dialog.fact("Undo", format!("This cannot be undone: {why}.")),
+        Undo::Possible(how) => {
+            // Each purge gets its own mark, so that a second one does not remove the way back from the first.
+            let mark = format!("before-purge-{}", visit.now().stamp());
+            let checkbox =
+                Input::Checkbox { text: format!("Set the mark {mark} first"), value: mark.clone() };
+            let hint = format!(
+                "Seek to this mark to bring the messages back. {how}. The seek also repeats later messages that were acknowledged."
+            );
+            let command = visit.command("subscription mark", name).argument(&mark);
+            dialog.field(Field::with_value("mark", "Undo", &mark).input(checkbox).hint(hint)).command(command)
+        }
+    };
+    let ends: Vec<(u32, u64)> =
+        parts.iter().map(|(shard, part)| (*shard, part.next_position.unwrap_or_default())).collect();
+    // A link must not choose the mark, or say that it exists already.
+    dialog.target = visit
+        .link_to("/actions/purge", name)
+        .with("counted", count)
+        .with_all("before", ends.iter().map(|(shard, end)| format!("{shard}:{end}")));
+    dialog.commands.extend(ends.iter().map(|(shard, end)| {
+        visit
+            .command("subscription purge", name)
+            .option("before-position", end)
+            .options("shard", visit.named_shard(*shard))
+    }));
+    Ok(dialog)
+}
+
+pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
+    require_typed_name(visit)?;
+    let (name, mark) = (visit.name(), visit.params.get("mark"));
+    let parse = |end: &str| {
+        end.split_once(':').and_then(|(shard, end)| shard.parse::<u32>().ok().zip(end.parse::<u64>().ok()))
+    };
+    let ends: Option<Vec<_>> = visit.params.all("before").map(parse).collect();
+    let ends = ends.filter(|ends| !ends.is_empty()).ok_or(Failure::Unconfirmed)?;
+    let details = visit.client.describe_subscription(name).await?;
+    let parts = visit.parts_of(&details.subscription.unwrap_or_default()).await?;
+    if waiting_before(&parts, &ends) > visit.params.number("counted").unwrap_or_default() {
+        return Err(Failure::invalid(
+            "nothing was changed: consumers have returned messages that were not counted. Check the new number",
+        ));
+    }
+    // If the form is sent twice, the mark must stay in front of the messages that the first purge has deleted.
+    if !mark.is_empty() && !details.marks.iter().any(|set| set.name == mark) {
+        visit.client.mark_subscription(name, mark).await?;
+    }
+    let mut count = 0;
+    for (shard, end) in ends {
+        let purged = visit.client.on_shard(shard).purge_subscription_before(name, end).await;
+        count += purged.map_err(|error| Failure::after_progress(error, count))?;
+    }
+    let text = format!(
+        "{} {} deleted from {}.",
+        count.counted_exactly("message"),
+        count.choose("was", "were"),
+        shorten(name)
+    );
+    let mut done = Done::new(visit.link_to("/subscription", name), text);
+    if !mark.is_empty() {
+        done.notice.undo =
+            visit.link_to("/actions/seek", name).with("to", format!("mark:{mark}")).to_string();
+    }
+    Ok(done)
+}
+
+/// A lower bound of the number of ready and delayed messages before the positions in `ends`, which are paired with their shards.
+fn waiting_before(parts: &[(u32, v1::Subscription)], ends: &[(u32, u64)]) -> u64 {
+    let in_shard = |(shard, part): &(u32, v1::Subscription)| {
+        let (_, end) = ends.iter().find(|(other, _)| other == shard)?;
+        let counters = part.counters?;
+        Some((counters.ready + counters.delayed).saturating_sub(part.next_position().saturating_sub(*end)))
+    };
+    parts.iter().filter_map(in_shard).sum()
+}
+
+/// When the first ready or delayed message was stored. `None` if the viewer may not look at the messages.
+async fn oldest_waiting_ms(visit: &Visit, parts: &[(u32, v1::Subscription)]) -> Option<u64> {
+    let first_of = async |shard: u32| {
+        let options = PeekOptions {
+            limit: 1,
+            states: vec![v1::PeekState::Ready, v1::PeekState::Delayed],
+            ..Default::default()
+        };
+        let page = visit.client.on_shard(shard).peek(visit.name(), options).await.ok()?;
+        page.messages.first().map(|first| first.stored.timestamp.get())
+    };
+    let shards: Vec<u32> = parts.iter().map(|(shard, _)| *shard).collect();
+    join_all(shards.into_iter().map(first_of)).await.into_iter().flatten().min()
+}
+
+/// The topics that a subscription is bound to, each with its description if the viewer may see it.
+pub(super) async fn bound_topics(
+    visit: &Visit,
+    details: &v1::DescribeSubscriptionResponse,
+) -> Vec<(String, Option<v1::Topic>)> {
+    let names: BTreeSet<String> = details.bindings.iter().map(|binding| binding.topic.clone()).collect();
+    let describe = async |(index, name): (usize, String)| {
+        let details =
+            if index < TOPICS_CHECKED_MAX { visit.client.describe_topic(&name).await.ok() } else { None };
+        (name, details.and_then(|details| details.topic))
+    };
+    join_all(names.into_iter().enumerate().map(describe)).await
+}
+
+/// `age_ms` is the age of the oldest message that would be purged.
+fn undo(topics: &[(String, Option<v1::Topic>)], age_ms: u64) -> Undo {
+    let (mut retaining, mut losses) = (Vec::new(), Vec::new());
+    for (name, topic) in topics {
+        let name = shorten(name);
+        let Some(v1::Topic { config: Some(config), bytes, .. }) = topic else {
+            losses.push(format!("it is not known whether {name} retains messages"));
+            continue;
+        };
+        let retention = format!("{name} {}", describe_retention(config));
+        match (config.retention_ms, config.retention_bytes) {
+            (None, None) => losses.push(retention),
+            // Unsettled messages are kept beyond both limits, but only until they are purged.
+            (age_max, bytes_max)
+                if age_max.is_some_and(|max| max <= age_ms) || bytes_max.is_some_and(|max| max < *bytes) =>
+            {
+                retaining.push(retention + ", so the oldest cannot be restored")
+            }
+            _ => retaining.push(retention),
+        }
+    }
+    match (retaining.first(), losses.first()) {
+        (None, None) => Undo::Impossible("the subscription is not bound to a topic".to_owned()),
+        (None, Some(loss)) => Undo::Impossible(loss.clone()),
+        (Some(_), Some(loss)) => Undo::Possible(format!("Only some can be restored: {loss}")),
+        (Some(_), None) => Undo::Possible(retaining.join("; ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn topic(name: &str, retention_ms: Option<u64>) -> (String, Option<v1::Topic>) {
+        let config = Some(v1::TopicConfig { retention_ms, ..Default::default() });
+        (name.to_owned(), Some(v1::Topic { config, ..Default::default() }))
+    }
+
+    #[test]
+    fn returned_messages_count_as_waiting_and_new_ones_do_not() {
+        let part = |ready, next_position| {
+            let counters = Some(v1::SubscriptionCounters { ready, ..Default::default() });
+            [(0, v1::Subscription { counters, next_position: Some(next_position), ..Default::default() })]
+        };
+        // The dialog has shown no ready and 57 leased messages.
+        assert_eq!(waiting_before(&part(10, 67), &[(0, 57)]), 0);
+        assert_eq!(waiting_before(&part(67, 67), &[(0, 57)]), 57);
+    }
+
+    #[test]
+    fn way_back_is_promised_only_for_retained_messages() {
+        let possible = |text: &str| Undo::Possible(text.to_owned());
+        let (orders, clicks) = (topic("orders", Some(60_000)), topic("clicks", None));
+        assert_eq!(undo(std::slice::from_ref(&orders), 1_000), possible("orders retains messages for 1 min"));
+        let too_old = possible("orders retains messages for 1 min, so the oldest cannot be restored");
+        assert_eq!(undo(std::slice::from_ref(&orders), 90_000), too_old);
+        let config = Some(v1::TopicConfig { retention_bytes: Some(1_000), ..Default::default() });
+        let too_large = ("logs".to_owned(), Some(v1::Topic { config, bytes: 5_000, ..Default::default() }));
+        assert_eq!(
+            undo(&[too_large], 0),
+            possible("logs retains the newest 1 kB of messages, so the oldest cannot be restored")
+        );
+        assert!(matches!(undo(std::slice::from_ref(&clicks), 0), Undo::Impossible(_)));
+        assert!(matches!(undo(&[("hidden".to_owned(), None)], 0), Undo::Impossible(_)));
+        assert!(matches!(undo(&[orders, clicks], 0), Undo::Possible(text) if text.starts_with("Only some")));
+    }
+}

@@ -1,0 +1,94 @@
+//! Moves a subscription to another position. The first dialog asks for the position, and the second for a confirmation.
+
+use super::dialog::{Dialog, Field, Input};
+use super::purge::bound_topics;
+use super::{Done, require_typed_name, subscription_to_change};
+use crate::diagnosis::describe_retention;
+use crate::view::{Count, shorten};
+use crate::visit::{Failure, Visit};
+use quorate_client::syntax::parse_seek_target;
+use quorate_client::{SeekTo, v1};
+
+/// The dialog describes the retention of this many topics.
+const TOPICS_DESCRIBED_MAX: usize = 10;
+
+/// The position as it is typed on the command line. The choices that end in a colon are completed by the field `at`.
+fn position(visit: &Visit) -> String {
+    let to = visit.params.get("to");
+    format!("{to}{}", if to.ends_with(':') { visit.params.get("at").trim() } else { "" })
+}
+
+pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let (subscription, details) = subscription_to_change(visit).await?;
+    let (name, position) = (visit.name(), position(visit));
+    let destination = match parse_seek_target(&position) {
+        Ok(SeekTo::Latest) => "the end".to_owned(),
+        Ok(SeekTo::Earliest) => "the oldest retained message".to_owned(),
+        Ok(SeekTo::Offset(offset)) => format!("offset {}", offset.grouped()),
+        Ok(SeekTo::Time(time)) => format!("{} UTC", visit.now().time(time.get())),
+        Ok(SeekTo::Mark(mark)) => format!("the mark {}", shorten(&mark)),
+        Err(error) => {
+            return Ok(ask_for_position(visit, &details, Some(error).filter(|_| !position.is_empty())));
+        }
+    };
+    let counters = subscription.counters.unwrap_or_default();
+    let unsettled =
+        (counters.ready + counters.leased + counters.delayed).counted_exactly("unsettled message");
+    let oldest = visit.oldest_from(subscription.oldest_stored_ms);
+    let consequence = if position == "latest" {
+        "It then receives only new messages."
+    } else {
+        "It then receives the retained messages from there on, even if it has already acknowledged them."
+    };
+    let mut dialog = Dialog::of_subscription(visit, "Seek")
+        .asking(format!("Move {} to {destination}?", shorten(name)), consequence)
+        .fact("Removed", format!("{unsettled}{}, and any that arrive before you confirm", oldest));
+    for (topic, details) in bound_topics(visit, &details).await.iter().take(TOPICS_DESCRIBED_MAX) {
+        let config = details.as_ref().and_then(|details| details.config.as_ref());
+        let retention = config.map_or("has a retention that you may not see".to_owned(), describe_retention);
+        dialog = dialog.fact("Topic", format!("{} {retention}", shorten(topic)));
+    }
+    Ok(dialog
+        .fact("Undo", "A removed message is delivered again only if its topic retains it. Set a mark first if you may want to return.")
+        .dangerous(visit, "name of the subscription", "Move the subscription")
+        .command(visit.command("subscription seek", name).argument(position)))
+}
+
+fn ask_for_position(
+    visit: &Visit,
+    details: &v1::DescribeSubscriptionResponse,
+    error: Option<String>,
+) -> Dialog {
+    let mark = |mark: &v1::Mark| (format!("mark:{}", mark.name), format!("the mark {}", shorten(&mark.name)));
+    let others = [
+        ("time:", "a time"),
+        ("offset:", "an offset"),
+        ("earliest", "the oldest retained message"),
+        ("latest", "the end"),
+    ];
+    // An offset is ambiguous if there are several shards.
+    let others = others.into_iter().filter(|(value, _)| *value != "offset:" || visit.shards() == 1);
+    let choices =
+        details.marks.iter().map(mark).chain(others.map(|(value, text)| (value.to_owned(), text.to_owned())));
+    let hint = error.unwrap_or_else(|| "A time is in UTC, such as 2026-01-31 12:00:00.".to_owned());
+    let mut dialog = Dialog::of_subscription(visit, "Seek")
+        .asking(
+            format!("Where should {} continue?", shorten(visit.name())),
+            "The next page says what will happen, and asks you to confirm.",
+        )
+        .field(Field::new(visit, "to", "Continue at", "").input(Input::Choice(choices.collect())))
+        .field(Field::new(visit, "at", "Time or offset", "").hint(hint))
+        .command(visit.command("subscription seek", visit.name()).argument("WHERE"));
+    (dialog.is_first_step, dialog.button) = (true, "Continue".to_owned());
+    dialog.target = visit.link_to("/actions/seek", visit.name());
+    dialog
+}
+
+pub(super) async fn seek(visit: &Visit) -> Result<Done, Failure> {
+    require_typed_name(visit)?;
+    let to = parse_seek_target(&position(visit)).map_err(Failure::invalid)?;
+    let removed =
+        visit.client.seek_subscription(visit.name(), to).await?.counted_exactly("unsettled message");
+    let text = format!("{} was moved. The seek removed {removed}.", shorten(visit.name()));
+    Ok(Done::new(visit.link_to("/subscription", visit.name()), text))
+}

@@ -1,0 +1,151 @@
+//! Changes the settings of a subscription or a topic.
+//!
+//! Only the fields that the viewer has edited are changed, so a form that was open for a while does not revert the changes
+//! of other users. If the edits would delete messages, a second dialog asks for a confirmation.
+
+use super::dialog::{Dialog, Field};
+use super::setting_fields::{OF_SUBSCRIPTION, OF_TOPIC, Setting};
+use super::{Done, require_typed_name, subscription_to_change};
+use crate::view::{Command, Count, shorten};
+use crate::visit::{Failure, Visit};
+use quorate_client::{ConfigureMode, v1};
+use quorate_types::Permission::Configure;
+
+/// The settings that the viewer has edited.
+struct Edits<S> {
+    settings: S,
+    /// Each option with its new value.
+    options: Vec<(&'static str, String)>,
+}
+
+impl<S: Default> Edits<S> {
+    fn of<C>(visit: &Visit, all: &[Setting<C, S>]) -> Result<Self, Failure> {
+        let (mut settings, mut options) = (S::default(), Vec::new());
+        for Setting { option, label, set, .. } in all.iter().filter(|_| visit.is_submitted) {
+            let original = visit.params.get(&original_name(option));
+            if let Some(text) = visit.params.find(option).map(str::trim).filter(|text| *text != original) {
+                set(&mut settings, text).map_err(|error| Failure::invalid(format!("{label}: {error}")))?;
+                options.push((*option, text.to_owned()));
+            }
+        }
+        if options.is_empty() {
+            Err(Failure::invalid("no setting was edited"))
+        } else {
+            Ok(Self { settings, options })
+        }
+    }
+
+    fn command(&self, start: Command, deleted: v1::Deletion) -> Command {
+        self.options
+            .iter()
+            .fold(start, |command, (option, value)| command.option(option, value))
+            .flag("yes", deleted.messages > 0)
+    }
+
+    /// The confirmation. It has no fields, so the viewer confirms exactly the edits whose effect it has counted.
+    fn confirmation(
+        &self,
+        visit: &Visit,
+        mut dialog: Dialog,
+        start: Command,
+        deleted: v1::Deletion,
+    ) -> Dialog {
+        let messages = deleted.messages.counted_exactly("message");
+        for (option, value) in &self.options {
+            dialog.target = dialog.target.with(option, value);
+            dialog = dialog.fact(option, value);
+        }
+        dialog
+            .asking(
+                format!("Delete {messages} from {}?", shorten(visit.name())),
+                "The new settings no longer keep them.",
+            )
+            .fact("Deleted", format!("the oldest {messages}: about {}", deleted.bytes.size()))
+            .fact("Undo", "This cannot be undone.")
+            .dangerous(visit, "name", format!("Save, and delete {messages}"))
+            .command(self.command(start, deleted))
+    }
+}
+
+/// The parameter with the value that a field had when the form was opened.
+fn original_name(option: &str) -> String {
+    format!("old-{option}")
+}
+
+/// Adds a field for each setting to a dialog.
+fn form<C, S>(visit: &Visit, mut dialog: Dialog, all: &[Setting<C, S>], config: &C) -> Dialog {
+    for Setting { option, label, hint, choices, get, .. } in all {
+        let current = get(config).unwrap_or_else(|| "none".to_owned());
+        // Until the form is sent, it shows the current values, whatever its link says.
+        let submitted =
+            |name: &str| visit.params.find(name).filter(|_| visit.is_submitted).unwrap_or(&current);
+        dialog.target = dialog.target.with(&original_name(option), submitted(&original_name(option)));
+        let field = Field::with_value(option, label, submitted(option)).hint(*hint);
+        dialog.fields.push(if choices.is_empty() { field } else { field.choice(choices) });
+    }
+    dialog.asking(
+        format!("Change the settings of {}", shorten(visit.name())),
+        "If a change would delete messages, you are asked first.",
+    )
+}
+
+/// Allows the deletion that a dry run has counted only if the viewer has confirmed it.
+fn permitted_mode(visit: &Visit, dry_run: v1::Deletion) -> Result<ConfigureMode, Failure> {
+    match dry_run.messages {
+        0 => Ok(ConfigureMode::KeepMessages),
+        _ => require_typed_name(visit).map(|()| ConfigureMode::AllowDeletion),
+    }
+}
+
+fn done(visit: &Visit, path: &str, command: &Command, deleted: v1::Deletion) -> Done {
+    let text = match deleted.messages {
+        0 => "The settings are saved.".to_owned(),
+        count => format!("The settings are saved. That deleted {}.", count.counted_exactly("message")),
+    };
+    Done::new(visit.link_to(path, visit.name()), text).with_command(command)
+}
+
+pub(super) async fn subscription_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let config = subscription_to_change(visit).await?.0.config.unwrap_or_default();
+    let (name, dialog) = (visit.name(), Dialog::of_subscription(visit, "Change settings"));
+    let command = visit.command("subscription configure", name);
+    if let Ok(edits) = Edits::of(visit, OF_SUBSCRIPTION)
+        && let Ok(deleted) =
+            visit.client.configure_subscription(name, &edits.settings, ConfigureMode::DryRun).await
+        && deleted.messages > 0
+    {
+        return Ok(edits.confirmation(visit, dialog, command, deleted));
+    }
+    Ok(form(visit, dialog, OF_SUBSCRIPTION, &config).command(command.option("max-attempts", "N")))
+}
+
+pub(super) async fn configure_subscription(visit: &Visit) -> Result<Done, Failure> {
+    let edits = Edits::of(visit, OF_SUBSCRIPTION)?;
+    let configure = |mode| visit.client.configure_subscription(visit.name(), &edits.settings, mode);
+    let deleted = configure(permitted_mode(visit, configure(ConfigureMode::DryRun).await?)?).await?;
+    let command = edits.command(visit.command("subscription configure", visit.name()), deleted);
+    Ok(done(visit, "/subscription", &command, deleted))
+}
+
+pub(super) async fn topic_dialog(visit: &Visit) -> Result<Dialog, Failure> {
+    let (name, dialog) = (visit.name(), Dialog::of_topic(visit, "Change settings"));
+    visit.require(Configure, name)?;
+    let topic = visit.client.describe_topic(name).await?.topic.unwrap_or_default();
+    let command = visit.command("topic configure", name);
+    if let Ok(edits) = Edits::of(visit, OF_TOPIC)
+        && let Ok(deleted) = visit.client.configure_topic(name, &edits.settings, ConfigureMode::DryRun).await
+        && deleted.messages > 0
+    {
+        return Ok(edits.confirmation(visit, dialog, command, deleted));
+    }
+    Ok(form(visit, dialog, OF_TOPIC, &topic.config.unwrap_or_default())
+        .command(command.option("retention-age", "DURATION")))
+}
+
+pub(super) async fn configure_topic(visit: &Visit) -> Result<Done, Failure> {
+    let edits = Edits::of(visit, OF_TOPIC)?;
+    let configure = |mode| visit.client.configure_topic(visit.name(), &edits.settings, mode);
+    let deleted = configure(permitted_mode(visit, configure(ConfigureMode::DryRun).await?)?).await?;
+    let command = edits.command(visit.command("topic configure", visit.name()), deleted);
+    Ok(done(visit, "/topic", &command, deleted))
+}

@@ -1,0 +1,9 @@
+//! Turns figures into the sentences at the top of the pages. These are pure functions of a sample.
+
+mod backlog;
+mod retention;
+mod safety;
+
+pub(crate) use backlog::{Backlog, Condition};
+pub(crate) use retention::describe_retention;
+pub(crate) use safety::{LAG_MAX, NodeState, Safety, blocked_groups, group_name, impairment};

@@ -1,0 +1,240 @@
+//! Decides whether the messages are safe, and whether the cluster can lose a node.
+
+use crate::monitor::{has_majority, running_voters};
+use crate::view::{Count, Level, Sentence, join_with_and, shorten};
+use quorate_client::v1::{self, Severity};
+
+/// A replica that lags by more entries than this would delay commits if the group had to rely on it. `cluster status` reports
+/// a replica from the same lag.
+pub(crate) const LAG_MAX: u64 = 1_000;
+
+/// The answer to "Is everything safe?".
+#[derive(Debug)]
+pub(crate) struct Safety {
+    /// Whether the answer is a single fact, so that the overview can add whether the messages flow.
+    pub(crate) is_short: bool,
+    pub(crate) answer: String,
+    pub(crate) evidence: String,
+}
+
+impl Safety {
+    pub(crate) fn of(status: &v1::StatusResponse) -> Self {
+        let find = |code: &str| status.problems.iter().find(|problem| problem.code == code);
+        // An election ends by itself. A damaged entry is only a warning, but it means that a copy is missing.
+        let is_dangerous = |problem: &&v1::Problem| {
+            (problem.severity() == Severity::Critical && problem.code != "NO_LEADER")
+                || problem.code == "LOG_DAMAGED"
+        };
+        let down: Vec<u64> = status.nodes.iter().filter(|node| !node.reachable).map(|node| node.id).collect();
+        let count = down.len() as u64;
+        if status.nodes.is_empty() {
+            let evidence = "It is starting, has not joined its cluster yet, or is overloaded. Check its log, or open another node.";
+            Self::new("This node cannot report the state of its cluster.", evidence)
+        } else if find("NO_MAJORITY").is_some() {
+            Self::without_majority(status, count)
+        } else if let Some(problem) = status.problems.iter().find(is_dangerous) {
+            Self::new(
+                Sentence::from_message(&problem.text).plain(),
+                Sentence::from_message(&problem.advice).plain(),
+            )
+        } else if count > 0 {
+            let nodes = format!(
+                "{} {} {}",
+                count.choose("Node", "Nodes"),
+                join_with_and(down),
+                count.choose("is", "are")
+            );
+            let evidence = match find("NO_LEADER") {
+                Some(_) => "The other nodes are electing a new leader, which takes a few seconds.",
+                None => "Publishing and consuming continue on the other nodes.",
+            };
+            Self::new(format!("{nodes} down. Confirmed messages are safe."), evidence)
+        } else if find("NO_LEADER").is_some() {
+            Self::new(
+                "A group has no leader. Confirmed messages are safe.",
+                "Its clients wait for the election, which usually takes a few seconds.",
+            )
+        } else if status.problems.iter().any(|problem| problem.severity() == Severity::Warning) {
+            Self {
+                is_short: true,
+                ..Self::new(
+                    "The cluster needs attention.",
+                    "All nodes answer, and confirmed messages are safe.",
+                )
+            }
+        } else {
+            Self { is_short: true, ..Self::healthy(status) }
+        }
+    }
+
+    fn new(answer: impl Into<String>, evidence: impl Into<String>) -> Self {
+        Self { is_short: false, answer: answer.into(), evidence: evidence.into() }
+    }
+
+    fn without_majority(status: &v1::StatusResponse, down: u64) -> Self {
+        let shards = || status.groups.iter().filter(|group| !group.namespace.is_empty());
+        let stopped = match shards().filter(|group| has_majority(group)).count() {
+            0 => "Publishing has stopped",
+            working if working < shards().count() => "Publishing has partly stopped",
+            _ => "The cluster cannot be changed",
+        };
+        let cause = match down {
+            0 => "too few replicas are running".to_owned(),
+            _ => format!("{down} of {} nodes {} down", status.nodes.len(), down.choose("is", "are")),
+        };
+        let (data, evidence) =
+            match status.nodes.iter().any(|node| node.data_lost || node.damaged_entries > 0) {
+                true => ("A node has lost data.", "Read the advice below before you change anything."),
+                false => (
+                    "Confirmed messages are safe on disk.",
+                    "The cluster continues when a majority of its nodes is back.",
+                ),
+            };
+        let caveat = format!(
+            "This is the view of node {}: if only its network has failed, the others may still work.",
+            status.node
+        );
+        Self::new(format!("{stopped}: {cause}. {data}"), format!("{evidence} {caveat}"))
+    }
+
+    fn healthy(status: &v1::StatusResponse) -> Self {
+        let copies =
+            status.groups.iter().map(|group| running_voters(group).count()).min().unwrap_or_default();
+        let (answer, evidence) = match (status.nodes.len(), copies) {
+            (1, _) => {
+                ("The node is up.", "Every confirmed message is on its disk, and nowhere else.".to_owned())
+            }
+            (nodes, ..=1) => {
+                ("The nodes are up.", format!("All {nodes} answer, but some messages are on one disk only."))
+            }
+            (nodes, _) => (
+                "Everything is safe.",
+                format!("All {nodes} nodes are up, and every confirmed message goes to {copies} disks."),
+            ),
+        };
+        Self::new(answer, evidence)
+    }
+}
+
+/// The groups that would have no majority of healthy replicas if `lost` failed now.
+pub(crate) fn blocked_groups(status: &v1::StatusResponse, lost: u64) -> Vec<&v1::Group> {
+    let is_healthy = |replica: &&v1::Replica| {
+        let is_impaired =
+            status.nodes.iter().any(|node| node.id == replica.node && impairment(node).is_some());
+        replica.node != lost && replica.lag <= LAG_MAX && !is_impaired
+    };
+    status
+        .groups
+        .iter()
+        .filter(|group| running_voters(group).filter(is_healthy).count() <= group.target_voters.len() / 2)
+        .collect()
+}
+
+/// Why the cluster cannot rely on a node, as the rest of a sentence that starts with the node.
+pub(crate) fn impairment(node: &v1::Node) -> Option<&'static str> {
+    let impairments = [
+        (node.draining, "is drained: wait until it is back"),
+        (!node.reachable, "is down: bring it back first"),
+        (node.damaged_entries > 0, "has damaged entries: wait until they are repaired"),
+        (node.disk_low, "is low on disk space: free some first"),
+        (node.memory_high, "is low on memory: fix that first"),
+    ];
+    impairments.into_iter().find_map(|(applies, text)| applies.then_some(text))
+}
+
+/// The name of a group in a sentence.
+pub(crate) fn group_name(group: &v1::Group) -> String {
+    if group.namespace.is_empty() { "the system group".to_owned() } else { shorten(&group.namespace) }
+}
+
+/// The state of a node in one or two words.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NodeState {
+    pub(crate) text: &'static str,
+    pub(crate) level: Level,
+}
+
+impl NodeState {
+    pub(crate) fn of(node: &v1::Node) -> Self {
+        let states = [
+            (node.data_lost, "data lost", Level::Bad),
+            (!node.reachable, "down", Level::Bad),
+            (node.disk_low, "disk low", Level::Bad),
+            (node.memory_high, "memory high", Level::Bad),
+            (node.draining, "draining", Level::Warning),
+            (node.leaving, "leaving", Level::Warning),
+            (!node.not_ready_reason.is_empty(), "not ready", Level::Warning),
+        ];
+        let (_, text, level) =
+            states.into_iter().find(|(applies, ..)| *applies).unwrap_or((true, "up", Level::Fine));
+        Self { text, level }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_client::v1::Role;
+
+    /// Three nodes with one shard. `problems` are the codes that the node would report.
+    fn cluster(down: &[u64], problems: &[(&str, Severity)]) -> v1::StatusResponse {
+        let node = |id| v1::Node { id, reachable: !down.contains(&id), ..Default::default() };
+        let role = |node| if down.contains(&node) { Role::Unknown } else { Role::Follower };
+        let replica = |node| v1::Replica { node, role: role(node).into(), ..Default::default() };
+        let problem = |(code, severity): &(&str, Severity)| v1::Problem {
+            code: (*code).to_owned(),
+            severity: (*severity).into(),
+            text: "node 1 is low on disk space".to_owned(),
+            ..Default::default()
+        };
+        let (replicas, target_voters) = ([1, 2, 3].map(replica).into(), vec![1, 2, 3]);
+        v1::StatusResponse {
+            nodes: [1, 2, 3].map(node).into(),
+            groups: vec![v1::Group {
+                namespace: "shop".to_owned(),
+                replicas,
+                target_voters,
+                ..Default::default()
+            }],
+            problems: problems.iter().map(problem).collect(),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn worst_problem_is_the_answer() {
+        let answer = |down, problems| Safety::of(&cluster(down, problems)).answer;
+        assert_eq!(answer(&[], &[]), "Everything is safe.");
+        assert_eq!(
+            answer(&[2], &[("NO_LEADER", Severity::Critical)]),
+            "Node 2 is down. Confirmed messages are safe."
+        );
+        assert_eq!(answer(&[2], &[("DISK_LOW", Severity::Critical)]), "Node 1 is low on disk space.");
+        let stopped = "Publishing has stopped: 2 of 3 nodes are down. Confirmed messages are safe on disk.";
+        assert_eq!(answer(&[2, 3], &[("NO_MAJORITY", Severity::Critical)]), stopped);
+    }
+
+    #[test]
+    fn messages_are_not_called_safe_if_a_needed_copy_may_be_lost() {
+        let mut status = cluster(&[2, 3], &[("NO_MAJORITY", Severity::Critical)]);
+        status.nodes[1].data_lost = true;
+        assert!(!Safety::of(&status).answer.contains("safe"));
+        let damaged = Safety::of(&cluster(&[], &[("LOG_DAMAGED", Severity::Warning)]));
+        assert!(!(damaged.answer + &damaged.evidence).contains("safe"));
+    }
+
+    #[test]
+    fn down_full_drained_and_lagging_nodes_do_not_count_towards_a_majority() {
+        let can_lose =
+            |status: &v1::StatusResponse| [1, 2, 3].map(|node| blocked_groups(status, node).is_empty());
+        assert_eq!(can_lose(&cluster(&[], &[])), [true; 3]);
+        assert_eq!(can_lose(&cluster(&[2], &[])), [false, true, false]);
+        let (mut drained, mut lagging) = (cluster(&[], &[]), cluster(&[], &[]));
+        let mut full = cluster(&[], &[]);
+        full.nodes[1].disk_low = true;
+        assert_eq!(can_lose(&full), [false, true, false]);
+        drained.nodes[0].draining = true;
+        lagging.groups[0].replicas[2].lag = LAG_MAX + 1;
+        assert_eq!((can_lose(&drained), can_lose(&lagging)), ([true, false, false], [false, false, true]));
+    }
+}

@@ -1,0 +1,231 @@
+//! Ten minutes of counters in a ring of fixed size, and the rates that follow from them.
+
+use crate::view::{Now, Series};
+use std::collections::VecDeque;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The ring keeps this many points, [`History::INTERVAL`] apart.
+const POINTS_MAX: usize = 60;
+/// The newest few points are also kept if they are closer together, so that a new object has a rate after a second.
+const RECENT_MAX: usize = 4;
+/// A current rate is the average over at least this time, if the history is long enough. Shorter times are noisy.
+const RATE_WINDOW: Duration = Duration::from_secs(3);
+/// No rate is computed for a time shorter than this.
+const RATE_WINDOW_MIN: Duration = Duration::from_millis(900);
+
+/// Names the counters of one object. The comment of each variant lists them in order.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(crate) enum Key<'a> {
+    /// Messages published and delivered in a namespace.
+    Traffic(&'a str),
+    /// Waiting messages and dead letters of a namespace. These are current values, not counters.
+    Amounts(&'a str),
+    /// Messages routed, acked and redelivered in a subscription, by namespace and name.
+    Subscription(&'a str, &'a str),
+    /// Messages published and unrouted in a topic, by namespace and name.
+    Topic(&'a str, &'a str),
+    /// Messages published through a node.
+    Node(u64),
+}
+
+/// One of the counters of a [`Key`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Counter {
+    Routed,
+    Acked,
+    Redelivered,
+    Published,
+    Delivered,
+    Unrouted,
+    Waiting,
+    DeadLetters,
+}
+
+impl Counter {
+    /// The counter's place among the counters of its key.
+    fn index(self) -> usize {
+        match self {
+            Self::Routed | Self::Published | Self::Waiting => 0,
+            Self::Acked | Self::Delivered | Self::Unrouted | Self::DeadLetters => 1,
+            Self::Redelivered => 2,
+        }
+    }
+}
+
+/// The increase per second of each counter of a [`Key`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Rates(pub(crate) [f64; 3]);
+
+impl std::ops::Index<Counter> for Rates {
+    type Output = f64;
+
+    fn index(&self, counter: Counter) -> &f64 {
+        &self.0[counter.index()]
+    }
+}
+
+/// The counters of one object at one moment. They store a hash of its key, because names can be long.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Counters {
+    id: u64,
+    /// Number of shards that the values are a sum of. Sums over different shards cannot be compared.
+    parts: u32,
+    values: [u64; 3],
+}
+
+impl Counters {
+    pub(super) fn new(key: Key<'_>, parts: u32, values: [u64; 3]) -> Self {
+        Self { id: id_of(key), parts, values }
+    }
+}
+
+fn id_of(key: Key<'_>) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
+}
+
+#[derive(Debug)]
+struct Point {
+    at: Instant,
+    clock: Now,
+    /// Sorted by ID.
+    counters: Box<[Counters]>,
+}
+
+impl Point {
+    fn get(&self, id: u64) -> Option<&Counters> {
+        self.counters.get(self.counters.binary_search_by_key(&id, |counters| counters.id).ok()?)
+    }
+
+    /// Returns `None` if the object was recreated in between, or is missing at either point.
+    fn rates_since(&self, earlier: &Self, id: u64) -> Option<Rates> {
+        let (now, before, elapsed) = (self.get(id)?, earlier.get(id)?, self.at - earlier.at);
+        // Only the first counter shows a reset reliably. The count of deliveries also decreases when a message is purged.
+        let is_reset = now.values[0] < before.values[0];
+        let rate = |index: usize| {
+            now.values[index].saturating_sub(before.values[index]) as f64 / elapsed.as_secs_f64()
+        };
+        (!is_reset && now.parts == before.parts && elapsed >= RATE_WINDOW_MIN)
+            .then(|| Rates([0, 1, 2].map(rate)))
+    }
+}
+
+/// The counters of recent samples. Clones share their points.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct History {
+    /// Oldest first, as is `recent`.
+    ring: VecDeque<Arc<Point>>,
+    recent: VecDeque<Arc<Point>>,
+}
+
+impl History {
+    /// Time between two points of the ring.
+    pub(super) const INTERVAL: Duration = Duration::from_secs(10);
+
+    pub(super) fn push(&mut self, at: Instant, clock: Now, mut counters: Vec<Counters>) {
+        counters.sort_unstable_by_key(|counters| counters.id);
+        let point = Arc::new(Point { at, clock, counters: counters.into() });
+        if self.ring.back().is_none_or(|newest| at - newest.at >= Self::INTERVAL) {
+            self.ring.push_back(Arc::clone(&point));
+        }
+        self.recent.push_back(point);
+        self.ring.drain(..self.ring.len().saturating_sub(POINTS_MAX));
+        self.recent.drain(..self.recent.len().saturating_sub(RECENT_MAX));
+    }
+
+    /// The rates over the last few seconds. `None` if they have not been measured yet.
+    pub(crate) fn rates(&self, key: Key<'_>) -> Option<Rates> {
+        self.rates_over(key, RATE_WINDOW)
+    }
+
+    /// The rate of one counter over the last few seconds.
+    pub(crate) fn rate(&self, key: Key<'_>, counter: Counter) -> Option<f64> {
+        self.rates(key).map(|rates| rates[counter])
+    }
+
+    /// The earliest known time from which a counter has had its current value.
+    pub(crate) fn unchanged_since_ms(&self, key: Key<'_>, counter: Counter) -> Option<u64> {
+        let id = id_of(key);
+        let value = |point: &Point| point.get(id).map(|counters| counters.values[counter.index()]);
+        let current = value(self.recent.back()?)?;
+        let unchanged = self.ring.iter().rev().take_while(|point| value(point) == Some(current));
+        unchanged.last().map(|point| point.clock.0)
+    }
+
+    /// The rates over at least `window`, or over all of the object's history if that is shorter.
+    pub(crate) fn rates_over(&self, key: Key<'_>, window: Duration) -> Option<Rates> {
+        let (id, newest, oldest_recent) = (id_of(key), self.recent.back()?, self.recent.front()?);
+        let older = self.ring.iter().rev().filter(|point| point.at < oldest_recent.at);
+        let mut rates = None;
+        for point in self.recent.iter().rev().chain(older) {
+            rates = newest.rates_since(point, id).or(rates);
+            if rates.is_some() && newest.at - point.at >= window {
+                break;
+            }
+        }
+        rates
+    }
+
+    /// The rate of a counter over the last ten minutes. The last value is the current rate.
+    pub(crate) fn rate_series(&self, key: Key<'_>, counter: Counter) -> Series {
+        let id = id_of(key);
+        let points: Vec<_> = self.ring.iter().filter(|point| point.get(id).is_some()).collect();
+        let rate = |pair: &[&Arc<Point>]| Some((pair[1].clock.0, pair[1].rates_since(pair[0], id)?[counter]));
+        let current =
+            self.recent.back().zip(self.rates(key)).map(|(newest, rates)| (newest.clock.0, rates[counter]));
+        points.windows(2).filter_map(rate).chain(current).collect()
+    }
+
+    /// The value of a counter over the last ten minutes.
+    pub(crate) fn value_series(&self, key: Key<'_>, counter: Counter) -> Series {
+        let id = id_of(key);
+        let points = self.ring.iter().chain(self.recent.back());
+        points
+            .filter_map(|point| Some((point.clock.0, point.get(id)?.values[counter.index()] as f64)))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: Key<'static> = Key::Subscription("shop", "billing");
+
+    /// A history with one sample for each (second, number of shards, counter).
+    fn history(samples: impl IntoIterator<Item = (u64, u32, u64)>) -> History {
+        let (start, mut history) = (Instant::now(), History::default());
+        for (second, parts, value) in samples {
+            let counters = vec![Counters::new(KEY, parts, [value, 0, 0])];
+            history.push(start + Duration::from_secs(second), Now(second * 1_000), counters);
+        }
+        history
+    }
+
+    #[tokio::test]
+    async fn current_rate_follows_a_change_that_a_longer_window_averages() {
+        let history = history((0..=100).map(|second| (second, 1, 10 * second.min(70))));
+        assert_eq!(history.rates(KEY), Some(Rates([0.0; 3])));
+        assert_eq!(history.rates_over(KEY, Duration::from_secs(60)), Some(Rates([5.0, 0.0, 0.0])));
+        assert_eq!(history.rate_series(KEY, Counter::Routed)[6..8], [(70_000, 10.0), (80_000, 0.0)]);
+        assert_eq!(history.unchanged_since_ms(KEY, Counter::Routed), Some(70_000));
+    }
+
+    #[tokio::test]
+    async fn recreated_object_or_missing_shard_has_no_rate() {
+        assert_eq!(history([(0, 1, 5)]).rates(KEY), None);
+        assert_eq!(history([(0, 1, 500), (10, 1, 5)]).rates(KEY), None);
+        assert_eq!(history([(0, 1, 5), (10, 2, 500)]).rates(KEY), None);
+        assert_eq!(history([(0, 1, 500), (10, 1, 5), (11, 1, 7)]).rates(KEY), Some(Rates([2.0, 0.0, 0.0])));
+    }
+
+    #[tokio::test]
+    async fn history_stays_below_8_mb() {
+        let history = history((0..10_000).map(|second| (second, 1, second)));
+        assert_eq!(history.value_series(KEY, Counter::Routed).first(), Some(&(9_400_000, 9_400.0)));
+        // A point has up to 1,000 counters each for subscriptions, topics and namespaces, and a few for nodes.
+        assert!((history.ring.len() + history.recent.len()) * 3_100 * size_of::<Counters>() < 8_000_000);
+    }
+}

@@ -1,0 +1,87 @@
+//! The client connections of all nodes: "Who is connected, and what do they hold?"
+
+use super::Page;
+use crate::view::{Button, Count, Pager, UNKNOWN, Url, Verdict, join_with_and};
+use crate::visit::{Failure, Visit};
+use askama::Template;
+use quorate_client::v1;
+use std::collections::BTreeSet;
+
+/// A row names this many of a connection's subscriptions.
+const SUBSCRIPTIONS_NAMED_MAX: usize = 3;
+
+#[derive(Template)]
+#[template(path = "pages/connections.html")]
+struct Connections<'a> {
+    visit: &'a Visit,
+    list: v1::ListConnectionsResponse,
+}
+
+pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
+    let question = "Who is connected, and what do they hold?";
+    if !visit.viewer.is_administrator() {
+        let evidence =
+            "That needs the permission administer. The page of a subscription shows its own consumers.";
+        return Ok(Page::without_body(Verdict::new(question, "You may not see all connections.", evidence)));
+    }
+    let request = v1::ListConnectionsRequest {
+        after: visit.params.get("after").to_owned(),
+        limit: Pager::ROWS,
+        ..Default::default()
+    };
+    let list = visit.client.list_connections(request).await?;
+    let held = if list.unsettled == 0 {
+        "no messages".to_owned()
+    } else {
+        list.unsettled.counted("unsettled message")
+    };
+    let answer = format!(
+        "{} {} {held}.",
+        list.total.counted("connection"),
+        list.total.choose("is open, and holds", "are open, and hold")
+    );
+    let evidence = match list.unreachable_nodes.as_slice() {
+        [] => {
+            "This covers all nodes and namespaces. When a connection closes, its messages become ready again."
+                .to_owned()
+        }
+        nodes => format!(
+            "The connections of node {} are missing, because it does not answer.",
+            join_with_and(nodes)
+        ),
+    };
+    Page::new(Verdict::new(question, answer, evidence), &Connections { visit, list })
+}
+
+impl Connections<'_> {
+    /// The names of some subscriptions that a connection consumes, each with the link to its page.
+    fn subscriptions<'a>(&self, connection: &'a v1::ClientConnection) -> Vec<(&'a str, Url)> {
+        let names: BTreeSet<_> = connection
+            .consumers
+            .iter()
+            .map(|consumer| (&consumer.namespace, consumer.subscription.as_str()))
+            .collect();
+        let link = |(namespace, name)| {
+            (name, self.visit.link_to("/subscription", name).with("namespace", namespace))
+        };
+        names.into_iter().take(SUBSCRIPTIONS_NAMED_MAX).map(link).collect()
+    }
+
+    fn last_ack(&self, connection: &v1::ClientConnection) -> String {
+        let last = connection.consumers.iter().filter_map(|consumer| consumer.last_ack_ms).max();
+        last.map_or(UNKNOWN.to_owned(), |at| format!("{} ago", self.visit.now().age(at)))
+    }
+
+    fn close_button(&self, connection: &v1::ClientConnection) -> Button {
+        Button::link("Close", self.visit.link_to("/actions/close-connection", &connection.id))
+            .about(format!("connection {}", connection.id))
+    }
+
+    fn next_page(&self) -> Option<Url> {
+        self.list
+            .connections
+            .last()
+            .filter(|_| self.list.has_more)
+            .map(|last| self.visit.url.clone().with("after", &last.id))
+    }
+}

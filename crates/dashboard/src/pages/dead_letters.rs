@@ -1,0 +1,353 @@
+//! The dead letters of all subscriptions: "What failed, and how do I get it going again?"
+//!
+//! A subscription either keeps its dead letters or sends them to a dead-letter topic. In the second case, they are
+//! *queued* in a subscription of that topic, and their *origin* is the subscription in which they failed.
+
+use super::Page;
+use super::message_row::{HEADER_PREFIX, MessageRow, added_header};
+use crate::diagnosis::Backlog;
+use crate::monitor::stats_of;
+use crate::view::{
+    Advice, Button, Command, Count, Level, Pager, Sentence, TOKEN_FIELD, Url, Verdict, join_with_and,
+    preview, shorten,
+};
+use crate::visit::{Failure, Selection, Visit};
+use askama::Template;
+use futures::future::try_join_all;
+use quorate_client::{Message, PeekOptions, PeekPage, PeekedMessage, PeekedState, v1};
+use quorate_types::Permission::{Configure, Consume};
+use std::collections::BTreeMap;
+
+const SUBSCRIPTIONS_LISTED_MAX: u32 = 5;
+/// The number of dead letters that are listed per subscription: on the page of all subscriptions, and on that of one.
+const ROWS_MAX: u32 = 20;
+const ROWS_OF_ONE_MAX: u32 = 100;
+
+#[derive(Template)]
+#[template(path = "pages/dead_letters.html")]
+struct DeadLetters {
+    /// Dead-letter topics that have messages but no subscription.
+    unread_topics: Vec<Advice>,
+    sections: Vec<Section>,
+    pager: Pager,
+    first_expiry: Option<String>,
+}
+
+/// Dead letters with the same origin and reason, or the summary of a subscription that has more than are listed.
+struct Section {
+    /// Identifies the section from one update of the page to the next.
+    id: String,
+    heading: String,
+    explanation: Sentence,
+    buttons: Vec<Button>,
+    commands: Vec<Command>,
+    /// Where the selected rows are sent to retry them, and to discard them. Both are `None` for a viewer who may not.
+    retry: Option<Url>,
+    discard: Option<Url>,
+    rows: Vec<Row>,
+}
+
+struct Row {
+    shard: u32,
+    number: u64,
+    message: MessageRow,
+    attempts: u64,
+    failed_at: String,
+}
+
+/// One kind of dead letters of one subscription: either its own or the queued ones.
+struct Source<'a> {
+    visit: &'a Visit,
+    name: &'a str,
+    is_queued: bool,
+    count: u64,
+}
+
+pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
+    visit.require_leader()?;
+    let request = v1::ListSubscriptionsRequest {
+        state: v1::SubscriptionState::DeadLetters.into(),
+        names: visit.params.all("name").map(str::to_owned).collect(),
+        after: visit.params.get("after").to_owned(),
+        limit: SUBSCRIPTIONS_LISTED_MAX,
+        ..Default::default()
+    };
+    let topics =
+        v1::ListTopicsRequest { dead_letter_topics_only: true, limit: Pager::ROWS, ..Default::default() };
+    let (list, mut topics) =
+        tokio::try_join!(visit.client.list_subscriptions(request), visit.client.list_topics(topics))?;
+    topics
+        .topics
+        .retain(|topic| topic.bound_subscriptions == 0 && topic.messages > 0 && visit.name().is_empty());
+    let sections =
+        try_join_all(list.subscriptions.iter().map(|subscription| sections(visit, subscription))).await?;
+
+    let of_subscriptions =
+        list.subscriptions.iter().map(|found| (Backlog::dead_letters(&stats_of(found)), found.name.as_str()));
+    let counts: Vec<_> = of_subscriptions
+        .chain(topics.topics.iter().map(|topic| (topic.messages, topic.name.as_str())))
+        .collect();
+    let names = list.subscriptions.iter().map(|subscription| subscription.name.as_str());
+    let expiries =
+        list.subscriptions.iter().filter_map(|subscription| subscription.dead_letters?.oldest_expires_at_ms);
+    let body = DeadLetters {
+        unread_topics: topics.topics.iter().map(|topic| unread_topic(visit, topic)).collect(),
+        sections: sections.into_iter().flatten().collect(),
+        pager: Pager::new(visit.url.clone(), names, (list.skipped, list.total), "subscription"),
+        first_expiry: expiries.min().map(|at| visit.now().time(at)),
+    };
+    Page::new(verdict(visit, &counts, list.total), &body)
+}
+
+/// `counts` has the number of dead letters in each subscription or topic on the page.
+fn verdict(visit: &Visit, counts: &[(u64, &str)], subscriptions: u64) -> Verdict {
+    let question = "What failed, and how do I get it going again?";
+    let listed: u64 = counts.iter().map(|(count, _)| count).sum();
+    let answer = match counts {
+        [] if subscriptions == 0 => {
+            let scope = if visit.name().is_empty() {
+                String::new()
+            } else {
+                format!(" in {}", shorten(visit.name()))
+            };
+            let evidence =
+                "A message becomes a dead letter when a consumer rejects it, or when its last attempt fails.";
+            return Verdict::new(question, format!("There are no dead letters{scope}."), evidence);
+        }
+        _ if subscriptions > SUBSCRIPTIONS_LISTED_MAX.into() || visit.params.given("after").is_some() => {
+            let total = visit.trouble(&visit.namespace).dead_letters.max(listed);
+            format!("{} failed, in {}.", total.counted("message"), subscriptions.counted("subscription"))
+        }
+        [(count, name)] => format!(
+            "{} failed, and {} in {}.",
+            count.counted("message"),
+            count.choose("waits", "wait"),
+            shorten(name)
+        ),
+        [_, _] | [_, _, _] => {
+            let parts =
+                counts.iter().map(|(count, name)| format!("{} in {}", count.shortened(), shorten(name)));
+            format!("{} failed: {}.", listed.counted("message"), join_with_and(parts))
+        }
+        _ => format!("{} failed.", listed.counted("message")),
+    };
+    let evidence = match counts.iter().any(|(_, name)| visit.may(Configure, name)) {
+        true => {
+            "Repair the consumer first, then retry. A retried message goes only to the subscription where it failed."
+        }
+        false => "To retry or discard them, you need the permission configure.",
+    };
+    Verdict::new(question, answer, evidence)
+}
+
+fn unread_topic(visit: &Visit, topic: &v1::Topic) -> Advice {
+    let fact =
+        Sentence::from("The dead-letter topic ").link(&topic.name, visit.link_to("/topic", &topic.name));
+    let fact = fact.text(format!(" retains {}.", topic.messages.counted("message")));
+    let create = visit
+        .link_to("/actions/create-subscription", &topic.name)
+        .with("topic", &topic.name)
+        .with("start", "earliest");
+    let button = visit
+        .may(Configure, &topic.name)
+        .then(|| Button::link("Create a subscription", create).about(format!("for {}", topic.name)));
+    let explanation = "It has no subscription. Create one that starts at the earliest message, and you can retry them here.";
+    Advice::new(fact, explanation).level(Level::Warning).button(button)
+}
+
+async fn sections(visit: &Visit, subscription: &v1::Subscription) -> Result<Vec<Section>, Failure> {
+    let parts = visit.parts_of(subscription).await?;
+    let mut sections = Vec::new();
+    for is_queued in [false, true] {
+        let count = parts.iter().map(|(_, part)| Selection::available(part, is_queued)).sum();
+        sections.extend(Source { visit, name: &subscription.name, is_queued, count }.sections(&parts).await?);
+    }
+    Ok(sections)
+}
+
+impl Source<'_> {
+    fn selection(&self) -> Selection {
+        Selection::new(self.name, self.is_queued)
+    }
+
+    /// One section for each origin and reason. If not all dead letters are listed, a summary precedes them.
+    async fn sections(&self, parts: &[(u32, v1::Subscription)]) -> Result<Vec<Section>, Failure> {
+        let parts: Vec<_> =
+            parts.iter().filter(|(_, part)| Selection::available(part, self.is_queued) > 0).collect();
+        let (mut all, mut next_pages) = (self.selection(), Vec::new());
+        let mut groups: BTreeMap<(String, String), Vec<(u32, PeekedMessage)>> = BTreeMap::new();
+        for (shard, part) in &parts {
+            let end = if self.is_queued { part.next_position() } else { part.next_dead_letter() };
+            let last = end.saturating_sub(1);
+            let PeekPage { messages, next_position } = self.peek(*shard, parts.len()).await?;
+            let oldest = messages.first().filter(|_| self.visit.params.find("from").is_none());
+            all.push(*shard, oldest.map_or(0, |oldest| oldest.position.min(last)), last);
+            next_pages.extend(next_position.map(|position| (*shard, position)));
+            for message in messages.into_iter().filter(|message| message.position < end) {
+                groups.entry(self.cause(&message)).or_default().push((*shard, message));
+            }
+        }
+        let is_complete = groups.values().map(|group| group.len() as u64).sum::<u64>() >= self.count;
+        let summary = (!is_complete).then(|| self.summary(&all, &next_pages));
+        let groups =
+            groups.iter().map(|((origin, reason), group)| self.group(origin, reason, group, is_complete));
+        Ok(summary.into_iter().chain(groups).collect())
+    }
+
+    /// The dead letters of one shard that the page lists. The first page shares its rows among the `shards` that have any. A
+    /// later page continues one shard.
+    async fn peek(&self, shard: u32, shards: usize) -> Result<PeekPage, Failure> {
+        let params = &self.visit.params;
+        let is_continued =
+            params.number("shard") == Some(shard) && (params.get("queued") == "true") == self.is_queued;
+        let from = params.number::<u64>("from");
+        if !self.visit.may(Consume, self.name) || (from.is_some() && !is_continued) {
+            return Ok(PeekPage { messages: Vec::new(), next_position: None });
+        }
+        let rows_max = if self.visit.name().is_empty() { ROWS_MAX } else { ROWS_OF_ONE_MAX };
+        let limit =
+            if from.is_some() { rows_max } else { rows_max.div_ceil(u32::try_from(shards).unwrap_or(1)) };
+        let options = PeekOptions {
+            position: from.unwrap_or_default(),
+            limit,
+            states: self.selection().states(),
+            linearizable: false,
+        };
+        Ok(self.visit.client.on_shard(shard).peek(self.name, options).await?)
+    }
+
+    /// The origin of a dead letter and the reason for its failure. Both are empty for a queued message that is no dead letter.
+    fn cause(&self, peeked: &PeekedMessage) -> (String, String) {
+        let header =
+            |name| preview(added_header(&peeked.stored.message, name).unwrap_or_default().as_bytes());
+        match &peeked.state {
+            PeekedState::Dead { reason, .. } => (self.name.to_owned(), reason.clone()),
+            _ => (header("dead-letter-subscription"), header("dead-letter-reason")),
+        }
+    }
+
+    /// A section without a heading or rows, whose buttons act on `selection`. `amount` ends their labels.
+    fn section(&self, selection: &Selection, amount: &str) -> Section {
+        let (visit, empty) = (self.visit, self.selection());
+        let (may_retry, may_discard) = (selection.may_retry(visit), visit.may(Configure, self.name));
+        let object = format!("in {}", self.name);
+        let retry = Button::post(format!("Retry {amount}"), selection.url(visit, "/actions/retry"))
+            .primary()
+            .about(&object);
+        let discard = Button::link(format!("Discard {amount}"), selection.url(visit, "/actions/discard"))
+            .about(&object);
+        Section {
+            id: format!("{}:{}", self.name, self.is_queued),
+            heading: String::new(),
+            explanation: Sentence::default(),
+            buttons: [may_retry.then_some(retry), may_discard.then_some(discard)]
+                .into_iter()
+                .flatten()
+                .collect(),
+            commands: if may_retry { selection.retry_commands(visit) } else { Vec::new() },
+            retry: may_retry.then(|| empty.url(visit, "/actions/retry")),
+            discard: may_discard.then(|| empty.url(visit, "/actions/discard")),
+            rows: Vec::new(),
+        }
+    }
+
+    /// The section for all dead letters, if only some are listed. `next_pages` says where each shard's list continues.
+    fn summary(&self, all: &Selection, next_pages: &[(u32, u64)]) -> Section {
+        let mut explanation = Sentence::from(match self.visit.may(Consume, self.name) {
+            true => "Only some of them are listed below.",
+            false => "To see them, you need the permission consume.",
+        });
+        for (shard, from) in next_pages {
+            let url = self
+                .visit
+                .link_to("/dead-letters", self.name)
+                .with("queued", self.is_queued)
+                .with("shard", shard)
+                .with("from", from);
+            let of_shard = self.visit.named_shard(*shard).map(|shard| format!(" of shard {shard}"));
+            explanation =
+                explanation.text(" ").link(&format!("Next messages{}", of_shard.unwrap_or_default()), url);
+        }
+        let heading = format!("{} has {}", shorten(self.name), self.count.counted("dead letter"));
+        Section { heading, explanation, ..self.section(all, &format!("all {}", self.count.grouped())) }
+    }
+
+    fn group(
+        &self,
+        origin: &str,
+        reason: &str,
+        messages: &[(u32, PeekedMessage)],
+        is_complete: bool,
+    ) -> Section {
+        let mut selection = self.selection();
+        for (shard, message) in messages {
+            selection.push(*shard, message.position, message.position);
+        }
+        let count = messages.len() as u64;
+        let amount = match count {
+            1 => "1 message".to_owned(),
+            _ => format!("{} {count}", if is_complete { "all" } else { "these" }),
+        };
+        let mut section = self.section(&selection, &amount);
+        let (counted, name) =
+            (count.counted(if is_complete { "message" } else { "listed message" }), shorten(origin));
+        let heading = match reason {
+            "rejected" => format!("{name} rejected {counted}"),
+            "max_attempts" => format!("{counted} failed in {name}"),
+            "expired" => format!("{counted} expired in {name}"),
+            "backlog_full" => format!("{counted} did not fit into {name}"),
+            _ => {
+                // The node neither retries nor discards these messages. A consumer or a purge removes them.
+                section = Section {
+                    buttons: Vec::new(),
+                    commands: Vec::new(),
+                    retry: None,
+                    discard: None,
+                    ..section
+                };
+                format!("{counted} {} published directly to a dead-letter topic", count.choose("was", "were"))
+            }
+        };
+        section.heading = heading;
+        section.id += &format!(":{origin}:{reason}").replace(' ', "");
+        section.rows =
+            messages.iter().map(|(shard, message)| Row::new(self.visit, *shard, message)).collect();
+        if self.is_queued {
+            section.explanation =
+                Sentence::from(count.choose("It waits in ", "They wait in ")).name(self.name).text(". ");
+        }
+        let contents: Vec<&Message> = messages.iter().map(|(_, peeked)| &peeked.stored.message).collect();
+        section.explanation = section.explanation.then(shared_properties(&contents));
+        section
+    }
+}
+
+/// Names the subject and the headers that all messages have, because these often point to the cause.
+fn shared_properties(messages: &[&Message]) -> Sentence {
+    let [first, others @ ..] = messages else { return Sentence::default() };
+    let is_shared = !first.subject.is_empty() && others.iter().all(|other| other.subject == first.subject);
+    let subject = is_shared.then(|| ("the subject ", first.subject.clone()));
+    // Only the first few headers are compared, because a message can have a thousand.
+    let headers = first.headers.iter().take(16).filter(|(name, _)| !name.starts_with(HEADER_PREFIX));
+    let headers = headers.filter(|header| others.iter().all(|other| other.headers.contains(header)));
+    let headers = headers
+        .map(|(name, value)| ("the header ", format!("{}={}", preview(name.as_bytes()), preview(value))));
+    let mut sentence = Sentence::default();
+    for (kind, value) in subject.into_iter().chain(headers).take(3).filter(|_| !others.is_empty()) {
+        let start = if sentence.is_empty() { "All have " } else { " and " };
+        sentence = sentence.text(start).text(kind).code(value);
+    }
+    if sentence.is_empty() { sentence } else { sentence.text(".") }
+}
+
+impl Row {
+    fn new(visit: &Visit, shard: u32, peeked: &PeekedMessage) -> Self {
+        let header = |name| added_header(&peeked.stored.message, name).and_then(|value| value.parse().ok());
+        let (attempts, failed_ms) = match peeked.state {
+            PeekedState::Dead { dead_lettered_at, .. } => (peeked.attempts.into(), dead_lettered_at.get()),
+            _ => (header("dead-letter-attempts").unwrap_or_default(), peeked.stored.timestamp.get()),
+        };
+        let message = MessageRow::new(visit, &peeked.topic, shard, &peeked.stored);
+        Self { shard, number: peeked.position, message, attempts, failed_at: visit.now().time(failed_ms) }
+    }
+}

@@ -1,0 +1,153 @@
+//! The frame that all pages share: navigation, notices, the verdict and the footer.
+
+use crate::view::{Button, Count, Params, Sentence, TOKEN_FIELD, Url, Verdict, escape_invisible, shorten};
+use crate::visit::{Failure, Trouble, Visit};
+use askama::Template;
+use axum::http::StatusCode;
+use quorate_client::Reason;
+
+/// The menu lists this many namespaces. If there are more, it also has a field for a name.
+const NAMESPACES_LISTED_MAX: usize = 50;
+
+/// An entry of the navigation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tab {
+    Overview,
+    Subscriptions,
+    DeadLetters,
+    Topics,
+    Nodes,
+    Connections,
+    Access,
+}
+
+/// The label and the path of each tab, in the order of [`Tab`].
+const TABS: [(Tab, &str, &str); 7] = [
+    (Tab::Overview, "Overview", "/"),
+    (Tab::Subscriptions, "Subscriptions", "/subscriptions"),
+    (Tab::DeadLetters, "Dead letters", "/dead-letters"),
+    (Tab::Topics, "Topics", "/topics"),
+    (Tab::Nodes, "Nodes", "/nodes"),
+    (Tab::Connections, "Connections", "/connections"),
+    (Tab::Access, "Access", "/access"),
+];
+
+impl Tab {
+    pub(crate) fn url(self, visit: &Visit) -> Url {
+        visit.link(TABS[self as usize].2)
+    }
+
+    /// A link to the tab's page, labelled with its name.
+    pub(crate) fn link(self, visit: &Visit) -> Sentence {
+        Sentence::default().link(TABS[self as usize].1, self.url(visit))
+    }
+}
+
+/// The content of a page, without its frame.
+#[derive(Debug)]
+pub(crate) struct Page {
+    pub(crate) verdict: Verdict,
+    /// HTML from a template.
+    pub(crate) body: String,
+    pub(crate) tab: Option<Tab>,
+    pub(crate) status: StatusCode,
+    /// Whether the browser keeps the page up to date. Forms and searches stay as they are.
+    pub(crate) is_live: bool,
+}
+
+/// The result of an action, shown once at the top of the next page.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Notice {
+    pub(crate) text: String,
+    /// The command that does the same. May be empty.
+    pub(crate) command: String,
+    /// The path and query of the form that undoes the action. May be empty.
+    pub(crate) undo: String,
+}
+
+impl Page {
+    pub(crate) fn new(verdict: Verdict, body: &impl Template) -> Result<Self, Failure> {
+        Ok(Self { body: body.render()?, ..Self::without_body(verdict) })
+    }
+
+    pub(crate) fn without_body(verdict: Verdict) -> Self {
+        Self { verdict, body: String::new(), tab: None, status: StatusCode::OK, is_live: true }
+    }
+
+    /// A page that explains why another page or a form cannot be shown.
+    pub(crate) fn failure(visit: &Visit, failure: &Failure) -> Self {
+        let mut evidence = Sentence::from_message(&failure.to_string());
+        let answer = match (failure, failure.status()) {
+            (Failure::NoLeader, _) => {
+                evidence =
+                    Sentence::from("An election takes a few seconds, and needs a majority of the nodes.");
+                format!("{} cannot answer because its group has no leader.", shorten(&visit.namespace))
+            }
+            (_, StatusCode::FORBIDDEN) => "You do not have the permission for this.".to_owned(),
+            (_, StatusCode::NOT_FOUND) => "This does not exist, or no longer does.".to_owned(),
+            (_, StatusCode::SERVICE_UNAVAILABLE) => "This node cannot answer now.".to_owned(),
+            _ => "This page cannot be shown.".to_owned(),
+        };
+        let button = match (failure.reason(), failure.status()) {
+            (Some(Reason::PermissionDenied), _) => {
+                Button::link("See your permissions", visit.link("/access"))
+            }
+            (_, StatusCode::SERVICE_UNAVAILABLE) => Button::link("Check the nodes", visit.link("/nodes")),
+            _ => Button::link("Open the overview", Url::new("/", Params::default())),
+        };
+        let verdict = Verdict { buttons: vec![button], ..Verdict::new("", answer, evidence) };
+        Self { status: failure.status(), ..Self::without_body(verdict) }
+    }
+
+    /// Renders the whole document. Its forms still lack the viewer's token.
+    pub(crate) fn to_html(&self, visit: &Visit, notice: Option<&Notice>, can_sign_out: bool) -> String {
+        let Trouble { behind, dead_letters } = visit.trouble(&visit.namespace);
+        let visible = visit.sample.namespaces.keys().filter(|name| visit.viewer.sees_namespace(name));
+        let namespaces = visible.map(String::as_str).take(NAMESPACES_LISTED_MAX).collect();
+        let layout = Layout { page: self, visit, notice, can_sign_out, behind, dead_letters, namespaces };
+        escape_invisible(&layout.render().unwrap_or_else(|error| error.to_string()))
+    }
+}
+
+#[derive(Template)]
+#[template(path = "layout.html")]
+struct Layout<'a> {
+    page: &'a Page,
+    visit: &'a Visit,
+    notice: Option<&'a Notice>,
+    can_sign_out: bool,
+    behind: u64,
+    dead_letters: u64,
+    namespaces: Vec<&'a str>,
+}
+
+impl Layout<'_> {
+    /// The label and the path of each tab, and whether it is the current one.
+    fn tabs(&self) -> [(&'static str, &'static str, bool); 7] {
+        TABS.map(|(tab, label, path)| (label, path, self.page.tab == Some(tab)))
+    }
+
+    /// The current tab, for a link that changes the namespace.
+    fn tab_url(&self) -> Url {
+        self.page.tab.unwrap_or(Tab::Overview).url(self.visit)
+    }
+
+    fn events_url(&self) -> Url {
+        Url::new("/events", self.visit.params.clone())
+            .with("namespace", &self.visit.namespace)
+            .with("page", self.visit.url.path())
+    }
+
+    /// The other nodes that have a dashboard. A node that reports this node's URL cannot be reached under it.
+    fn other_dashboards(&self) -> impl Iterator<Item = (u64, &str)> {
+        let status = &self.visit.sample.status;
+        let own =
+            status.nodes.iter().find(|node| node.id == status.node).map(|node| node.dashboard_url.as_str());
+        let urls = status.nodes.iter().map(|node| (node.id, node.dashboard_url.as_str()));
+        urls.filter(move |(_, url)| url.starts_with("http") && Some(*url) != own)
+    }
+
+    fn has_more_namespaces(&self) -> bool {
+        self.namespaces.len() == NAMESPACES_LISTED_MAX
+    }
+}

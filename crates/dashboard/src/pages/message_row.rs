@@ -1,0 +1,41 @@
+//! A message as a row of a table, and the headers that Quorate adds to messages.
+
+use crate::view::{Now, Url, preview};
+use crate::visit::Visit;
+use quorate_client::{Message, StoredMessage};
+
+/// The columns that all lists of messages have. It holds only the start of the payload.
+pub(super) struct MessageRow {
+    /// Such as `orders@17`.
+    pub(super) label: String,
+    pub(super) url: Url,
+    pub(super) subject: String,
+    pub(super) payload: String,
+}
+
+impl MessageRow {
+    pub(super) fn new(visit: &Visit, topic: &str, shard: u32, stored: &StoredMessage) -> Self {
+        Self {
+            label: format!("{topic}@{}", stored.offset),
+            url: visit.link_to_message(topic, shard, stored.offset),
+            subject: stored.message.subject.clone(),
+            payload: preview(&stored.message.payload),
+        }
+    }
+}
+
+/// The headers that Quorate adds start with this.
+pub(super) const HEADER_PREFIX: &str = "quorate-";
+
+/// Returns the header `quorate-NAME`. Quorate appends its headers after the publisher's, so the last one counts.
+pub(super) fn added_header<'a>(message: &'a Message, name: &str) -> Option<&'a str> {
+    let (_, value) =
+        message.headers.iter().rfind(|(header, _)| header.strip_prefix(HEADER_PREFIX) == Some(name))?;
+    std::str::from_utf8(value).ok()
+}
+
+/// When a scheduled message is due. `None` if it is not scheduled, or already due.
+pub(super) fn scheduled_for_ms(stored: &StoredMessage, now: Now) -> Option<u64> {
+    let due = stored.timestamp.after(stored.message.delay).max(stored.message.deliver_at).get();
+    (due > now.0.max(stored.timestamp.get())).then_some(due)
+}

@@ -1,0 +1,163 @@
+//! The nodes and their groups: "Can I lose a node now?"
+
+use super::{Page, problems};
+use crate::diagnosis::{LAG_MAX, NodeState, Safety, blocked_groups, group_name, impairment};
+use crate::view::{
+    Advice, Button, Count, Level, Pager, UNKNOWN, Verdict, format_rough_duration, join_with_and,
+};
+use crate::visit::{Failure, Visit};
+use askama::Template;
+use quorate_client::v1::{self, Role};
+use std::collections::BTreeSet;
+
+/// A sentence names this many groups. More are only counted.
+const GROUPS_NAMED_MAX: usize = 2;
+/// A smaller lag is not shown. The nodes report at slightly different moments, so a busy group always seems to have some.
+const LAG_SHOWN_MIN: u64 = 10;
+/// Seven days, as in `cluster status`.
+const CERTIFICATE_WARNING_MS: u64 = 7 * 24 * 3_600_000;
+
+#[derive(Template)]
+#[template(path = "pages/nodes.html")]
+struct Nodes<'a> {
+    visit: &'a Visit,
+    status: &'a v1::StatusResponse,
+    problems: Vec<Advice>,
+    heading: String,
+    groups: Vec<&'a v1::Group>,
+    pager: Pager,
+}
+
+pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
+    let status = &visit.sample.status;
+    let zones: BTreeSet<&str> =
+        status.nodes.iter().map(|node| node.zone.as_str()).filter(|zone| !zone.is_empty()).collect();
+    let in_zones = if zones.is_empty() {
+        String::new()
+    } else {
+        format!(" in {}", (zones.len() as u64).counted("zone"))
+    };
+    let after = visit.params.number::<u64>("after");
+    let skipped = status.groups.iter().take_while(|group| Some(group.id) <= after).count();
+    let groups: Vec<_> = status.groups.iter().skip(skipped).take(Pager::ROWS as usize).collect();
+    let ids: Vec<String> = groups.iter().map(|group| group.id.to_string()).collect();
+    let body = Nodes {
+        visit,
+        status,
+        problems: problems::of_cluster(status),
+        heading: (status.nodes.len() as u64).counted("node") + &in_zones,
+        groups,
+        pager: Pager::new(
+            visit.url.clone(),
+            ids.iter().map(String::as_str),
+            (skipped as u64, status.groups.len() as u64),
+            "group",
+        ),
+    };
+    let (answer, mut evidence) = answer(status);
+    if !visit.viewer.is_administrator() {
+        evidence += " To change nodes, you need the permission administer.";
+    }
+    Page::new(Verdict::new("Can I lose a node now?", answer, evidence), &body)
+}
+
+/// The answer and the evidence.
+fn answer(status: &v1::StatusResponse) -> (String, String) {
+    if status.nodes.is_empty() || status.problems.iter().any(|problem| problem.code == "NO_MAJORITY") {
+        let safety = Safety::of(status);
+        return (format!("No. {}", safety.answer), safety.evidence);
+    }
+    let needed: Vec<u64> = status
+        .nodes
+        .iter()
+        .map(|node| node.id)
+        .filter(|node| !blocked_groups(status, *node).is_empty())
+        .collect();
+    if needed.is_empty() {
+        let up = status.nodes.iter().filter(|node| node.reachable).count();
+        let evidence = "Publishing and consuming would continue, and no message would be lost. If a second node failed too, they could stop until one of the two is back.";
+        return (format!("Yes. You can lose any one of the {up} nodes now."), evidence.to_owned());
+    }
+    let cause = match status.nodes.iter().find_map(|node| Some((node.id, impairment(node)?))) {
+        _ if status.nodes.len() < 3 => "A cluster needs three nodes to survive the loss of one.".to_owned(),
+        Some((node, impairment)) => format!("Node {node} {impairment}."),
+        None => "A replica is still catching up.".to_owned(),
+    };
+    let needed: Vec<String> = needed.iter().map(u64::to_string).collect();
+    let evidence = format!(
+        "If node {} failed now, publishing and consuming could stop until it is back.",
+        needed.join(" or ")
+    );
+    (format!("No. {cause}"), evidence)
+}
+
+/// Names some groups, such as "shop and the system group" or "12 groups".
+fn name_groups(groups: &[&v1::Group]) -> String {
+    let names: BTreeSet<String> = groups.iter().map(|group| group_name(group)).collect();
+    if names.len() > GROUPS_NAMED_MAX { (groups.len() as u64).counted("group") } else { join_with_and(names) }
+}
+
+impl Nodes<'_> {
+    fn if_it_fails(&self, node: &v1::Node) -> (Level, String) {
+        let blocked = blocked_groups(self.status, node.id);
+        let led: Vec<_> = self.status.groups.iter().filter(|group| group.leader == node.id).collect();
+        let stats = self.visit.sample.nodes.iter().find(|stats| stats.node == node.id);
+        let connections =
+            stats.filter(|_| self.visit.viewer.is_administrator()).map(|stats| stats.client_connections);
+        let effects = [
+            (!led.is_empty()).then(|| format!("new leader for {}", name_groups(&led))),
+            connections
+                .filter(|count| *count > 0)
+                .map(|count| format!("{} {}", count.counted("connection"), count.choose("moves", "move"))),
+        ];
+        match effects.into_iter().flatten().collect::<Vec<_>>() {
+            _ if !node.reachable => (Level::Fine, UNKNOWN.to_owned()),
+            _ if !blocked.is_empty() => {
+                (Level::Warning, format!("no majority for {}", name_groups(&blocked)))
+            }
+            effects if effects.is_empty() => (Level::Fine, "no election is needed".to_owned()),
+            effects => (Level::Fine, effects.join(", ")),
+        }
+    }
+
+    fn certificate(&self, node: &v1::Node) -> (Level, String) {
+        match node.certificate_expires_at_ms.map(|at| at.saturating_sub(self.visit.now().0)) {
+            None if node.reachable => (Level::Fine, "none".to_owned()),
+            None => (Level::Fine, UNKNOWN.to_owned()),
+            Some(0) => (Level::Bad, "expired".to_owned()),
+            Some(ms) => (
+                Level::Warning.when(ms < CERTIFICATE_WARNING_MS),
+                format!("{} left", format_rough_duration(ms)),
+            ),
+        }
+    }
+
+    fn node_button(&self, node: &v1::Node) -> Option<Button> {
+        let url = |path| self.visit.link_to(path, &node.id.to_string());
+        let button = match (node.draining, node.reachable) {
+            (true, _) => Button::post("Undrain", url("/actions/undrain")),
+            (false, true) => Button::link("Drain", url("/actions/drain")),
+            (false, false) => return None,
+        };
+        self.visit.viewer.is_administrator().then(|| button.about(format!("node {}", node.id)))
+    }
+
+    fn rebalance_button(&self) -> Button {
+        Button::post("Rebalance leaders", self.visit.link("/actions/rebalance"))
+    }
+
+    /// The CSS classes, the role and the lag of a group's replica on a node.
+    fn replica(&self, group: &v1::Group, node: &v1::Node) -> (&'static str, &'static str, u64) {
+        let Some(replica) = group.replicas.iter().find(|replica| replica.node == node.id) else {
+            return ("soft", "no replica", 0);
+        };
+        match replica.role() {
+            Role::Leader => ("lead state", "leader", 0),
+            Role::Follower if replica.lag > LAG_MAX => ("warn state", "follower", replica.lag),
+            Role::Follower => ("state off", "follower", replica.lag),
+            Role::Learner => ("state off", "learner", replica.lag),
+            Role::Candidate => ("warn state", "candidate", replica.lag),
+            Role::Unknown => ("bad state", "down", 0),
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! The overview: "Is everything safe, and does it flow?"
+//!
+//! It makes no calls of its own, so it stays fast while the cluster is in trouble.
+
+use super::{Page, problems};
+use crate::diagnosis::{Backlog, NodeState, Safety};
+use crate::monitor::{Counter, Key, NamespaceSample};
+use crate::view::{
+    Advice, Command, Count, Figure, Level, Sentence, Sparkline, UNKNOWN, Verdict, format_rate,
+    format_rough_duration, shorten,
+};
+use crate::visit::{Failure, Trouble, Visit};
+use askama::Template;
+
+/// The number of problems, and of subscriptions, that the page lists.
+const LISTED_MAX: usize = 5;
+
+#[derive(Template)]
+#[template(path = "pages/overview.html")]
+struct Overview<'a> {
+    visit: &'a Visit,
+    problems: Vec<Advice>,
+    more_problems: u64,
+    /// The commands that create the first message. Empty if the namespace has had one.
+    first_steps: Vec<Command>,
+    figures: Vec<Figure>,
+    furthest_behind: Vec<Backlog>,
+}
+
+pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
+    let namespace = visit.namespace_sample().filter(|found| found.shards_without_leader == 0);
+    let tracked =
+        visit.tracked(&visit.namespace).filter(|stats| namespace.is_some() && !stats.holds_dead_letters);
+    let furthest_behind: Vec<_> =
+        tracked.take(LISTED_MAX).map(|stats| visit.backlog(stats.clone())).collect();
+    let mut problems = problems::all(visit);
+    let more_problems = problems.split_off(problems.len().min(LISTED_MAX)).len() as u64;
+
+    let Safety { is_short, answer, evidence } = Safety::of(&visit.sample.status);
+    let mut verdict = Verdict::new("Is everything safe, and does it flow?", answer, evidence);
+    if is_short {
+        let (answer, evidence) = flow(visit, namespace, furthest_behind.first());
+        verdict.answer = verdict.answer.then(answer);
+        verdict.evidence = verdict.evidence.text(evidence);
+    }
+    let is_unused = namespace.is_some_and(|found| found.totals.published == 0);
+    let first_steps = if is_unused { first_steps(visit) } else { Vec::new() };
+    // The figures are sums over all names of the namespace.
+    let figures = namespace
+        .filter(|_| visit.viewer.sees_all(&visit.namespace))
+        .map(|found| figures(visit, found, furthest_behind.first()))
+        .unwrap_or_default();
+    Page::new(verdict, &Overview { visit, problems, more_problems, first_steps, figures, furthest_behind })
+}
+
+/// The second halves of the answer and of the evidence, which say whether the messages flow.
+fn flow(visit: &Visit, namespace: Option<&NamespaceSample>, worst: Option<&Backlog>) -> (Sentence, String) {
+    if visit.require_leader().is_err() {
+        return (" A leader is being elected.".into(), String::new());
+    }
+    let Some(namespace) = namespace else {
+        let name = shorten(&visit.namespace);
+        return (
+            Sentence::default(),
+            format!(" The namespace {name} does not exist, or you have no permission in it."),
+        );
+    };
+    let Trouble { behind, dead_letters } = visit.trouble(&visit.namespace);
+    let total = subscriptions_total(visit);
+    let evidence = match (behind, total.saturating_sub(behind)) {
+        (0, _) | (_, 0) => String::new(),
+        (_, 1) => " The other subscription is not behind.".to_owned(),
+        (_, others) => format!(" The other {} are not behind.", others.counted("subscription")),
+    };
+    let start = Sentence::from(" ");
+    let delivery_rate = visit.sample.history.rate(Key::Traffic(&visit.namespace), Counter::Delivered);
+    let answer = match worst.filter(|worst| worst.is_behind()) {
+        Some(worst) if behind == 1 => start
+            .link(&worst.stats.name, visit.link_to("/subscription", &worst.stats.name))
+            .text(format!(" is {} behind.", format_rough_duration(worst.age_ms.unwrap_or_default()))),
+        _ if behind > 0 => start
+            .link(&behind.counted("subscription"), visit.link("/subscriptions"))
+            .text(behind.choose(" is behind.", " are behind.")),
+        _ if dead_letters > 0 => {
+            start.link(&dead_letters.counted("message"), visit.link("/dead-letters")).text(" failed.")
+        }
+        _ if namespace.totals.published == 0 => start.text("There are no messages yet."),
+        _ if total == 0 => start.text("There is no subscription yet."),
+        _ if delivery_rate.is_some_and(|rate| rate > 0.0) => start.text("Messages flow."),
+        _ => start.text("No subscription is behind."),
+    };
+    (answer, evidence)
+}
+
+/// The number of subscriptions that the viewer may see.
+fn subscriptions_total(visit: &Visit) -> u64 {
+    match visit.namespace_sample().filter(|_| visit.viewer.sees_all(&visit.namespace)) {
+        Some(namespace) => namespace.subscriptions_total,
+        None => visit.tracked(&visit.namespace).count() as u64,
+    }
+}
+
+fn first_steps(visit: &Visit) -> Vec<Command> {
+    vec![
+        visit.command("topic create", "orders"),
+        visit.command("subscription create", "packing").argument("orders"),
+        visit.command("publish", "orders").argument("a book"),
+    ]
+}
+
+fn figures(visit: &Visit, namespace: &NamespaceSample, worst: Option<&Backlog>) -> Vec<Figure> {
+    let (history, now) = (&visit.sample.history, visit.now());
+    let (traffic, amounts) = (Key::Traffic(&visit.namespace), Key::Amounts(&visit.namespace));
+    let rate = |name, counter, targets: String| {
+        let (series, rate) = (history.rate_series(traffic, counter), history.rate(traffic, counter));
+        let peak = series.iter().map(|(_, rate)| *rate).fold(0.0, f64::max);
+        let note = match rate {
+            None => "measuring".to_owned(),
+            Some(rate) if rate >= 0.8 * peak => format!("to {targets}"),
+            Some(_) => format!("to {targets}, peak {}/s", format_rate(Some(peak))),
+        };
+        let history = Some(Sparkline::of_rate(&series, now));
+        Figure { name, value: format_rate(rate), unit: "/s", note, trouble: None, history }
+    };
+    let amount = |name, counter, value: u64| {
+        let history = Some(Sparkline::of_amount(&history.value_series(amounts, counter), now));
+        Figure { name, value: value.shortened(), history, ..Figure::default() }
+    };
+    let oldest = worst.filter(|worst| worst.age_ms.is_some());
+    let waiting = Figure {
+        note: oldest.map_or_else(
+            || "no message is ready".to_owned(),
+            |oldest| format!("oldest: {}, in {}", oldest.oldest(), shorten(&oldest.stats.name)),
+        ),
+        trouble: oldest
+            .filter(|oldest| oldest.is_behind())
+            .map(|oldest| (oldest.level(), visit.link("/subscriptions"))),
+        ..amount("Waiting", Counter::Waiting, namespace.totals.waiting)
+    };
+    let count = namespace.totals.dead_letters;
+    let earlier =
+        history.value_series(amounts, Counter::DeadLetters).first().map_or(0.0, |(_, count)| *count);
+    let dead_letters = Figure {
+        note: match count as f64 - earlier {
+            added if added > 0.0 => format!("{added} more than at the start of the chart"),
+            _ => if count == 0 { "none" } else { "not increasing" }.to_owned(),
+        },
+        trouble: (count > 0).then(|| (Level::Warning, visit.link("/dead-letters"))),
+        ..amount("Dead letters", Counter::DeadLetters, count)
+    };
+    let published = rate("Published", Counter::Published, namespace.topics_total.counted("topic"));
+    vec![
+        published,
+        rate("Delivered", Counter::Delivered, namespace.subscriptions_total.counted("subscription")),
+        waiting,
+        dead_letters,
+    ]
+}
+
+impl Overview<'_> {
+    /// The publish rate of a node. Like `quorate top`, it needs the permission to administer the cluster.
+    fn publish_rate(&self, node: &quorate_client::v1::Node) -> String {
+        let rate = self.visit.sample.history.rate(Key::Node(node.id), Counter::Published);
+        format_rate(rate.filter(|_| self.visit.viewer.is_administrator()))
+    }
+}

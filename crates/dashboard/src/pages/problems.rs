@@ -1,0 +1,115 @@
+//! The problems of the cluster and of its namespaces, each with its remedy.
+
+use super::remedies;
+use crate::diagnosis::Backlog;
+use crate::view::{Advice, Button, Count, Level, Sentence, shorten};
+use crate::visit::{Trouble, Visit};
+use quorate_client::v1::{self, Severity};
+use std::cmp::Reverse;
+
+/// The overview names this many subscriptions that are behind. They often share one cause.
+const BEHIND_NAMED_MAX: usize = 2;
+/// The number of subscriptions that the sentence about dead letters names.
+const FAILING_NAMED_MAX: usize = 3;
+
+/// The problems that the nodes report, most severe first. Of several with the same code, only the first is listed.
+pub(super) fn of_cluster(status: &v1::StatusResponse) -> Vec<Advice> {
+    let has = |code: &str| status.problems.iter().any(|problem| problem.code == code);
+    // Every group of a node that is down lacks a replica, which is the same problem again.
+    let follows_from_other =
+        |code: &str| code == "UNDER_REPLICATED" && (has("NODE_DOWN") || has("DATA_LOST"));
+    let mut problems: Vec<(&v1::Problem, u64)> = Vec::new();
+    for problem in status.problems.iter().filter(|problem| !follows_from_other(&problem.code)) {
+        match problems.iter_mut().find(|(first, _)| first.code == problem.code) {
+            Some((_, others)) => *others += 1,
+            None => problems.push((problem, 0)),
+        }
+    }
+    let advise = |(problem, others): (&v1::Problem, u64)| {
+        let level = match problem.severity() {
+            Severity::Critical => Level::Bad,
+            Severity::Warning => Level::Warning,
+            Severity::Notice | Severity::Unspecified => Level::Fine,
+        };
+        let more = (others > 0).then(|| format!(" {} like this.", others.counted("more problem")));
+        let advice = Sentence::from_message(&problem.advice).text(more.unwrap_or_default());
+        Advice::new(Sentence::from_message(&problem.text), advice).level(level)
+    };
+    problems.into_iter().map(advise).collect()
+}
+
+/// All problems that the viewer may see, most urgent first.
+pub(super) fn all(visit: &Visit) -> Vec<Advice> {
+    let to_nodes = |problem: Advice| problem.button(Button::link("Check the nodes", visit.link("/nodes")));
+    let mut problems: Vec<Advice> = of_cluster(&visit.sample.status).into_iter().map(to_nodes).collect();
+    let backlogs = visit.tracked(&visit.namespace).map(|stats| visit.backlog(stats.clone()));
+    for backlog in backlogs.take_while(Backlog::is_behind).take(BEHIND_NAMED_MAX) {
+        let button = Button::link("See how to fix it", visit.link_to("/subscription", &backlog.stats.name));
+        let fact = shorten(&backlog.stats.name) + &backlog.verdict(visit.now());
+        let problem = Advice::new(fact, remedies::evidence(&backlog, visit.now())).level(backlog.level());
+        problems.push(problem.button(button.about(format!("in {}", backlog.stats.name))));
+    }
+    problems.extend(dead_letters(visit));
+    problems.extend(unrouted(visit));
+    let others = visit.sample.namespaces.keys().filter(|name| **name != visit.namespace);
+    problems.extend(others.filter_map(|namespace| in_other_namespace(visit, namespace)));
+    problems.sort_by_key(|problem| Reverse(problem.level));
+    if let Some(first) = problems.first_mut() {
+        first.button = first.button.take().map(Button::primary);
+    }
+    problems
+}
+
+fn dead_letters(visit: &Visit) -> Option<Advice> {
+    let total @ 1.. = visit.trouble(&visit.namespace).dead_letters else { return None };
+    let counts = visit.tracked(&visit.namespace).map(|stats| (Backlog::dead_letters(stats), &stats.name));
+    let mut counts: Vec<_> = counts.filter(|(count, _)| *count > 0).collect();
+    counts.sort_by_key(|(count, _)| Reverse(*count));
+    counts.truncate(FAILING_NAMED_MAX);
+    let mut explanation = Sentence::default();
+    for (count, name) in &counts {
+        let start = if explanation.is_empty() {
+            format!("{} {} in ", count.shortened(), count.choose("is", "are"))
+        } else {
+            format!(", {} in ", count.shortened())
+        };
+        explanation = explanation.text(start).name(name);
+    }
+    let end = match total.saturating_sub(counts.iter().map(|(count, _)| count).sum()) {
+        _ if counts.is_empty() => "They are not delivered until you retry them.".to_owned(),
+        0 => ".".to_owned(),
+        rest => format!(", and {} elsewhere.", rest.shortened()),
+    };
+    let state = total.choose("message failed and is a dead letter", "messages failed and are dead letters");
+    let problem = Advice::new(format!("{} {state}.", total.shortened()), explanation.text(end));
+    Some(problem.level(Level::Warning).button(Button::link("Review them", visit.link("/dead-letters"))))
+}
+
+/// Names a topic that has discarded messages in the last minute.
+fn unrouted(visit: &Visit) -> Option<Advice> {
+    let topic = super::topics::discarding(visit).next()?;
+    let fact = format!("{} discards messages.", shorten(&topic.name));
+    let count = topic.unrouted.shortened();
+    let problem =
+        Advice::new(fact, format!("No binding matches them, and it does not retain them: {count} so far."));
+    Some(
+        problem
+            .level(Level::Warning)
+            .button(Button::link("See its bindings", visit.link_to("/topic", &topic.name))),
+    )
+}
+
+fn in_other_namespace(visit: &Visit, namespace: &str) -> Option<Advice> {
+    let Trouble { behind, dead_letters } = visit.trouble(namespace);
+    let facts = [
+        (behind, format!("{} {} behind.", behind.counted("subscription"), behind.choose("is", "are"))),
+        (dead_letters, format!("It has {}.", dead_letters.counted("dead letter"))),
+    ];
+    let facts: Vec<String> =
+        facts.into_iter().filter(|(count, _)| *count > 0).map(|(_, fact)| fact).collect();
+    let button =
+        Button::link("Open the namespace", visit.link("/").with("namespace", namespace)).about(namespace);
+    let problem =
+        Advice::new(format!("The namespace {} needs attention.", shorten(namespace)), facts.join(" "));
+    (!facts.is_empty()).then(|| problem.level(Level::Warning).button(button))
+}

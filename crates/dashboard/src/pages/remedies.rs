@@ -1,0 +1,142 @@
+//! The evidence for the condition of a subscription, and what an operator can do about it.
+
+use crate::diagnosis::{Backlog, Condition};
+use crate::view::{Advice, Button, Count, Now};
+use crate::visit::Visit;
+use quorate_client::v1;
+use quorate_types::Permission::Configure;
+
+/// The figures behind the verdict of a subscription, in one or two sentences.
+pub(super) fn evidence(backlog: &Backlog, now: Now) -> String {
+    let v1::SubscriptionStats { ready, leased, delayed, consumers, oldest_due_ms, .. } = backlog.stats;
+    let (consumers, held) = (u64::from(consumers), leased.counted("message"));
+    let (holders, have) =
+        (consumers.choose("Its consumer holds", "Its consumers hold"), consumers.choose("has", "have"));
+    let held = match backlog.no_ack_since_ms.filter(|_| backlog.condition == Condition::Stuck) {
+        _ if leased == 0 => String::new(),
+        Some(since) => format!(
+            "{holders} {held}, which is the limit, and {have} acknowledged none since {}. ",
+            now.time(since)
+        ),
+        None => format!("{holders} {held}. "),
+    };
+    let waiting = match (ready, delayed) {
+        (0, 0) => "No message is waiting.".to_owned(),
+        (0, _) => format!("{} {} delayed.", delayed.counted("message"), delayed.choose("is", "are")),
+        _ => format!("{} {} ready.", ready.counted("message"), ready.choose("is", "are")),
+    };
+    let oldest = oldest_due_ms.filter(|_| backlog.is_behind() && backlog.condition != Condition::Stuck);
+    held + &waiting + &oldest.map(|due| format!(" The oldest is from {}.", now.time(due))).unwrap_or_default()
+}
+
+/// The remedies for a subscription, best first. `holder` is the connection that holds the most messages, if it is known.
+pub(super) fn remedies(
+    visit: &Visit,
+    backlog: &Backlog,
+    config: &v1::SubscriptionConfig,
+    holder: Option<&v1::ClientConnection>,
+) -> Vec<Advice> {
+    let name = &backlog.stats.name;
+    let has_one_active =
+        matches!(config.kind(), v1::SubscriptionKind::Exclusive | v1::SubscriptionKind::Failover);
+    let mut remedies = match backlog.condition {
+        Condition::Paused => {
+            let button = Button::post("Resume", visit.link_to("/actions/resume", name)).primary();
+            let advice =
+                Advice::new("Resume it.", "Its consumers then receive the ready messages immediately.");
+            vec![advice.button(visit.may(Configure, name).then_some(button))]
+        }
+        Condition::NoConsumer => {
+            vec![Advice::new(
+                "Start a consumer.",
+                "The messages wait until a consumer attaches, on any node.",
+            )]
+        }
+        Condition::Unserved => {
+            vec![Advice::new(
+                "Start another consumer.",
+                "The attached ones have stopped their deliveries, or serve only other shards.",
+            )]
+        }
+        Condition::Stuck => for_stuck_consumers(visit, has_one_active, holder),
+        Condition::Holding => {
+            let explanation = "The first message below names the consumer. The message is delivered again when its lease ends.";
+            vec![Advice::new("Check whether that consumer is still working on it.", explanation)]
+        }
+        Condition::Failing { .. } => for_failing_messages(visit, name, config),
+        Condition::TooSlow { .. } if has_one_active => {
+            vec![Advice::new(
+                "Make the consumer faster.",
+                "This kind of subscription has only one active consumer.",
+            )]
+        }
+        Condition::TooSlow { .. } => {
+            vec![Advice::new(
+                "Start more consumers.",
+                "They share the messages with the running ones, on any node.",
+            )]
+        }
+        Condition::CatchingUp { .. } => {
+            vec![Advice::new(
+                "No action is needed.",
+                "Its consumers acknowledge messages faster than new ones arrive.",
+            )]
+        }
+        Condition::NoLeader | Condition::HoldsDeadLetters | Condition::KeepsUp | Condition::Measuring => {
+            Vec::new()
+        }
+    };
+    if let count @ 1.. = Backlog::dead_letters(&backlog.stats) {
+        let advice = Advice::new(
+            format!("Review its {}.", count.counted("dead letter")),
+            "They wait until you retry or discard them.",
+        );
+        remedies.push(advice.button(Button::link("Review them", visit.link_to("/dead-letters", name))));
+    }
+    remedies
+}
+
+fn for_stuck_consumers(
+    visit: &Visit,
+    has_one_active: bool,
+    holder: Option<&v1::ClientConnection>,
+) -> Vec<Advice> {
+    let location =
+        match holder.and_then(|holder| holder.consumers.iter().max_by_key(|consumer| consumer.outstanding)) {
+            Some(holder) if holder.user.is_empty() => format!("It is connected from {}. ", holder.address),
+            Some(holder) => format!("It is connected as {} from {}. ", holder.user, holder.address),
+            None => String::new(),
+        };
+    let restart = Advice::new(
+        "Restart the consumer's program.",
+        location + "The messages that it holds are then delivered again.",
+    );
+    let second = (!has_one_active).then(|| {
+        Advice::new(
+            "Or start another consumer.",
+            "It receives the ready messages immediately, and the others when their lease ends.",
+        )
+    });
+    let close = holder.filter(|_| visit.viewer.is_administrator()).map(|holder| {
+        let advice = Advice::new(
+            "Or close the connection, if you cannot reach the program.",
+            "The messages that it holds become ready again.",
+        );
+        advice
+            .button(Button::link("Close connection", visit.link_to("/actions/close-connection", &holder.id)))
+    });
+    [Some(restart), second, close].into_iter().flatten().collect()
+}
+
+fn for_failing_messages(visit: &Visit, name: &str, config: &v1::SubscriptionConfig) -> Vec<Advice> {
+    let look = Advice::new(
+        "Look at the messages below.",
+        "Messages with many attempts are failing. The consumer's log should say why.",
+    );
+    let limit = config.max_attempts.is_none().then(|| {
+        let advice =
+            Advice::new("Or limit the attempts.", "A message that keeps failing then becomes a dead letter.");
+        advice.button(visit.configure_button("Set max attempts", "/actions/configure-subscription", name))
+    });
+    [Some(look), limit].into_iter().flatten().collect()
+}

@@ -1,0 +1,260 @@
+//! The page of one subscription: "Is it behind, and why?"
+
+use super::message_row::MessageRow;
+use super::{Page, Tab, remedies};
+use crate::diagnosis::{Backlog, Condition};
+use crate::monitor::{Counter, Key, stats_of};
+use crate::view::{
+    Advice, Button, Count, Fact, Level, Sentence, ThroughputChart, UNKNOWN, Url, Verdict, format_duration,
+    shorten,
+};
+use crate::visit::{Failure, Visit};
+use askama::Template;
+use quorate_client::syntax::{format_backoff, format_binding};
+use quorate_client::{PeekOptions, PeekedMessage, PeekedState, v1};
+use quorate_types::Permission::{Configure, Consume};
+use std::cmp::Reverse;
+
+const MESSAGES_LISTED_MAX: u32 = 10;
+/// Of consumers and of bindings.
+const LISTED_MAX: usize = 50;
+
+#[derive(Template)]
+#[template(path = "pages/subscription.html")]
+struct Subscription<'a> {
+    visit: &'a Visit,
+    name: String,
+    backlog: Backlog,
+    remedies: Vec<Advice>,
+    chart: ThroughputChart,
+    consumers: Vec<Consumer>,
+    consumers_total: u64,
+    /// Fails if the viewer may not consume the subscription.
+    messages: Result<Messages, Failure>,
+    changes: Vec<(Button, String)>,
+    facts: Vec<Fact>,
+}
+
+struct Consumer {
+    attached: v1::AttachedConsumer,
+    user: String,
+    address: String,
+    last_ack: String,
+    level: Level,
+}
+
+struct Messages {
+    shard: u32,
+    rows: Vec<UnsettledRow>,
+    next: Option<Url>,
+}
+
+struct UnsettledRow {
+    position: u64,
+    message: MessageRow,
+    state: String,
+    age: String,
+    attempts: u32,
+}
+
+pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
+    visit.require_leader()?;
+    let mut details = visit.client.describe_subscription(visit.name()).await?;
+    let subscription = details.subscription.take().unwrap_or_default();
+    let (backlog, config) =
+        (visit.backlog(stats_of(&subscription)), subscription.config.clone().unwrap_or_default());
+    let (connections, messages) =
+        tokio::join!(connections(visit, &subscription), messages(visit, &subscription));
+    let holder = connections
+        .iter()
+        .filter(|connection| connection.unsettled > 0)
+        .max_by_key(|connection| connection.unsettled);
+
+    let (name, now) = (shorten(visit.name()), visit.now());
+    let evidence =
+        remedies::evidence(&backlog, now) + Visit::read_only_note(visit.may(Configure, visit.name()));
+    let question = Tab::Subscriptions.link(visit).text(format!(" / {name}: is it behind, and why?"));
+    let verdict = Verdict::new(question, name.clone() + &backlog.verdict(now), evidence);
+
+    let series = |counter| {
+        visit.sample.history.rate_series(Key::Subscription(&visit.namespace, visit.name()), counter)
+    };
+    let facts = facts(visit, &subscription, &details);
+    details.consumers.sort_by_key(|consumer| Reverse(consumer.outstanding == u64::from(consumer.credit)));
+    let consumers = details.consumers.iter().take(LISTED_MAX);
+    let body = Subscription {
+        visit,
+        remedies: remedies::remedies(visit, &backlog, &config, holder),
+        chart: ThroughputChart::new(
+            &series(Counter::Routed),
+            &series(Counter::Acked),
+            backlog.is_behind(),
+            now,
+        ),
+        consumers: consumers.map(|attached| Consumer::new(visit, attached, &connections, &backlog)).collect(),
+        consumers_total: subscription.consumers.into(),
+        changes: changes(visit, &backlog),
+        name,
+        backlog,
+        messages,
+        facts,
+    };
+    Page::new(verdict, &body)
+}
+
+/// The connections of the subscription's consumers. The page is useful without them, so a failure is ignored.
+async fn connections(visit: &Visit, subscription: &v1::Subscription) -> Vec<v1::ClientConnection> {
+    if subscription.consumers == 0 {
+        return Vec::new();
+    }
+    let request =
+        v1::ListConnectionsRequest { subscription: subscription.name.clone(), ..Default::default() };
+    visit.client.list_connections(request).await.map(|list| list.connections).unwrap_or_default()
+}
+
+impl Consumer {
+    fn new(
+        visit: &Visit,
+        attached: &v1::AttachedConsumer,
+        connections: &[v1::ClientConnection],
+        backlog: &Backlog,
+    ) -> Self {
+        let mut all = connections.iter().flat_map(|connection| &connection.consumers);
+        let found =
+            all.find(|consumer| (&consumer.consumer, consumer.shard) == (&attached.consumer, attached.shard));
+        let or_unknown = |text: Option<&String>| {
+            text.filter(|text| !text.is_empty()).map_or(UNKNOWN, |text| text).to_owned()
+        };
+        Self {
+            attached: attached.clone(),
+            user: or_unknown(found.map(|consumer| &consumer.user)),
+            address: or_unknown(found.map(|consumer| &consumer.address)),
+            last_ack: match found.map(|consumer| consumer.last_ack_ms) {
+                None => UNKNOWN.to_owned(),
+                Some(None) => "never".to_owned(),
+                Some(Some(at)) => format!("{} ago", visit.now().age(at)),
+            },
+            level: Level::Bad.when(backlog.condition == Condition::Stuck && attached.outstanding > 0),
+        }
+    }
+}
+
+/// One page of the unsettled messages of one shard: by default the shard with the oldest message.
+async fn messages(visit: &Visit, subscription: &v1::Subscription) -> Result<Messages, Failure> {
+    visit.require(Consume, &subscription.name)?;
+    let oldest = subscription.shards.iter().min_by_key(|part| part.oldest_stored_ms.unwrap_or(u64::MAX));
+    let shard = visit.params.number("shard").or(oldest.map(|part| part.shard)).unwrap_or_default();
+    let options = PeekOptions {
+        position: visit.params.number("position").unwrap_or_default(),
+        limit: MESSAGES_LISTED_MAX,
+        states: (visit.params.get("state") == "ready").then_some(v1::PeekState::Ready).into_iter().collect(),
+        linearizable: false,
+    };
+    let page = visit.client.on_shard(shard).peek(&subscription.name, options).await?;
+    let row = |peeked: &PeekedMessage| UnsettledRow {
+        position: peeked.position,
+        message: MessageRow::new(visit, &peeked.topic, shard, &peeked.stored),
+        state: match &peeked.state {
+            PeekedState::Leased { consumer, .. } => format!("leased to {consumer}"),
+            PeekedState::Delayed { until } => format!("delayed until {}", visit.now().time(until.get())),
+            PeekedState::Ready => "ready".to_owned(),
+            PeekedState::Dead { .. } | PeekedState::Unknown => UNKNOWN.to_owned(),
+        },
+        age: visit.now().age(peeked.stored.timestamp.get()),
+        attempts: peeked.attempts,
+    };
+    let next =
+        |position| visit.url.clone().with("position", position).with_all("shard", visit.named_shard(shard));
+    Ok(Messages { shard, rows: page.messages.iter().map(row).collect(), next: page.next_position.map(next) })
+}
+
+/// The buttons that change the subscription, each with its explanation.
+fn changes(visit: &Visit, backlog: &Backlog) -> Vec<(Button, String)> {
+    let waiting = (backlog.stats.ready + backlog.stats.delayed).counted("waiting message");
+    let changes = [
+        match backlog.stats.pause {
+            None => ("Pause", "/actions/pause", "Consumers receive no messages until you resume.".to_owned()),
+            Some(_) => ("Resume", "/actions/resume", "Consumers receive messages again.".to_owned()),
+        },
+        ("Mark", "/actions/mark", "Remember this position, to return to it later with Seek.".to_owned()),
+        (
+            "Seek",
+            "/actions/seek",
+            "Deliver retained messages again, from a mark, a time or an offset.".to_owned(),
+        ),
+        ("Purge", "/actions/purge", format!("Delete its {waiting}.")),
+        (
+            "Delete",
+            "/actions/delete-subscription",
+            "Delete the subscription with all of its messages.".to_owned(),
+        ),
+    ];
+    let offer = |(label, path, text)| Some((visit.configure_button(label, path, visit.name())?, text));
+    changes.into_iter().filter_map(offer).collect()
+}
+
+fn facts(
+    visit: &Visit,
+    subscription: &v1::Subscription,
+    details: &v1::DescribeSubscriptionResponse,
+) -> Vec<Fact> {
+    let (config, counters) =
+        (subscription.config.clone().unwrap_or_default(), subscription.counters.unwrap_or_default());
+    let topic_link = |topic: &str| Sentence::default().link(topic, visit.link_to("/topic", topic));
+    let binding = |binding: &v1::Binding| {
+        Fact::new("Binding", topic_link(&binding.topic).text(" ").code(format_binding(binding)))
+    };
+    let mut facts: Vec<Fact> = details.bindings.iter().take(LISTED_MAX).map(binding).collect();
+    match details.bindings.len() {
+        0 => facts.push(
+            Fact::new("Binding", "none").note("It receives no messages. Bind it on the page of a topic."),
+        ),
+        count if count > LISTED_MAX => facts.push(Fact::new("Bindings", format!("{count} in all"))),
+        _ => {}
+    }
+    let kind =
+        config.kind().as_str_name().trim_start_matches("SUBSCRIPTION_KIND_").to_lowercase().replace('_', "-");
+    let dead_letters = match config.dead_letter_topic.as_str() {
+        "" => format!(
+            "kept for {}",
+            format_duration(config.dead_letters.and_then(|limits| limits.age_ms).unwrap_or_default())
+        )
+        .into(),
+        topic => Sentence::from("sent to ").then(topic_link(topic)),
+    };
+    let outcomes = [
+        (counters.acked, "acked"),
+        (counters.ready, "ready"),
+        (counters.leased, "leased"),
+        (counters.delayed, "delayed"),
+        (counters.dead + counters.dead_lettered, "dead-lettered"),
+        (counters.expired, "expired"),
+        (counters.dropped, "dropped"),
+        (counters.purged, "purged"),
+    ];
+    let outcomes = outcomes.into_iter().filter(|(count, _)| *count > 0);
+    let outcomes: Vec<String> =
+        outcomes.map(|(count, outcome)| format!("{} {outcome}", count.grouped())).collect();
+    facts.extend([
+        Fact::new("Kind", kind),
+        Fact::new("Lease timeout", format_duration(config.lease_timeout_ms)),
+        Fact::new("Max attempts", config.max_attempts.map_or("no limit".to_owned(), |max| max.to_string())),
+        Fact::new("Backoff", format_backoff(config.backoff.as_ref())),
+        Fact::new("Dead letters", dead_letters),
+        Fact::new("Routed so far", counters.routed.grouped()).note(outcomes.join(", ")),
+    ]);
+    facts.extend(
+        details
+            .marks
+            .iter()
+            .map(|mark| Fact::new("Mark", mark.name.clone()).note(visit.now().time(mark.at_ms))),
+    );
+    facts
+}
+
+impl Subscription<'_> {
+    /// This page, with the list of messages back at its start and one parameter changed.
+    fn list_with(&self, name: &str, value: impl std::fmt::Display) -> Url {
+        self.visit.url.clone().with("position", "").with(name, value)
+    }
+}

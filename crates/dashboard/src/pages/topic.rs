@@ -1,0 +1,166 @@
+//! The page of one topic: "What arrives, and who receives it?"
+
+use super::topic_messages::Messages;
+use super::topics::{is_discarding, publish_rate, receivers};
+use super::{Page, Tab};
+use crate::diagnosis::describe_retention;
+use crate::monitor::{Counter, Key};
+use crate::view::{
+    Button, Count, Fact, Figure, Level, Sparkline, Url, Verdict, format_duration, format_rate, shorten,
+};
+use crate::visit::{Failure, Visit};
+use askama::Template;
+use quorate_client::syntax::format_binding;
+use quorate_client::v1;
+use quorate_types::Permission::{Configure, Publish};
+
+/// The drawing shows this many bindings. `quorate topic describe` lists all of them.
+const DRAWN_MAX: usize = 12;
+/// The characters of a name or filter that fit into the drawing.
+const LABEL_CHARS_MAX: usize = 20;
+
+#[derive(Template)]
+#[template(path = "pages/topic.html")]
+struct Topic<'a> {
+    visit: &'a Visit,
+    name: String,
+    figures: Vec<Figure>,
+    arrows: Vec<Arrow>,
+    more_arrows: u64,
+    facts: Vec<Fact>,
+    /// Fails if the viewer may not read the topic, or if the search is invalid.
+    messages: Result<Messages, Failure>,
+}
+
+/// A binding in the drawing.
+struct Arrow {
+    filter: String,
+    target: String,
+    kind: &'static str,
+    url: Url,
+}
+
+pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
+    visit.require_leader()?;
+    let mut details = visit.client.describe_topic(visit.name()).await?;
+    let topic = details.topic.take().unwrap_or_default();
+    let config = topic.config.clone().unwrap_or_default();
+    let mut arrows = arrows(visit, &details, &config);
+    let more_arrows = arrows.split_off(arrows.len().min(DRAWN_MAX)).len() as u64;
+    let messages = Messages::load(visit, &topic).await;
+    let body = Topic {
+        visit,
+        name: shorten(&topic.name),
+        figures: figures(visit, &topic),
+        arrows,
+        more_arrows,
+        facts: facts(&config),
+        messages,
+    };
+    Ok(Page { is_live: !Messages::is_search(visit), ..Page::new(verdict(visit, &topic, &config), &body)? })
+}
+
+fn verdict(visit: &Visit, topic: &v1::Topic, config: &v1::TopicConfig) -> Verdict {
+    let name = shorten(&topic.name);
+    let answer = match publish_rate(visit, &topic.name) {
+        _ if is_discarding(visit, &topic.name) => {
+            format!("{name} discards messages because no binding matches them.")
+        }
+        Some(rate) if rate > 0.0 => format!(
+            "{} messages arrive each second, and go to {}.",
+            format_rate(Some(rate)),
+            receivers(topic)
+        ),
+        _ if topic.next_offset == 0 => {
+            format!("No message has arrived yet. It would go to {}.", receivers(topic))
+        }
+        Some(_) => format!("No messages arrive now. They would go to {}.", receivers(topic)),
+        None => format!("Its messages go to {}.", receivers(topic)),
+    };
+    let evidence = format!(
+        "{name} {}.{}",
+        describe_retention(config),
+        Visit::read_only_note(visit.may(Configure, &topic.name))
+    );
+    let publish =
+        Button::link("Publish a test message", visit.link_to("/actions/publish", &topic.name)).primary();
+    let bind = Button::link("Bind", visit.link_to("/actions/bind", &topic.name));
+    let buttons = [
+        visit.may(Publish, &topic.name).then_some(publish),
+        visit.viewer.may_some(Configure, &visit.namespace).then_some(bind),
+        visit.configure_button("Change settings", "/actions/configure-topic", &topic.name),
+    ];
+    let question = Tab::Topics.link(visit).text(format!(" / {name}: what arrives, and who receives it?"));
+    Verdict { buttons: buttons.into_iter().flatten().collect(), ..Verdict::new(question, answer, evidence) }
+}
+
+fn figures(visit: &Visit, topic: &v1::Topic) -> Vec<Figure> {
+    let series =
+        |counter| visit.sample.history.rate_series(Key::Topic(&visit.namespace, &topic.name), counter);
+    let may_bind = visit.viewer.may_some(Configure, &visit.namespace);
+    let remedy = if may_bind { visit.link_to("/actions/bind", &topic.name) } else { visit.link("/access") };
+    vec![
+        Figure {
+            name: "Published",
+            value: format_rate(publish_rate(visit, &topic.name)),
+            unit: "/s",
+            note: match publish_rate(visit, &topic.name) {
+                Some(_) => format!("{} so far", topic.next_offset.shortened()),
+                None => "measuring".to_owned(),
+            },
+            history: Some(Sparkline::of_rate(&series(Counter::Published), visit.now())),
+            trouble: None,
+        },
+        Figure {
+            name: "Unrouted",
+            value: topic.unrouted.shortened(),
+            note: "discarded so far, because no binding matched".to_owned(),
+            history: Some(Sparkline::of_rate(&series(Counter::Unrouted), visit.now())),
+            trouble: is_discarding(visit, &topic.name).then_some((Level::Warning, remedy)),
+            unit: "",
+        },
+        Figure {
+            name: "Retained",
+            value: topic.messages.shortened(),
+            note: topic.bytes.size(),
+            ..Figure::default()
+        },
+    ]
+}
+
+fn arrows(visit: &Visit, details: &v1::DescribeTopicResponse, config: &v1::TopicConfig) -> Vec<Arrow> {
+    let arrow = |filter: String, target: &str, kind, path| Arrow {
+        filter,
+        target: target.to_owned(),
+        kind,
+        url: visit.link_to(path, target),
+    };
+    let subscriptions = details.bindings.iter().map(|binding| {
+        arrow(format_binding(binding), &binding.subscription, "subscription", "/subscription")
+    });
+    let topics = details
+        .topic_bindings
+        .iter()
+        .map(|binding| arrow(binding.filter.clone(), &binding.to, "topic", "/topic"));
+    let alternate = Some(&config.alternate_topic).filter(|name| !name.is_empty());
+    let alternate = alternate.map(|name| arrow("all others".to_owned(), name, "alternate topic", "/topic"));
+    subscriptions.chain(topics).chain(alternate).collect()
+}
+
+fn facts(config: &v1::TopicConfig) -> Vec<Fact> {
+    let duration = |ms: Option<u64>| ms.map_or("none".to_owned(), format_duration);
+    let yes_or_no = |is_set| if is_set { "yes" } else { "no" };
+    vec![
+        Fact::new("Retention age", duration(config.retention_ms)),
+        Fact::new("Retention size", config.retention_bytes.map_or("none".to_owned(), u64::size)),
+        Fact::new("Time to live", duration(config.ttl_ms)),
+        Fact::new("Message ID window", duration(config.message_id_window_ms)),
+        Fact::new("Compacted", yes_or_no(config.compacted)),
+        Fact::new("Spread by key", yes_or_no(config.spread_by_key)),
+    ]
+}
+
+/// Cuts a text to the width of a box in the drawing.
+fn label(text: &str) -> String {
+    crate::view::printable(text.as_bytes(), LABEL_CHARS_MAX)
+}

@@ -1,0 +1,139 @@
+//! The retained messages of a topic, newest first, and the search by offset, time, key and subject.
+//!
+//! A topic has no index by key or subject. Each page therefore reads one window of offsets, and links to the window
+//! before it.
+
+use super::message_row::{MessageRow, scheduled_for_ms};
+use crate::view::{Button, Url, preview};
+use crate::visit::{Failure, Visit};
+use quorate_client::{ReadFrom, ReadOptions, StoredMessage, syntax, v1};
+use quorate_types::Filter;
+use quorate_types::Permission::{Configure, Consume};
+use std::collections::VecDeque;
+
+const ROWS_MAX: u64 = 20;
+/// A list reads about this much. It is read again every second, so it has fewer rows if the messages are large.
+const LIST_BYTES_MAX: u64 = 1 << 20;
+/// A search by key or subject reads at most this many messages, and about this much, for one page.
+const SEARCH_MESSAGES_MAX: u64 = 20_000;
+const SEARCH_BYTES_MAX: u64 = 16 << 20;
+
+/// One page of messages.
+pub(super) struct Messages {
+    /// The listed shard, and the number of shards that the topic is spread over.
+    pub(super) shard: u32,
+    pub(super) shards: u32,
+    pub(super) rows: Vec<Row>,
+    /// The first and the last offset that were searched. `None` if there was no search by key or subject.
+    pub(super) searched: Option<(u64, u64)>,
+    pub(super) older: Option<Url>,
+}
+
+pub(super) struct Row {
+    pub(super) offset: u64,
+    pub(super) message: MessageRow,
+    pub(super) key: String,
+    pub(super) stored_at: String,
+    /// The time of a scheduled message that is not due yet.
+    pub(super) scheduled_for: Option<String>,
+    pub(super) cancel: Option<Button>,
+}
+
+impl Messages {
+    pub(super) fn is_search(visit: &Visit) -> bool {
+        ["offset", "time", "key", "subject"].iter().any(|name| !visit.params.get(name).is_empty())
+    }
+
+    pub(super) async fn load(visit: &Visit, topic: &v1::Topic) -> Result<Self, Failure> {
+        visit.require(Consume, &topic.name)?;
+        let given = |name| visit.params.given(name);
+        let subject = given("subject").map(Filter::parse).transpose().map_err(Failure::invalid)?;
+        let key = given("key").map(|key| key.to_owned().into());
+        let is_filtered = subject.is_some() || key.is_some();
+        let part = shard_to_read(visit, topic);
+        let message_bytes = (part.bytes / part.messages.max(1)).max(1);
+        let window = match is_filtered {
+            true => (SEARCH_BYTES_MAX / message_bytes).clamp(1, SEARCH_MESSAGES_MAX),
+            false => (LIST_BYTES_MAX / message_bytes).clamp(1, ROWS_MAX),
+        };
+        let client = visit.client.on_shard(part.shard);
+        let end = match (given("time"), given("offset")) {
+            (Some(time), _) => {
+                let from = ReadFrom::Time(syntax::parse_time(time.trim()).map_err(Failure::invalid)?);
+                let mut later =
+                    client.read(&topic.name, ReadOptions { from, limit: Some(1), ..Default::default() });
+                later.next().await.transpose()?.map(|first_later| first_later.offset)
+            }
+            (None, Some(_)) => Some(visit.offset()?.saturating_add(1)),
+            (None, None) => None,
+        };
+        // A compacted topic has gaps in its offsets, which `Newest` skips.
+        let from = end.map_or(ReadFrom::Newest(window), |end| {
+            ReadFrom::Offset(end.min(part.next_offset).saturating_sub(window))
+        });
+        let end = end.unwrap_or(u64::MAX);
+        let mut reader =
+            client.read(&topic.name, ReadOptions { from, limit: Some(window), ..Default::default() });
+        let (mut rows, mut searched, mut older_end) = (VecDeque::new(), None, None);
+        while let Some(stored) = reader.next().await.transpose()?.filter(|stored| stored.offset < end) {
+            searched = Some((searched.map_or(stored.offset, |(first, _)| first), stored.offset));
+            let has_key = key.as_ref().is_none_or(|key: &quorate_client::Bytes| *key == stored.message.key);
+            if has_key && subject.as_ref().is_none_or(|filter| filter.matches(&stored.message.subject)) {
+                rows.push_front(Row::new(visit, topic, part.shard, &stored));
+            }
+            if rows.len() as u64 > ROWS_MAX {
+                older_end = rows.pop_back().map(|oldest| oldest.offset + 1);
+            }
+        }
+        let window_start =
+            if let ReadFrom::Offset(start) = from { Some(start) } else { searched.map(|(first, _)| first) };
+        let older = older_end.or(window_start).filter(|older_end| *older_end > part.first_offset);
+        let older = older.map(|older_end| visit.url.clone().with("time", "").with("offset", older_end - 1));
+        let shards = if topic.shards.is_empty() { 1 } else { visit.shards() };
+        Ok(Self {
+            shard: part.shard,
+            shards,
+            rows: rows.into(),
+            searched: searched.filter(|_| is_filtered),
+            older,
+        })
+    }
+}
+
+/// The part of the topic to list: the shard of the key that is searched for, or the shard that the request names.
+fn shard_to_read(visit: &Visit, topic: &v1::Topic) -> v1::TopicShard {
+    let shards = quorate_client::Shards::new(visit.shards()).unwrap_or(quorate_client::Shards::ONE);
+    let wanted = shards.shard_for_key(visit.params.get("key").as_bytes()).or(visit.params.number("shard"));
+    let part = topic.shards.iter().find(|part| Some(part.shard) == wanted).or(topic.shards.first());
+    let v1::Topic { first_offset, next_offset, messages, bytes, .. } = *topic;
+    let shard = shards.home_shard(&topic.name);
+    part.copied().unwrap_or(v1::TopicShard {
+        shard,
+        first_offset,
+        next_offset,
+        messages,
+        bytes,
+        ..Default::default()
+    })
+}
+
+impl Row {
+    fn new(visit: &Visit, topic: &v1::Topic, shard: u32, stored: &StoredMessage) -> Self {
+        let (now, message) = (visit.now(), MessageRow::new(visit, &topic.name, shard, stored));
+        let due = scheduled_for_ms(stored, now);
+        let url = visit
+            .link_to("/actions/cancel", &topic.name)
+            .with("offset", stored.offset)
+            .with_all("shard", visit.named_shard(shard));
+        Self {
+            offset: stored.offset,
+            key: preview(&stored.message.key),
+            stored_at: now.time(stored.timestamp.get()),
+            scheduled_for: due.map(|due| now.time(due)),
+            cancel: due
+                .filter(|_| visit.may(Configure, &topic.name))
+                .map(|_| Button::link("Cancel", url).about(&message.label)),
+            message,
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The list of topics: "What arrives, and who receives it?"
+
+use super::Page;
+use crate::monitor::{Counter, Key};
+use crate::view::{Button, Count, Level, Pager, Sentence, Verdict, format_rate};
+use crate::visit::{Failure, Visit};
+use askama::Template;
+use quorate_client::v1;
+use quorate_types::Permission::Configure;
+use std::time::Duration;
+
+/// A topic counts as discarding messages for this long after the last one.
+const DISCARDING_WINDOW: Duration = Duration::from_secs(60);
+
+#[derive(Template)]
+#[template(path = "pages/topics.html")]
+struct Topics<'a> {
+    visit: &'a Visit,
+    list: v1::ListTopicsResponse,
+    pager: Pager,
+    create: Option<Button>,
+}
+
+pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
+    visit.require_leader()?;
+    let request = v1::ListTopicsRequest {
+        after: visit.params.get("after").to_owned(),
+        limit: Pager::ROWS,
+        name_contains: visit.params.get("contains").trim().to_owned(),
+        ..Default::default()
+    };
+    let is_filtered = !request.name_contains.is_empty();
+    let list = visit.client.list_topics(request).await?;
+    let names = list.topics.iter().map(|topic| topic.name.as_str());
+    let pager = Pager::new(visit.url.clone(), names, (list.skipped, list.total), "topic");
+    let create = Button::link("Create a topic", visit.link("/actions/create-topic"));
+    let create = visit.viewer.may_some(Configure, &visit.namespace).then_some(create);
+    let mut verdict = verdict(visit, list.total == 0 && !is_filtered);
+    verdict.evidence = verdict.evidence.text(Visit::read_only_note(create.is_some()));
+    Page::new(verdict, &Topics { visit, list, pager, create })
+}
+
+fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
+    let question = "What arrives, and who receives it?";
+    let link =
+        |topic: &v1::TopicStats| Sentence::default().link(&topic.name, visit.link_to("/topic", &topic.name));
+    if is_empty {
+        return Verdict::new(
+            question,
+            "There is no topic yet.",
+            "Publishers send messages to a topic, and its subscriptions receive them.",
+        );
+    }
+    if let Some(topic) = discarding(visit).next() {
+        let answer = link(topic).text(" discards messages because no binding matches them.");
+        return Verdict::new(question, answer, "Bind a subscription to it, or let it retain its messages.");
+    }
+    let rates: Vec<_> =
+        tracked(visit).filter_map(|topic| Some((publish_rate(visit, &topic.name)?, topic))).collect();
+    let total: f64 = rates.iter().map(|(rate, _)| rate).sum();
+    let none_discarded = "No topic has discarded a message in the last minute.";
+    match rates.into_iter().max_by(|a, b| a.0.total_cmp(&b.0)) {
+        None => Verdict::new(
+            question,
+            "The rates are not known yet.",
+            "A new topic has a rate after a second, if it is among the first 1,000.",
+        ),
+        Some(_) if total == 0.0 => Verdict::new(question, "No messages arrive now.", none_discarded),
+        Some((rate, busiest)) => {
+            let answer =
+                format!("{} messages arrive each second, and none is discarded.", format_rate(Some(total)));
+            Verdict::new(
+                question,
+                answer,
+                link(busiest).text(format!(" receives the most: {}/s.", format_rate(Some(rate)))),
+            )
+        }
+    }
+}
+
+/// The tracked topics that the viewer may see.
+fn tracked(visit: &Visit) -> impl Iterator<Item = &v1::TopicStats> {
+    let all = visit.namespace_sample().into_iter().flat_map(|namespace| &namespace.topics);
+    all.filter(|topic| visit.viewer.sees(&visit.namespace, &topic.name))
+}
+
+/// The topics that have recently discarded a message because no binding matched it.
+pub(super) fn discarding(visit: &Visit) -> impl Iterator<Item = &v1::TopicStats> {
+    tracked(visit).filter(|topic| topic.unrouted > 0 && is_discarding(visit, &topic.name))
+}
+
+pub(super) fn is_discarding(visit: &Visit, topic: &str) -> bool {
+    let rates = visit.sample.history.rates_over(Key::Topic(&visit.namespace, topic), DISCARDING_WINDOW);
+    rates.is_some_and(|rates| rates[Counter::Unrouted] > 0.0)
+}
+
+pub(super) fn publish_rate(visit: &Visit, topic: &str) -> Option<f64> {
+    visit.sample.history.rate(Key::Topic(&visit.namespace, topic), Counter::Published)
+}
+
+/// Says who receives the messages of a topic, such as "2 subscriptions and 1 topic".
+pub(super) fn receivers(topic: &v1::Topic) -> String {
+    let has_alternate = topic.config.as_ref().is_some_and(|config| !config.alternate_topic.is_empty());
+    let (subscriptions, topics) =
+        (u64::from(topic.bound_subscriptions), u64::from(topic.bound_topics) + u64::from(has_alternate));
+    match (subscriptions, topics) {
+        (0, 0) => "no subscription".to_owned(),
+        (_, 0) => subscriptions.counted("subscription"),
+        (0, _) => topics.counted("topic"),
+        _ => format!("{} and {}", subscriptions.counted("subscription"), topics.counted("topic")),
+    }
+}
+
+impl Topics<'_> {
+    fn rate(&self, topic: &v1::Topic) -> String {
+        format_rate(publish_rate(self.visit, &topic.name))
+    }
+
+    fn unrouted_level(&self, topic: &v1::Topic) -> Level {
+        Level::Warning.when(is_discarding(self.visit, &topic.name))
+    }
+}

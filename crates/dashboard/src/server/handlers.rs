@@ -1,0 +1,68 @@
+//! Serves pages, dialogs and actions to a signed-in user.
+
+use super::user::{Rejection, User};
+use super::{CHANGE_TIMEOUT, READ_TIMEOUT};
+use crate::actions::Action;
+use crate::pages::{Page, Route};
+use crate::visit::{Failure, Visit};
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::response::{IntoResponse, Redirect, Response};
+use tokio::time::Instant;
+
+async fn read_only_visit(user: &User) -> Result<Visit, Rejection> {
+    user.visit(user.dashboard.monitor.recent().await, READ_TIMEOUT).await
+}
+
+pub(super) async fn page(route: Route, user: User) -> Result<Response, Rejection> {
+    let visit = read_only_visit(&user).await?;
+    Ok(user.respond(&visit, &route.load(&visit).await))
+}
+
+pub(super) async fn dialog(action: Action, user: User) -> Result<Response, Rejection> {
+    let visit = read_only_visit(&user).await?;
+    Ok(user.respond(&visit, &action.show(&visit).await))
+}
+
+/// Runs an action, and redirects to the page that shows its result.
+pub(super) async fn act(action: Action, user: User, request: Request) -> Result<Response, Rejection> {
+    let form = user.form(request).await?;
+    let visit = user.visit(user.dashboard.monitor.recent().await, CHANGE_TIMEOUT).await?.with_form(&form);
+    let done = match action.run(&visit).await {
+        Ok(done) => done,
+        Err(page) => return Ok(user.respond(&visit, &page)),
+    };
+    // Otherwise the next page could show a sample from before the change.
+    user.dashboard.monitor.taken_after(Instant::now()).await;
+    let mut response = Redirect::to(&done.next.to_string()).into_response();
+    user.cookies.set_notice(&mut response, &user.dashboard.sessions, &done.notice);
+    Ok(response)
+}
+
+/// Sends the payload of a message as a download. Its type is fixed, so that a browser never interprets it.
+pub(super) async fn payload(user: User) -> Result<Response, Rejection> {
+    let visit = read_only_visit(&user).await?;
+    let offset = visit.params.number("offset").unwrap_or(u64::MAX);
+    let failure =
+        match visit.shard_client().trace(visit.name(), offset, false).await.map(|trace| trace.message) {
+            Ok(Some(stored)) => {
+                let headers = [
+                    (CONTENT_TYPE, "application/octet-stream"),
+                    (CONTENT_DISPOSITION, "attachment; filename=payload.bin"),
+                ];
+                return Ok((headers, stored.message.payload).into_response());
+            }
+            Ok(None) => Failure::invalid("the message is no longer retained"),
+            Err(error) => error.into(),
+        };
+    Ok(user.respond(&visit, &Page { is_live: false, ..Page::failure(&visit, &failure) }))
+}
+
+pub(super) async fn not_found(user: User) -> Result<Response, Rejection> {
+    let mut visit = read_only_visit(&user).await?;
+    // A path such as `//example.com` must not end up in the link "Refresh".
+    visit.url = visit.link("/");
+    let page = Page::failure(&visit, &Failure::invalid("the dashboard has no page with this address"));
+    Ok(user.respond(&visit, &Page { status: StatusCode::NOT_FOUND, is_live: false, ..page }))
+}

@@ -1,0 +1,80 @@
+//! The HTTP side of the dashboard. The node owns the port, TLS and the limits on connections.
+
+mod cookies;
+mod events;
+mod handlers;
+mod security;
+mod sessions;
+mod sign_in;
+mod user;
+
+use crate::actions::ACTIONS;
+use crate::monitor::Monitor;
+use crate::pages::ROUTES;
+use crate::view::{ASSETS, Asset};
+use axum::extract::DefaultBodyLimit;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::routing::{get, post};
+use axum::{Router, middleware};
+use events::SharedPages;
+use quorate_client::{Client, ClientOptions, InProcess};
+use sessions::Sessions;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The largest form. It leaves room for a test message of 64 KiB in percent-encoding.
+const FORM_BYTES_MAX: usize = 256 << 10;
+/// The sign-in form holds a token of up to 8 KiB. Its sender is not known yet.
+const SIGN_IN_BYTES_MAX: usize = 12 << 10;
+/// The time limit of one call for a page or a sample. A node waits one second for another node that does not answer.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time limit of one call that changes something. It is long enough for an election.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The state that all requests share.
+struct Dashboard {
+    monitor: Monitor,
+    sessions: Sessions,
+    shared_pages: SharedPages,
+}
+
+/// Creates the dashboard of a node, for [`quorate_node::Node::serve_web`], and starts to sample the cluster.
+///
+/// `services` must have all permissions: see [`quorate_node::Node::services`]. Only the samples use them. Every other call is
+/// made as the signed-in user. Must be called within a Tokio runtime. Sampling ends when the router and its clones are dropped.
+pub fn router(services: InProcess) -> Router {
+    let monitor = Monitor::start(client(services, READ_TIMEOUT));
+    let dashboard =
+        Dashboard { monitor, sessions: Sessions::default(), shared_pages: SharedPages::default() };
+    let mut router = Router::new()
+        .route(
+            "/sign-in",
+            get(sign_in::show).post(sign_in::submit).layer(DefaultBodyLimit::max(SIGN_IN_BYTES_MAX)),
+        )
+        .route("/sign-out", post(sign_in::sign_out))
+        .route("/events", get(events::stream))
+        .route("/payload", get(handlers::payload));
+    for route in ROUTES {
+        router = router.route(route.path, get(move |user| handlers::page(route, user)));
+    }
+    for &action in ACTIONS {
+        let show = get(move |user| handlers::dialog(action, user));
+        router = router.route(action.path, show.post(move |user, form| handlers::act(action, user, form)));
+    }
+    for Asset { path, content_type, content } in ASSETS {
+        let headers = [(CONTENT_TYPE, content_type), (CACHE_CONTROL, "max-age=31536000, immutable")];
+        router = router.route(path, get((headers, content)));
+    }
+    router
+        .fallback(handlers::not_found)
+        .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
+        .layer(middleware::from_fn(security::protect))
+        .with_state(Arc::new(dashboard))
+}
+
+fn client(services: InProcess, timeout: Duration) -> Client {
+    Client::in_process(
+        services,
+        ClientOptions { call_timeout: timeout, attempt_timeout: timeout, ..Default::default() },
+    )
+}

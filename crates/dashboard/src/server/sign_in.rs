@@ -1,0 +1,105 @@
+//! Signs users in with a password or a token, and out again.
+
+use super::Dashboard;
+use super::cookies::Cookies;
+use super::sessions::Purpose;
+use super::user::{Rejection, User, query_of, with_token};
+use crate::view::{Params, Sentence, TOKEN_FIELD, Url, escape_invisible};
+use askama::Template;
+use axum::Extension;
+use axum::body::Bytes;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::response::{Html, IntoResponse, Redirect, Response};
+use quorate_client::Reason;
+use quorate_node::{WebConnection, WebCredentials};
+use std::sync::Arc;
+
+/// The owner of the token in the sign-in form, whose user is not known yet.
+const ANYBODY: &str = "anybody";
+
+#[derive(Template)]
+#[template(path = "sign_in.html")]
+struct SignIn<'a> {
+    action: Url,
+    user: &'a str,
+    error: Option<Sentence>,
+}
+
+pub(super) async fn show(State(dashboard): State<Arc<Dashboard>>, uri: Uri) -> Response {
+    form(&dashboard, &uri, "", None).into_response()
+}
+
+pub(super) async fn submit(
+    State(dashboard): State<Arc<Dashboard>>,
+    Extension(connection): Extension<WebConnection>,
+    (uri, headers): (Uri, HeaderMap),
+    body: Bytes,
+) -> Response {
+    let params = Params::default().append(&body);
+    let user = params.get("user").trim();
+    let refuse = |status, error| (status, form(&dashboard, &uri, user, Some(error))).into_response();
+    if !dashboard.sessions.verify(Purpose::Form, ANYBODY, params.get("token")) {
+        return refuse(StatusCode::FORBIDDEN, "The form was out of date. Try again.".into());
+    }
+    let credentials = match params.find("bearer") {
+        Some(token) => WebCredentials::Token(token.trim()),
+        None => WebCredentials::Password { user, password: params.get("password") },
+    };
+    let login = match connection.log_in(credentials).await {
+        Ok(login) => login,
+        Err(refusal) if refusal.reason == Reason::Unauthenticated => {
+            return refuse(
+                StatusCode::FORBIDDEN,
+                "The user, password or token is wrong, or has expired.".into(),
+            );
+        }
+        Err(refusal) => {
+            return refuse(StatusCode::SERVICE_UNAVAILABLE, Sentence::from_message(&refusal.message));
+        }
+    };
+    let cookies = Cookies::of(&headers, connection.is_tls());
+    dashboard.sessions.close(cookies.session.as_deref().unwrap_or_default());
+    let mut response = Redirect::to(local_path(query_of(&uri).get("next"))).into_response();
+    // A login has no user if authentication is off, and then needs no session.
+    if let Some(user) = login.user() {
+        tracing::info!(target: "audit", user, remote = %connection.remote(), "signed in to the dashboard");
+        cookies.set_session(&mut response, Some(dashboard.sessions.open(user, login.clone())));
+    }
+    response
+}
+
+pub(super) async fn sign_out(user: User, request: Request) -> Result<Response, Rejection> {
+    user.form(request).await?;
+    user.dashboard.sessions.close(user.session.as_deref().unwrap_or_default());
+    let mut response = Redirect::to("/sign-in").into_response();
+    user.cookies.set_session(&mut response, None);
+    Ok(response)
+}
+
+fn form(dashboard: &Dashboard, uri: &Uri, user: &str, error: Option<Sentence>) -> Html<String> {
+    let page = SignIn { action: Url::new("/sign-in", query_of(uri)), user, error };
+    let html = escape_invisible(&page.render().unwrap_or_else(|error| error.to_string()));
+    Html(with_token(&html, &dashboard.sessions.sign(Purpose::Form, ANYBODY)))
+}
+
+/// Returns `next` if it is a page of this dashboard, and otherwise the overview. A link must not send a user to another site.
+fn local_path(next: &str) -> &str {
+    let is_local = next.starts_with('/') && !next.starts_with("//") && !next.contains('\\');
+    if is_local && next.bytes().all(|byte| byte.is_ascii_graphic()) { next } else { "/" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sign_in_redirects_only_within_the_dashboard() {
+        assert_eq!(local_path("/topic?name=a%2Fb"), "/topic?name=a%2Fb");
+        for next in
+            ["", "//evil.example", "/\\evil.example", "/\t/evil.example", "https://evil.example", "/\r\nx: y"]
+        {
+            assert_eq!(local_path(next), "/", "{next:?}");
+        }
+    }
+}

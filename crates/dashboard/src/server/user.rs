@@ -1,0 +1,169 @@
+//! Identifies the user of a request, and turns pages into responses for that user.
+
+use super::cookies::Cookies;
+use super::sessions::Purpose;
+use super::{Dashboard, client};
+use crate::monitor::Sample;
+use crate::pages::Page;
+use crate::view::{Params, TOKEN_FIELD, Url};
+use crate::visit::{Viewer, Visit};
+use axum::extract::{FromRequestParts, Request};
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode, Uri};
+use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::{RequestExt as _, body::Bytes};
+use quorate_client::{Client, Reason, Refusal};
+use quorate_node::{Login, WebConnection, WebCredentials};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The user of a request. A handler that takes this argument runs only if the request has a session or a certificate, or
+/// if authentication is off.
+pub(super) struct User {
+    pub(super) dashboard: Arc<Dashboard>,
+    pub(super) cookies: Cookies,
+    pub(super) uri: Uri,
+    connection: WebConnection,
+    login: Login,
+    /// `None` for a user who needs no session.
+    pub(super) session: Option<String>,
+}
+
+/// Why a request is answered without its page.
+pub(super) enum Rejection {
+    /// The user must sign in. Holds the path and query of the page to show afterwards.
+    SignedOut(String),
+    Other(StatusCode, String),
+}
+
+impl FromRequestParts<Arc<Dashboard>> for User {
+    type Rejection = Rejection;
+
+    async fn from_request_parts(request: &mut Parts, dashboard: &Arc<Dashboard>) -> Result<Self, Rejection> {
+        let no_connection = || {
+            Rejection::Other(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "the request did not arrive on a node's port".to_owned(),
+            )
+        };
+        let connection = request.extensions.get::<WebConnection>().cloned().ok_or_else(no_connection)?;
+        let cookies = Cookies::of(&request.headers, connection.is_tls());
+        let next = if request.method == Method::GET { request.uri.to_string() } else { "/".to_owned() };
+        let reject = |refusal| Rejection::of(refusal, &next);
+        let signed_in =
+            cookies.session.as_ref().and_then(|id| dashboard.sessions.get(id)).filter(Login::is_valid);
+        let (login, session) = match signed_in {
+            Some(login) => (login, cookies.session.clone()),
+            None => (connection.log_in(WebCredentials::Connection).await.map_err(reject)?, None),
+        };
+        // This lifts the limits of an anonymous connection, before the request's body is read.
+        connection.services(&login).map_err(reject)?;
+        Ok(Self {
+            dashboard: Arc::clone(dashboard),
+            cookies,
+            uri: request.uri.clone(),
+            connection,
+            login,
+            session,
+        })
+    }
+}
+
+impl User {
+    /// Returns a client that calls the node as this user, and the user's current permissions.
+    ///
+    /// # Errors
+    /// If the session has ended, the password has changed or the token has expired.
+    pub(super) async fn identify(&self, timeout: Duration) -> Result<(Client, Viewer), Rejection> {
+        let next = self.uri.to_string();
+        if self.session.as_ref().is_some_and(|id| self.dashboard.sessions.get(id).is_none()) {
+            return Err(Rejection::SignedOut(next));
+        }
+        let client = client(
+            self.connection.services(&self.login).map_err(|refusal| Rejection::of(refusal, &next))?,
+            timeout,
+        );
+        let identity =
+            client.who_am_i().await.map_err(|error| Rejection::of(error.refusal().clone(), &next))?;
+        Ok((client, Viewer::new(identity)))
+    }
+
+    /// The context for the page that the request names.
+    pub(super) async fn visit(&self, sample: Arc<Sample>, timeout: Duration) -> Result<Visit, Rejection> {
+        let (client, viewer) = self.identify(timeout).await?;
+        Ok(Visit::new(&client, viewer, sample, (self.uri.path(), query_of(&self.uri))))
+    }
+
+    /// Reads the form of a request, and checks its token.
+    pub(super) async fn form(&self, request: Request) -> Result<Bytes, Rejection> {
+        let form: Bytes =
+            request.extract().await.map_err(|error: axum::extract::rejection::BytesRejection| {
+                Rejection::Other(error.status(), error.body_text())
+            })?;
+        if self.dashboard.sessions.verify(
+            Purpose::Form,
+            &self.token_owner(),
+            Params::default().append(&form).get("token"),
+        ) {
+            return Ok(form);
+        }
+        Err(Rejection::Other(
+            StatusCode::FORBIDDEN,
+            "the form is out of date, so nothing was changed: go back and reload it".to_owned(),
+        ))
+    }
+
+    /// Renders a page, with the notice that the previous action has left.
+    pub(super) fn respond(&self, visit: &Visit, page: &Page) -> Response {
+        let html = page.to_html(
+            visit,
+            self.cookies.notice(&self.dashboard.sessions).as_ref(),
+            self.session.is_some(),
+        );
+        let mut response = (page.status, Html(self.add_token(&html))).into_response();
+        self.cookies.remove_notice(&mut response);
+        response
+    }
+
+    /// Fills this user's token into the forms of a page.
+    pub(super) fn add_token(&self, html: &str) -> String {
+        with_token(html, &self.dashboard.sessions.sign(Purpose::Form, &self.token_owner()))
+    }
+
+    fn token_owner(&self) -> String {
+        match &self.session {
+            Some(id) => format!("session {id}"),
+            None => format!("user {}", self.login.user().unwrap_or_default()),
+        }
+    }
+}
+
+pub(super) fn with_token(html: &str, token: &str) -> String {
+    html.replace(TOKEN_FIELD, &format!(r#"<input type="hidden" name="token" value="{token}">"#))
+}
+
+pub(super) fn query_of(uri: &Uri) -> Params {
+    Params::default().append(uri.query().unwrap_or_default().as_bytes())
+}
+
+impl Rejection {
+    fn of(refusal: Refusal, next: &str) -> Self {
+        match refusal.reason {
+            Reason::Unauthenticated => Self::SignedOut(next.to_owned()),
+            _ => Self::Other(StatusCode::SERVICE_UNAVAILABLE, refusal.message),
+        }
+    }
+}
+
+impl IntoResponse for Rejection {
+    fn into_response(self) -> Response {
+        match self {
+            Self::SignedOut(next) => {
+                let url = Url::new("/sign-in", Params::default())
+                    .with("next", if next == "/" { "" } else { &next });
+                Redirect::to(&url.to_string()).into_response()
+            }
+            Self::Other(status, text) => (status, format!("Quorate: {text}.\n")).into_response(),
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! The parts of pages. They do not depend on the cluster or the user.
+
+mod assets;
+mod chart;
+mod command;
+mod escape;
+mod json;
+mod numbers;
+mod parts;
+mod sentence;
+mod times;
+mod url;
+
+pub(crate) use assets::{ASSETS, Asset, ICON, IDIOMORPH, SCRIPT, STYLE};
+pub(crate) use chart::{Series, Sparkline, ThroughputChart};
+pub(crate) use command::Command;
+pub(crate) use escape::{escape_invisible, preview, printable, shorten};
+pub(crate) use json::indent_json;
+pub(crate) use numbers::{Count, UNKNOWN, format_rate};
+pub(crate) use parts::{Advice, Button, Fact, Figure, Level, Pager, TOKEN_FIELD, Verdict};
+pub(crate) use sentence::{Sentence, join_with_and};
+pub(crate) use times::{Now, format_duration, format_rough_duration};
+pub(crate) use url::{Params, Url};

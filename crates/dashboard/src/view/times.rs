@@ -1,0 +1,91 @@
+//! Formats durations, and times in UTC.
+
+use super::Count;
+use time::OffsetDateTime;
+
+/// Each unit with its length in seconds, its symbol and its word. The longest is first.
+const UNITS: [(u64, &str, &str); 4] =
+    [(86_400, "d", "day"), (3_600, "h", "hour"), (60, "min", "minute"), (1, "s", "second")];
+
+/// Formats milliseconds in the two largest units, such as `4 min 12 s`.
+pub(crate) fn format_duration(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    let mut units = UNITS.into_iter().skip_while(|(length, ..)| seconds < *length);
+    let Some((length, symbol, _)) = units.next() else { return "0 s".to_owned() };
+    let count = seconds / length;
+    let largest = if symbol == "d" { count.counted("day") } else { format!("{count} {symbol}") };
+    match units.next().map(|(next_length, symbol, _)| (seconds % length / next_length, symbol)) {
+        Some((rest @ 1.., symbol)) => format!("{largest} {rest} {symbol}"),
+        _ => largest,
+    }
+}
+
+/// Formats milliseconds in the largest unit, for a sentence: `4 minutes`.
+pub(crate) fn format_rough_duration(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    let (length, _, word) = UNITS.into_iter().find(|(length, ..)| seconds >= *length).unwrap_or(UNITS[3]);
+    (seconds / length).counted(word)
+}
+
+/// The current time in milliseconds since 1970. Other times are formatted relative to it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Now(pub(crate) u64);
+
+impl Now {
+    /// Formats a time as `14:27:55`, with the date if it is not today, and with the year if it is not this year.
+    pub(crate) fn time(self, ms: u64) -> String {
+        let (Some(time), Some(now)) = (date_time(ms), date_time(self.0)) else { return format!("{ms} ms") };
+        let (hour, minute, second) = time.to_hms();
+        let date = match (time.date() == now.date(), time.year() == now.year()) {
+            (true, _) => String::new(),
+            (false, true) => format!("{} {} ", time.day(), time.month()),
+            (false, false) => format!("{} {} {} ", time.day(), time.month(), time.year()),
+        };
+        format!("{date}{hour:02}:{minute:02}:{second:02}")
+    }
+
+    /// Formats the current time of day.
+    pub(crate) fn clock(self) -> String {
+        self.time(self.0)
+    }
+
+    /// Formats the time that has passed since `ms`.
+    pub(crate) fn age(self, ms: u64) -> String {
+        format_duration(self.0.saturating_sub(ms))
+    }
+
+    /// Formats the current time for use in a name: `20260310-143207`.
+    pub(crate) fn stamp(self) -> String {
+        let now = date_time(self.0).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+        let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.to_hms());
+        format!("{year}{:02}{day:02}-{hour:02}{minute:02}{second:02}", u8::from(month))
+    }
+}
+
+/// Returns `None` after the year 9999. A publisher can put any number into a header.
+fn date_time(ms: u64) -> Option<OffsetDateTime> {
+    OffsetDateTime::from_unix_timestamp(i64::try_from(ms / 1_000).ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn duration_has_at_most_two_units() {
+        let durations = [999, 3_000, 252_000, 1_800_000, 90_061_000].map(format_duration);
+        assert_eq!(durations, ["0 s", "3 s", "4 min 12 s", "30 min", "1 day 1 h"]);
+        assert_eq!([60_000, 252_000].map(format_rough_duration), ["1 minute", "4 minutes"]);
+    }
+
+    #[test]
+    fn time_has_a_date_unless_it_is_today() {
+        const DAY_MS: u64 = 86_400_000;
+        let now = Now(1_773_153_127_000);
+        assert_eq!(now.time(now.0), "14:32:07");
+        assert_eq!(now.time(now.0 + 7 * DAY_MS), "17 March 14:32:07");
+        assert_eq!(now.time(now.0 - 365 * DAY_MS), "10 March 2025 14:32:07");
+        assert_eq!(now.time(u64::MAX), format!("{} ms", u64::MAX));
+        assert_eq!(now.stamp(), "20260310-143207");
+    }
+}

@@ -1,0 +1,79 @@
+//! Why a page or an action failed.
+
+use crate::view::Count;
+use axum::http::StatusCode;
+use quorate_client::{CallError, Kind, PublishError, Reason, Refusal};
+use thiserror::Error;
+
+/// Why a page could not be shown, or a change was not made.
+#[derive(Debug, Error)]
+pub(crate) enum Failure {
+    /// The node or the dashboard refused the request.
+    #[error("{}", .0.message)]
+    Refused(Refusal),
+    /// The cluster did not answer in time. A change may or may not have been made.
+    #[error("the cluster did not answer in time ({0})")]
+    TimedOut(String),
+    /// The namespace cannot answer, because one of its shards has no leader.
+    #[error("its group has no leader")]
+    NoLeader,
+    /// A dangerous action was submitted before its confirmation was shown.
+    #[error("the action needs a confirmation")]
+    Unconfirmed,
+    #[error("the page could not be rendered: {0}")]
+    Template(#[from] askama::Error),
+}
+
+impl Failure {
+    /// A mistake in a URL or a form.
+    pub(crate) fn invalid(text: impl std::fmt::Display) -> Self {
+        Self::Refused(Refusal::invalid(text.to_string()))
+    }
+
+    /// The failure of one shard, after the earlier shards have processed `messages`.
+    pub(crate) fn after_progress(mut error: CallError, messages: u64) -> Self {
+        let (CallError::Refused(refusal) | CallError::TimedOut { last: refusal, .. }) = &mut error;
+        if messages > 0 {
+            refusal.message +=
+                &format!("; other shards had already processed {}", messages.counted_exactly("message"));
+        }
+        error.into()
+    }
+
+    pub(crate) fn reason(&self) -> Option<Reason> {
+        if let Self::Refused(refusal) = self { Some(refusal.reason) } else { None }
+    }
+
+    pub(crate) fn status(&self) -> StatusCode {
+        match self {
+            Self::Refused(refusal) => match refusal.reason {
+                Reason::PermissionDenied | Reason::Unauthenticated => StatusCode::FORBIDDEN,
+                Reason::OffsetOutOfRange => StatusCode::NOT_FOUND,
+                reason if reason.code().ends_with("_NOT_FOUND") => StatusCode::NOT_FOUND,
+                reason if reason.kind() == Kind::Refused => StatusCode::UNPROCESSABLE_ENTITY,
+                _ => StatusCode::SERVICE_UNAVAILABLE,
+            },
+            Self::TimedOut(_) | Self::NoLeader => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Unconfirmed => StatusCode::OK,
+            Self::Template(_) => StatusCode::INTERNAL_SERVER_ERROR,
+        }
+    }
+}
+
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Refused(refusal) => Self::Refused(refusal),
+            CallError::TimedOut { last, .. } => Self::TimedOut(last.message),
+        }
+    }
+}
+
+impl From<PublishError> for Failure {
+    fn from(error: PublishError) -> Self {
+        match error {
+            PublishError::Refused(refusal) => Self::Refused(refusal),
+            error => Self::TimedOut(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! The context in which a page is rendered or an action runs.
+
+mod failure;
+mod selection;
+mod viewer;
+
+pub(crate) use failure::Failure;
+pub(crate) use selection::Selection;
+pub(crate) use viewer::Viewer;
+
+use crate::diagnosis::Backlog;
+use crate::monitor::{NamespaceSample, Sample};
+use crate::view::{Button, Command, Now, Params, Url};
+use quorate_client::{Client, Reason, Refusal, Shards, v1};
+use quorate_types::{NamespaceName, Permission};
+use std::sync::Arc;
+
+/// One request of a signed-in user.
+pub(crate) struct Visit {
+    /// Calls the node as the viewer, in the visit's namespace.
+    pub(crate) client: Client,
+    pub(crate) viewer: Viewer,
+    pub(crate) sample: Arc<Sample>,
+    pub(crate) namespace: String,
+    /// The URL of the request, with the namespace.
+    pub(crate) url: Url,
+    /// The parameters of the query string, followed by the fields of the form.
+    pub(crate) params: Params,
+    /// Whether the request sends a form.
+    pub(crate) is_submitted: bool,
+}
+
+/// The numbers of subscriptions that are behind, and of dead letters.
+pub(crate) struct Trouble {
+    pub(crate) behind: u64,
+    pub(crate) dead_letters: u64,
+}
+
+impl Visit {
+    /// Without the parameter `namespace`, the visit shows the first namespace in which the viewer has something to see.
+    pub(crate) fn new(
+        client: &Client,
+        viewer: Viewer,
+        sample: Arc<Sample>,
+        (path, query): (&str, Params),
+    ) -> Self {
+        // A confirmation counts only if the viewer has typed it into a form. Anybody can put one into a link.
+        let query = query.without("confirm");
+        let visible = sample.namespaces.iter().filter(|(name, _)| viewer.sees_namespace(name));
+        let first =
+            visible.min_by_key(|(name, found)| (found.topics_total == 0, *name != NamespaceName::DEFAULT));
+        let namespace = match query.get("namespace") {
+            "" => first.map_or(NamespaceName::DEFAULT, |(name, _)| name.as_str()).to_owned(),
+            named => named.to_owned(),
+        };
+        let url = Url::new(path, query.clone()).with("namespace", &namespace);
+        Self {
+            client: client.namespace(&namespace),
+            viewer,
+            sample,
+            namespace,
+            url,
+            params: query,
+            is_submitted: false,
+        }
+    }
+
+    pub(crate) fn with_form(self, form: &[u8]) -> Self {
+        Self { params: self.params.append(form), is_submitted: true, ..self }
+    }
+
+    pub(crate) fn now(&self) -> Now {
+        self.sample.now
+    }
+
+    /// The topic or subscription that the request is about.
+    pub(crate) fn name(&self) -> &str {
+        self.params.get("name")
+    }
+
+    /// The offset of the message that the request is about.
+    pub(crate) fn offset(&self) -> Result<u64, Failure> {
+        self.params.number("offset").ok_or_else(|| Failure::invalid("the offset is not a number"))
+    }
+
+    /// Formats the time of the oldest message, to follow a count. Empty if it is not known.
+    pub(crate) fn oldest_from(&self, at_ms: Option<u64>) -> String {
+        at_ms.map(|at| format!(", the oldest from {}", self.now().time(at))).unwrap_or_default()
+    }
+
+    /// The sentence that tells a viewer why a page has no buttons. Empty if the viewer may make changes.
+    pub(crate) fn read_only_note(may_configure: bool) -> &'static str {
+        if may_configure { "" } else { " To make changes, you need the permission configure." }
+    }
+
+    /// The sample of the namespace, if it exists and the viewer may see it.
+    pub(crate) fn namespace_sample(&self) -> Option<&NamespaceSample> {
+        self.sample.namespaces.get(&self.namespace).filter(|_| self.viewer.sees_namespace(&self.namespace))
+    }
+
+    /// Fails at once if calls to the namespace would wait for an election.
+    pub(crate) fn require_leader(&self) -> Result<(), Failure> {
+        let lacks_leader = self.namespace_sample().is_some_and(|found| found.shards_without_leader > 0);
+        if lacks_leader { Err(Failure::NoLeader) } else { Ok(()) }
+    }
+
+    /// The number of shards of the namespace.
+    pub(crate) fn shards(&self) -> u32 {
+        self.namespace_sample().map_or(1, |found| found.shards)
+    }
+
+    /// A shard's number for a link or a command. `None` if the namespace has only one shard.
+    pub(crate) fn named_shard(&self, shard: u32) -> Option<u32> {
+        (self.shards() > 1).then_some(shard)
+    }
+
+    /// The client for [`Visit::shard_of_message`].
+    pub(crate) fn shard_client(&self) -> Client {
+        self.client.on_shard(self.shard_of_message())
+    }
+
+    /// The shard of the message that the request is about: the named one, or else the home shard of its topic.
+    pub(crate) fn shard_of_message(&self) -> u32 {
+        let home = Shards::new(self.shards()).map(|shards| shards.home_shard(self.name()));
+        self.params.number("shard").unwrap_or(home.unwrap_or_default())
+    }
+
+    /// The parts of a subscription, each with the number of its shard. Only the parts have positions.
+    pub(crate) async fn parts_of(
+        &self,
+        whole: &v1::Subscription,
+    ) -> Result<Vec<(u32, v1::Subscription)>, Failure> {
+        if whole.shards.is_empty() {
+            return Ok(vec![(0, whole.clone())]);
+        }
+        let describe = async |shard: u32| {
+            let part = self.client.on_shard(shard).describe_subscription(&whole.name).await?;
+            Ok((shard, part.subscription.unwrap_or_default()))
+        };
+        let shards: Vec<u32> = whole.shards.iter().map(|part| part.shard).collect();
+        futures::future::try_join_all(shards.into_iter().map(describe)).await
+    }
+
+    /// The tracked subscriptions of a namespace that the viewer may see, furthest behind first.
+    pub(crate) fn tracked<'a>(
+        &'a self,
+        namespace: &'a str,
+    ) -> impl Iterator<Item = &'a v1::SubscriptionStats> {
+        let all = self.sample.namespaces.get(namespace).into_iter().flat_map(|found| &found.subscriptions);
+        all.filter(move |stats| self.viewer.sees(namespace, &stats.name))
+    }
+
+    /// Counts the trouble in a namespace, among the subscriptions that the viewer may see.
+    pub(crate) fn trouble(&self, namespace: &str) -> Trouble {
+        let is_behind = |stats: &&v1::SubscriptionStats| Backlog::is_behind_at(stats, self.now());
+        let behind = self.tracked(namespace).take_while(is_behind).count() as u64;
+        match self.sample.namespaces.get(namespace).filter(|_| self.viewer.sees_all(namespace)) {
+            // The totals also cover the subscriptions that are not tracked.
+            Some(found) => {
+                Trouble { behind: behind.max(found.totals.behind), dead_letters: found.totals.dead_letters }
+            }
+            None => {
+                Trouble { behind, dead_letters: self.tracked(namespace).map(Backlog::dead_letters).sum() }
+            }
+        }
+    }
+
+    pub(crate) fn backlog(&self, stats: v1::SubscriptionStats) -> Backlog {
+        Backlog::new(stats, &self.namespace, &self.sample)
+    }
+
+    /// Whether the viewer has a permission for a topic or subscription of the namespace.
+    pub(crate) fn may(&self, permission: Permission, name: &str) -> bool {
+        self.viewer.may(permission, &self.namespace, name)
+    }
+
+    /// Refuses to show the form of an action that the node would refuse.
+    pub(crate) fn require(&self, permission: Permission, name: &str) -> Result<(), Failure> {
+        self.require_that(self.may(permission, name), &format!("{permission} for {name:?}"))
+    }
+
+    pub(crate) fn require_administrator(&self) -> Result<(), Failure> {
+        self.require_that(self.viewer.is_administrator(), "administer for the cluster")
+    }
+
+    pub(crate) fn require_that(&self, is_permitted: bool, permission: &str) -> Result<(), Failure> {
+        let text =
+            || format!("user {} may not do this: it needs the permission {permission}", self.viewer.user);
+        if is_permitted {
+            Ok(())
+        } else {
+            Err(Failure::Refused(Refusal::new(Reason::PermissionDenied, text())))
+        }
+    }
+
+    /// A link to a page or an action in the same namespace.
+    pub(crate) fn link(&self, path: &str) -> Url {
+        Url::new(path, Params::default()).with("namespace", &self.namespace)
+    }
+
+    /// A link to a page or an action for one topic or subscription.
+    pub(crate) fn link_to(&self, path: &str, name: &str) -> Url {
+        self.link(path).with("name", name)
+    }
+
+    pub(crate) fn link_to_message(&self, topic: &str, shard: u32, offset: u64) -> Url {
+        self.link_to("/message", topic).with("offset", offset).with_all("shard", self.named_shard(shard))
+    }
+
+    /// A button that opens the form of an action, if the viewer may configure `name`.
+    pub(crate) fn configure_button(&self, label: &str, path: &str, name: &str) -> Option<Button> {
+        self.may(Permission::Configure, name).then(|| Button::link(label, self.link_to(path, name)))
+    }
+
+    /// A command for a topic or subscription of the namespace.
+    pub(crate) fn command(&self, subcommand: &str, name: &str) -> Command {
+        Command::new(subcommand).argument(name).option("namespace", &self.namespace)
+    }
+}

@@ -1,0 +1,159 @@
+//! Tests the rule for subscriptions that are behind, and the other values of a summary.
+
+use crate::common::{Driver, bind, create_subscription, sub, topic};
+use quorate_machine::{
+    DeadLetterRange, MessageOptions, Op, SubscriptionConfig, SubscriptionKind, SubscriptionSummary, Verdict,
+};
+use quorate_types::{Millis, SessionId};
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// A shard with the topic `t` and its subscription `s`.
+fn setup() -> (Driver, SessionId) {
+    let (mut driver, session) = Driver::shard();
+    driver.create_topic(session, "t");
+    driver.subscribe(session, "s", "t", "#");
+    (driver, session)
+}
+
+fn schedule(driver: &mut Driver, session: SessionId, delay_ms: u64) {
+    let options = MessageOptions { delay_ms, ..MessageOptions::default() };
+    let step = driver.publish_with_step(session, "t", &[("a", 1, options)]);
+    driver.run_step(&step).0.unwrap();
+}
+
+fn summary(driver: &Driver, name: &str) -> SubscriptionSummary {
+    driver.state().subscription_summary(name).unwrap()
+}
+
+/// Age of the oldest ready or leased message, in whole seconds.
+fn age_secs(driver: &Driver, name: &str) -> Option<u64> {
+    summary(driver, name).oldest_due.map(|due| (driver.time - due.get()) / 1_000)
+}
+
+#[test]
+fn scheduled_message_ages_from_its_due_time() {
+    let (mut driver, session) = setup();
+    schedule(&mut driver, session, HOUR_MS);
+    driver.advance(5_000);
+    schedule(&mut driver, session, HOUR_MS);
+    assert_eq!(age_secs(&driver, "s"), None);
+    driver.advance(HOUR_MS);
+    assert_eq!(age_secs(&driver, "s"), Some(5));
+    assert!(!summary(&driver, "s").is_behind(Millis::new(driver.time)));
+    assert!(summary(&driver, "s").is_behind(Millis::new(driver.time + 56_000)));
+
+    let (consumer, _) = driver.attach(session, 1, "s", 10);
+    assert_eq!(driver.state().leases_of(consumer).len(), 1, "messages with the same delay form one run");
+    assert_eq!(age_secs(&driver, "s"), Some(5));
+    driver.settle(consumer, 0, 0, 1, Verdict::Ack);
+    assert_eq!(age_secs(&driver, "s"), Some(0));
+    driver.check();
+}
+
+#[test]
+fn scheduled_message_does_not_hide_an_older_message_behind_it() {
+    let (mut driver, session) = setup();
+    schedule(&mut driver, session, HOUR_MS);
+    driver.publish(session, "t", &[("a", 1)]);
+    driver.advance(HOUR_MS);
+    assert_eq!(age_secs(&driver, "s"), Some(3_600));
+}
+
+#[test]
+fn redriven_dead_letter_ages_from_the_redrive() {
+    let (mut driver, session) = setup();
+    driver.publish(session, "t", &[("a", 1)]);
+    let (consumer, _) = driver.attach(session, 1, "s", 1);
+    driver.settle(consumer, 0, 0, 1, Verdict::Reject);
+    driver.advance(HOUR_MS);
+    assert_eq!((age_secs(&driver, "s"), summary(&driver, "s").dead_letters()), (None, 1));
+    let numbers = vec![DeadLetterRange { first: 0, last: 0 }];
+    driver.run_ok(session, Op::Redrive { subscription: sub("s"), numbers });
+    assert_eq!(age_secs(&driver, "s"), Some(0));
+    driver.check();
+}
+
+#[test]
+fn messages_with_different_delays_form_one_run_that_ages_from_its_first_message() {
+    let (mut driver, session) = setup();
+    for hours in [1, 3, 2, 4] {
+        schedule(&mut driver, session, hours * HOUR_MS);
+    }
+    for age in [0, 3_600, 7_200, 10_800] {
+        driver.advance(HOUR_MS);
+        assert_eq!(age_secs(&driver, "s"), Some(age), "later messages must not hide a stuck subscription");
+    }
+    let reloaded = driver.reloaded();
+    assert_eq!(reloaded.shard().unwrap().subscription_summary("s"), Some(summary(&driver, "s")));
+
+    let (consumer, _) = driver.attach(session, 1, "s", 10);
+    assert_eq!(driver.state().leases_of(consumer).len(), 1);
+    driver.settle(consumer, 0, 2, 1, Verdict::Ack);
+    assert_eq!(age_secs(&driver, "s"), Some(0), "the last message has only just become due");
+    driver.check();
+}
+
+fn dead_letters_to(name: &str) -> SubscriptionConfig {
+    SubscriptionConfig { dead_letter_topic: Some(topic(name)), ..SubscriptionConfig::default() }
+}
+
+/// Publishes one message to a new topic `jobs`. Its subscription `work` rejects the message into the topic `t`.
+fn reject_into_t(driver: &mut Driver, session: SessionId) {
+    driver.create_topic(session, "jobs");
+    driver.run_ok(session, create_subscription("work", dead_letters_to("t")));
+    driver.run_ok(session, bind("jobs", "work", "#"));
+    driver.publish(session, "jobs", &[("a", 1)]);
+    let (consumer, _) = driver.attach(session, 1, "work", 1);
+    driver.settle(consumer, 0, 0, 1, Verdict::Reject);
+}
+
+/// Whether the subscription is behind in an hour, and its numbers of waiting messages and dead letters.
+fn backlog(driver: &Driver, name: &str) -> (bool, u64, u64) {
+    driver.check();
+    let summary = summary(driver, name);
+    (summary.is_behind(Millis::new(driver.time + HOUR_MS)), summary.waiting(), summary.dead_letters())
+}
+
+#[test]
+fn subscription_that_holds_dead_letters_is_never_behind() {
+    let (mut driver, session) = setup();
+    reject_into_t(&mut driver, session);
+    driver.run_ok(session, create_subscription("second", dead_letters_to("t")));
+    driver.run_ok(session, Op::DeleteSubscription { subscription: sub("work") });
+    assert_eq!(backlog(&driver, "s"), (false, 0, 1));
+    driver.run_ok(session, bind("jobs", "s", "#"));
+    assert_eq!(backlog(&driver, "s"), (true, 1, 0));
+    driver.run_ok(session, Op::DeleteSubscription { subscription: sub("second") });
+    assert_eq!(driver.state().dead_letter_topic_names().count(), 0);
+}
+
+#[test]
+fn ordinary_messages_in_a_dead_letter_topic_are_a_backlog() {
+    let (mut driver, session) = setup();
+    driver.run_ok(session, create_subscription("retry", dead_letters_to("t")));
+    assert!(summary(&driver, "s").holds_dead_letters, "an empty shard must not decide the merged value");
+    driver.publish(session, "t", &[("a", 2)]);
+    assert_eq!(backlog(&driver, "s"), (true, 2, 0));
+}
+
+#[test]
+fn subscription_in_a_retry_loop_does_not_hold_dead_letters() {
+    let (mut driver, session) = setup();
+    driver.create_topic(session, "next");
+    driver.run_ok(session, create_subscription("retry", dead_letters_to("next")));
+    driver.run_ok(session, bind("t", "retry", "#"));
+    reject_into_t(&mut driver, session);
+    assert_eq!(backlog(&driver, "retry"), (true, 1, 0));
+}
+
+#[test]
+fn credit_of_standby_consumers_does_not_count() {
+    let (mut driver, session) = setup();
+    let config = SubscriptionConfig { kind: SubscriptionKind::Failover, ..SubscriptionConfig::default() };
+    driver.run_ok(session, create_subscription("failover", config));
+    for (number, name, credit) in [(1, "s", 3), (2, "s", 5), (3, "failover", 3), (4, "failover", 5)] {
+        driver.attach(session, number, name, credit);
+    }
+    assert_eq!(["s", "failover"].map(|name| driver.subscription(name).credit), [8, 3]);
+}

@@ -1,0 +1,202 @@
+// The remaining actions on dead letters, subscriptions, topics and connections.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { eventually } from "./support/eventually.mjs";
+import { createTopic, numbered, startSuite } from "./support/suite.mjs";
+
+const { cluster, newTab } = await startSuite();
+const [shop, sharded] = await Promise.all([cluster.namespace("shop"), cluster.namespace("sharded", { shards: 2 })]);
+
+test("selected messages of a dead-letter topic are discarded, and the others return to their origin", async (t) => {
+  await createTopic(shop, "failed", "failures");
+  await createTopic(shop, "payments", "receipts --dead-letter-topic failed", "ledger");
+  await shop.publish("payments", ...numbered("payment", 4));
+  await shop.consume("ledger", 4);
+  await shop.consume("receipts --reject --credit 1", 4);
+
+  const tab = await newTab(t, shop);
+  await tab.open("/dead-letters?name=failures", { heading: /^4 messages failed/ });
+  assert.match(await tab.text("main h2"), /receipts rejected 4 messages/);
+  await tab.audit();
+  for (const offset of [0, 2]) await tab.page.getByLabel(`Select failed@${offset}`).check();
+  await tab.press("Discard");
+  assert.equal((await shop.peek("failures")).length, 4);
+  await tab.confirm("failures", "Delete 2 dead letters");
+  assert.deepEqual(await shop.peek("failures"), ["payment 2", "payment 4"]);
+
+  await tab.press("Retry all 2 in failures");
+  await tab.notice(/2 messages are back where they failed/);
+  const unsettled = await Promise.all(["receipts", "ledger", "failures"].map((name) => shop.peek(name)));
+  assert.deepEqual(unsettled, [["payment 2", "payment 4"], [], []]);
+});
+
+// The page lists at most 100 dead letters, and builds its button in another way if there are more.
+for (const count of [3, 120]) {
+  test(`"Retry all ${count}" leaves out a message that failed after the page was shown`, async (t) => {
+    const [topic, mailer] = [`emails-${count}`, `mailer-${count}`];
+    await createTopic(shop, topic, mailer);
+    await shop.publish(topic, ...numbered("shown", count), "later");
+    await shop.consume(`${mailer} --reject`, count);
+    const tab = await newTab(t, shop);
+    await tab.open(`/dead-letters?name=${mailer}`, { heading: new RegExp(`^${count} messages failed`) });
+    await tab.page.getByRole("button", { name: "Pause updates" }).click();
+    await shop.consume(`${mailer} --reject`, 1);
+
+    await tab.press(`Retry all ${count} in ${mailer}`);
+    await tab.notice(new RegExp(`${count} messages are back`));
+    assert.deepEqual(await shop.peek(`${mailer} --state dead`), ["later"]);
+    assert.deepEqual(await shop.peek(mailer), numbered("shown", count));
+  });
+}
+
+test("message page, retry and purge cover both shards of a namespace", async (t) => {
+  await createTopic(sharded, "clicks --spread", "counter");
+  const publishKeys = (prefix) => Promise.all(numbered("key", 6).map((key) => sharded.run("publish clicks --key", key, `${prefix} ${key}`)));
+  await publishKeys("shown");
+  const stored = await sharded.run("subscription peek counter --linearizable");
+  const shards = [0, 1].map((shard) => stored.filter((message) => message.shard === shard));
+  assert.ok(shards.every((messages) => messages.length > 0));
+  for (const shard of [0, 1]) await sharded.consume(`counter --reject --shard ${shard}`, shards[shard].length);
+
+  const tab = await newTab(t, sharded);
+  // Both shards have an offset 0, so the link must name the shard.
+  for (const [first] of shards) {
+    await tab.open("/dead-letters", { heading: /^6 messages failed/ });
+    await tab.waitFor("#namespaces ul", /sharded/);
+    await tab.press("clicks@0", { within: `tr:has-text("${first.payload}")` });
+    assert.equal(await tab.text("#content pre"), first.payload);
+  }
+  await tab.open("/dead-letters");
+  await tab.press("Retry all 6 in counter");
+  await tab.notice(/6 messages are back in counter/);
+
+  await tab.open("/subscription?name=counter");
+  await tab.audit();
+  await tab.open("/actions/purge?name=counter", { heading: /^Delete 6 messages/ });
+  await publishKeys("later");
+  await tab.confirm("counter", "Delete 6 messages");
+  assert.deepEqual((await sharded.peek("counter")).sort(), numbered("later key", 6));
+});
+
+test("paused subscription delivers nothing until it is resumed", async (t) => {
+  await createTopic(shop, "parcels", "shipping");
+  const tab = await newTab(t, shop);
+  await tab.open("/subscription?name=shipping");
+  await tab.press("Pause");
+  await tab.press("Pause");
+  await tab.waitFor("h1", /admin paused it/);
+  await tab.audit();
+  shop.start("consume shipping --count 1");
+  await tab.waitFor("#consumers h2", /1 consumer/);
+  await shop.publish("parcels", "parcel");
+  await tab.waitFor("#messages tbody", /parcel.*ready/s);
+  assert.deepEqual(await shop.peek("shipping --state ready"), ["parcel"]);
+
+  await tab.press("Resume", { within: "#remedies" });
+  await eventually(async () => assert.equal((await shop.subscription("shipping")).acked, 1));
+});
+
+test("seek returns to a mark", async (t) => {
+  await createTopic(shop, "prices", "catalogue");
+  await shop.publish("prices", "before", "after");
+  await shop.consume("catalogue", 1);
+  const tab = await newTab(t, shop);
+  await tab.open("/subscription?name=catalogue");
+  await tab.press("Mark");
+  await tab.fill({ "Name of the mark": "release" });
+  await tab.press("Mark");
+  await shop.consume("catalogue", 1);
+
+  await tab.press("Seek");
+  await tab.fill({ "Continue at": "mark:release" });
+  await tab.press("Continue");
+  await tab.confirm("catalogue", "Move the subscription");
+  await eventually(async () => assert.deepEqual(await shop.peek("catalogue"), ["after"]));
+});
+
+test("form saves only the edited settings", async (t) => {
+  await createTopic(shop, "returns", "refunds");
+  const tab = await newTab(t, shop);
+  await tab.open("/subscription?name=refunds");
+  await tab.press("Change settings");
+  await tab.fill({ "Max attempts": "many" });
+  await tab.press("Change settings", { status: 422 });
+  await tab.notice(/Max attempts/);
+  await shop.run("subscription configure refunds --lease-timeout 2m");
+  await tab.fill({ "Max attempts": "7" });
+  await tab.press("Change settings");
+  const { max_attempts, lease_timeout_ms } = await shop.subscription("refunds");
+  assert.deepEqual([max_attempts, lease_timeout_ms], [7, 120_000]);
+});
+
+test("setting that would delete messages asks first", async (t) => {
+  await createTopic(shop, "logs");
+  await shop.publish("logs", ...numbered("line", 3));
+  const tab = await newTab(t, shop);
+  await tab.open("/topic?name=logs");
+  await tab.press("Change settings");
+  await tab.fill({ "Retention age": "none" });
+  await tab.press("Change settings");
+  assert.equal(await tab.text("h1"), "Delete 3 messages from logs?");
+  await tab.audit();
+  assert.equal((await shop.run("read logs --linearizable")).length, 3);
+
+  await tab.confirm("logs", "Save, and delete 3 messages");
+  await tab.notice(/deleted 3 messages/);
+  await eventually(async () => assert.deepEqual(await shop.run("read logs"), []));
+});
+
+test("topic and subscription are created and bound, and the subscription is deleted", async (t) => {
+  const tab = await newTab(t, shop);
+  await tab.open("/topics");
+  await tab.press("Create a topic");
+  await tab.fill({ Name: "orders", "Retain messages for": "2h" });
+  await tab.press("Create");
+  assert.equal((await shop.topic("orders")).retention_ms, 7_200_000);
+  await tab.open("/subscriptions");
+  await tab.press("Create a subscription");
+  await tab.fill({ Name: "packing", Topic: "orders", "Subject filter": "*.paid", Kind: "failover" });
+  await tab.press("Create");
+  assert.equal((await shop.subscription("packing")).kind, "failover");
+  await tab.open("/topic?name=orders");
+  await tab.press("Bind");
+  await tab.fill({ "Its name": "packing", "Subject filter": "*.free" });
+  await tab.press("Bind");
+  for (const subject of ["7.paid", "8.open", "9.free"]) await shop.publish(`orders --subject ${subject}`, subject);
+  assert.deepEqual(await shop.peek("packing"), ["7.paid", "9.free"]);
+
+  await tab.open("/subscription?name=packing");
+  await tab.press("Delete");
+  await tab.confirm("packing", "Delete the subscription");
+  await assert.rejects(shop.peek("packing"), /SUBSCRIPTION_NOT_FOUND/);
+});
+
+test("scheduled message is cancelled", async (t) => {
+  await createTopic(shop, "reminders", "calls");
+  await shop.publish("reminders --delay 1h", "kept", "cancelled");
+  const tab = await newTab(t, shop);
+  await tab.open("/topic?name=reminders");
+  await tab.press("Cancel reminders@1");
+  await tab.confirm("reminders", "Cancel 1 message");
+  assert.deepEqual(await shop.peek("calls"), ["kept"]);
+});
+
+test("closed connection gives its message back, and the audit log names the user", async (t) => {
+  await createTopic(shop, "invoices", "billing");
+  await shop.publish("invoices", "held");
+  shop.startStuckConsumer("billing");
+  await eventually(async () => assert.deepEqual(await shop.peek("billing --state leased"), ["held"]));
+  // Otherwise the consumer could connect again and take the message.
+  await shop.run("subscription pause billing");
+  await cluster.addUser("ann", "admin");
+  const tab = await newTab(t, shop, { user: "ann" });
+  await tab.open("/connections");
+  const [{ connection }] = await shop.run("connection list --subscription billing");
+  await tab.press(`Close connection ${connection}`);
+  await tab.confirm(connection, "Close the connection");
+  await tab.notice(/The connection is closed/);
+
+  await eventually(async () => assert.deepEqual(await shop.peek("billing --state ready"), ["held"]));
+  await eventually(() => assert.deepEqual(tab.node.audited("close_connection"), [{ user: "ann", on: connection }]));
+});

@@ -1,0 +1,178 @@
+// Starts real `quorate serve` processes with authentication, on free loopback ports.
+
+import assert from "node:assert/strict";
+import { execFileSync, spawn } from "node:child_process";
+import { randomInt, randomUUID } from "node:crypto";
+import { once } from "node:events";
+import fs from "node:fs";
+import net from "node:net";
+import os from "node:os";
+import path from "node:path";
+import { BINARY, Cli, ENVIRONMENT } from "./cli.mjs";
+import { eventually } from "./eventually.mjs";
+
+export class Cluster {
+  directory = fs.mkdtempSync(path.join(os.tmpdir(), "quorate-browser-"));
+  /** The password of `admin`, and of the users that `addUser` creates. */
+  password = randomUUID();
+  nodes = [];
+  /** The command line, as an administrator. */
+  cli;
+  /** Commands that run in the background. */
+  children = [];
+
+  /** Starts three nodes. With `tls`, starts one node whose client port and dashboard use TLS and accept certificates. */
+  static async start({ tls = false } = {}) {
+    const cluster = new Cluster();
+    process.on("exit", () => cluster.#cleanUp());
+    cluster.#createCredentials();
+    for (let id = 1; id <= (tls ? 1 : 3); id++) cluster.nodes.push(new Node(cluster, id, await freePorts(), tls));
+    cluster.nodes.forEach((node) => node.start());
+    await Promise.all(cluster.nodes.map((node) => node.ready()));
+    // A token saves the password hash that each command would otherwise cost.
+    cluster.cli = new Cli(cluster, {
+      QUORATE_NODES: cluster.nodes.map((node) => node.address("client")).join(),
+      QUORATE_TOKEN_FILE: cluster.write("ops.token", cluster.token("ops", "admin")),
+      ...(tls && { QUORATE_CA: cluster.file("ca.crt") }),
+    });
+    await eventually(async () => assert.match(JSON.stringify(await cluster.cli.run("user list")), /"admin"/));
+    return cluster;
+  }
+
+  file(name) {
+    return path.join(this.directory, name);
+  }
+
+  /** Writes a file into the cluster's directory, and returns its path. */
+  write(name, content) {
+    fs.writeFileSync(this.file(name), content, { mode: 0o600 });
+    return this.file(name);
+  }
+
+  /** Creates a namespace, and returns the command line for it. */
+  async namespace(name, { shards = 1 } = {}) {
+    await this.cli.run(`namespace create ${name} --shards ${shards}`);
+    return this.cli.with({ QUORATE_NAMESPACE: name });
+  }
+
+  async addUser(name, role) {
+    await this.cli.run(`user add ${name} --role ${role} --new-password-file`, this.file("password"));
+  }
+
+  token(user, role) {
+    const options = `--key-file issuer.pem --issuer tests --audience quorate --valid 30d --subject ${user} --role ${role}`;
+    return this.#run(BINARY, `token create ${options}`).trim();
+  }
+
+  /** Writes NAME.crt and NAME.key, signed by `ca` for nodes or by `users-ca`. Without a signer, creates an authority. */
+  issueCertificate(name, signer) {
+    const key = `-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -keyout ${name}.key`;
+    const signed = `-CA ${signer}.crt -CAkey ${signer}.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1`;
+    this.#run("openssl", `req -x509 -days 365 -subj /CN=${name} ${key} -out ${name}.crt ${signer ? signed : ""}`);
+  }
+
+  /** Fails while the cluster has a serious problem, such as a node that is down. */
+  async status() {
+    return (await this.cli.run("cluster status"))[0];
+  }
+
+  async groupOf(namespace) {
+    return (await this.status()).groups.find((group) => group.namespace === namespace);
+  }
+
+  async stop() {
+    this.children.forEach((child) => child.kill("SIGKILL"));
+    await Promise.all(this.nodes.map((node) => node.kill()));
+  }
+
+  #createCredentials() {
+    this.write("password", this.password);
+    this.issueCertificate("ca");
+    this.issueCertificate("users-ca");
+    this.issueCertificate("node", "ca");
+    this.#run(BINARY, "token keys --key-file issuer.pem --jwks-file jwks.json");
+  }
+
+  #run(program, words) {
+    return execFileSync(program, words.trim().split(" "), { cwd: this.directory, env: ENVIRONMENT, encoding: "utf8", stdio: "pipe" });
+  }
+
+  #cleanUp() {
+    [...this.children, ...this.nodes.map((node) => node.process)].forEach((child) => child?.kill("SIGKILL"));
+    if (process.exitCode) console.error(`The logs of the nodes are in ${this.directory}`);
+    else fs.rmSync(this.directory, { recursive: true, force: true, maxRetries: 5 });
+  }
+}
+
+class Node {
+  process = null;
+
+  constructor(cluster, id, ports, tls) {
+    Object.assign(this, { cluster, id, ports, tls });
+    /** The URL of the node's dashboard. */
+    this.url = `${tls ? "https" : "http"}://${this.address("dashboard")}`;
+    this.logFile = cluster.file(`node-${id}.log`);
+  }
+
+  address(port) {
+    return `127.0.0.1:${this.ports[port]}`;
+  }
+
+  /** Starts the node unless it runs. It exits by itself if this process dies. */
+  start() {
+    const peers = this.cluster.nodes.map((node) => `${node.id}=${node.address("peer")}`);
+    const words = [
+      `serve --node=${this.id} --data-dir=node-${this.id} --peers=${peers} --zone=zone-${"abc"[this.id - 1]}`,
+      "--exit-with-parent --worker-threads=1 --log-format=json",
+      "--auth --auth-admin-password-file=password",
+      "--auth-jwks-file=jwks.json --auth-jwt-issuer=tests --auth-jwt-audience=quorate",
+      ...Object.keys(this.ports).map((port) => `--listen-${port}=${this.address(port)}`),
+      "--tls-peer-ca=ca.crt --tls-peer-cert=node.crt --tls-peer-key=node.key",
+      ...(this.tls ? ["--tls-client-ca=users-ca.crt --tls-client-cert=node.crt --tls-client-key=node.key"] : []),
+    ];
+    const log = fs.openSync(this.logFile, "a");
+    this.process ??= spawn(BINARY, words.join(" ").split(" "), { cwd: this.cluster.directory, env: ENVIRONMENT, stdio: ["pipe", log, log] });
+    fs.closeSync(log);
+  }
+
+  async ready() {
+    const check = async () => assert.equal((await fetch(`http://${this.address("http")}/readyz`)).status, 200);
+    await eventually(check).catch(() => assert.fail(`node ${this.id} is not ready:\n${this.log().slice(-2_000)}`));
+  }
+
+  /** Does `kill -9`. */
+  async kill() {
+    const child = this.process;
+    this.process = null;
+    if (child?.kill("SIGKILL")) await once(child, "exit");
+  }
+
+  log() {
+    return fs.readFileSync(this.logFile, "utf8");
+  }
+
+  /** The user and the object of each entry in the audit log that says that an action was done. */
+  audited(act) {
+    const entries = this.log().split("\n").filter((line) => line.includes('"target":"audit"')).map((line) => JSON.parse(line));
+    return entries.filter((entry) => entry.act === act && entry.message === "done").map(({ user, on }) => ({ user, on }));
+  }
+}
+
+// Below the range of outgoing connections, which could take a port while its node is down.
+let nextPort = randomInt(20_000, 30_000);
+
+async function freePorts() {
+  const ports = {};
+  for (const name of ["client", "peer", "http", "dashboard"]) {
+    do ports[name] = nextPort++;
+    while (!(await isFree(ports[name])));
+  }
+  return ports;
+}
+
+function isFree(port) {
+  return new Promise((resolve) => {
+    const server = net.createServer().once("error", () => resolve(false));
+    server.listen(port, "127.0.0.1", () => server.close(() => resolve(true)));
+  });
+}

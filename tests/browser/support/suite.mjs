@@ -1,0 +1,45 @@
+// The cluster and the browser that the tests of one file share.
+
+import assert from "node:assert/strict";
+import { after } from "node:test";
+import { Tab, VARIANTS, launchBrowser } from "./browser.mjs";
+import { Cluster } from "./cluster.mjs";
+
+/** Starts three nodes with steady traffic in the namespace `traffic`, and a browser. Both stop after the file's last test. */
+export async function startSuite() {
+  const [cluster, browser] = await Promise.all([Cluster.start(), launchBrowser()]);
+  after(() => Promise.all([browser.close(), cluster.stop()]));
+  const traffic = await cluster.namespace("traffic");
+  await createTopic(traffic, "clicks", "counter");
+  traffic.start("consume counter --timeout 1h");
+  traffic.startPublisher("clicks", 10, (number) => `click ${number}`);
+
+  /**
+   * Opens a tab with its own cookies for the test `t`, on the namespace of `cli`. The test fails if the tab has collected
+   * errors by its end. With `user: null`, the tab is not signed in.
+   */
+  async function newTab(t, cli, { variant = VARIANTS.light, user = "admin", node = cluster.nodes[0] } = {}) {
+    const context = await browser.newContext(variant);
+    const tab = await Tab.create(context, { node, namespace: cli.namespace, variant });
+    t.after(async () => {
+      const errors = [...tab.errors];
+      await context.close();
+      assert.deepEqual(errors, []);
+    });
+    if (user) await tab.signIn(user);
+    return tab;
+  }
+
+  return { cluster, traffic, newTab };
+}
+
+/** Creates a topic that retains its messages, and subscriptions of it. Each name can be followed by options. */
+export async function createTopic(cli, topic, ...subscriptions) {
+  await cli.run(`topic create ${topic} --retention-age 1h`);
+  for (const subscription of subscriptions) await cli.run(`subscription create ${subscription}`, topic.split(" ")[0]);
+}
+
+/** Such as ["old 1", "old 2"]. */
+export function numbered(prefix, count) {
+  return Array.from({ length: count }, (_, index) => `${prefix} ${index + 1}`);
+}

@@ -1,0 +1,100 @@
+// The everyday tasks, in each variant: light, dark, 360 px wide, and without JavaScript.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Tab, VARIANTS } from "./support/browser.mjs";
+import { eventually } from "./support/eventually.mjs";
+import { createTopic, numbered, startSuite } from "./support/suite.mjs";
+
+const { cluster, newTab } = await startSuite();
+const shop = await cluster.namespace("shop");
+
+for (const [name, variant] of Object.entries(VARIANTS)) {
+  test(`${name}: wrong password is refused, and the right one leads to the page that was asked for`, async (t) => {
+    const tab = await newTab(t, shop, { variant, user: null });
+    await tab.open("/nodes", { heading: /^Sign in$/ });
+    await tab.fill({ User: "admin", Password: "wrong" });
+    await tab.press("Sign in", { status: 403 });
+    await tab.notice(/password or token is wrong/);
+    await tab.audit();
+    assert.deepEqual(await tab.page.context().cookies(), []);
+
+    await tab.fill({ Password: cluster.password });
+    await tab.press("Sign in");
+    assert.equal(tab.page.url(), tab.url("/nodes"));
+    assert.match(await tab.text("footer"), /Signed in as admin/);
+  });
+
+  test(`${name}: published message arrives, and appears in another tab`, async (t) => {
+    const [topic, packing] = [`orders-${name}`, `packing-${name}`];
+    await createTopic(shop, topic, packing);
+    const tab = await newTab(t, shop, { variant });
+    const other = await Tab.create(tab.page.context(), { node: tab.node, namespace: tab.namespace, variant });
+    await other.open(`/topic?name=${topic}`);
+    assert.match(await other.text("#messages"), /No message was found/);
+    let reloads = 0;
+    other.page.on("load", () => reloads++);
+
+    await tab.open(`/topic?name=${topic}`);
+    await tab.press("Publish a test message");
+    await tab.fill({ Payload: "a book\nand a pen", Subject: "7.paid", Key: "customer-7", Headers: "region=eu" });
+    await tab.press("Publish");
+    await tab.notice(/stored at offset 0, and 1 subscription received it/);
+    await tab.audit();
+    await other.waitFor("#messages tbody", /7\.paid.*a book/s);
+    if (variant.javaScriptEnabled) assert.equal(reloads, 0);
+    assert.deepEqual(other.errors, []);
+
+    const [{ payload, subject, key, headers }] = await shop.run(`consume ${packing} --count 1`);
+    assert.deepEqual([payload, subject, key, headers], ["a book\nand a pen", "7.paid", "customer-7", [{ name: "region", value: "eu" }]]);
+    await tab.waitFor("h1", new RegExp(`${packing} acknowledged it`));
+  });
+
+  test(`${name}: retried dead letter is consumed once, and only by the subscription where it failed`, async (t) => {
+    const [topic, mailer, archive] = [`emails-${name}`, `mailer-${name}`, `archive-${name}`];
+    await createTopic(shop, topic, `${mailer} --max-attempts 2 --backoff none`, archive);
+    await shop.publish(topic, "welcome");
+    await shop.consume(archive, 1);
+    await shop.consume(`${mailer} --nack`, 2);
+
+    const tab = await newTab(t, shop, { variant });
+    await tab.open(`/dead-letters?name=${mailer}`, { heading: /^1 message failed/ });
+    await tab.press(`Retry 1 message in ${mailer}`);
+    await tab.notice(new RegExp(`1 message is back in ${mailer}`));
+    // A second press, for example in another tab, must not deliver it again.
+    await tab.open(`/actions/retry?name=${mailer}&range=0:0-0`);
+    await tab.press("Retry");
+    await tab.notice(/No message was retried/);
+
+    // Each subscription delivers in order, so a duplicate would arrive before this message.
+    await shop.publish(topic, "end");
+    assert.deepEqual(await shop.consume(mailer, 2), ["welcome", "end"]);
+    assert.deepEqual(await shop.consume(archive, 1), ["end"]);
+    assert.deepEqual(await Promise.all([mailer, `${mailer} --state dead`, archive].map((words) => shop.peek(words))), [[], [], []]);
+  });
+
+  test(`${name}: purge needs the name, stops at the newest message that was shown, and can be undone`, async (t) => {
+    const [topic, billing] = [`invoices-${name}`, `billing-${name}`];
+    const [shown, later] = [numbered("shown", 3), numbered("later", 2)];
+    await createTopic(shop, topic, billing);
+    await shop.publish(topic, ...shown);
+    const tab = await newTab(t, shop, { variant });
+    await tab.open(`/subscription?name=${billing}`);
+    await tab.waitFor("#messages h2", /^3 unsettled messages/);
+    await tab.press("Purge");
+    await tab.confirm("billing", "Delete 3 messages", { status: 422 });
+    await tab.notice(/Nothing was changed/);
+    await tab.audit();
+    assert.deepEqual(await shop.peek(billing), shown);
+
+    await shop.publish(topic, ...later);
+    await tab.confirm(billing, "Delete 3 messages");
+    await tab.notice(/3 messages were deleted/);
+    await tab.audit();
+    assert.deepEqual(await shop.peek(billing), later);
+
+    await tab.press("Undo");
+    await tab.confirm(billing, "Move the subscription");
+    await eventually(async () => assert.deepEqual(await shop.peek(billing), [...shown, ...later]));
+  });
+}
