@@ -9,7 +9,8 @@ const { cluster, newTab } = await startSuite();
 const [shop, sharded] = await Promise.all([cluster.namespace("shop"), cluster.namespace("sharded", { shards: 2 })]);
 
 test("selected messages of a dead-letter topic are discarded, and the others return to their origin", async (t) => {
-  await createTopic(shop, "failed", "failures");
+  await shop.run("topic create failed");
+  await shop.run("subscription create failures failed");
   await createTopic(shop, "payments", "receipts --dead-letter-topic failed", "ledger");
   await shop.publish("payments", ...numbered("payment", 4));
   await shop.consume("ledger", 4);
@@ -29,6 +30,12 @@ test("selected messages of a dead-letter topic are discarded, and the others ret
   await tab.notice(/2 messages are back where they failed/);
   const unsettled = await Promise.all(["receipts", "ledger", "failures"].map((name) => shop.peek(name)));
   assert.deepEqual(unsettled, [["payment 2", "payment 4"], [], []]);
+
+  // The dead-letter topic no longer retains the message after the ack, and the history must still show the repair.
+  await shop.consume("receipts", 2);
+  await tab.open("/message?name=payments&offset=1");
+  await tab.waitFor("h1", /^ledger and receipts acknowledged it/);
+  assert.doesNotMatch(await tab.text("main"), /by an operator|1970/);
 });
 
 // The page lists at most 100 dead letters, and builds its button in another way if there are more.
@@ -61,10 +68,10 @@ test("message page, retry and purge cover both shards of a namespace", async (t)
 
   const tab = await newTab(t, sharded);
   // Both shards have an offset 0, so the link must name the shard.
-  for (const [first] of shards) {
+  for (const [shard, [first]] of shards.entries()) {
     await tab.open("/dead-letters", { heading: /^6 messages failed/ });
     await tab.waitFor("#namespaces ul", /sharded/);
-    await tab.press("clicks@0", { within: `tr:has-text("${first.payload}")` });
+    await tab.press(`clicks@0 in shard ${shard}`);
     assert.equal(await tab.text("#content pre"), first.payload);
   }
   await tab.open("/dead-letters");

@@ -49,7 +49,15 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         dialog = dialog.fact("Topic", format!("{} {retention}", shorten(topic)));
     }
     Ok(dialog
-        .fact("Undo", "A removed message is delivered again only if its topic retains it. Set a mark first if you may want to return.")
+        .fact(
+            "Delivered again",
+            "only the messages from this position on, and only if their topic retains them",
+        )
+        .fact(
+            "Not delivered again",
+            "older messages, including older dead letters that were retried and are still unsettled",
+        )
+        .fact("Undo", "Set a mark first if you may want to return.")
         .dangerous(visit, "name of the subscription", "Move the subscription")
         .command(visit.command("subscription seek", name).argument(position)))
 }

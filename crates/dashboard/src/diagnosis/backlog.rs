@@ -31,6 +31,7 @@ struct Activity {
 }
 
 /// The state of a subscription. The first variant that fits applies. The variants after `KeepsUp` say why it is behind.
+/// Only `Failing` can also apply to a subscription that is not behind.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Condition {
     NoLeader,
@@ -81,6 +82,14 @@ impl Backlog {
             _ if stats.pause.is_some() => Condition::Paused,
             _ if stats.holds_dead_letters => Condition::HoldsDeadLetters,
             _ if stats.consumers == 0 => Condition::NoConsumer,
+            // Messages that wait for a retry are delayed, so they never make a subscription fall behind.
+            Some(Activity { last_minute: rates, .. })
+                if !is_too_old(age_ms)
+                    && stats.delayed > 0
+                    && rates[Counter::Redelivered] > rates[Counter::Acked] =>
+            {
+                Condition::Failing { retried: rates[Counter::Redelivered] }
+            }
             _ if !is_too_old(age_ms) => Condition::KeepsUp,
             None => Condition::Measuring,
             Some(activity) => cause_of_delay(&stats, activity, now),
@@ -102,6 +111,7 @@ impl Backlog {
     pub(crate) fn level(&self) -> Level {
         match self.condition {
             Condition::CatchingUp { .. } => Level::Warning,
+            Condition::Failing { .. } if !self.is_behind() => Level::Warning,
             _ => Level::Bad.when(self.is_behind()),
         }
     }
@@ -277,6 +287,15 @@ mod tests {
         let paused = v1::SubscriptionStats { pause, ..abandoned };
         assert_eq!(verdict(paused.clone(), [0.0; 3]), " is behind because ops paused it at 14:02:00.");
         assert_eq!(Backlog::diagnose(paused, None, false, NOW).condition, Condition::NoLeader);
+    }
+
+    #[test]
+    fn waiting_retries_are_reported_as_failing() {
+        let delayed =
+            v1::SubscriptionStats { ready: 0, leased: 0, delayed: 1_440, oldest_due_ms: None, ..behind() };
+        let failing = " is not behind, but its messages fail: 49/s are retried.";
+        assert_eq!(verdict(delayed.clone(), [5.0, 0.0, 49.0]), failing);
+        assert_eq!(verdict(delayed, [95.0, 95.0, 1.0]), " keeps up.");
     }
 
     #[test]

@@ -133,7 +133,7 @@ pub(crate) fn blocked_groups(status: &v1::StatusResponse, lost: u64) -> Vec<&v1:
 /// Why the cluster cannot rely on a node, as the rest of a sentence that starts with the node.
 pub(crate) fn impairment(node: &v1::Node) -> Option<&'static str> {
     let impairments = [
-        (node.draining, "is drained: wait until it is back"),
+        (node.draining, "is drained: restart it or undrain it first"),
         (!node.reachable, "is down: bring it back first"),
         (node.damaged_entries > 0, "has damaged entries: wait until they are repaired"),
         (node.disk_low, "is low on disk space: free some first"),

@@ -1,7 +1,7 @@
 //! The client connections of all nodes: "Who is connected, and what do they hold?"
 
 use super::Page;
-use crate::view::{Button, Count, Pager, UNKNOWN, Url, Verdict, join_with_and};
+use crate::view::{Button, Count, Pager, UNKNOWN, Url, Verdict, join_with_and, shorten};
 use crate::visit::{Failure, Visit};
 use askama::Template;
 use quorate_client::v1;
@@ -50,6 +50,12 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
             join_with_and(nodes)
         ),
     };
+    let holder = list.connections.iter().filter(|one| one.unsettled > 0).max_by_key(|one| one.unsettled);
+    let holder = holder.map(|holder| {
+        let client = format!("{} {}", shorten(&holder.user), holder.address);
+        format!("On this page, {} holds the most: {}. ", client.trim_start(), holder.unsettled.grouped())
+    });
+    let evidence = holder.unwrap_or_default() + &evidence;
     Page::new(Verdict::new(question, answer, evidence), &Connections { visit, list })
 }
 

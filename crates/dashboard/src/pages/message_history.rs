@@ -43,6 +43,14 @@ pub(super) struct MessageHistory<'a> {
     answer: Option<(Rank, String)>,
 }
 
+/// The move of a message to a dead-letter topic.
+struct Hop {
+    topic: String,
+    offset: u64,
+    /// The subscription in which the message failed.
+    origin: String,
+}
+
 /// Which fact becomes the answer of the page, if several apply. The last is the most urgent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
@@ -64,8 +72,9 @@ impl<'a> MessageHistory<'a> {
         let client = visit.shard_client();
         let trace = client.trace(topic, offset, true).await?;
         let (message, since) = (trace.message.clone(), trace.history_since.get());
+        // Zero means that the record is complete.
         let known_since =
-            Some(since).filter(|since| message.as_ref().is_none_or(|stored| stored.timestamp.get() < *since));
+            Some(since).filter(|since| message.as_ref().map_or(0, |stored| stored.timestamp.get()) < *since);
         let (events, buttons, acked_by) = Default::default();
         let mut history = Self {
             visit,
@@ -80,12 +89,12 @@ impl<'a> MessageHistory<'a> {
             answer: None,
         };
         history.add_arrival(topic, offset);
-        let mut hops = history.add(&trace);
+        let mut hops = history.add(&trace, None);
         for _ in 0..HOPS_MAX {
-            let Some((topic, offset)) = hops.pop() else { break };
+            let Some(Hop { topic, offset, origin }) = hops.pop() else { break };
             // The viewer may lack the permission for the dead-letter topic. The history then ends with the link to it.
             if let Ok(trace) = client.trace(&topic, offset, false).await {
-                hops.extend(history.add(&trace));
+                hops.extend(history.add(&trace, Some(&origin)));
             }
         }
         if history.events.len() > EVENTS_MAX {
@@ -153,22 +162,27 @@ impl<'a> MessageHistory<'a> {
         });
     }
 
-    /// Adds the events of one topic. Returns the topics and offsets to which the message was dead-lettered.
-    fn add(&mut self, trace: &MessageTrace) -> Vec<(String, u64)> {
+    /// Adds the events of one topic. Returns the moves to dead-letter topics.
+    ///
+    /// `origin` is the subscription from which the message came to this topic, if the caller knows it. The message's header says
+    /// the same, but only while the message is retained.
+    fn add(&mut self, trace: &MessageTrace, origin: Option<&str>) -> Vec<Hop> {
         let origin = trace
             .message
             .as_ref()
-            .and_then(|stored| added_header(&stored.message, "dead-letter-subscription"));
+            .and_then(|stored| added_header(&stored.message, "dead-letter-subscription"))
+            .or(origin);
         let mut hops = Vec::new();
         for route in &trace.routes {
             for record in &route.history {
                 self.is_repaired |=
                     origin == Some(route.subscription.as_str()) && record.outcome() == FinishOutcome::Acked;
                 self.add_settlement(&route.subscription, record, origin.is_some());
-                hops.extend(
-                    (!record.dead_letter_topic.is_empty())
-                        .then(|| (record.dead_letter_topic.clone(), record.dead_letter_offset)),
-                );
+                hops.extend((!record.dead_letter_topic.is_empty()).then(|| Hop {
+                    topic: record.dead_letter_topic.clone(),
+                    offset: record.dead_letter_offset,
+                    origin: route.subscription.clone(),
+                }));
             }
             for (position, attempts, state) in &route.statuses {
                 self.add_state(route, (*position, *attempts, state), origin);

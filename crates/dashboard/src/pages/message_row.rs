@@ -6,7 +6,7 @@ use quorate_client::{Message, StoredMessage};
 
 /// The columns that all lists of messages have. It holds only the start of the payload.
 pub(super) struct MessageRow {
-    /// Such as `orders@17`.
+    /// Such as `orders@17`. With several shards, it also names the shard.
     pub(super) label: String,
     pub(super) url: Url,
     pub(super) subject: String,
@@ -15,8 +15,9 @@ pub(super) struct MessageRow {
 
 impl MessageRow {
     pub(super) fn new(visit: &Visit, topic: &str, shard: u32, stored: &StoredMessage) -> Self {
+        let in_shard = visit.named_shard(shard).map(|shard| format!(" in shard {shard}")).unwrap_or_default();
         Self {
-            label: format!("{topic}@{}", stored.offset),
+            label: format!("{topic}@{}{in_shard}", stored.offset),
             url: visit.link_to_message(topic, shard, stored.offset),
             subject: stored.message.subject.clone(),
             payload: preview(&stored.message.payload),

@@ -1,7 +1,7 @@
 //! The problems of the cluster and of its namespaces, each with its remedy.
 
 use super::remedies;
-use crate::diagnosis::Backlog;
+use crate::diagnosis::{Backlog, Condition};
 use crate::view::{Advice, Button, Count, Level, Sentence, shorten};
 use crate::visit::{Trouble, Visit};
 use quorate_client::v1::{self, Severity};
@@ -42,13 +42,8 @@ pub(super) fn of_cluster(status: &v1::StatusResponse) -> Vec<Advice> {
 pub(super) fn all(visit: &Visit) -> Vec<Advice> {
     let to_nodes = |problem: Advice| problem.button(Button::link("Check the nodes", visit.link("/nodes")));
     let mut problems: Vec<Advice> = of_cluster(&visit.sample.status).into_iter().map(to_nodes).collect();
-    let backlogs = visit.tracked(&visit.namespace).map(|stats| visit.backlog(stats.clone()));
-    for backlog in backlogs.take_while(Backlog::is_behind).take(BEHIND_NAMED_MAX) {
-        let button = Button::link("See how to fix it", visit.link_to("/subscription", &backlog.stats.name));
-        let fact = shorten(&backlog.stats.name) + &backlog.verdict(visit.now());
-        let problem = Advice::new(fact, remedies::evidence(&backlog, visit.now())).level(backlog.level());
-        problems.push(problem.button(button.about(format!("in {}", backlog.stats.name))));
-    }
+    problems.extend(behind(visit));
+    problems.extend(failing(visit));
     problems.extend(dead_letters(visit));
     problems.extend(unrouted(visit));
     let others = visit.sample.namespaces.keys().filter(|name| **name != visit.namespace);
@@ -58,6 +53,38 @@ pub(super) fn all(visit: &Visit) -> Vec<Advice> {
         first.button = first.button.take().map(Button::primary);
     }
     problems
+}
+
+/// Names the subscriptions that are furthest behind, and counts the others.
+fn behind(visit: &Visit) -> Vec<Advice> {
+    let backlogs = visit.tracked(&visit.namespace).map(|stats| visit.backlog(stats.clone()));
+    let named = backlogs.take_while(Backlog::is_behind).take(BEHIND_NAMED_MAX);
+    let mut problems: Vec<Advice> = named.map(|backlog| of_subscription(visit, &backlog)).collect();
+    if let others @ 1.. = visit.trouble(&visit.namespace).behind.saturating_sub(problems.len() as u64) {
+        let fact = format!("{} {} behind.", others.counted("more subscription"), others.choose("is", "are"));
+        let problem = Advice::new(fact, "The list of subscriptions gives the reason for each.");
+        problems.push(
+            problem.level(Level::Warning).button(Button::link("See the list", visit.link("/subscriptions"))),
+        );
+    }
+    problems
+}
+
+/// Names a subscription that is not behind only because its failed messages are waiting for a retry.
+fn failing(visit: &Visit) -> Option<Advice> {
+    let with_delayed = visit.tracked(&visit.namespace).filter(|stats| stats.delayed > 0);
+    let mut backlogs = with_delayed.map(|stats| visit.backlog(stats.clone()));
+    let backlog = backlogs
+        .find(|backlog| !backlog.is_behind() && matches!(backlog.condition, Condition::Failing { .. }))?;
+    Some(of_subscription(visit, &backlog))
+}
+
+fn of_subscription(visit: &Visit, backlog: &Backlog) -> Advice {
+    let name = &backlog.stats.name;
+    let button = Button::link("See how to fix it", visit.link_to("/subscription", name));
+    Advice::new(shorten(name) + &backlog.verdict(visit.now()), remedies::evidence(backlog, visit.now()))
+        .level(backlog.level())
+        .button(button.about(format!("in {name}")))
 }
 
 fn dead_letters(visit: &Visit) -> Option<Advice> {

@@ -1,7 +1,7 @@
 //! The evidence for the condition of a subscription, and what an operator can do about it.
 
 use crate::diagnosis::{Backlog, Condition};
-use crate::view::{Advice, Button, Count, Now};
+use crate::view::{Advice, Button, Count, Now, format_rough_duration};
 use crate::visit::Visit;
 use quorate_client::v1;
 use quorate_types::Permission::Configure;
@@ -15,8 +15,8 @@ pub(super) fn evidence(backlog: &Backlog, now: Now) -> String {
     let held = match backlog.no_ack_since_ms.filter(|_| backlog.condition == Condition::Stuck) {
         _ if leased == 0 => String::new(),
         Some(since) => format!(
-            "{holders} {held}, which is the limit, and {have} acknowledged none since {}. ",
-            now.time(since)
+            "{holders} {held}, which is the limit, and {have} acknowledged none for at least {}. ",
+            format_rough_duration(now.0.saturating_sub(since))
         ),
         None => format!("{holders} {held}. "),
     };
