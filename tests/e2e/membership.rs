@@ -102,6 +102,9 @@ async fn change_sharded_namespace(cluster: &Cluster) -> Result<()> {
     }
     let copy = client.namespace("copy");
     ensure!(copy.topics().await?.len() == 1, "the restored namespace must have one topic");
+    for subscription in ["idle", "sorting"] {
+        copy.delete_subscription(subscription).await?;
+    }
     copy.delete_topic("parcels").await?;
     client.delete_namespace("copy").await?;
     Ok(())
