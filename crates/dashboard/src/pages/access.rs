@@ -9,6 +9,9 @@ use askama::Template;
 use quorate_client::v1;
 use quorate_types::RoleName;
 
+/// The row of a user describes this many grants. The table of roles has all of them.
+const GRANTS_PER_USER_MAX: usize = 3;
+
 #[derive(Template)]
 #[template(path = "pages/access.html")]
 struct Access<'a> {
@@ -39,8 +42,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let (mut users, roles, quotas) =
         tokio::try_join!(visit.client.users(), visit.client.roles(), visit.client.quotas())?;
     let total = users.len() as u64;
-    let admins =
-        users.iter().filter(|user| user.roles.iter().any(|role| role == RoleName::ADMIN)).count() as u64;
+    let admins = users.iter().filter(|user| is_admin(user)).count() as u64;
     let verdict = match viewer.user.is_empty() {
         true => Verdict::new(
             question,
@@ -63,6 +65,28 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         Pager::new(visit.url.clone(), users.iter().map(|user| user.name.as_str()), (skipped, total), "user");
     let lists = Some(Lists { users, pager, roles, quotas });
     Ok(Page { is_live: false, ..Page::new(verdict, &Access { visit, lists })? })
+}
+
+impl Lists {
+    /// What the roles of a user permit, in a few lines.
+    fn permissions(&self, user: &v1::User) -> Vec<String> {
+        if is_admin(user) {
+            return vec!["do everything".to_owned()];
+        }
+        let roles = self.roles.iter().filter(|role| user.roles.contains(&role.name));
+        let mut grants = roles.flat_map(|role| &role.grants);
+        let mut lines: Vec<String> = grants.by_ref().take(GRANTS_PER_USER_MAX).map(describe).collect();
+        match grants.count() as u64 {
+            _ if lines.is_empty() => lines.push("do nothing".to_owned()),
+            0 => {}
+            others => lines.push(format!("and {}", others.counted("more grant"))),
+        }
+        lines
+    }
+}
+
+fn is_admin(user: &v1::User) -> bool {
+    user.roles.iter().any(|role| role == RoleName::ADMIN)
 }
 
 /// Describes a grant, such as "publish and consume orders.# in shop".

@@ -53,9 +53,9 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let holder = list.connections.iter().filter(|one| one.unsettled > 0).max_by_key(|one| one.unsettled);
     let holder = holder.map(|holder| {
         let client = format!("{} {}", shorten(&holder.user), holder.address);
-        format!("On this page, {} holds the most: {}. ", client.trim_start(), holder.unsettled.grouped())
+        format!(" On this page, {} holds the most: {}.", client.trim_start(), holder.unsettled.grouped())
     });
-    let evidence = holder.unwrap_or_default() + &evidence;
+    let evidence = evidence + &holder.unwrap_or_default();
     Page::new(Verdict::new(question, answer, evidence), &Connections { visit, list })
 }
 

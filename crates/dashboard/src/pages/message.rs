@@ -84,8 +84,9 @@ impl Content {
             .filter(|(_, value)| !value.is_empty())
             .map(|(name, value)| Fact::new(name, value));
         let headers = message.headers.iter().take(HEADERS_LISTED_MAX);
-        let headers =
-            headers.map(|(name, value)| Fact::new(preview(name.as_bytes()), printable(value, 1_000)));
+        let headers = headers.map(|(name, value)| {
+            Fact::new(format!("Header {}", preview(name.as_bytes())), printable(value, 1_000))
+        });
         let text = as_argument(&message.payload);
         let command = visit.command("publish", visit.name());
         let command = match text {
