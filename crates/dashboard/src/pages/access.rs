@@ -68,7 +68,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 }
 
 impl Lists {
-    /// What the roles of a user permit, in a few lines.
+    /// Describes the permissions of a user in a few lines.
     fn permissions(&self, user: &v1::User) -> Vec<String> {
         if is_admin(user) {
             return vec!["do everything".to_owned()];

@@ -45,7 +45,7 @@ impl AdminService {
         if !result.as_ref().is_err_and(|refusal| refusal.reason == Reason::NamespaceNotFound) {
             return result;
         }
-        // The namespace was deleted. It may have been recreated since, with different shards from those that this node
+        // The namespace was deleted. It may have been recreated since, with other shards than the ones that this node
         // knew.
         let current = self.gateway.current_shards(request.namespace()).await?;
         if current == namespace { result } else { self.change_in(&current, request, context).await }

@@ -105,7 +105,7 @@ async fn each_group_is_read_once_for_all_its_consumers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn request_for_a_subscription_reveals_nothing_about_others() {
+async fn subscription_filter_hides_other_subscriptions() {
     let nodes = [node(1)];
     let open = [connect(&nodes[0]), connect(&nodes[0]), connect(&nodes[0])];
     let mailer = consumer(1, "default", "mailer");
