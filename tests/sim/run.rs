@@ -115,7 +115,6 @@ fn simulate(options: RunOptions) -> Report {
     let RunOptions { plan, bug, print } = options;
     let Plan { seed, fault_duration, .. } = plan;
     determinism::enable(seed);
-    quorate_consensus::seed_thread(Rng::new(seed, "raft").next());
     trace::start(print);
     simulation::start(bug);
     let mut world = World::new(plan);

@@ -6,7 +6,6 @@
 use crate::cluster::ProcessState;
 use crate::determinism;
 use crate::plan::{Plan, host};
-use crate::rng::Rng;
 use crate::trace;
 use crate::world::World;
 use quorate_client::Client;
@@ -70,7 +69,6 @@ impl Scenario {
         let thread = std::thread::Builder::new().name(format!("scenario {seed}")).stack_size(8 << 20);
         let spawned = thread.spawn(move || {
             determinism::enable(seed);
-            quorate_consensus::seed_thread(Rng::new(seed, "raft").next());
             trace::start(false);
             simulation::start(None);
             let plan = Plan::from_seed(seed, Duration::ZERO).with_faults(&[]).with_config(configure);

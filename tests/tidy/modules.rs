@@ -9,7 +9,7 @@ use syn::{Path, UseTree};
 const FOLDERS: &[(&str, &[&str])] = &[
     (
         "node",
-        &["config", "auth", "observe", "net", "environment", "cluster", "data", "leader", "rpc", "node"],
+        &["config", "auth", "environment", "observe", "net", "cluster", "data", "leader", "rpc", "node"],
     ),
     ("dashboard", &["view", "monitor", "diagnosis", "visit", "pages", "actions", "server"]),
 ];

@@ -22,8 +22,7 @@ pub(crate) async fn consume<C: Consumer>(
             delivery = consumer.next() => delivery,
             _ = done.wait_for(|done| *done) => break,
         };
-        let Some(delivery) = delivery else { break };
-        let delivery = delivery.map_err(BenchError::Consume)?;
+        let Some(delivery) = delivery.map_err(BenchError::Consume)? else { break };
         let sent_at = payload::send_time(&delivery.payload)
             .ok_or(BenchError::ForeignMessage { bytes: delivery.payload.len() })?;
         latency.record(shared.started.elapsed().saturating_sub(sent_at));

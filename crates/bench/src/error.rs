@@ -1,22 +1,21 @@
 //! The errors that end a measurement.
 
-use std::error::Error;
 use thiserror::Error;
 use tokio::task::JoinError;
 
 /// The reason why a measurement failed. `E` is the error type of the target's client. The first error ends the
 /// measurement, because its results would be meaningless.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum BenchError<E: Error + 'static> {
+pub enum BenchError<E> {
     /// The topics or subscriptions could not be created.
-    #[error("cannot prepare the topic: {0}")]
-    Prepare(#[source] E),
+    #[error("cannot prepare the topic: {0:#}")]
+    Prepare(E),
     /// A message was not confirmed.
-    #[error("a message was not confirmed: {0}")]
-    Publish(#[source] E),
+    #[error("a message was not confirmed: {0:#}")]
+    Publish(E),
     /// A consumer failed.
-    #[error("a consumer failed: {0}")]
-    Consume(#[source] E),
+    #[error("a consumer failed: {0:#}")]
+    Consume(E),
     /// A consumer received a message that this load did not publish.
     #[error(
         "the subscription delivered a message of {bytes} bytes that this load did not publish: is the topic used by others?"
@@ -48,7 +47,7 @@ pub enum BenchError<E: Error + 'static> {
     Cancelled,
 }
 
-impl<E: Error + 'static> From<JoinError> for BenchError<E> {
+impl<E> From<JoinError> for BenchError<E> {
     fn from(_: JoinError) -> Self {
         Self::Cancelled
     }

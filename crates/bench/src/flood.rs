@@ -2,17 +2,12 @@
 //! backpressure. Messages that cannot be sent in time are skipped, not queued. A producer's *window* is its limit on
 //! unconfirmed messages.
 
-use crate::error::BenchError;
-use crate::latency::LatencyHistogram;
-use crate::load::{Shared, StopCondition};
+use crate::load::StopCondition;
 use crate::payload::PayloadBuilder;
-use crate::producers::{ProducerResult, ProducerTask};
+use crate::producers::{ConfirmSender, ProducerTask};
 use crate::report::FloodStats;
 use crate::target::Producer;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 /// A message that has not been sent this long after its scheduled time is skipped, so that no queue builds up.
@@ -37,18 +32,21 @@ fn scheduled_count(per_second: f64, elapsed: Duration) -> u64 {
 }
 
 impl<P: Producer> ProducerTask<P> {
-    /// Offers this producer's share of `per_second` until the load ends, then waits for the outstanding confirms.
-    pub(crate) async fn flood(mut self, per_second: u64) -> Result<ProducerResult, BenchError<P::Error>> {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        let started_at = Instant::now();
-        let confirms = tokio::spawn(await_confirms::<P>(receiver, Arc::clone(&self.shared)));
+    /// Offers this producer's share of `per_second` until the load ends. The result counts only the sends that fail
+    /// immediately: the caller adds the confirms that fail.
+    pub(crate) async fn flood(
+        &mut self,
+        per_second: u64,
+        started_at: Instant,
+        confirms: ConfirmSender<P>,
+    ) -> FloodStats {
         // One producer's share of the rate can be fractional.
         let rate = per_second as f64 / f64::from(self.shared.load.producers);
         let payloads = PayloadBuilder::new(self.shared.load.message_bytes);
         let subject = format!("{}.{}", self.shared.load.subject, self.index);
         let topics = &self.shared.layout.topics;
         // `next_index` counts the messages that were sent or skipped.
-        let (mut next_index, mut sent) = (0, 0);
+        let (mut next_index, mut sent, mut failed) = (0, 0, 0);
         while self.should_send(next_index, started_at, Instant::now()) {
             let elapsed = started_at.elapsed();
             // Skip messages that are overdue because the window was full or the generator was too slow.
@@ -65,40 +63,18 @@ impl<P: Producer> ProducerTask<P> {
             let send_result = self.producer.send(topic.map_or("", String::as_str), &subject, payload).await;
             next_index += 1;
             sent += 1;
-            // A send that fails immediately is counted like a failed confirm.
-            let confirm = send_result.ok();
-            if sender.send((sent_at, confirm)).is_err() {
-                break;
+            match send_result {
+                // In a flood, the task that awaits the confirms runs until this channel is closed.
+                Ok(confirm) => drop(confirms.send((sent_at, confirm))),
+                Err(_) => failed += 1,
             }
         }
-        drop(sender);
-        let (failed, latency) = confirms.await?;
         let offered = match self.shared.load.until {
             StopCondition::Elapsed(duration) => scheduled_count(rate, duration),
             StopCondition::Messages(_) => next_index,
         };
-        let flood = Some(FloodStats { offered, sent, failed });
-        Ok(ProducerResult { latency, elapsed: started_at.elapsed(), flood })
+        FloodStats { offered, sent, failed }
     }
-}
-
-/// Awaits each confirm. Returns the number of failed messages and the latencies of the confirmed ones.
-async fn await_confirms<P: Producer>(
-    mut sent: mpsc::UnboundedReceiver<(Instant, Option<P::Confirm>)>,
-    shared: Arc<Shared>,
-) -> (u64, LatencyHistogram) {
-    let (mut latency, mut failed) = (LatencyHistogram::new(), 0);
-    while let Some((sent_at, confirm)) = sent.recv().await {
-        if let Some(confirm) = confirm
-            && confirm.await.is_ok()
-        {
-            latency.record(sent_at.elapsed());
-            shared.confirmed.fetch_add(1, Ordering::Relaxed);
-        } else {
-            failed += 1;
-        }
-    }
-    (failed, latency)
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use crate::payload::BYTES_MIN;
 use crate::producers::{ProducerResult, ProducerTask};
 use crate::report::{FloodStats, Report, StageStats};
 use crate::target::{Layout, Target};
-use std::error::Error;
 use std::iter::repeat_n;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -132,7 +131,7 @@ pub(crate) struct Shared {
 ///
 /// # Errors
 /// Returns the first error of any producer or consumer, or an error if confirms or deliveries stall.
-pub async fn run<T: Target + 'static>(
+pub async fn run<T: Target>(
     target: &T,
     load: &Load,
     mut progress: impl FnMut(Progress),
@@ -194,7 +193,7 @@ async fn spawn_consumers<T: Target>(
 }
 
 /// Returns the results of all tasks, or the first error.
-async fn join_all<R: 'static, E: Error + 'static>(mut tasks: Tasks<R, E>) -> Result<Vec<R>, BenchError<E>> {
+async fn join_all<R: 'static, E: 'static>(mut tasks: Tasks<R, E>) -> Result<Vec<R>, BenchError<E>> {
     let mut results = Vec::new();
     while let Some(joined) = tasks.join_next().await {
         results.push(joined??);
@@ -203,7 +202,7 @@ async fn join_all<R: 'static, E: Error + 'static>(mut tasks: Tasks<R, E>) -> Res
 }
 
 /// Polls the counters until publishing or delivery is complete, reports progress, and checks the tasks for errors.
-struct Monitor<'a, P, E: Error + 'static> {
+struct Monitor<'a, P, E> {
     started_at: Instant,
     shared: &'a Shared,
     progress: P,
@@ -211,7 +210,7 @@ struct Monitor<'a, P, E: Error + 'static> {
     consumers: Tasks<LatencyHistogram, E>,
 }
 
-impl<P: FnMut(Progress), E: Error + 'static> Monitor<'_, P, E> {
+impl<P: FnMut(Progress), E: 'static> Monitor<'_, P, E> {
     async fn tick(&mut self) -> Progress {
         self.ticks.tick().await;
         let progress = Progress {

@@ -1,5 +1,6 @@
 //! The task that runs one producer during a measurement. It publishes at a fixed rate, or as fast as its window (the
-//! limit on unconfirmed messages) allows, and records confirm latencies.
+//! limit on unconfirmed messages) allows, and records confirm latencies. The module `flood` has the send loop for
+//! overload measurements.
 
 use crate::error::BenchError;
 use crate::latency::LatencyHistogram;
@@ -27,6 +28,9 @@ pub(crate) struct ProducerResult {
     pub(crate) flood: Option<FloodStats>,
 }
 
+/// Passes the send time and the confirm of each message to the task that awaits the confirms.
+pub(crate) type ConfirmSender<P> = mpsc::UnboundedSender<(Instant, <P as Producer>::Confirm)>;
+
 /// One producer and its share of the load.
 pub(crate) struct ProducerTask<P> {
     pub(crate) producer: P,
@@ -36,17 +40,19 @@ pub(crate) struct ProducerTask<P> {
 
 impl<P: Producer> ProducerTask<P> {
     /// Publishes until the load ends, then waits for the outstanding confirms.
-    pub(crate) async fn run(self) -> Result<ProducerResult, BenchError<P::Error>> {
-        if let Pace::Flood { per_second } = self.shared.load.pace {
-            return self.flood(per_second).await;
-        }
+    pub(crate) async fn run(mut self) -> Result<ProducerResult, BenchError<P::Error>> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let started_at = Instant::now();
         let confirms = tokio::spawn(await_confirms::<P>(receiver, Arc::clone(&self.shared)));
-        let send_result = self.send_all(started_at, sender).await;
-        let latency = confirms.await??;
-        send_result?;
-        Ok(ProducerResult { latency, elapsed: started_at.elapsed(), flood: None })
+        let send_result = match self.shared.load.pace {
+            Pace::Flood { per_second } => Ok(Some(self.flood(per_second, started_at, sender).await)),
+            Pace::ClosedLoop | Pace::OpenLoop { .. } => {
+                self.send_all(started_at, sender).await.map(|()| None)
+            }
+        };
+        let (latency, failed) = confirms.await??;
+        let flood = send_result?.map(|stats| FloodStats { failed: stats.failed + failed, ..stats });
+        Ok(ProducerResult { latency, elapsed: started_at.elapsed(), flood })
     }
 
     /// Publishes one message to each topic, so that opening sessions and finding leaders is not part of the
@@ -65,7 +71,7 @@ impl<P: Producer> ProducerTask<P> {
     async fn send_all(
         mut self,
         started_at: Instant,
-        confirm_sender: mpsc::UnboundedSender<(Instant, P::Confirm)>,
+        confirm_sender: ConfirmSender<P>,
     ) -> Result<(), BenchError<P::Error>> {
         let payloads = PayloadBuilder::new(self.shared.load.message_bytes);
         let subject = format!("{}.{}", self.shared.load.subject, self.index);
@@ -115,19 +121,22 @@ impl StopCondition {
     }
 }
 
-/// Awaits the confirms and returns their latencies.
+/// Awaits the confirms. Returns their latencies and the number of failed ones. Only a [`Pace::Flood`] continues after a
+/// failed confirm.
 ///
 /// With several topics, confirms are awaited concurrently. Other brokers' clients free a slot in the window only when
-/// its confirm is polled, so awaiting confirms in order would let one slow topic block the others.
+/// its confirm is polled, so awaiting confirms in order would let one slow topic block the others. A flood runs
+/// only against Quorate, whose client does not need this.
 async fn await_confirms<P: Producer>(
     mut sent: mpsc::UnboundedReceiver<(Instant, P::Confirm)>,
     shared: Arc<Shared>,
-) -> Result<LatencyHistogram, BenchError<P::Error>> {
-    let mut latency = LatencyHistogram::new();
+) -> Result<(LatencyHistogram, u64), BenchError<P::Error>> {
+    let (mut latency, mut failed) = (LatencyHistogram::new(), 0);
+    let is_flood = matches!(shared.load.pace, Pace::Flood { .. });
     let sent = poll_fn(|context| sent.poll_recv(context));
     let await_confirm =
         |(send_time, confirm): (Instant, P::Confirm)| async move { confirm.await.map(|()| send_time) };
-    let confirmed = match shared.layout.topics.len() > 1 {
+    let confirmed = match shared.layout.topics.len() > 1 && !is_flood {
         true => sent.map(await_confirm).buffer_unordered(usize::MAX).left_stream(),
         false => sent.then(await_confirm).right_stream(),
     };
@@ -135,10 +144,16 @@ async fn await_confirms<P: Producer>(
     // Bypass Tokio's cooperative budget. With thousands of pending confirms, receiving new ones would use up the budget
     // and no confirm would be polled.
     while let Some(confirmed) = unconstrained(confirmed.next()).await {
-        latency.record(confirmed.map_err(BenchError::Publish)?.elapsed());
-        shared.confirmed.fetch_add(1, Ordering::Relaxed);
+        match confirmed {
+            Ok(send_time) => {
+                latency.record(send_time.elapsed());
+                shared.confirmed.fetch_add(1, Ordering::Relaxed);
+            }
+            Err(_) if is_flood => failed += 1,
+            Err(error) => return Err(BenchError::Publish(error)),
+        }
     }
-    Ok(latency)
+    Ok((latency, failed))
 }
 
 /// Returns one producer's share of `total`. The shares of all producers add up to `total`.

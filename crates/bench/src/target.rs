@@ -1,12 +1,12 @@
 //! The traits that a broker's client implements so that the same load can run against any broker.
 
 use bytes::Bytes;
-use std::error::Error;
+use std::fmt::{Debug, Display};
 
 /// A broker under test: it confirms the messages that it has stored and delivers them to consumers.
 pub trait Target: Send + Sync {
     /// The error type of the broker's client.
-    type Error: Error + Send + Sync + 'static;
+    type Error: Debug + Display + Send + Sync + 'static;
     /// A connection that publishes.
     type Producer: Producer<Error = Self::Error>;
     /// A connection that consumes.
@@ -49,7 +49,7 @@ pub trait Target: Send + Sync {
 /// One connection that publishes.
 pub trait Producer: Send + 'static {
     /// The error type of the broker's client.
-    type Error: Error + Send + 'static;
+    type Error: Send + 'static;
     /// Resolves once the message is confirmed.
     type Confirm: Future<Output = Result<(), Self::Error>> + Send + 'static;
 
@@ -68,7 +68,7 @@ pub trait Producer: Send + 'static {
 /// One connection that consumes.
 pub trait Consumer: Send + 'static {
     /// The error type of the broker's client.
-    type Error: Error + Send + 'static;
+    type Error: Send + 'static;
 
     /// Receives the next delivery and acks it without waiting for the result. Returns `None` when the stream has ended.
     ///
@@ -76,7 +76,7 @@ pub trait Consumer: Send + 'static {
     ///
     /// # Errors
     /// Returns the client's error.
-    fn next(&mut self) -> impl Future<Output = Option<Result<DeliveredMessage, Self::Error>>> + Send;
+    fn next(&mut self) -> impl Future<Output = Result<Option<DeliveredMessage>, Self::Error>> + Send;
 
     /// Sends the pending acks and closes the consumer.
     fn close(self) -> impl Future<Output = ()> + Send;
@@ -110,4 +110,9 @@ impl Layout {
     pub fn all_subscriptions(&self) -> impl Iterator<Item = String> + '_ {
         self.topics.iter().flat_map(|topic| self.subscriptions(topic))
     }
+}
+
+/// Returns the node or client that the `index` of a producer or consumer selects, or `None` if there are no items.
+pub fn pick_round_robin<T>(items: &[T], index: u32) -> Option<&T> {
+    items.get((index as usize).checked_rem(items.len())?)
 }

@@ -1,14 +1,12 @@
-//! The list of commands and their common options. Each command declares its own arguments next to its code.
+//! The list of commands, and the option `--output`. Each command declares its own arguments next to its code.
 
-use crate::access::AccessArgs;
 use crate::commands::{
     backup, bench, cluster, completion, connection, consume, dead_letters, dev, export, health, import,
     move_messages, namespace, producer, profile, prove, publish, quota, read, request, restore, role, serve,
     subscription, token, top, topic, user,
 };
 use crate::output::Format;
-use clap::{Args, Parser, Subcommand};
-use std::time::Duration;
+use clap::{Parser, Subcommand};
 
 /// The help heading of options that many commands share. `help` lists these options in one place.
 pub(crate) const COMMON_OPTIONS: &str = "Common options";
@@ -99,28 +97,6 @@ pub(crate) enum Command {
     Bench(bench::BenchArgs),
     /// Kill nodes under load and check that no message is lost.
     Prove(prove::ProveArgs),
-}
-
-/// The common options for connecting to a cluster.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct ClientArgs {
-    /// Addresses of nodes; one reachable node is enough.
-    #[arg(long, value_name = "HOST:PORT,…", env = "QUORATE_NODES", value_delimiter = ',')]
-    #[arg(default_value = "127.0.0.1:7411,127.0.0.1:7412,127.0.0.1:7413", help_heading = COMMON_OPTIONS)]
-    pub(crate) nodes: Vec<String>,
-    /// Namespace of the topics and subscriptions.
-    #[arg(long, value_name = "NAME", env = "QUORATE_NAMESPACE", default_value = "default")]
-    #[arg(help_heading = COMMON_OPTIONS)]
-    pub(crate) namespace: String,
-    /// Use only this shard of the namespace, counted from 0 [default: all].
-    #[arg(long, value_name = "N", help_heading = COMMON_OPTIONS)]
-    pub(crate) shard: Option<u32>,
-    /// How long to retry before the command fails.
-    #[arg(long, value_name = "DURATION", env = "QUORATE_TIMEOUT", default_value = "15s",
-          value_parser = humantime::parse_duration, help_heading = COMMON_OPTIONS)]
-    pub(crate) timeout: Duration,
-    #[command(flatten)]
-    pub(crate) access: AccessArgs,
 }
 
 #[cfg(test)]

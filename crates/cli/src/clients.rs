@@ -1,31 +1,64 @@
-//! Creates the clients that commands use to talk to a cluster.
+//! The common options for connecting to a cluster, and the clients that commands create from them.
 
-use crate::access::ClusterTarget;
-use crate::args::ClientArgs;
+use crate::access::{AccessArgs, ClusterTarget};
+use crate::args::COMMON_OPTIONS;
 use crate::failure::Failure;
 use crate::prove::SplitMix64;
+use clap::{Args, Command};
 use parking_lot::Mutex;
 use quorate_client::{Client, ClientOptions};
 use quorate_types::Entropy;
 use std::sync::Arc;
+use std::time::Duration;
 
-/// Returns a client for one command, after a node has answered.
-pub(crate) async fn connect(args: &ClientArgs) -> Result<Client, Failure> {
-    let client = lazy_client(args)?;
-    client.status().await?;
-    Ok(client)
+/// The common options for connecting to a cluster.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ClientArgs {
+    /// Addresses of nodes; one reachable node is enough.
+    #[arg(long, value_name = "HOST:PORT,…", env = "QUORATE_NODES", value_delimiter = ',')]
+    #[arg(default_value = "127.0.0.1:7411,127.0.0.1:7412,127.0.0.1:7413", help_heading = COMMON_OPTIONS)]
+    pub(crate) nodes: Vec<String>,
+    /// Namespace of the topics and subscriptions.
+    #[arg(long, value_name = "NAME", env = "QUORATE_NAMESPACE", default_value = "default")]
+    #[arg(help_heading = COMMON_OPTIONS)]
+    pub(crate) namespace: String,
+    /// Use only this shard of the namespace, counted from 0 [default: all].
+    #[arg(long, value_name = "N", help_heading = COMMON_OPTIONS)]
+    pub(crate) shard: Option<u32>,
+    /// How long to retry before the command fails.
+    #[arg(long, value_name = "DURATION", env = "QUORATE_TIMEOUT", default_value = "15s",
+          value_parser = humantime::parse_duration, help_heading = COMMON_OPTIONS)]
+    pub(crate) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) access: AccessArgs,
 }
 
-/// Returns a client that connects on first use.
-pub(crate) fn lazy_client(args: &ClientArgs) -> Result<Client, Failure> {
-    let options = ClientOptions {
-        namespace: args.namespace.clone(),
-        call_timeout: args.timeout,
-        attempt_timeout: args.timeout.min(ClientOptions::default().attempt_timeout),
-        ..args.access.options()?
-    };
-    let client = Client::new(&args.nodes, options)?;
-    Ok(args.shard.map_or_else(|| client.clone(), |shard| client.on_shard(shard)))
+impl ClientArgs {
+    /// Adds these options to a subcommand, for a command such as `topic`, whose subcommands all connect to a cluster.
+    /// [`crate::parse::Invocation::client`] holds the parsed values.
+    pub(crate) fn add_to(subcommand: Command) -> Command {
+        // `augment_args` on the subcommand itself would also replace its description.
+        subcommand.args(Self::augment_args(Command::default()).get_arguments())
+    }
+
+    /// Returns a client for one command, after a node has answered.
+    pub(crate) async fn connect(&self) -> Result<Client, Failure> {
+        let client = self.lazy_client()?;
+        client.status().await?;
+        Ok(client)
+    }
+
+    /// Returns a client that connects on first use.
+    pub(crate) fn lazy_client(&self) -> Result<Client, Failure> {
+        let options = ClientOptions {
+            namespace: self.namespace.clone(),
+            call_timeout: self.timeout,
+            attempt_timeout: self.timeout.min(ClientOptions::default().attempt_timeout),
+            ..self.access.options()?
+        };
+        let client = Client::new(&self.nodes, options)?;
+        Ok(self.shard.map_or_else(|| client.clone(), |shard| client.on_shard(shard)))
+    }
 }
 
 /// Returns a client for each shard of the namespace, or only for the shard that `--shard` selected.

@@ -1,4 +1,4 @@
-//! Reads the message counters of a subscription.
+//! Reads the message counters of a subscription from the cluster's description of it.
 
 use quorate_client::v1;
 

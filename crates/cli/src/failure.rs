@@ -10,7 +10,7 @@ use quorate_node::{
     DiskOpenError, EnvironmentError, ExposureError, IdentityError, RecoveryError, StartError, TlsError,
 };
 use quorate_processes::{PortsError, ProcessError};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use thiserror::Error;
 
@@ -111,6 +111,16 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// Returns a function for `map_err` that reports a failure to read `path`.
+    pub(crate) fn cannot_read(path: &Path) -> impl Fn(std::io::Error) -> Self + Copy {
+        move |source| Self::Input { path: path.to_owned(), source }
+    }
+
+    /// Returns a function for `map_err` that reports a failure to create or write `path`.
+    pub(crate) fn cannot_use(path: &Path) -> impl Fn(std::io::Error) -> Self + Copy {
+        move |source| Self::Directory { path: path.to_owned(), source }
+    }
+
     /// Returns the error code. Codes are stable, so that scripts can match them.
     pub(crate) fn code(&self) -> &'static str {
         self.code_and_exit().0
@@ -284,7 +294,6 @@ impl From<ConsumeError> for Failure {
 impl From<QuorateError> for Failure {
     fn from(error: QuorateError) -> Self {
         match error {
-            QuorateError::Connect(error) => error.into(),
             QuorateError::Call(error) => error.into(),
             QuorateError::Publish(error) => error.into(),
             QuorateError::Consume(error) => error.into(),

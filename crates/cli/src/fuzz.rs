@@ -1,10 +1,10 @@
 //! Fuzz targets for the files that users supply: import lines, configuration and profiles. See docs/development/fuzzing.md.
 
 use crate::config::{RawSettings, Settings};
-use crate::json_line::{self, LineError, Location};
+use crate::json_line::{self, LineError};
 use crate::profiles::{self, Profile};
 use bytes::Bytes;
-use quorate_client::Message;
+use quorate_client::{Message, StoredMessage};
 use quorate_fuzz::{Codec, Source, Target, run};
 use quorate_types::Millis;
 use std::collections::BTreeMap;
@@ -32,7 +32,11 @@ fn message(source: &mut Source<'_>) -> Message {
 #[test]
 fn fuzz_line() {
     let codec = Codec::<Message, LineError> {
-        encode: |message| json_line::encode(Location::default(), message.clone()).unwrap(),
+        encode: |message| {
+            let stored =
+                StoredMessage { offset: 0, shard: 0, timestamp: Millis::new(0), message: message.clone() };
+            json_line::encode("", stored).unwrap()
+        },
         decode: json_line::decode,
     };
     let target = Target::new(&codec).with_memory_limit(16 << 10, 64);
@@ -57,7 +61,8 @@ fn fuzz_config() {
             target.check(source, seen, &typed);
         }
         if let Ok(settings) = Settings::resolve(typed) {
-            assert_eq!(Settings::resolve(settings.to_raw()).unwrap().to_raw(), settings.to_raw());
+            let again = Settings::resolve(settings.effective.clone()).unwrap();
+            assert_eq!(again.effective, settings.effective);
         }
     });
 }

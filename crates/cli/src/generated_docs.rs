@@ -32,7 +32,7 @@ fn command_reference_is_up_to_date() {
 
 #[test]
 fn list_of_settings_is_up_to_date() {
-    let defaults = Table::try_from(Settings::default().to_raw()).unwrap();
+    let defaults = Table::try_from(Settings::resolve(RawSettings::default()).unwrap().effective).unwrap();
     let serve = RawSettings::augment_args(Command::new("serve"));
     let mut text = String::new();
     let mut heading = String::new();

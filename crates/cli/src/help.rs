@@ -1,6 +1,7 @@
 //! The layout of `--help`: an overview that fits on one screen, and a single list of the common options.
 
-use crate::args::{COMMON_OPTIONS, Cli, ClientArgs};
+use crate::args::{COMMON_OPTIONS, Cli};
+use crate::clients::ClientArgs;
 use clap::{Arg, Args, Command, CommandFactory};
 
 /// The commands in the overview, in 80 columns. The left half has the commands that a beginner needs first.

@@ -13,8 +13,7 @@ pub(crate) async fn open(path: &Path) -> Result<BufReader<Box<dyn AsyncRead + Se
     if is_stdin(path) {
         return Ok(BufReader::new(Box::new(stdin())));
     }
-    let unreadable = |source| Failure::Input { path: path.to_owned(), source };
-    Ok(BufReader::new(Box::new(File::open(path).await.map_err(unreadable)?)))
+    Ok(BufReader::new(Box::new(File::open(path).await.map_err(Failure::cannot_read(path))?)))
 }
 
 /// Returns true if `path` is `-`, which stands for standard input.

@@ -6,7 +6,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use quorate_client::Message;
+use quorate_client::{Message, StoredMessage};
 use quorate_types::Millis;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -26,26 +26,13 @@ pub(crate) enum LineError {
     TextAndBase64(&'static str),
 }
 
-/// Where and when an exported message was stored.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Location {
-    pub(crate) topic: String,
-    pub(crate) shard: u32,
-    pub(crate) offset: u64,
-    pub(crate) time_ms: u64,
-}
-
 /// The JSON form of a message. Topic, shard, offset and time are only informative: an import ignores them.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
-    #[serde(skip_serializing_if = "Option::is_none")]
     topic: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     shard: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     offset: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     time_ms: Option<u64>,
     #[serde(default)]
     subject: String,
@@ -86,7 +73,8 @@ fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
 }
 
 /// Encodes a message as a line, without a line feed.
-pub(crate) fn encode(location: Location, message: Message) -> Result<Vec<u8>, LineError> {
+pub(crate) fn encode(topic: &str, stored: StoredMessage) -> Result<Vec<u8>, LineError> {
+    let StoredMessage { offset, shard, timestamp, message } = stored;
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let header = |(name, value): (String, Bytes)| {
         let (value, value_base64) = encode_bytes(&value);
@@ -95,10 +83,10 @@ pub(crate) fn encode(location: Location, message: Message) -> Result<Vec<u8>, Li
     let (key, key_base64) = if message.key.is_empty() { (None, None) } else { encode_bytes(&message.key) };
     let (payload, payload_base64) = encode_bytes(&message.payload);
     Ok(serde_json::to_vec(&Line {
-        topic: Some(location.topic),
-        shard: Some(location.shard),
-        offset: Some(location.offset),
-        time_ms: Some(location.time_ms),
+        topic: Some(topic.to_owned()),
+        shard: Some(shard),
+        offset: Some(offset),
+        time_ms: Some(timestamp.get()),
         subject: message.subject,
         key,
         key_base64,
@@ -175,11 +163,11 @@ mod tests {
 
     #[test]
     fn message_round_trips() {
-        let location = Location { topic: "t".to_owned(), shard: 1, offset: 9, time_ms: 8 };
+        let stored = |message| StoredMessage { offset: 9, shard: 1, timestamp: Millis::new(8), message };
         for message in
             [message(), Message::new("text"), Message::default(), Message::new("x").key(vec![0xff])]
         {
-            let line = encode(location.clone(), message.clone()).unwrap();
+            let line = encode("t", stored(message.clone())).unwrap();
             assert!(!line.contains(&b'\n'));
             assert_eq!(decode(&line).unwrap(), message);
         }

@@ -3,8 +3,7 @@
 //! A node does not know which command was typed, and a refusal carries no list of names. The command line fetches the
 //! list after the command has failed, with the same credentials, so users see only names that they may list anyway.
 
-use crate::args::ClientArgs;
-use crate::clients::lazy_client;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::parse::Invocation;
 use crate::suggest;
@@ -135,7 +134,7 @@ async fn list_existing_names(
     args: &ClientArgs,
     invocation: &Invocation,
 ) -> Result<Vec<String>, Failure> {
-    let client = lazy_client(args)?;
+    let client = args.lazy_client()?;
     Ok(match reason {
         Reason::TopicNotFound => client.topics().await?.into_iter().map(|topic| topic.name).collect(),
         Reason::SubscriptionNotFound => client.subscriptions().await?.into_iter().map(|s| s.name).collect(),

@@ -3,8 +3,9 @@
 //! A profile is applied by adding its settings to the arguments and parsing them again, so that they pass the same checks
 //! as typed options.
 
-use crate::args::{Cli, ClientArgs};
-use crate::failure::Failure;
+use crate::args::Cli;
+use crate::clients::ClientArgs;
+use crate::failure::{Exit, Failure};
 use crate::help;
 use crate::output::{Format, Output};
 use crate::profiles::{Profile, Profiles};
@@ -15,7 +16,7 @@ use std::ffi::{OsStr, OsString};
 /// The id of `--profile`.
 const PROFILE: &str = "access.profile";
 
-/// The parts of the typed command that error messages refer to.
+/// The command as it was typed: its name, its connection options and the text of its arguments.
 #[derive(Debug)]
 pub(crate) struct Invocation {
     /// The command without its arguments, such as "topic delete".
@@ -32,15 +33,8 @@ impl Invocation {
     }
 }
 
-/// Why parsing did not produce a command to run.
-pub(crate) enum ParseError {
-    /// Wrong usage, or a request for help or the version.
-    Arguments(clap::Error),
-    /// The profile cannot be used.
-    Profile(Output, Box<Failure>),
-}
-
-pub(crate) fn parse(mut arguments: Vec<OsString>) -> Result<(Cli, Invocation), ParseError> {
+/// Parses the arguments. If there is no command to run, prints the error, help or version and returns the exit status.
+pub(crate) fn parse(mut arguments: Vec<OsString>) -> Result<(Cli, Invocation), Exit> {
     let mut command = help::command();
     let profile_command = without_connection_variables(command.clone());
     // Errors are ignored here, because the profile may supply an option that another option requires.
@@ -49,17 +43,23 @@ pub(crate) fn parse(mut arguments: Vec<OsString>) -> Result<(Cli, Invocation), P
         && let Some(name) = profile_name(typed)
     {
         let output = Output::new(first.get_one("output").copied().unwrap_or(Format::Text));
-        let options = profile_options(name, typed, output)
-            .map_err(|failure| ParseError::Profile(output, Box::new(failure)))?;
+        let options = profile_options(name, typed, output).map_err(|failure| output.failure(&failure))?;
         let end = arguments.iter().position(|argument| argument == "--").unwrap_or(arguments.len());
         arguments.splice(end..end, options);
         command = profile_command;
     }
-    let matches = command.try_get_matches_from(arguments).map_err(ParseError::Arguments)?;
-    let cli = Cli::from_arg_matches(&matches).map_err(ParseError::Arguments)?;
+    let matches = command.try_get_matches_from(arguments).map_err(print_clap_error)?;
+    let cli = Cli::from_arg_matches(&matches).map_err(print_clap_error)?;
     let (command, typed) = innermost_subcommand(&matches);
     let client = has_client_args(typed).then(|| ClientArgs::from_arg_matches(typed).ok()).flatten();
     Ok((cli, Invocation { command, client, arguments: typed.clone() }))
+}
+
+/// clap also reports `--help` and `--version` as errors.
+fn print_clap_error(error: clap::Error) -> Exit {
+    // A failure to print cannot be reported anywhere.
+    let _ = error.print();
+    if error.use_stderr() { Exit::Usage } else { Exit::Success }
 }
 
 /// Returns the full name and the arguments of the subcommand.

@@ -1,4 +1,4 @@
-//! Iterates over the unsettled messages of a subscription without leasing them.
+//! Iterates over the unsettled messages of a subscription without leasing them, so that consumers are not affected.
 
 use crate::failure::Failure;
 use quorate_client::{Client, PeekOptions, PeekedMessage};

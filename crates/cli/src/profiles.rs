@@ -119,7 +119,7 @@ fn file_path() -> Result<PathBuf, Failure> {
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
-    let unreadable = |source| Failure::Input { path: path.to_owned(), source };
+    let unreadable = Failure::cannot_read(path);
     let mut file = match std::fs::File::open(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(String::new()),
         opened => opened.map_err(unreadable)?,

@@ -4,7 +4,7 @@ use crate::args::{Cli, Command};
 use crate::commands::profile::ProfileCommand;
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
-use crate::parse::{Invocation, ParseError, parse};
+use crate::parse::{Invocation, parse};
 use crate::{commands, help, not_found};
 use std::num::NonZeroUsize;
 use std::pin::Pin;
@@ -14,12 +14,7 @@ use std::process::ExitCode;
 pub fn main() -> ExitCode {
     let (cli, invocation) = match parse(std::env::args_os().collect()) {
         Ok(parsed) => parsed,
-        Err(ParseError::Arguments(error)) => {
-            // clap also reports --help and --version as errors. A failure to print cannot be reported anywhere.
-            let _ = error.print();
-            return if error.use_stderr() { Exit::Usage.into() } else { Exit::Success.into() };
-        }
-        Err(ParseError::Profile(output, failure)) => return output.failure(&failure).into(),
+        Err(exit) => return exit.into(),
     };
     let output = Output::new(cli.output);
     match run(cli, &invocation, output) {
@@ -29,6 +24,8 @@ pub fn main() -> ExitCode {
 }
 
 fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure> {
+    // For commands that get their connection options from `ClientArgs::add_to`. These always have a value.
+    let client = || invocation.client.clone().ok_or(Failure::Usage("no node was given".to_owned()));
     let work: Pin<Box<dyn Future<Output = Result<(), Failure>>>> = match cli.command {
         // `serve` builds its own runtime, with the configured number of threads.
         Command::Serve(args) => return commands::serve::run(*args, output),
@@ -38,15 +35,15 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Options => return output.text(help::common_options()),
         Command::Health(args) => Box::pin(commands::health::run(args, output)),
         Command::Dev(args) => Box::pin(commands::dev::run(args, output)),
-        Command::Topic(args) => Box::pin(commands::topic::run(args, output)),
-        Command::Subscription(args) => Box::pin(commands::subscription::run(args, output)),
+        Command::Topic(args) => Box::pin(commands::topic::run(args, client()?, output)),
+        Command::Subscription(args) => Box::pin(commands::subscription::run(args, client()?, output)),
         Command::Top(args) => Box::pin(commands::top::run(args, output)),
-        Command::Namespace(args) => Box::pin(commands::namespace::run(args, output)),
-        Command::Quota(args) => Box::pin(commands::quota::run(args, output)),
-        Command::Producer(args) => Box::pin(commands::producer::run(args, output)),
-        Command::Connection(args) => Box::pin(commands::connection::run(args, output)),
-        Command::User(args) => Box::pin(commands::user::run(args, output)),
-        Command::Role(args) => Box::pin(commands::role::run(args, output)),
+        Command::Namespace(args) => Box::pin(commands::namespace::run(args, client()?, output)),
+        Command::Quota(args) => Box::pin(commands::quota::run(args, client()?, output)),
+        Command::Producer(args) => Box::pin(commands::producer::run(args, client()?, output)),
+        Command::Connection(args) => Box::pin(commands::connection::run(args, client()?, output)),
+        Command::User(args) => Box::pin(commands::user::run(args, client()?, output)),
+        Command::Role(args) => Box::pin(commands::role::run(args, client()?, output)),
         Command::Publish(args) => Box::pin(commands::publish::run(args, output)),
         Command::Request(args) => Box::pin(commands::request::run(args, output)),
         Command::Consume(args) => Box::pin(commands::consume::run(args, output)),

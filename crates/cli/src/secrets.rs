@@ -1,16 +1,26 @@
-//! Reads passwords and tokens from files or from the terminal.
+//! Reads passwords and tokens from files or from the terminal, and writes new files for keys and passwords.
 //!
 //! Secrets are never passed as arguments, because arguments are visible in the process list and the shell's history.
 
 use crate::failure::Failure;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::{BufRead, IsTerminal, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+
+/// The permissions of a file that only its owner can read and write.
+pub(crate) const PRIVATE: u32 = 0o600;
+
+/// Creates a file with the permissions `mode`. Fails if the file exists.
+pub(crate) fn write_new(path: &Path, content: &str, mode: u32) -> std::io::Result<()> {
+    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
+    file.write_all(content.as_bytes())?;
+    file.sync_all()
+}
 
 /// Reads a secret from a file, without the trailing line break that editors add.
 pub(crate) fn from_file(path: &Path) -> Result<String, Failure> {
-    let text =
-        std::fs::read_to_string(path).map_err(|source| Failure::Input { path: path.to_owned(), source })?;
+    let text = std::fs::read_to_string(path).map_err(Failure::cannot_read(path))?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 

@@ -29,11 +29,10 @@ impl Client {
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, `NAMESPACE_NOT_EMPTY`, or no answer.
     pub async fn delete_namespace(&self, namespace: &str) -> Result<(), CallError> {
         let request = v1::DeleteNamespaceRequest { namespace: namespace.to_owned() };
-        let outcome =
-            self.call_with_outcome(request, async |node, r| node.admin().delete_namespace(r).await).await;
+        let (result, retried) =
+            self.call_reporting_retry(request, async |node, r| node.admin().delete_namespace(r).await).await;
         // If the delete was retried, the earlier attempt may have succeeded.
-        let is_deleted = outcome.retried && is_refused(&outcome.result, Reason::NamespaceNotFound);
-        if is_deleted { Ok(()) } else { outcome.result.map(drop) }
+        if retried && is_refused(&result, Reason::NamespaceNotFound) { Ok(()) } else { result.map(drop) }
     }
 
     /// Lists all namespaces, sorted by name.
@@ -98,9 +97,8 @@ impl Client {
     /// [`CallError`]: `NAMESPACE_NOT_FOUND`, or no answer.
     pub async fn topics(&self) -> Result<Vec<v1::Topic>, CallError> {
         let page = |after| async move {
-            let page = self
-                .list_topics(v1::ListTopicsRequest { after, limit: PAGE_SIZE, ..Default::default() })
-                .await?;
+            let request = v1::ListTopicsRequest { after, limit: PAGE_SIZE, ..Default::default() };
+            let page = self.list_topics(request).await?;
             Ok((page.topics, page.has_more))
         };
         all_pages(|item: &v1::Topic| &item.name, page).await

@@ -5,7 +5,7 @@
 //! session, and all attempts of the change use the same number.
 
 use crate::channel::Channel;
-use crate::client::{Attempt, CallOutcome, Client};
+use crate::client::{Attempt, Client};
 use crate::error::{CallError, is_refused};
 use crate::options::millis;
 use quorate_types::{Reason, Refusal};
@@ -89,8 +89,8 @@ impl Client {
             let request_id = v1::RequestId { session: session.id, sequence: session.next_sequence };
             // Set before the call, because the caller can drop this future while the change is in flight.
             state.abandoned = Some(session.id);
-            let CallOutcome { result, retried } =
-                self.call_with_outcome(request.clone().with_request_id(request_id), attempt).await;
+            let (result, retried) =
+                self.call_reporting_retry(request.clone().with_request_id(request_id), attempt).await;
             match &result {
                 Ok(_) => {
                     state.abandoned = None;

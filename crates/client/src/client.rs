@@ -2,18 +2,16 @@
 
 use crate::changes::ChangeSession;
 use crate::channel::Channel;
-use crate::consumer::{self, Consumer};
-use crate::error::{CallError, ConnectError, ConsumeError};
+use crate::error::{CallError, ConnectError};
 use crate::layout::Layout;
-use crate::nodes::{Failure, Nodes};
-use crate::options::{ClientOptions, ConsumerOptions, PublisherOptions};
-use crate::publisher::Publisher;
+use crate::nodes::{Nodes, is_final, unavailable};
+use crate::options::ClientOptions;
 use crate::requester::Requester;
 use crate::transport::Requests;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_types::{Reason, Refusal};
-use quorate_wire::InProcess;
+use quorate_wire::{InProcess, refusal_of};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -51,12 +49,6 @@ pub(crate) trait Attempt<T>: Future<Output = Result<Response<T>, Status>> {}
 
 impl<T, A: Future<Output = Result<Response<T>, Status>>> Attempt<T> for A {}
 
-/// The result of a call, and whether it was retried. If it was, an earlier attempt may have taken effect.
-pub(crate) struct CallOutcome<T> {
-    pub(crate) result: Result<T, CallError>,
-    pub(crate) retried: bool,
-}
-
 impl Client {
     /// Creates a client, and waits until one of the nodes responds.
     ///
@@ -83,7 +75,7 @@ impl Client {
     /// has no other node to fail over to: it retries on this node until the call timeout.
     #[must_use]
     pub fn in_process(services: InProcess, options: ClientOptions) -> Self {
-        Self::from_nodes(Nodes::in_process(services, &options), Arc::new(options))
+        Self::from_nodes(Nodes::in_process(services, options.clone()), Arc::new(options))
     }
 
     /// Returns a client for another namespace that shares this client's connections.
@@ -134,27 +126,6 @@ impl Client {
         Self { options: Arc::new(options), ..self.clone() }
     }
 
-    /// Creates a publisher. It connects when the first message is published.
-    #[must_use]
-    pub fn publisher(&self, options: PublisherOptions) -> Publisher {
-        Publisher::new(self.clone(), options)
-    }
-
-    /// Attaches a consumer to a subscription.
-    ///
-    /// Cancel safe: dropping the future detaches from every shard that was already attached.
-    ///
-    /// # Errors
-    /// [`ConsumeError`] if the attach is refused (`SUBSCRIPTION_NOT_FOUND`, `LIMIT_REACHED`), or does not succeed
-    /// within the call timeout.
-    pub async fn consume(
-        &self,
-        subscription: &str,
-        options: ConsumerOptions,
-    ) -> Result<Consumer, ConsumeError> {
-        consumer::start(self.clone(), subscription, options).await
-    }
-
     /// The name of this client's namespace.
     pub(crate) fn namespace_name(&self) -> String {
         self.options.namespace.clone()
@@ -179,40 +150,37 @@ impl Client {
         request: Q,
         attempt: impl Fn(Channel, Q) -> A,
     ) -> Result<T, CallError> {
-        self.call_with_outcome(request, attempt).await.result
+        self.call_reporting_retry(request, attempt).await.0
     }
 
-    /// Like [`Self::call`], but also reports whether the call was retried.
-    pub(crate) async fn call_with_outcome<Q: Clone + prost::Message, T, A: Attempt<T>>(
+    /// Like [`Self::call`], but also returns whether the call was retried. If it was, an earlier attempt may have taken
+    /// effect.
+    pub(crate) async fn call_reporting_retry<Q: Clone + prost::Message, T, A: Attempt<T>>(
         &self,
         request: Q,
         attempt: impl Fn(Channel, Q) -> A,
-    ) -> CallOutcome<T> {
+    ) -> (Result<T, CallError>, bool) {
         let (started, mut route, mut retried) = (Instant::now(), self.nodes.route(), false);
         let send_time = sending_time(request.encoded_len());
         let limit = self.options.attempt_timeout + send_time;
         loop {
             let (address, channel) = route.current();
-            let failure = match timeout(limit, attempt(channel, request.clone())).await {
-                Ok(Ok(response)) => return CallOutcome { result: Ok(response.into_inner()), retried },
-                Ok(Err(status)) => {
-                    let mut failure = Failure::from(status);
-                    if failure.is_refused() {
-                        if failure.refusal.reason == Reason::WrongShard {
-                            self.layout.clear();
-                        }
-                        return CallOutcome { result: Err(failure.refusal.into()), retried };
+            let answer = timeout(limit, attempt(channel, request.clone())).await;
+            let failure = match answer.map(|answer| answer.map_err(|status| refusal_of(&status))) {
+                Ok(Ok(response)) => return (Ok(response.into_inner()), retried),
+                Ok(Err(refusal)) if is_final(&refusal) => {
+                    if refusal.reason == Reason::WrongShard {
+                        self.layout.clear();
                     }
-                    if !self.nodes.is_in_process() {
-                        failure.refusal.message = format!("{address}: {}", failure.refusal.message);
-                    }
-                    failure
+                    return (Err(refusal.into()), retried);
                 }
-                Err(_) => Failure::unavailable(format!("{address} did not answer within {limit:?}")),
+                Ok(Err(failure)) if self.nodes.is_in_process() => failure,
+                Ok(Err(failure)) => Refusal::new(failure.reason, format!("{address}: {}", failure.message)),
+                Err(_) => unavailable(format!("{address} did not answer within {limit:?}")),
             };
             retried = true;
             if let Err(error) = route.retry(failure, started, self.options.call_timeout + send_time).await {
-                return CallOutcome { result: Err(error), retried };
+                return (Err(error), retried);
             }
         }
     }

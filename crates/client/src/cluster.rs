@@ -1,7 +1,7 @@
 //! [`Client`] methods that show the state of the cluster and manage its nodes, leaders and connections.
 
 use crate::client::Client;
-use crate::error::CallError;
+use crate::error::{CallError, is_refused};
 use crate::options::millis;
 use quorate_types::Reason;
 use quorate_wire::v1;
@@ -103,16 +103,10 @@ impl Client {
     /// `CONNECTION_NOT_FOUND` if the connection is already closed; [`CallError::TimedOut`] if its node does not respond.
     pub async fn close_connection(&self, id: &str) -> Result<(), CallError> {
         let request = v1::CloseConnectionRequest { id: id.to_owned() };
-        let outcome =
-            self.call_with_outcome(request, async |node, r| node.cluster().close_connection(r).await).await;
-        match outcome.result {
-            // An earlier attempt may have closed the connection.
-            Err(CallError::Refused(refusal))
-                if outcome.retried && refusal.reason == Reason::ConnectionNotFound =>
-            {
-                Ok(())
-            }
-            result => result.map(drop),
-        }
+        let (result, retried) = self
+            .call_reporting_retry(request, async |node, r| node.cluster().close_connection(r).await)
+            .await;
+        // An earlier attempt may have closed the connection.
+        if retried && is_refused(&result, Reason::ConnectionNotFound) { Ok(()) } else { result.map(drop) }
     }
 }

@@ -34,19 +34,11 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default)]
 pub struct Commit {
     /// Settlements, keyed by subscription, consumer identity and epoch (the number of the consumer's attach).
-    settles: BTreeMap<(String, Bytes, u64), Vec<Settle>>,
+    settles: BTreeMap<(String, Bytes, u64), Vec<v1::Settlement>>,
     publishes: Vec<(String, Message)>,
     /// The shards of the deliveries.
     pub(crate) shards: BTreeSet<u32>,
     must_store: bool,
-}
-
-/// How one delivery is settled.
-#[derive(Clone, Copy, Debug)]
-struct Settle {
-    position: u64,
-    attempt: u32,
-    verdict: v1::Verdict,
 }
 
 impl Commit {
@@ -91,7 +83,7 @@ impl Commit {
     fn settle(mut self, delivery: &Delivery, verdict: v1::Verdict) -> Self {
         self.shards.insert(delivery.shard());
         let settles = self.settles.entry(delivery.lease_holder()).or_default();
-        settles.push(Settle { position: delivery.position, attempt: delivery.attempt, verdict });
+        settles.push(settlement(delivery.position, delivery.attempt, verdict));
         self
     }
 
@@ -108,19 +100,22 @@ impl Commit {
     }
 }
 
-/// Merges consecutive positions into ranges. Duplicates are kept, so that the node refuses the commit.
-fn ranges(mut settles: Vec<Settle>) -> Vec<v1::Settlement> {
-    settles.sort_by_key(|settle| settle.position);
+/// The settlement of a single delivery.
+fn settlement(position: u64, attempt: u32, verdict: v1::Verdict) -> v1::Settlement {
+    v1::Settlement { first: position, last: position, attempt, verdict: verdict.into(), delay_ms: None }
+}
+
+/// Merges the settlements of consecutive positions into ranges. Duplicates are kept, so that the node refuses the commit.
+fn ranges(mut settles: Vec<v1::Settlement>) -> Vec<v1::Settlement> {
+    settles.sort_by_key(|settle| settle.first);
     let mut ranges: Vec<v1::Settlement> = Vec::new();
-    for Settle { position, attempt, verdict } in settles {
-        let verdict = verdict.into();
-        let next = v1::Settlement { first: position, last: position, attempt, verdict, delay_ms: None };
-        let follows = |range: &v1::Settlement| {
-            range.last.checked_add(1) == Some(position)
-                && (range.attempt, range.verdict) == (attempt, verdict)
+    for next in settles {
+        let is_continued = |range: &v1::Settlement| {
+            range.last.checked_add(1) == Some(next.first)
+                && (range.attempt, range.verdict) == (next.attempt, next.verdict)
         };
         match ranges.last_mut() {
-            Some(range) if follows(range) => range.last = position,
+            Some(range) if is_continued(range) => range.last = next.last,
             _ => ranges.push(next),
         }
     }
@@ -136,7 +131,7 @@ mod tests {
     fn consecutive_deliveries_are_merged_and_duplicates_are_kept() {
         let settles = [(7, 1, Ack), (5, 1, Ack), (6, 1, Ack), (8, 2, Ack), (9, 2, Nack), (7, 1, Ack)];
         let settles =
-            settles.map(|(position, attempt, verdict)| Settle { position, attempt, verdict }).to_vec();
+            settles.map(|(position, attempt, verdict)| settlement(position, attempt, verdict)).to_vec();
         let found: Vec<_> = ranges(settles).iter().map(|s| (s.first, s.last, s.attempt, s.verdict)).collect();
         let (ack, nack) = (Ack as i32, Nack as i32);
         assert_eq!(found, [(5, 7, 1, ack), (7, 7, 1, ack), (8, 8, 2, ack), (9, 9, 2, nack)]);

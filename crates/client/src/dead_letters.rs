@@ -4,7 +4,7 @@
 use crate::client::Client;
 use crate::error::CallError;
 use quorate_types::Reason;
-use quorate_wire::v1;
+use quorate_wire::v1::{DeadLetterRange, DiscardDeadLettersRequest, RedriveDeadLettersRequest};
 
 /// The result of [`Client::redrive`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,12 +16,19 @@ pub struct RedriveResult {
     pub is_full: bool,
 }
 
+/// What to do with the selected messages. The flags are those of the requests.
+#[derive(Clone, Copy)]
+enum Action {
+    Redrive { to_origin: bool },
+    Discard { queued: bool },
+}
+
 impl Client {
     /// Appends dead letters of a subscription to the end of its queue, each exactly once, with no attempts counted and
     /// no time to live.
     ///
     /// `ranges` selects dead letters by number: at most 10,000 ranges, in ascending order. [`Client::peek`] with
-    /// [`v1::PeekState::Dead`] shows the numbers. An empty list selects all current dead letters on all shards. Each
+    /// [`crate::v1::PeekState::Dead`] shows the numbers. An empty list selects all current dead letters on all shards. Each
     /// shard has its own numbers, so in a namespace with several shards, ranges require [`Client::on_shard`].
     ///
     /// # Errors
@@ -30,9 +37,9 @@ impl Client {
     pub async fn redrive(
         &self,
         subscription: &str,
-        ranges: &[v1::DeadLetterRange],
+        ranges: &[DeadLetterRange],
     ) -> Result<RedriveResult, CallError> {
-        self.redrive_ranges(subscription, ranges, false).await
+        self.run_in_steps(Action::Redrive { to_origin: false }, subscription, ranges).await
     }
 
     /// Like [`Client::redrive`], but for a subscription of a dead-letter topic: moves its queued messages back to the
@@ -46,43 +53,17 @@ impl Client {
     pub async fn redrive_to_origin(
         &self,
         subscription: &str,
-        positions: &[v1::DeadLetterRange],
+        positions: &[DeadLetterRange],
     ) -> Result<RedriveResult, CallError> {
-        self.redrive_ranges(subscription, positions, true).await
-    }
-
-    async fn redrive_ranges(
-        &self,
-        subscription: &str,
-        ranges: &[v1::DeadLetterRange],
-        to_origin: bool,
-    ) -> Result<RedriveResult, CallError> {
-        let step = |client: Self, ranges| async move {
-            let (namespace, subscription) = self.full_name(subscription);
-            let request = v1::RedriveDeadLettersRequest {
-                namespace,
-                subscription,
-                ranges,
-                to_origin,
-                ..Default::default()
-            };
-            let response =
-                client.change(request, async |node, r| node.admin().redrive_dead_letters(r).await).await?;
-            Ok((response.messages, response.remaining))
-        };
-        self.run_in_steps(ranges, step).await
+        self.run_in_steps(Action::Redrive { to_origin: true }, subscription, positions).await
     }
 
     /// Deletes dead letters of a subscription, and returns their number. See [`Client::redrive`] for `ranges`.
     ///
     /// # Errors
     /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `WRONG_SHARD`, or no answer.
-    pub async fn discard(
-        &self,
-        subscription: &str,
-        ranges: &[v1::DeadLetterRange],
-    ) -> Result<u64, CallError> {
-        self.discard_ranges(subscription, ranges, false).await
+    pub async fn discard(&self, subscription: &str, ranges: &[DeadLetterRange]) -> Result<u64, CallError> {
+        Ok(self.run_in_steps(Action::Discard { queued: false }, subscription, ranges).await?.messages)
     }
 
     /// Like [`Client::discard`], but for a subscription of a dead-letter topic: deletes its queued messages. Leased
@@ -93,49 +74,61 @@ impl Client {
     pub async fn discard_queued(
         &self,
         subscription: &str,
-        positions: &[v1::DeadLetterRange],
+        positions: &[DeadLetterRange],
     ) -> Result<u64, CallError> {
-        self.discard_ranges(subscription, positions, true).await
+        Ok(self.run_in_steps(Action::Discard { queued: true }, subscription, positions).await?.messages)
     }
 
-    async fn discard_ranges(
+    /// Sends one request. Returns the number of messages that it has handled, and the rest of the range in which it
+    /// stopped.
+    async fn run_step(
         &self,
+        action: Action,
         subscription: &str,
-        ranges: &[v1::DeadLetterRange],
-        queued: bool,
-    ) -> Result<u64, CallError> {
-        let step = |client: Self, ranges| async move {
-            let (namespace, subscription) = self.full_name(subscription);
-            let request = v1::DiscardDeadLettersRequest {
-                namespace,
-                subscription,
-                ranges,
-                queued,
-                ..Default::default()
-            };
-            let response =
-                client.change(request, async |node, r| node.admin().discard_dead_letters(r).await).await?;
-            Ok((response.messages, response.remaining))
-        };
-        Ok(self.run_in_steps(ranges, step).await?.messages)
+        ranges: Vec<DeadLetterRange>,
+    ) -> Result<(u64, Option<DeadLetterRange>), CallError> {
+        let (namespace, subscription) = self.full_name(subscription);
+        match action {
+            Action::Redrive { to_origin } => {
+                let request = RedriveDeadLettersRequest {
+                    namespace,
+                    subscription,
+                    ranges,
+                    to_origin,
+                    ..Default::default()
+                };
+                let done =
+                    self.change(request, async |node, r| node.admin().redrive_dead_letters(r).await).await?;
+                Ok((done.messages, done.remaining))
+            }
+            Action::Discard { queued } => {
+                let request = DiscardDeadLettersRequest {
+                    namespace,
+                    subscription,
+                    ranges,
+                    queued,
+                    ..Default::default()
+                };
+                let done =
+                    self.change(request, async |node, r| node.admin().discard_dead_letters(r).await).await?;
+                Ok((done.messages, done.remaining))
+            }
+        }
     }
 
-    /// Repeats `step`, which sends one request, on each shard until all ranges are done or the backlog is full. A step
-    /// returns the number of messages that it has handled, and the rest of the range in which it stopped.
-    async fn run_in_steps<F>(
+    /// Sends requests to each shard until all ranges are done or the backlog is full.
+    async fn run_in_steps(
         &self,
-        ranges: &[v1::DeadLetterRange],
-        step: impl Fn(Self, Vec<v1::DeadLetterRange>) -> F,
-    ) -> Result<RedriveResult, CallError>
-    where
-        F: Future<Output = Result<(u64, Option<v1::DeadLetterRange>), CallError>>,
-    {
+        action: Action,
+        subscription: &str,
+        ranges: &[DeadLetterRange],
+    ) -> Result<RedriveResult, CallError> {
         let mut result = RedriveResult::default();
         let clients = if ranges.is_empty() { self.shard_clients().await? } else { vec![self.clone()] };
         for client in clients {
             let mut next = Some(ranges.to_vec());
             while let Some(ranges) = next.take() {
-                match step(client.clone(), ranges.clone()).await {
+                match client.run_step(action, subscription, ranges.clone()).await {
                     Ok((messages, rest)) => {
                         result.messages += messages;
                         next = rest.map(|rest| remaining_ranges(ranges, rest));
@@ -153,7 +146,7 @@ impl Client {
 
 /// Returns the ranges for the next request: the rest of the range in which the last request stopped, and all later
 /// ranges.
-fn remaining_ranges(ranges: Vec<v1::DeadLetterRange>, rest: v1::DeadLetterRange) -> Vec<v1::DeadLetterRange> {
+fn remaining_ranges(ranges: Vec<DeadLetterRange>, rest: DeadLetterRange) -> Vec<DeadLetterRange> {
     let later = ranges.into_iter().filter(|range| range.first > rest.last);
     std::iter::once(rest).chain(later).collect()
 }
@@ -164,7 +157,7 @@ mod tests {
 
     #[test]
     fn next_request_resumes_where_the_last_one_stopped() {
-        let range = |first, last| v1::DeadLetterRange { first, last };
+        let range = |first, last| DeadLetterRange { first, last };
         let all = vec![range(0, 5), range(8, 20), range(30, 31)];
         assert_eq!(remaining_ranges(all, range(15, 20)), [range(15, 20), range(30, 31)]);
         assert_eq!(remaining_ranges(Vec::new(), range(7, 9)), [range(7, 9)]);

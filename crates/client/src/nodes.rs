@@ -1,13 +1,16 @@
 //! The nodes that a client knows, and failover between them.
+//!
+//! Every failure of a call or a stream is described by a [`Refusal`], even a timeout or a lost connection. Its reason
+//! decides whether the client tries the next node.
 
 use crate::backoff::Backoff;
 use crate::channel::Channel;
 use crate::error::{CallError, ConnectError};
 use crate::options::ClientOptions;
-use crate::transport::{Requests, Transport};
+use crate::transport::{Requests, network, open_channel};
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use parking_lot::Mutex;
-use quorate_types::{Entropy, Kind, Reason, Refusal};
+use quorate_types::{Kind, Reason, Refusal};
 use quorate_wire::{ChannelOptions, InProcess, refusal_of};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,13 +28,11 @@ pub(crate) type HealthCheck = Shared<BoxFuture<'static, bool>>;
 pub(crate) struct Nodes {
     /// The addresses that the client was created with.
     pub(crate) addresses: Vec<String>,
-    /// The connection to each of these addresses.
-    channels: BTreeMap<String, Channel>,
+    /// The connection to each of these addresses, in the same order.
+    channels: Vec<Channel>,
     /// The health checks in flight. All streams to a silent node share one check.
     health_checks: Mutex<BTreeMap<String, WeakShared<BoxFuture<'static, bool>>>>,
-    /// `None` if the only node runs in this process.
-    transport: Option<Transport>,
-    entropy: Arc<dyn Entropy>,
+    options: ClientOptions,
 }
 
 /// The node that one call or stream is using. It stays with that node until the node fails.
@@ -42,26 +43,23 @@ pub(crate) struct Route {
     pub(crate) backoff: Backoff,
 }
 
-/// Why a call or a stream to one node failed.
-pub(crate) struct Failure {
-    pub(crate) refusal: Refusal,
+/// Describes a failure after which another node should be tried.
+pub(crate) fn unavailable(message: impl Into<String>) -> Refusal {
+    Refusal::new(Reason::Unavailable, message)
 }
 
-impl Failure {
-    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
-        Self { refusal: Refusal::new(Reason::Unavailable, message) }
-    }
-
-    /// Whether the cluster refused the request, so that a retry would fail too.
-    pub(crate) fn is_refused(&self) -> bool {
-        self.refusal.reason.kind() == Kind::Refused
-    }
+/// Whether the cluster refused the request, so that a retry would fail too.
+pub(crate) fn is_final(failure: &Refusal) -> bool {
+    failure.reason.kind() == Kind::Refused
 }
 
-impl From<Status> for Failure {
-    fn from(status: Status) -> Self {
-        Self { refusal: refusal_of(&status) }
-    }
+/// Waits up to `limit` for a node's answer. After that, fails as unavailable with the message `timed_out`.
+pub(crate) async fn answer_within<T>(
+    limit: Duration,
+    answer: impl Future<Output = Result<T, Status>>,
+    timed_out: &str,
+) -> Result<T, Refusal> {
+    timeout(limit, answer).await.map_err(|_| unavailable(timed_out))?.map_err(|status| refusal_of(&status))
 }
 
 impl Nodes {
@@ -74,35 +72,26 @@ impl Nodes {
             return Err(ConnectError::NoNodes);
         }
         let addresses: Vec<String> = addresses.iter().map(|a| a.as_ref().to_owned()).collect();
-        let transport = Transport::new(options, requests);
-        let mut channels = BTreeMap::new();
-        for address in &addresses {
-            channels.insert(address.clone(), transport.channel(address)?);
-        }
-        let (transport, entropy) = (Some(transport), Arc::clone(&options.entropy));
-        Ok(Arc::new(Self { addresses, channels, health_checks: Mutex::default(), transport, entropy }))
+        let channels = addresses.iter().map(|address| open_channel(address, options, requests));
+        let channels = channels.collect::<Result<_, _>>()?;
+        Ok(Arc::new(Self { addresses, channels, health_checks: Mutex::default(), options: options.clone() }))
     }
 
     /// A single node that runs in this process.
-    pub(crate) fn in_process(services: InProcess, options: &ClientOptions) -> Arc<Self> {
-        Arc::new(Self {
-            addresses: vec![IN_PROCESS_NAME.to_owned()],
-            channels: BTreeMap::from([(IN_PROCESS_NAME.to_owned(), Channel::InProcess(services))]),
-            health_checks: Mutex::default(),
-            transport: None,
-            entropy: Arc::clone(&options.entropy),
-        })
+    pub(crate) fn in_process(services: InProcess, options: ClientOptions) -> Arc<Self> {
+        let (addresses, channels) = (vec![IN_PROCESS_NAME.to_owned()], vec![Channel::InProcess(services)]);
+        Arc::new(Self { addresses, channels, health_checks: Mutex::default(), options })
     }
 
     pub(crate) fn is_in_process(&self) -> bool {
-        self.transport.is_none()
+        matches!(self.channels[..], [Channel::InProcess(_)])
     }
 
     /// Creates a route that starts at a random node, so that clients spread evenly over the nodes.
     pub(crate) fn route(self: &Arc<Self>) -> Route {
         let count = self.addresses.len() as u64;
-        let index = usize::try_from(self.entropy.next_u64() % count).unwrap_or(0);
-        let backoff = Backoff::new(Arc::clone(&self.entropy));
+        let index = usize::try_from(self.options.entropy.next_u64() % count).unwrap_or(0);
+        let backoff = Backoff::new(Arc::clone(&self.options.entropy));
         Route { nodes: Arc::clone(self), index, backoff }
     }
 
@@ -110,7 +99,9 @@ impl Nodes {
     /// and closes it is at its connection limit, and counts as alive.
     pub(crate) fn check_health(&self, address: &str, check_timeout: Duration) -> HealthCheck {
         // A node in this process runs whenever this code does.
-        let Some(transport) = &self.transport else { return std::future::ready(true).boxed().shared() };
+        if self.is_in_process() {
+            return std::future::ready(true).boxed().shared();
+        }
         let mut checks = self.health_checks.lock();
         if let Some(check) = checks.get(address).and_then(WeakShared::upgrade).filter(|a| a.peek().is_none())
         {
@@ -118,12 +109,12 @@ impl Nodes {
         }
         // A hung node must fail by the check's timeout. An earlier connect error would make it look like a node that
         // refuses connections.
-        let options = ChannelOptions { connect_timeout: 2 * check_timeout, ..transport.options.clone() };
-        let channel = transport.connect.channel(address, &options);
-        let (connect, node) = (Arc::clone(&transport.connect), address.to_owned());
+        let options = ChannelOptions { connect_timeout: 2 * check_timeout, ..self.options.channel.clone() };
+        let (network, node) = (network(&self.options), address.to_owned());
+        let channel = network.channel(address, &options);
         let is_alive = async move {
             let Ok(channel) = channel else { return false };
-            quorate_wire::ping(channel).await.is_ok() || connect.probe(&node).await.is_ok()
+            quorate_wire::ping(channel).await.is_ok() || network.probe(&node).await.is_ok()
         };
         let check = async move { timeout(check_timeout, is_alive).await.unwrap_or(false) }.boxed().shared();
         checks.extend(check.downgrade().map(|weak| (address.to_owned(), weak)));
@@ -139,8 +130,7 @@ impl Nodes {
 impl Route {
     /// The node in use and the connection to it.
     pub(crate) fn current(&self) -> (&str, Channel) {
-        let address = &self.nodes.addresses[self.index];
-        (address, self.nodes.channels[address].clone())
+        (&self.nodes.addresses[self.index], self.nodes.channels[self.index].clone())
     }
 
     /// Switches to `address` if it is a configured node. Other addresses may be unreachable from this client.
@@ -159,14 +149,13 @@ impl Route {
     /// Fails over and waits for the next attempt, unless that would be later than `limit` after `since`.
     pub(crate) async fn retry(
         &mut self,
-        failure: Failure,
+        failure: Refusal,
         since: Instant,
         limit: Duration,
     ) -> Result<(), CallError> {
         let delay = self.back_off();
         if since.elapsed() + delay >= limit {
-            let (nodes, last) = (self.nodes.names(), failure.refusal);
-            return Err(CallError::TimedOut { after: limit, nodes, last });
+            return Err(CallError::TimedOut { after: limit, nodes: self.nodes.names(), last: failure });
         }
         sleep(delay).await;
         Ok(())

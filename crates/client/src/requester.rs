@@ -5,7 +5,7 @@ use crate::channel::Channel;
 use crate::client::Client;
 use crate::error::{CallError, PublishError, RequestError};
 use crate::message::Message;
-use crate::nodes::Failure;
+use crate::nodes::{answer_within, is_final, unavailable};
 use crate::options::PublisherOptions;
 use crate::publisher::Publisher;
 use parking_lot::Mutex;
@@ -17,17 +17,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// The request header that contains the inbox address.
 const REPLY_TO: &str = "reply-to";
 /// The request header that contains the ID which matches a reply to its request.
 const CORRELATION_ID: &str = "correlation-id";
 
-/// Sends the requests of one client, which share an inbox and a publisher.
+/// The inbox and the publisher that all requests of one client share.
 #[derive(Debug)]
 pub(crate) struct Requester {
-    client: Client,
     publisher: Publisher,
     shared: Arc<Shared>,
     task: AbortHandle,
@@ -69,55 +68,22 @@ impl Requester {
     pub(crate) fn start(client: Client) -> Self {
         let shared = Arc::new(Shared { address: watch::Sender::new(None), waiting: Mutex::default() });
         let publisher = client.publisher(PublisherOptions::default());
-        let task = tokio::spawn(run_inbox(client.clone(), Arc::clone(&shared))).abort_handle();
-        Self { client, publisher, shared, task }
+        let task = tokio::spawn(run_inbox(client, Arc::clone(&shared))).abort_handle();
+        Self { publisher, shared, task }
     }
 
     /// Waits for the address of the inbox, or for a refusal. Returns `None` if no node answers before the deadline.
     async fn inbox_address(&self, deadline: Instant) -> Option<Result<String, Refusal>> {
         // The limit on inboxes applies to one node, so another node may still accept the inbox.
-        let is_final = |answer: &Option<Result<String, Refusal>>| match answer {
+        let is_decided = |answer: &Option<Result<String, Refusal>>| match answer {
             Some(Err(refusal)) => refusal.reason != Reason::LimitReached,
             answer => answer.is_some(),
         };
         let mut address = self.shared.address.subscribe();
-        if let Ok(Ok(answer)) = timeout_at(deadline, address.wait_for(is_final)).await {
+        if let Ok(Ok(answer)) = timeout_at(deadline, address.wait_for(is_decided)).await {
             return answer.clone();
         }
         self.shared.address.borrow().clone().filter(Result::is_err)
-    }
-
-    async fn request(
-        &self,
-        topic: &str,
-        mut message: Message,
-        after: Duration,
-    ) -> Result<Message, RequestError> {
-        let deadline = Instant::now() + after;
-        let timed_out = |stored| RequestError::TimedOut { after, stored };
-        let address = self.inbox_address(deadline).await.ok_or_else(|| timed_out(false))?;
-        let address = address.map_err(PublishError::Refused)?;
-        // The ID is random because one request reveals the inbox address. Its consumer must not be able to forge other
-        // replies.
-        let id = format!("{:016x}", self.client.options.entropy.next_u64());
-        let (sender, mut reply) = oneshot::channel();
-        self.shared.waiting.lock().insert(id.clone(), sender);
-        let pending_request = PendingRequest { shared: &self.shared, id };
-        // A request that is forwarded still has the headers of its first requester.
-        message.headers.retain(|(name, _)| name != REPLY_TO && name != CORRELATION_ID);
-        let message = message
-            .header(REPLY_TO, address.into_bytes())
-            .header(CORRELATION_ID, pending_request.id.clone().into_bytes());
-        // The reply can arrive before the confirm.
-        let exchange = async {
-            tokio::select! {
-                biased;
-                Ok(reply) = &mut reply => return Ok(reply),
-                published = self.publisher.publish(topic, message) => published?,
-            };
-            reply.await.map_err(|_| RequestError::Publish(PublishError::Closed))
-        };
-        timeout_at(deadline, exchange).await.unwrap_or_else(|_| Err(timed_out(true)))
     }
 }
 
@@ -140,12 +106,36 @@ impl Client {
     pub async fn request(
         &self,
         topic: &str,
-        message: Message,
+        mut message: Message,
         timeout: Duration,
     ) -> Result<Message, RequestError> {
         // The requester gets a separate client. A clone would form a reference cycle and never be dropped.
         let requester = self.requester.get_or_init(|| Requester::start(self.with_own_sessions()));
-        requester.request(topic, message, timeout).await
+        let deadline = Instant::now() + timeout;
+        let timed_out = |stored| RequestError::TimedOut { after: timeout, stored };
+        let address = requester.inbox_address(deadline).await.ok_or_else(|| timed_out(false))?;
+        let address = address.map_err(PublishError::Refused)?;
+        // The ID is random because one request reveals the inbox address. Its consumer must not be able to forge other
+        // replies.
+        let id = format!("{:016x}", self.options.entropy.next_u64());
+        let (sender, mut reply) = oneshot::channel();
+        requester.shared.waiting.lock().insert(id.clone(), sender);
+        let pending_request = PendingRequest { shared: &requester.shared, id };
+        // A request that is forwarded still has the headers of its first requester.
+        message.headers.retain(|(name, _)| name != REPLY_TO && name != CORRELATION_ID);
+        let message = message
+            .header(REPLY_TO, address.into_bytes())
+            .header(CORRELATION_ID, pending_request.id.clone().into_bytes());
+        // The reply can arrive before the confirm.
+        let exchange = async {
+            tokio::select! {
+                biased;
+                Ok(reply) = &mut reply => return Ok(reply),
+                published = requester.publisher.publish(topic, message) => published?,
+            };
+            reply.await.map_err(|_| RequestError::Publish(PublishError::Closed))
+        };
+        timeout_at(deadline, exchange).await.unwrap_or_else(|_| Err(timed_out(true)))
     }
 
     /// Replies to a request, through any node.
@@ -182,18 +172,18 @@ async fn run_inbox(client: Client, shared: Arc<Shared>) {
         tracing::debug!(node = address, "opening the inbox");
         let mut requests = channel.requests();
         let open = requests.open_inbox(v1::OpenInboxRequest { token: token.clone() });
-        let failure = match timeout(client.options.attempt_timeout, open).await {
-            Ok(Ok(mut events)) => {
+        let timed_out = "the node did not open the inbox in time";
+        let failure = match answer_within(client.options.attempt_timeout, open, timed_out).await {
+            Ok(mut events) => {
                 while let Ok(Some(event)) = events.get_mut().message().await {
                     route.backoff.reset();
                     handle_inbox_event(&shared, event);
                 }
-                Failure::unavailable("the inbox was closed")
+                unavailable("the inbox was closed")
             }
-            Ok(Err(status)) => status.into(),
-            Err(_) => Failure::unavailable("the node did not open the inbox in time"),
+            Err(failure) => failure,
         };
-        shared.address.send_replace(failure.is_refused().then_some(Err(failure.refusal)));
+        shared.address.send_replace(is_final(&failure).then_some(Err(failure)));
         sleep(route.back_off()).await;
     }
 }

@@ -1,21 +1,11 @@
 //! Opens channels to nodes, and keeps passwords and tokens off unencrypted networks.
 
 use crate::channel::Channel;
-use crate::credentials::Credentials;
 use crate::error::ConnectError;
 use crate::options::ClientOptions;
 use quorate_wire::{Connect, TlsNet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-
-/// The only place where a channel is given credentials.
-pub(crate) struct Transport {
-    pub(crate) connect: Arc<dyn Connect>,
-    pub(crate) options: quorate_wire::ChannelOptions,
-    credentials: Option<Credentials>,
-    /// The channels would carry secrets in plain text, so they must stay on this machine.
-    loopback_only: bool,
-}
 
 /// Whether the bodies of a client's requests can contain passwords.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,32 +14,32 @@ pub(crate) enum Requests {
     WithPasswords,
 }
 
-impl Transport {
-    pub(crate) fn new(options: &ClientOptions, requests: Requests) -> Self {
-        let connect: Arc<dyn Connect> = match &options.tls {
-            Some(tls) => Arc::new(TlsNet::new(tls.clone())),
-            None => Arc::clone(&options.connect),
-        };
-        let has_secrets = options.credentials.is_some() || requests == Requests::WithPasswords;
-        Self {
-            connect,
-            options: options.channel.clone(),
-            credentials: options.credentials.clone(),
-            loopback_only: has_secrets && options.tls.is_none() && !options.insecure,
-        }
+/// Returns the network that the options select: TLS, or else their `connect`.
+pub(crate) fn network(options: &ClientOptions) -> Arc<dyn Connect> {
+    match &options.tls {
+        Some(tls) => Arc::new(TlsNet::new(tls.clone())),
+        None => Arc::clone(&options.connect),
     }
+}
 
-    /// Returns a channel that connects on first use and sends the credentials with every call.
-    pub(crate) fn channel(&self, address: &str) -> Result<Channel, ConnectError> {
-        // Created first, so that a malformed address is reported as malformed. It has not connected yet.
-        let mut channel = self.connect.channel(address, &self.options)?;
-        if self.loopback_only {
-            let insecure = || ConnectError::Insecure { address: address.to_owned() };
-            let local = loopback_address(address).ok_or_else(insecure)?;
-            channel = self.connect.channel(&local.to_string(), &self.options)?;
-        }
-        Ok(Channel::Network { inner: channel, credentials: self.credentials.clone() })
+/// Returns a channel that connects on first use and sends the credentials with every call. This is the only place where
+/// a channel is given credentials.
+pub(crate) fn open_channel(
+    address: &str,
+    options: &ClientOptions,
+    requests: Requests,
+) -> Result<Channel, ConnectError> {
+    let network = network(options);
+    // Created first, so that a malformed address is reported as malformed. It has not connected yet.
+    let mut channel = network.channel(address, &options.channel)?;
+    let has_secrets = options.credentials.is_some() || requests == Requests::WithPasswords;
+    if has_secrets && options.tls.is_none() && !options.insecure {
+        // The channel carries secrets in plain text, so it must stay on this machine.
+        let insecure = || ConnectError::Insecure { address: address.to_owned() };
+        let local = loopback_address(address).ok_or_else(insecure)?;
+        channel = network.channel(&local.to_string(), &options.channel)?;
     }
+    Ok(Channel::Network { inner: channel, credentials: options.credentials.clone() })
 }
 
 /// Returns the loopback address that `address` stands for, if any.

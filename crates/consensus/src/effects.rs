@@ -8,8 +8,8 @@ use quorate_types::{GroupId, LogId};
 /// The events of one group arrive in order. Different groups call from different tasks, and never with a lock held. An
 /// implementation must not block; it should only queue the event.
 pub trait EffectSink: Send + Sync + 'static {
-    /// Receives one event.
-    fn emit(&self, event: GroupEvent);
+    /// Receives one event of `group`.
+    fn emit(&self, group: GroupId, event: GroupEvent);
 }
 
 /// An event in one of this node's replicas. Events are hints: a receiver that misses some must read the state instead.
@@ -18,32 +18,13 @@ pub enum GroupEvent {
     /// An applied entry had effects. Not sent for entries that were in the log when the node started, because they may
     /// have been applied before.
     Effects {
-        /// The group.
-        group: GroupId,
         /// The entry.
         at: LogId,
         /// The effects, in order. Excludes [`Effect::DropBlock`], which this crate handles itself.
         effects: Vec<Effect>,
     },
     /// All entries that were in the log at startup are applied, so effects are reported from now on. Sent once.
-    CaughtUp {
-        /// The group.
-        group: GroupId,
-    },
+    CaughtUp,
     /// A snapshot from the leader replaced the state. The effects of the skipped entries are never reported.
-    Installed {
-        /// The group.
-        group: GroupId,
-        /// The last entry that the snapshot covers.
-        at: LogId,
-    },
-}
-
-impl GroupEvent {
-    /// Returns the group of the event.
-    pub fn group(&self) -> GroupId {
-        match self {
-            Self::Effects { group, .. } | Self::CaughtUp { group } | Self::Installed { group, .. } => *group,
-        }
-    }
+    Installed,
 }

@@ -2,7 +2,7 @@
 
 use crate::codec::DecodeError;
 use crate::type_config::{TypeConfig, log_id};
-use openraft::error::{ChangeMembershipError, ClientWriteError, Fatal, LinearizableReadError, RaftError};
+use openraft::error::{ChangeMembershipError, ClientWriteError, LinearizableReadError, RaftError};
 use quorate_storage::StorageError;
 use quorate_types::{GroupId, LogId, Voter};
 use std::sync::Arc;
@@ -109,22 +109,6 @@ impl ProposeError {
     }
 }
 
-/// Why waiting for an entry to be applied failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum WaitError {
-    /// The deadline passed.
-    #[error("entry {index} of group {group} was not applied here in time")]
-    Deadline {
-        /// The group.
-        group: GroupId,
-        /// The index that was awaited.
-        index: u64,
-    },
-    /// The replica stopped.
-    #[error("the replica of group {0} on this node is stopping")]
-    Stopped(GroupId),
-}
-
 /// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MembershipError {
@@ -214,15 +198,5 @@ impl Failure {
     /// Returns whether the failure is damaged data that no other node can repair.
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Irreparable { .. })
-    }
-
-    /// Converts the reason why openraft stopped. Returns `None` for a clean shutdown.
-    pub(crate) fn from_fatal(group: GroupId, fatal: &Fatal<TypeConfig>) -> Option<Self> {
-        match fatal {
-            Fatal::Stopped => None,
-            Fatal::StorageError(_) | Fatal::Panicked => {
-                Some(Self::Replica { group, reason: fatal.to_string() })
-            }
-        }
     }
 }

@@ -5,7 +5,7 @@
 //! entry's *block*, which stays on disk while the state machine needs it, even after Raft has purged the entry.
 
 use crate::codec;
-use crate::error::{MembershipError, ProposeError, WaitError};
+use crate::error::{MembershipError, ProposeError};
 use crate::replica::{FrozenState, Replica};
 use crate::status::{GroupStatus, Leadership, Members};
 use crate::timers::LeaderLiveness;
@@ -16,20 +16,16 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::impls::OneshotResponder;
-use openraft::raft::{ClientWriteResult, VoteRequest};
-use openraft::type_config::alias::OneshotReceiverOf;
+use openraft::raft::VoteRequest;
 use openraft::{ChangeMembers, Instant as _, ReadPolicy};
 use quorate_machine::{History, Machine, Reply};
 use quorate_storage::StorageError;
 use quorate_types::{GroupId, LogId, Voter, simulation};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
 /// A handle to this node's replica of one Raft group. Cheap to clone.
 #[derive(Clone)]
@@ -47,40 +43,18 @@ struct Inner {
     stop: watch::Sender<bool>,
 }
 
-impl fmt::Debug for Group {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Group").field("id", &self.id()).finish_non_exhaustive()
-    }
-}
-
 /// An entry that was handed to Raft.
-pub struct Proposal {
+pub struct Proposal<F> {
     /// Resolves when the leader has synced the entry to its own disk. The batcher then starts the next entry. Fails if
     /// the entry was refused; `outcome` has the reason.
     pub flushed: oneshot::Receiver<()>,
-    /// Resolves when the entry is applied on this replica, or when its outcome can no longer be known. May wait forever
-    /// while there is no majority, so callers need a timeout.
-    pub outcome: ProposalOutcome,
+    /// A future for the [`ProposalOutcome`]. Resolves when the entry is applied on this replica, or when its outcome can
+    /// no longer be known. May wait forever while there is no majority, so callers need a timeout.
+    pub outcome: F,
 }
 
-/// A future for the result of a proposal: the entry's log id and one reply per operation.
-pub struct ProposalOutcome {
-    group: GroupId,
-    write_result: OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>>,
-}
-
-impl Future for ProposalOutcome {
-    type Output = Result<(LogId, Vec<Reply>), ProposeError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let group = self.group;
-        Pin::new(&mut self.write_result).poll(cx).map(|write_result| match write_result {
-            Ok(Ok(response)) => Ok((log_id(&response.log_id), response.data)),
-            Ok(Err(error)) => Err(ProposeError::from_write_error(group, error)),
-            Err(_) => Err(ProposeError::Stopped(group)),
-        })
-    }
-}
+/// The result of a proposal: the entry's log id and one reply per operation.
+pub type ProposalOutcome = Result<(LogId, Vec<Reply>), ProposeError>;
 
 impl Group {
     /// Creates the handle for a started Raft instance. `newest_leader` feeds the task that updates `leadership`.
@@ -135,14 +109,23 @@ impl Group {
     ///
     /// # Errors
     /// [`ProposeError::Stopped`]. If this replica is not the leader, [`Proposal::outcome`] reports that.
-    pub async fn propose(&self, entry: Bytes, has_block: bool) -> Result<Proposal, ProposeError> {
+    pub async fn propose(
+        &self,
+        entry: Bytes,
+        has_block: bool,
+    ) -> Result<Proposal<impl Future<Output = ProposalOutcome> + use<>>, ProposeError> {
         let group = self.id();
         let (signal, flushed) = oneshot::channel();
         let data = EntryData { bytes: entry, has_block, flushed: Some(signal) };
-        let (responder, write_result) = OneshotResponder::new_pair();
+        let (responder, write_result) = OneshotResponder::<TypeConfig, _>::new_pair();
         let sent = self.inner.raft.client_write_ff(data, Some(responder)).await;
         sent.map_err(|_| ProposeError::Stopped(group))?;
-        Ok(Proposal { flushed, outcome: ProposalOutcome { group, write_result } })
+        let outcome = async move {
+            let written = write_result.await.map_err(|_| ProposeError::Stopped(group))?;
+            let response = written.map_err(|error| ProposeError::from_write_error(group, error))?;
+            Ok((log_id(&response.log_id), response.data))
+        };
+        Ok(Proposal { flushed, outcome })
     }
 
     /// Returns a receiver that tracks the group's leader.
@@ -161,24 +144,17 @@ impl Group {
         Ok(read_id.index())
     }
 
-    /// Waits until this replica has applied entry `index`.
+    /// Waits until this replica has applied entry `index`. May wait forever, so callers need a timeout.
     ///
     /// # Errors
-    /// [`WaitError`] when the deadline passes or the replica stops first.
-    pub async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), WaitError> {
-        let group = self.id();
-        let mut applied = self.applied();
-        let mut stop = self.inner.stop.subscribe();
-        let reached = async {
-            tokio::select! {
-                biased;
-                reached = applied.wait_for(|applied| *applied >= index) => reached.is_ok(),
-                _ = stop.wait_for(|stop| *stop) => false,
-            }
-        };
-        let reached =
-            timeout_at(deadline, reached).await.map_err(|_| WaitError::Deadline { group, index })?;
-        if reached { Ok(()) } else { Err(WaitError::Stopped(group)) }
+    /// [`ProposeError::Stopped`] if the replica stops first.
+    pub async fn wait_applied(&self, index: u64) -> Result<(), ProposeError> {
+        let (mut applied, mut stop) = (self.applied(), self.inner.stop.subscribe());
+        tokio::select! {
+            biased;
+            Ok(_) = applied.wait_for(|applied| *applied >= index) => Ok(()),
+            _ = stop.wait_for(|stop| *stop) => Err(ProposeError::Stopped(self.id())),
+        }
     }
 
     /// Calls `query` with the state machine. It runs under the lock that applying entries needs, so it must be short

@@ -9,7 +9,7 @@
 //! [`quorate_wire`]. This crate defines its own formats for disk and network.
 //!
 //! All tasks run on the caller's tokio runtime and use only tokio's clock, so a simulation controls their timing and
-//! order. [`seed_thread`] makes their randomness deterministic.
+//! order. The timers are not random: this crate replaces openraft's random election timeouts.
 
 mod codec;
 mod effects;
@@ -23,7 +23,6 @@ pub mod recovery;
 mod registry;
 mod repair;
 mod replica;
-mod runtime;
 mod state_machine;
 mod status;
 #[cfg(test)]
@@ -34,12 +33,11 @@ mod type_config;
 
 pub use codec::DecodeError;
 pub use effects::{EffectSink, GroupEvent};
-pub use error::{Failure, MembershipError, ProposeError, StartError, WaitError};
+pub use error::{Failure, MembershipError, ProposeError, StartError};
 pub use group::{Group, Proposal, ProposalOutcome};
 pub use network::RaftService;
 pub use options::ConsensusOptions;
 pub use registry::Registry;
 pub use replica::FrozenState;
-pub use runtime::seed_thread;
 pub use status::{GroupStatus, Leadership, Members, Role};
 pub use tick_schedule::TickSchedule;

@@ -1,4 +1,8 @@
-//! Implements openraft's log storage traits on [`quorate_storage::GroupStorage`].
+//! Lets openraft store one group's log entries and vote on disk: implements its log storage traits on
+//! [`quorate_storage::GroupStorage`].
+//!
+//! The `simulation` calls report events to the simulator's checks, or enable bugs that it must detect. They do nothing
+//! in production.
 
 use crate::codec;
 use crate::replica::Replica;

@@ -94,7 +94,7 @@ impl ConsensusOptions {
             heartbeat_interval: ms(self.heartbeat_interval),
             // In a busy group, appends replace heartbeats.
             heartbeat_min_interval: Some(ms(self.heartbeat_interval / 2)),
-            // [`crate::timers`] replaces openraft's tick.
+            // [`crate::timers`] replaces openraft's tick, and with it the random election timeouts.
             enable_tick: false,
             election_timeout_min: ms(self.election_timeout_min),
             election_timeout_max: ms(self.election_timeout_max),

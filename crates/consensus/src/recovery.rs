@@ -6,7 +6,8 @@
 //! frames from another cluster.
 //!
 //! Recovery works on a *salvaged* storage ([`Storage::salvage`]): one that was opened despite damage, with the records
-//! that could still be read.
+//! that could still be read. A *checkpoint* is the last state of the state machine that was written to the row store.
+//! A *batch* is an entry with operations, and its *block* holds the content of its messages.
 
 use crate::codec;
 use crate::error::StartError;
@@ -17,7 +18,6 @@ use quorate_machine::{Machine, entry};
 use quorate_storage::{DamagedEntry, GroupStorage, Record, Storage, StorageError};
 use quorate_types::{GroupId, LogId, Voter};
 use std::collections::BTreeSet;
-use tokio::sync::oneshot;
 
 /// The plan for the recovery of one group from a salvaged storage. Only [`GroupRecovery::run`] writes to the disk.
 pub struct GroupRecovery {
@@ -37,8 +37,9 @@ impl GroupRecovery {
     /// Plans the recovery by reading the group's whole log. `cut_entries` is the number of entries that the salvage has
     /// already removed. Returns `None` if no entry can be kept.
     ///
-    /// A damaged entry keeps its operations, and loses only the content of its messages. If operations are lost that the checkpoint does
-    /// not include, the log ends before them. Later operations would run on another state, and could settle the wrong messages.
+    /// A damaged entry keeps its operations, and loses only the content of its messages. If the operations are
+    /// unreadable too and the checkpoint does not include them, the log is cut before that entry. Otherwise later
+    /// operations would run on a different state, and could settle the wrong messages.
     ///
     /// # Errors
     /// When the disk fails.
@@ -114,7 +115,7 @@ impl GroupRecovery {
             self.storage.log().replace(&damaged, bytes).await?;
         }
         self.group.truncate_after(Some(self.last_index)).await?;
-        // New replicas begin with this snapshot, because the entries before it cannot be applied again.
+        // Write a snapshot for new replicas to start from, because the entries before the checkpoint may be unreadable.
         self.group.purge_to_checkpoint().await?;
         make_only_voter(&self.group, me).await
     }
@@ -136,8 +137,8 @@ async fn last_consistent_index(group: &GroupStorage, last_index: u64) -> Result<
 
 /// Makes `me` the only voter of a group on the disk of this stopped node. Durable on return, and may be repeated.
 ///
-/// The change is an entry after the last one, in a term that no former voter has seen. When the node starts, it elects itself and
-/// commits all entries that the disk has.
+/// Appends a membership entry in a term that no former voter has seen. When the node starts, it elects itself and
+/// commits all entries on its disk.
 async fn make_only_voter(group: &GroupStorage, me: Voter) -> Result<(), StorageError> {
     let last = group.last();
     let last_vote = group.vote().and_then(|vote| codec::decode_vote(vote.into()).ok());
@@ -149,14 +150,8 @@ async fn make_only_voter(group: &GroupStorage, me: Voter) -> Result<(), StorageE
     // Without an address, since no other member has to reach it. The leader adds the address before it adds members.
     let membership = Membership::new_with_defaults(vec![BTreeSet::from([me])], [me]);
     let (bytes, has_block) = codec::encode_payload(&Payload::Membership(membership));
-    let (done, durable) = oneshot::channel();
-    let notify = move |written| drop(done.send(written));
-    group.append(vec![Record { id, has_block, bytes }], Box::new(notify))?;
-    // If the append failed, the storage has stopped, and `sync` returns the cause.
-    match durable.await {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) | Err(_) => group.sync().await,
-    }
+    group.append(vec![Record { id, has_block, bytes }], Box::new(drop))?;
+    group.sync().await
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use crate::timers;
 use crate::type_config::{Raft, TypeConfig};
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::error::{InitializeError, RaftError};
+use openraft::error::{Fatal, InitializeError, RaftError};
 use openraft::metrics::RaftServerMetrics;
 use parking_lot::Mutex;
 use quorate_storage::Storage;
@@ -25,7 +25,6 @@ use quorate_types::{ClusterId, GroupId, Voter};
 use quorate_wire::Connect;
 use quorate_wire::peer::raft_server::RaftServer;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -47,12 +46,6 @@ pub(crate) struct RegistryState {
     /// Locked while a group starts, so that it cannot start twice or after a shutdown. True once shutdown has begun.
     start_lock: tokio::sync::Mutex<bool>,
     failed: watch::Sender<Option<Failure>>,
-}
-
-impl fmt::Debug for Registry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Registry").field("me", &self.groups.peers.me).finish_non_exhaustive()
-    }
 }
 
 impl RegistryState {
@@ -256,8 +249,9 @@ async fn watch_leader(
     }
     leadership_sender.send_modify(|published| published.is_leader = false);
     let running_state = raft.metrics().borrow_watched().running_state.clone();
-    if let Some(failure) = running_state.err().and_then(|fatal| Failure::from_fatal(id, &fatal)) {
-        groups.fail(failure);
+    match running_state {
+        Ok(()) | Err(Fatal::Stopped) => {}
+        Err(fatal) => groups.fail(Failure::Replica { group: id, reason: fatal.to_string() }),
     }
 }
 

@@ -164,8 +164,9 @@ async fn repair(groups: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<Rep
     Ok(RepairOutcome::Repaired)
 }
 
-/// Begins to purge the log through an entry that this replica has applied, so that Raft never reads it. The entry stays damaged if messages
-/// in it are still needed. `successor` is a voter that has purged the entry.
+/// If this replica has applied the damaged entry, starts to purge the log up to it, so that Raft never reads it. The
+/// entry stays damaged if its messages are still needed. `successor` is a voter that has purged the entry. It receives
+/// the leadership if this replica cannot purge while it leads.
 async fn purge_if_applied(
     groups: &RegistryState,
     entry: &DamagedEntry,

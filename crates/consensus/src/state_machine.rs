@@ -1,4 +1,8 @@
-//! Implements openraft's state machine traits on a [`Replica`].
+//! Lets openraft apply committed entries, and build and install snapshots: implements its state machine traits on a
+//! [`Replica`], this node's copy of one group's state.
+//!
+//! The state is stored as key-value *rows*. A *checkpoint* writes the changed rows to the row store. A snapshot is a
+//! file with all rows, and an [`Image`] holds those rows in memory.
 
 use crate::codec;
 use crate::replica::{Image, Replica};
@@ -36,11 +40,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut since_yield = 0;
         while let Some((entry, responder)) = entries.try_next().await? {
-            let applied = self.replica.apply(entry)?;
-            if let Some(responder) = responder {
-                responder.send(applied.replies);
-            }
-            self.replica.emit_effects(applied.at, applied.effects, applied.caught_up);
+            // An entry has a responder only on the node that proposed it.
+            self.replica.apply(entry, |replies| {
+                if let Some(responder) = responder {
+                    responder.send(replies);
+                }
+            })?;
             since_yield += 1;
             if since_yield == YIELD_ENTRIES {
                 since_yield = 0;

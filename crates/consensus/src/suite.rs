@@ -3,12 +3,12 @@
 use crate::effects::{EffectSink, GroupEvent};
 use crate::log_store::LogStore;
 use crate::replica::Replica;
-use crate::runtime::Runtime;
 use crate::state_machine::StateMachine;
 use crate::type_config::TypeConfig;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft_rt::AsyncRuntime;
+use openraft_rt_tokio::TokioRuntime;
 use quorate_storage::{Disk, OpenStore, OsDisk, SimDisk, SimStore, SledStore, Storage, StorageOptions};
 use quorate_types::{GroupId, Voter};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tempfile::TempDir;
 pub(crate) struct NoEffects;
 
 impl EffectSink for NoEffects {
-    fn emit(&self, _event: GroupEvent) {}
+    fn emit(&self, _group: GroupId, _event: GroupEvent) {}
 }
 
 async fn adapters(disk: Arc<dyn Disk>, store: Arc<dyn OpenStore>) -> (Storage, LogStore, StateMachine) {
@@ -56,11 +56,11 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, (Storage, TempDir)> for Re
 
 #[test]
 fn openraft_suite_passes_on_simulated_disks() {
-    Runtime::run(Suite::test_all(Simulated)).unwrap();
+    TokioRuntime::run(Suite::test_all(Simulated)).unwrap();
 }
 
 #[test]
 #[ignore = "run by `cargo full`"]
 fn openraft_suite_passes_on_real_disks() {
-    Runtime::run(Suite::test_all(Real)).unwrap();
+    TokioRuntime::run(Suite::test_all(Real)).unwrap();
 }

@@ -1,10 +1,10 @@
 //! The type parameters of openraft, and aliases for the resulting types. These types exist only in memory:
 //! [`crate::codec`] defines the formats for disk and network.
 
-use crate::runtime::Runtime;
 use crate::state_machine::StateMachine;
 use bytes::Bytes;
 use openraft::vote::leader_id_std;
+use openraft_rt_tokio::TokioRuntime;
 use quorate_machine::Reply;
 use quorate_types::{LogId, Voter};
 use std::fmt;
@@ -48,7 +48,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Vote = Vote;
     type Payload = Payload;
     type Entry = Entry;
-    type AsyncRuntime = Runtime;
+    type AsyncRuntime = TokioRuntime;
     type Responder<T>
         = openraft::impls::OneshotResponder<Self, T>
     where

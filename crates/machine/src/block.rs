@@ -92,6 +92,7 @@ pub fn bodies(block: &Bytes, fragment: u32, slot: u32, count: u32) -> Result<Vec
         let view = FragmentView::at(block, position)?;
         let first = skip.min(view.count);
         let take = remaining.min(view.count - first);
+        bodies.reserve(take);
         for i in first..first + take {
             let (from, to) = view.body(i).ok_or(BlockError::Malformed { at: position })?;
             bodies.push(block.slice(from..to));

@@ -3,7 +3,6 @@
 use crate::node::{NodeProcess, NodeSpec};
 use crate::ports::Ports;
 use crate::process::{Command, ProcessError};
-use crate::readiness::{Readiness, check_readiness};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitStatus;
@@ -107,8 +106,7 @@ impl LocalCluster {
     /// Returns whether the node is running and reports that it is ready.
     pub async fn is_ready(&self, index: usize) -> bool {
         let Some(node) = self.nodes.get(index) else { return false };
-        let is_running = node.pid().is_some() && !node.is_paused();
-        is_running && check_readiness(node.spec().ports.http).await == Readiness::Ready
+        node.pid().is_some() && !node.is_paused() && node.check_ready().await.is_ok()
     }
 
     /// Waits until every node is ready. Calls `on_ready` for each node with the time that it took.
@@ -126,16 +124,13 @@ impl LocalCluster {
             let mut first_state = None;
             for node in std::mem::take(&mut waiting) {
                 node.check()?;
-                let state = match check_readiness(node.spec().ports.http).await {
-                    Readiness::Ready => {
-                        on_ready(node.spec(), start.elapsed());
-                        continue;
+                match node.check_ready().await {
+                    Ok(()) => on_ready(node.spec(), start.elapsed()),
+                    Err(state) => {
+                        first_state.get_or_insert(state);
+                        waiting.push(node);
                     }
-                    Readiness::NotReady(reason) => format!("it reports {reason:?}"),
-                    Readiness::NoResponse => "its HTTP port does not respond".to_owned(),
-                };
-                first_state.get_or_insert(state);
-                waiting.push(node);
+                }
             }
             let Some(state) = first_state else { return Ok(()) };
             if start.elapsed() >= timeout {
@@ -157,7 +152,7 @@ impl LocalCluster {
     /// Sends SIGTERM to all nodes and waits for them. Kills the nodes that have not exited after `timeout`.
     ///
     /// # Errors
-    /// [`ProcessError::Signal`].
+    /// [`ProcessError::Io`].
     pub async fn stop_all(&mut self, timeout: Duration) -> Result<Vec<StopReport>, ProcessError> {
         let deadline = Instant::now() + timeout;
         for node in &mut self.nodes {

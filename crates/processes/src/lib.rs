@@ -5,13 +5,14 @@
 //! exit whenever the parent does, even after `kill -9`.
 
 mod cluster;
+mod http;
 mod node;
 mod ports;
 mod process;
-mod readiness;
 mod usage;
 
 pub use cluster::{ClusterSpec, LocalCluster, StopReport};
+pub use http::http_get;
 pub use node::{NodeProcess, NodeSpec};
 pub use ports::{Ports, PortsError};
 pub use process::{Command, Process, ProcessError};

@@ -1,9 +1,14 @@
 //! The `quorate serve` process of one node in a local cluster.
 
+use crate::http::http_get;
 use crate::ports::Ports;
 use crate::process::{Command, Process, ProcessError};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// A node that takes longer to answer a readiness check is not ready.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How to start one node.
 #[derive(Clone, Debug)]
@@ -49,21 +54,29 @@ impl NodeProcess {
     /// Creates the data directory and starts the node. Does nothing if it is already running.
     ///
     /// # Errors
-    /// [`ProcessError::Path`] and [`ProcessError::Spawn`].
+    /// [`ProcessError::Io`].
     pub fn start(&mut self) -> Result<(), ProcessError> {
         let path = &self.spec.data_dir;
-        std::fs::create_dir_all(path).map_err(|source| ProcessError::Path { path: path.clone(), source })?;
+        std::fs::create_dir_all(path).map_err(ProcessError::cannot(format!("use {}", path.display())))?;
         self.process.start()
+    }
+
+    /// Asks the node whether it is ready. The error says why it is not.
+    pub(crate) async fn check_ready(&self) -> Result<(), String> {
+        let address = format!("127.0.0.1:{}", self.spec.ports.http);
+        match tokio::time::timeout(READINESS_TIMEOUT, http_get(&address, "/readyz")).await {
+            Ok(Ok(Some((200, _)))) => Ok(()),
+            Ok(Ok(Some((_, reason)))) => Err(format!("it reports {reason:?}")),
+            _ => Err("its HTTP port does not respond".to_owned()),
+        }
     }
 }
 
 fn command(binary: &Path, spec: &NodeSpec, extra_arguments: &[String]) -> Command {
-    let arguments =
-        ["serve".to_owned()].into_iter().chain(spec.arguments.iter().chain(extra_arguments).cloned());
     Command {
         name: format!("node {}", spec.id),
         program: binary.to_owned(),
-        arguments: arguments.collect(),
+        arguments: [&["serve".to_owned()], &spec.arguments[..], extra_arguments].concat(),
         // Environment variables instead of flags, because older versions fail on flags that they do not know.
         environment: vec![
             ("QUORATE_WORKER_THREADS".to_owned(), spec.worker_threads.to_string()),

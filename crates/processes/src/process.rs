@@ -32,37 +32,11 @@ pub struct Command {
 /// Why an operation on a process failed.
 #[derive(Debug, Error)]
 pub enum ProcessError {
-    /// The program could not be started.
-    #[error("cannot start {name} ({program}): {source}", program = program.display())]
-    Spawn {
-        /// Name of the process.
-        name: String,
-        /// The executable.
-        program: PathBuf,
-        /// The underlying error.
-        source: io::Error,
-    },
-    /// The data directory or log file could not be created.
-    #[error("cannot use {path}: {source}", path = path.display())]
-    Path {
-        /// The directory or file.
-        path: PathBuf,
-        /// The underlying error.
-        source: io::Error,
-    },
-    /// A signal could not be sent.
-    #[error("cannot signal {name}: {source}")]
-    Signal {
-        /// Name of the process.
-        name: String,
-        /// The underlying error.
-        source: io::Error,
-    },
-    /// The resource usage could not be read.
-    #[error("cannot read the resource usage of {name} from /proc: {source}")]
-    Usage {
-        /// Name of the process.
-        name: String,
+    /// The operating system refused an operation: creating a file, or starting, signalling or measuring a process.
+    #[error("cannot {action}: {source}")]
+    Io {
+        /// The operation that failed, such as `signal node 1`.
+        action: String,
         /// The underlying error.
         source: io::Error,
     },
@@ -90,6 +64,13 @@ pub enum ProcessError {
         /// Path of the log file.
         log: PathBuf,
     },
+}
+
+impl ProcessError {
+    /// Returns a function for `map_err` that reports the failure of `action`.
+    pub(crate) fn cannot(action: String) -> impl Fn(io::Error) -> Self {
+        move |source| Self::Io { action: action.clone(), source }
+    }
 }
 
 /// A command and, while it runs, its process. Dropping it kills the process and its children.
@@ -132,14 +113,14 @@ impl Process {
     /// Starts the process. Does nothing if it is already running.
     ///
     /// # Errors
-    /// [`ProcessError::Path`] and [`ProcessError::Spawn`].
+    /// [`ProcessError::Io`].
     pub fn start(&mut self) -> Result<(), ProcessError> {
         if self.child.is_some() {
             return Ok(());
         }
         let Command { name, program, arguments, environment, log } = &self.command;
-        let log_error = |source| ProcessError::Path { path: log.clone(), source };
-        let output = OpenOptions::new().create(true).append(true).open(log).map_err(log_error)?;
+        let log_error = ProcessError::cannot(format!("use {}", log.display()));
+        let output = OpenOptions::new().create(true).append(true).open(log).map_err(&log_error)?;
         let errors = output.try_clone().map_err(log_error)?;
         let inherited =
             std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("QUORATE_"));
@@ -156,7 +137,7 @@ impl Process {
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
-            .map_err(|source| ProcessError::Spawn { name: name.clone(), program: program.clone(), source })?;
+            .map_err(ProcessError::cannot(format!("start {name} ({})", program.display())))?;
         self.stdin = child.stdin.take();
         self.child = Some(child);
         self.is_paused = false;
@@ -166,20 +147,19 @@ impl Process {
     /// Sends SIGKILL to the process group and waits for the process to exit, so that its ports and locks are free.
     ///
     /// # Errors
-    /// [`ProcessError::Signal`].
+    /// [`ProcessError::Io`].
     pub async fn kill(&mut self) -> Result<(), ProcessError> {
         // The process may have just exited, which is not an error.
         let _ = self.signal(Signal::KILL);
         let Some(mut child) = self.child.take() else { return Ok(()) };
         self.is_paused = false;
-        let name = &self.command.name;
-        child.kill().await.map_err(|source| ProcessError::Signal { name: name.clone(), source })
+        child.kill().await.map_err(ProcessError::cannot(format!("signal {}", self.command.name)))
     }
 
     /// Sends SIGSTOP. The process stops running but keeps its connections open.
     ///
     /// # Errors
-    /// [`ProcessError::Signal`].
+    /// [`ProcessError::Io`].
     pub fn pause(&mut self) -> Result<(), ProcessError> {
         self.signal(Signal::STOP)?;
         self.is_paused = self.child.is_some();
@@ -189,7 +169,7 @@ impl Process {
     /// Sends SIGCONT.
     ///
     /// # Errors
-    /// [`ProcessError::Signal`].
+    /// [`ProcessError::Io`].
     pub fn resume(&mut self) -> Result<(), ProcessError> {
         self.is_paused = false;
         self.signal(Signal::CONT)
@@ -198,7 +178,7 @@ impl Process {
     /// Sends SIGTERM. Use [`Process::wait`] to wait for the exit.
     ///
     /// # Errors
-    /// [`ProcessError::Signal`].
+    /// [`ProcessError::Io`].
     pub fn terminate(&mut self) -> Result<(), ProcessError> {
         if self.is_paused {
             self.resume()?;
@@ -228,18 +208,19 @@ impl Process {
     /// Returns the resource usage of the process and its descendants, or zeros if it is not running.
     ///
     /// # Errors
-    /// [`ProcessError::Usage`].
+    /// [`ProcessError::Io`].
     pub fn usage(&self) -> Result<Usage, ProcessError> {
         let Some(pid) = self.pid() else { return Ok(Usage::default()) };
-        usage(pid).map_err(|source| ProcessError::Usage { name: self.command.name.clone(), source })
+        let action = format!("read the resource usage of {} from /proc", self.command.name);
+        usage(pid).map_err(ProcessError::cannot(action))
     }
 
     /// Signals the whole process group, because a broker that a script starts is a child of that script.
     fn signal(&self, signal: Signal) -> Result<(), ProcessError> {
         let pid = self.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
         let Some(pid) = pid else { return Ok(()) };
-        kill_process_group(pid, signal)
-            .map_err(|e| ProcessError::Signal { name: self.command.name.clone(), source: e.into() })
+        let sent = kill_process_group(pid, signal).map_err(io::Error::from);
+        sent.map_err(ProcessError::cannot(format!("signal {}", self.command.name)))
     }
 }
 

@@ -6,13 +6,14 @@
 //! has one key for each live block.
 
 use crate::envelope::{Encoder, Malformed, unseal};
-use crate::error::StorageError;
+use crate::error::{Result, StorageError};
 use crate::log::Slot;
 use crate::snapshot::{Row, StoredSnapshot};
-use crate::store::{Change, Key, Pair, Store, StoreError, VALUE_BYTES_MAX, parse_row_key, parts_of, row_key};
+use crate::store::{
+    Change, Key, Pair, Store, StoreError, VALUE_BYTES_MAX, broken, parse_row_key, parts_of, row_key,
+};
 use quorate_types::{GroupId, LogId};
 use std::collections::{BTreeMap, BTreeSet};
-use thiserror::Error;
 
 const VERSION: u8 = 1;
 /// Approximate batch size for scans and writes that need not be atomic.
@@ -21,24 +22,6 @@ const BATCH_BYTES: usize = 1 << 20;
 pub(crate) const ROW_KEY_BYTES_MAX: usize = 1 << 10;
 /// Maximum length of `meta`, which must fit in one value of the store together with the other fields.
 pub(crate) const META_BYTES_MAX: usize = VALUE_BYTES_MAX - 256;
-
-/// A failure to read the rows of a group. Both variants cause the store to be rebuilt.
-#[derive(Debug, Error)]
-pub(crate) enum GroupRowsError {
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error("{0}")]
-    Rows(#[from] Malformed),
-}
-
-impl GroupRowsError {
-    pub(crate) fn into_storage_error(self, group: GroupId) -> StorageError {
-        match self {
-            Self::Store(error) => error.into(),
-            Self::Rows(reason) => StorageError::Rows { group, reason },
-        }
-    }
-}
 
 /// The checkpoint metadata of one group, and the operations on its rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -94,9 +77,9 @@ impl GroupRows {
     }
 
     /// Reads a group's checkpoint metadata. Returns `None` if the group has no checkpoint.
-    pub(crate) async fn load(store: &dyn Store, group: GroupId) -> Result<Option<Self>, GroupRowsError> {
+    pub(crate) async fn load(store: &dyn Store, group: GroupId) -> Result<Option<Self>> {
         let value = store.get(Key::Applied(group).encode()).await?;
-        Ok(value.map(|value| Self::decode(&value)).transpose()?)
+        value.map(|value| Self::decode(&value)).transpose().map_err(damaged(group))
     }
 
     /// Returns the changes that set a row, or delete it if `value` is `None`.
@@ -150,11 +133,8 @@ impl GroupRows {
     }
 
     /// Reads all rows, and deletes parts that no longer belong to a row.
-    pub(crate) async fn read_rows(
-        &mut self,
-        store: &dyn Store,
-        group: GroupId,
-    ) -> Result<Vec<Row>, GroupRowsError> {
+    pub(crate) async fn read_rows(&mut self, store: &dyn Store, group: GroupId) -> Result<Vec<Row>> {
+        let damaged = damaged(group);
         let mut rows: Vec<Row> = Vec::new();
         let (mut from, to) =
             (Key::Rows(group, self.generation).encode(), Key::Rows(group, self.generation + 1).encode());
@@ -166,12 +146,11 @@ impl GroupRows {
             let Some((last, _)) = page.last() else { break };
             from = next_key(last);
             for (key, value) in page {
-                let (row, part) = parse_row_key(group, self.generation, &key).ok_or(Malformed::Field)?;
-                let mut fields = unseal(&value, VERSION)?;
-                let (count, bytes) = (fields.u32()?, fields.bytes()?);
-                fields.end()?;
+                let (row, part) =
+                    parse_row_key(group, self.generation, &key).ok_or(damaged(Malformed::Field))?;
+                let (count, bytes) = decode_part(&value).map_err(damaged)?;
                 if part == 0 {
-                    check_complete(next_part, part_count)?;
+                    check_complete(next_part, part_count).map_err(damaged)?;
                     (next_part, part_count) = (1, count);
                     if let Some(count) = u16::try_from(count).ok().filter(|count| *count > 1) {
                         part_counts.insert(row.clone(), count);
@@ -181,7 +160,7 @@ impl GroupRows {
                     rows.last_mut().filter(|current| current.key == row && u32::from(part) < part_count)
                 {
                     if u32::from(part) != next_part || count != part_count {
-                        return Err(Malformed::Length.into());
+                        return Err(damaged(Malformed::Length));
                     }
                     next_part += 1;
                     current.value.extend_from_slice(bytes);
@@ -190,13 +169,25 @@ impl GroupRows {
                 }
             }
         }
-        check_complete(next_part, part_count)?;
+        check_complete(next_part, part_count).map_err(damaged)?;
         self.part_counts = part_counts;
         if !orphans.is_empty() {
             store.apply(orphans).await?;
         }
         Ok(rows)
     }
+}
+
+/// Returns a function that builds the error for data of `group` that cannot be decoded.
+fn damaged(group: GroupId) -> impl Fn(Malformed) -> StorageError + Copy {
+    move |reason| StorageError::Rows { group, reason }
+}
+
+/// Decodes one part of a row. Returns the number of parts of that row, and the bytes of this part.
+fn decode_part(value: &[u8]) -> Result<(u32, &[u8]), Malformed> {
+    let mut fields = unseal(value, VERSION)?;
+    let part = (fields.u32()?, fields.bytes()?);
+    fields.end().map(|()| part)
 }
 
 /// Checks that all parts of the previous row were read.
@@ -224,7 +215,7 @@ pub(crate) fn delete_live_block(group: GroupId, index: u64) -> Change {
 }
 
 /// Returns the indexes of the entries whose blocks are recorded as live.
-pub(crate) async fn live_blocks(store: &dyn Store, group: GroupId) -> Result<BTreeSet<u64>, GroupRowsError> {
+pub(crate) async fn live_blocks(store: &dyn Store, group: GroupId) -> Result<BTreeSet<u64>> {
     let (mut from, to) =
         (Key::LiveBlock(group, 0).encode(), next_key(&Key::LiveBlock(group, u64::MAX).encode()));
     let mut indexes = BTreeSet::new();
@@ -233,18 +224,18 @@ pub(crate) async fn live_blocks(store: &dyn Store, group: GroupId) -> Result<BTr
         let Some((last, _)) = page.last() else { return Ok(indexes) };
         from = next_key(last);
         for (key, value) in &page {
-            unseal(value, VERSION)?;
-            indexes.insert(Key::index_of(key).ok_or(Malformed::Field)?);
+            unseal(value, VERSION).map_err(damaged(group))?;
+            indexes.insert(Key::index_of(key).ok_or(Malformed::Field).map_err(damaged(group))?);
         }
     }
 }
 
 /// Returns the groups that have at least one key in the store.
-pub(crate) async fn groups(store: &dyn Store) -> Result<Vec<GroupId>, GroupRowsError> {
+pub(crate) async fn groups(store: &dyn Store) -> Result<Vec<GroupId>> {
     let (mut from, to) = Key::all_groups();
     let mut groups = Vec::new();
     while let Some((key, _)) = store.scan(from, to.clone(), 1).await?.into_iter().next() {
-        let group = Key::group_of(&key).ok_or(Malformed::Field)?;
+        let group = Key::group_of(&key).ok_or_else(|| broken("a key has no group id"))?;
         groups.push(group);
         from = Key::GroupEnd(group).encode();
     }

@@ -8,12 +8,12 @@ use crate::disk::Disk;
 use crate::envelope::Malformed;
 use crate::error::{OpenError, Result, StorageError, corrupt, io};
 use crate::file::{self, remove_if_exists};
-use crate::group_rows::{self, GroupRows, GroupRowsError};
+use crate::group_rows::{self, GroupRows};
 use crate::log::{DAMAGED_MARKER, Log, Replay, record::Kind, replay, salvage};
 use crate::options::StorageOptions;
 use crate::shared::{STORE_BROKEN_MARKER, Shared};
 use crate::snapshot;
-use crate::storage::DiscardedEntries;
+use crate::storage::{DiscardedEntries, Storage};
 use crate::store::{Key, OpenStore, Store, StoreError};
 use parking_lot::Mutex;
 use quorate_types::{GroupId, LogId, simulation};
@@ -40,12 +40,12 @@ struct LoadedStore {
     removed_groups: Vec<GroupId>,
 }
 
-/// Opens a data directory. Also returns the groups whose removal a power cut interrupted.
+/// Implements [`Storage::open`]. Also completes the removals of groups that a power cut interrupted.
 pub(crate) async fn open(
     disk: Arc<dyn Disk>,
     opener: Arc<dyn OpenStore>,
     options: StorageOptions,
-) -> Result<(Arc<Shared>, Vec<GroupId>), OpenError> {
+) -> Result<Storage, OpenError> {
     snapshot::prepare(&*disk).await?;
     check_damage_marker(&*disk).await?;
     let departed_groups = departed_groups::read(&*disk).await?;
@@ -62,14 +62,18 @@ pub(crate) async fn open(
     let log = Log::start(disk, options, log)?;
     loaded.finish_installs(&log).await?;
     let removed_groups = loaded.removed_groups.clone();
-    Ok((loaded.into_shared(opener, log, departed_groups), removed_groups))
+    let storage = loaded.into_storage(log, departed_groups);
+    for group in removed_groups {
+        storage.remove_group(group).await?;
+    }
+    Ok(storage)
 }
 
 /// Opens the readable part of a damaged data directory. Also returns the number of discarded log entries of each group.
 pub(crate) async fn open_salvaged(
     disk: Arc<dyn Disk>,
     opener: Arc<dyn OpenStore>,
-) -> Result<(Arc<Shared>, DiscardedEntries), OpenError> {
+) -> Result<(Storage, DiscardedEntries), OpenError> {
     snapshot::prepare(&*disk).await?;
     let mut log = salvage(&*disk).await?;
     let loaded = open_rows(&*disk, &*opener, &log).await?;
@@ -88,12 +92,12 @@ pub(crate) async fn open_salvaged(
         log.set_live_blocks(group, group_rows.applied, &live_blocks);
     }
     let log = Log::start(disk, StorageOptions::default(), log)?;
-    Ok((loaded.into_shared(opener, log, DepartedGroups::new()), discarded))
+    Ok((loaded.into_storage(log, DepartedGroups::new()), discarded))
 }
 
 impl LoadedStore {
     /// Reads every row, so that a damaged row store is found and rebuilt in the same start.
-    async fn load(store: &Arc<dyn Store>) -> Result<Self, GroupRowsError> {
+    async fn load(store: &Arc<dyn Store>) -> Result<Self> {
         let (mut rows_by_group, mut removed_groups) = (BTreeMap::new(), Vec::new());
         for group in group_rows::groups(&**store).await? {
             if store.get(Key::Removed(group).encode()).await?.is_some() {
@@ -139,17 +143,17 @@ impl LoadedStore {
         Ok(())
     }
 
-    fn into_shared(self, opener: Arc<dyn OpenStore>, log: Arc<Log>, departed: DepartedGroups) -> Arc<Shared> {
+    fn into_storage(self, log: Arc<Log>, departed: DepartedGroups) -> Storage {
         let share = |(group, (group_rows, _))| (group, Arc::new(AsyncMutex::new(group_rows)));
-        Arc::new(Shared {
+        let shared = Arc::new(Shared {
             disk: Arc::clone(&log.disk),
             store: self.store,
-            opener,
             log,
             rows_by_group: Mutex::new(self.rows_by_group.into_iter().map(share).collect()),
             departed_groups: Mutex::new(departed),
             departed_groups_update: AsyncMutex::default(),
-        })
+        });
+        Storage { shared }
     }
 }
 

@@ -6,7 +6,7 @@ use crate::error::{Result, StorageError};
 use crate::file;
 use crate::group_rows::GroupRows;
 use crate::log::Log;
-use crate::store::{OpenStore, Store, StoreError};
+use crate::store::{Store, StoreError};
 use parking_lot::Mutex;
 use quorate_types::{GroupId, LogId};
 use std::collections::BTreeMap;
@@ -22,7 +22,6 @@ pub(crate) type SharedGroupRows = Arc<AsyncMutex<GroupRows>>;
 pub(crate) struct Shared {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) store: Arc<dyn Store>,
-    pub(crate) opener: Arc<dyn OpenStore>,
     pub(crate) log: Arc<Log>,
     pub(crate) rows_by_group: Mutex<BTreeMap<GroupId, SharedGroupRows>>,
     pub(crate) departed_groups: Mutex<DepartedGroups>,

@@ -24,7 +24,7 @@ use tokio::sync::watch;
 /// In particular, a failed sync is never retried.
 #[derive(Clone)]
 pub struct Storage {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 /// For each group, the number of log entries that [`Storage::salvage`] discarded.
@@ -43,14 +43,7 @@ impl Storage {
         options: StorageOptions,
     ) -> BoxFuture<'static, Result<Self, OpenError>> {
         // Boxed so that this large future is not compiled again for every caller.
-        Box::pin(async move {
-            let (shared, removed_groups) = open::open(disk, store, options).await?;
-            let storage = Self { shared };
-            for group in removed_groups {
-                storage.remove_group(group).await?;
-            }
-            Ok(storage)
-        })
+        Box::pin(open::open(disk, store, options))
     }
 
     /// Opens the readable part of a data directory, even if [`Storage::open`] rejects it as damaged. Use this only to
@@ -67,10 +60,7 @@ impl Storage {
         disk: Arc<dyn Disk>,
         store: Arc<dyn OpenStore>,
     ) -> BoxFuture<'static, Result<(Self, DiscardedEntries), OpenError>> {
-        Box::pin(async move {
-            let (shared, discarded) = open::open_salvaged(disk, store).await?;
-            Ok((Self { shared }, discarded))
-        })
+        Box::pin(open::open_salvaged(disk, store))
     }
 
     /// Accepts the data loss of [`Storage::salvage`] and discards the votes of groups that were removed from this node.
@@ -175,23 +165,6 @@ impl Storage {
         // A replica that was on this disk before may have had the entry.
         let had_entry = self.shared.catch_up_target(entry.group).is_some_and(|last| last >= entry.id);
         Ok(if lookup == FoundEntry::Absent && had_entry { FoundEntry::Damaged } else { lookup })
-    }
-
-    /// Returns the number of unusable row stores that were moved aside and have not been deleted yet.
-    ///
-    /// # Errors
-    /// Fails if the stores cannot be listed. This error is not fatal.
-    pub async fn count_stores_aside(&self) -> Result<usize> {
-        Ok(self.shared.opener.count_aside().await?)
-    }
-
-    /// Deletes the row stores that were moved aside. Call this only when the replicas on this node are known to be
-    /// intact: until then, such a store may hold the only good copy of some data.
-    ///
-    /// # Errors
-    /// Fails if the stores cannot be deleted. This error is not fatal.
-    pub async fn remove_stores_aside(&self) -> Result<()> {
-        Ok(self.shared.opener.remove_aside().await?)
     }
 
     /// Returns a channel that is set to the fatal error when the storage stops.

@@ -114,26 +114,25 @@ impl Filter {
     /// Takes O(words of filter × words of subject) and does not allocate. On a mismatch the search backtracks to the
     /// most recent `#`, which then consumes one more word.
     pub fn matches(&self, subject: &str) -> bool {
-        let (mut filter_words, mut subject_words) = (Words::new(&self.0), Words::new(subject));
-        let mut backtrack: Option<(Words<'_>, Words<'_>)> = None;
+        let (mut filter_words, mut subject_words) = (words(&self.0), words(subject));
+        // The filter after its most recent `#`, and the subject after the words that this `#` has consumed.
+        let mut backtrack = None;
         loop {
-            match (filter_words.first(), subject_words.first()) {
-                (Some("#"), _) => {
-                    filter_words = filter_words.rest();
-                    backtrack = Some((filter_words, subject_words));
-                }
-                (Some(pattern), Some(word)) if pattern == "*" || pattern == word => {
-                    (filter_words, subject_words) = (filter_words.rest(), subject_words.rest())
-                }
+            let pattern = filter_words.next();
+            if pattern == Some("#") {
+                backtrack = Some((filter_words.clone(), subject_words.clone()));
+                continue;
+            }
+            match (pattern, subject_words.next()) {
+                (Some(pattern), Some(word)) if pattern == "*" || pattern == word => {}
                 (None, None) => return true,
-                _ => match backtrack {
-                    Some((after_hash, hash_end)) if hash_end.first().is_some() => {
-                        subject_words = hash_end.rest();
-                        filter_words = after_hash;
-                        backtrack = Some((after_hash, subject_words));
+                _ => {
+                    let Some((after_hash, unconsumed)) = &mut backtrack else { return false };
+                    if unconsumed.next().is_none() {
+                        return false;
                     }
-                    _ => return false,
-                },
+                    (filter_words, subject_words) = (after_hash.clone(), unconsumed.clone());
+                }
             }
         }
     }
@@ -142,26 +141,8 @@ impl Filter {
 text::checked!(Filter, FilterError);
 
 /// The words of a subject or a filter, in order. The empty text has no words.
-pub fn words(text: &str) -> impl Iterator<Item = &str> {
+pub fn words(text: &str) -> impl Iterator<Item = &str> + Clone {
     text.split('.').filter(move |_| !text.is_empty())
-}
-
-/// A cursor over the remaining words of a text; `None` after the last word. The empty text has no words.
-#[derive(Clone, Copy)]
-struct Words<'a>(Option<&'a str>);
-
-impl<'a> Words<'a> {
-    fn new(text: &'a str) -> Self {
-        Self((!text.is_empty()).then_some(text))
-    }
-
-    fn first(self) -> Option<&'a str> {
-        self.0.map(|t| t.split_once('.').map_or(t, |(word, _)| word))
-    }
-
-    fn rest(self) -> Self {
-        Self(self.0.and_then(|t| t.split_once('.').map(|(_, rest)| rest)))
-    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// The number of shards of a namespace. It cannot change after the namespace is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "u32", into = "u32")]
+#[serde(try_from = "u32")]
 pub struct Shards(u32);
 
 /// The number of shards is out of range.
@@ -89,12 +89,6 @@ impl TryFrom<u32> for Shards {
 
     fn try_from(count: u32) -> Result<Self, ShardsError> {
         Self::new(count)
-    }
-}
-
-impl From<Shards> for u32 {
-    fn from(shards: Shards) -> Self {
-        shards.0
     }
 }
 

@@ -10,6 +10,18 @@
 //! runs on one thread, so several can run in parallel.
 
 use crate::{ConsumerId, GroupId, LogId, NodeId, SubscriptionId, TopicId, Voter};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+/// Whether the hooks are active. A constant, so that the compiler removes them from a release.
+const ENABLED: bool = cfg!(feature = "simulation");
+
+thread_local! {
+    static BUG: Cell<Option<&'static str>> = const { Cell::new(None) };
+    static BUG_HITS: Cell<u64> = const { Cell::new(0) };
+    static PROBE_HITS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
+    static FACTS: RefCell<Option<Vec<Fact>>> = const { RefCell::new(None) };
+}
 
 /// An event on a node, from which the simulator checks invariants while it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,87 +151,53 @@ pub fn digest(bytes: &[u8]) -> u64 {
         .fold(0xCBF2_9CE4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01B3))
 }
 
-#[cfg(feature = "simulation")]
-mod on {
-    use super::Fact;
-    use std::cell::{Cell, RefCell};
-    use std::collections::BTreeMap;
-
-    thread_local! {
-        static BUG: Cell<Option<&'static str>> = const { Cell::new(None) };
-        static BUG_HITS: Cell<u64> = const { Cell::new(0) };
-        static PROBE_HITS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
-        static FACTS: RefCell<Option<Vec<Fact>>> = const { RefCell::new(None) };
-    }
-
-    /// Counts one hit of the named probe.
-    pub fn reached(point: &'static str) {
+/// Marks a rare code path: counts one hit of the named probe.
+#[inline(always)]
+pub fn reached(point: &'static str) {
+    if ENABLED {
         PROBE_HITS.with_borrow_mut(|probe_hits| *probe_hits.entry(point).or_default() += 1);
     }
+}
 
-    /// Returns whether the named planted bug is enabled, and counts a hit if it is.
-    pub fn bug_enabled(bug: &'static str) -> bool {
-        let enabled = BUG.get() == Some(bug);
-        if enabled {
-            BUG_HITS.set(BUG_HITS.get() + 1);
-        }
-        enabled
+/// Returns whether the named planted bug is enabled, and counts a hit if it is. Always false without the `simulation`
+/// feature.
+#[inline(always)]
+pub fn bug_enabled(bug: &'static str) -> bool {
+    let enabled = ENABLED && BUG.get() == Some(bug);
+    if enabled {
+        BUG_HITS.set(BUG_HITS.get() + 1);
     }
+    enabled
+}
 
-    /// Records a fact if a simulation is running on this thread.
-    pub fn record(fact: impl FnOnce() -> Fact) {
-        FACTS.with_borrow_mut(|facts| {
-            if let Some(facts) = facts {
-                facts.push(fact());
-            }
-        });
-    }
-
-    /// Starts a simulation on this thread: resets the counters, starts recording facts, and enables `bug`.
-    pub fn start(bug: Option<&'static str>) {
-        BUG.set(bug);
-        BUG_HITS.set(0);
-        PROBE_HITS.take();
-        FACTS.set(Some(Vec::new()));
-    }
-
-    /// Removes and returns the facts recorded since the last call.
-    pub fn take_facts() -> Vec<Fact> {
-        FACTS.with_borrow_mut(|facts| facts.as_mut().map(std::mem::take)).unwrap_or_default()
-    }
-
-    /// Returns how often each probe was reached in this simulation.
-    pub fn probe_hits() -> BTreeMap<&'static str, u64> {
-        PROBE_HITS.with_borrow(Clone::clone)
-    }
-
-    /// Returns how often the enabled bug was triggered in this simulation.
-    pub fn bug_hits() -> u64 {
-        BUG_HITS.get()
+/// Records a fact if a simulation is running on this thread.
+#[inline(always)]
+pub fn record(fact: impl FnOnce() -> Fact) {
+    if ENABLED {
+        FACTS.with_borrow_mut(|facts| facts.as_mut().map(|facts| facts.push(fact())));
     }
 }
 
+/// Starts a simulation on this thread: resets the counters, starts recording facts, and enables `bug`.
 #[cfg(feature = "simulation")]
-pub use on::{bug_enabled, bug_hits, probe_hits, reached, record, start, take_facts};
-
-#[cfg(not(feature = "simulation"))]
-mod off {
-    use super::Fact;
-
-    /// Marks a rare code path. Does nothing without the `simulation` feature.
-    #[inline(always)]
-    pub const fn reached(_point: &'static str) {}
-
-    /// Guards a planted bug. Always false without the `simulation` feature.
-    #[inline(always)]
-    pub const fn bug_enabled(_bug: &'static str) -> bool {
-        false
-    }
-
-    /// Reports a fact to the simulator. Does nothing without the `simulation` feature.
-    #[inline(always)]
-    pub fn record(_fact: impl FnOnce() -> Fact) {}
+pub fn start(bug: Option<&'static str>) {
+    BUG.set(bug);
+    BUG_HITS.set(0);
+    PROBE_HITS.take();
+    FACTS.set(Some(Vec::new()));
 }
 
-#[cfg(not(feature = "simulation"))]
-pub use off::{bug_enabled, reached, record};
+/// Removes and returns the facts recorded since the last call.
+pub fn take_facts() -> Vec<Fact> {
+    FACTS.with_borrow_mut(|facts| facts.as_mut().map(std::mem::take)).unwrap_or_default()
+}
+
+/// Returns how often each probe was reached in this simulation.
+pub fn probe_hits() -> BTreeMap<&'static str, u64> {
+    PROBE_HITS.with_borrow(Clone::clone)
+}
+
+/// Returns how often the enabled bug was triggered in this simulation.
+pub fn bug_hits() -> u64 {
+    BUG_HITS.get()
+}

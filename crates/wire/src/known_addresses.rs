@@ -9,7 +9,6 @@ use futures::future::Shared;
 use parking_lot::Mutex;
 use quorate_types::simulation;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,7 +26,7 @@ const HOSTS_MAX: usize = 1_024;
 /// The result of a lookup, for all callers that wait for it.
 type Lookup = Shared<oneshot::Receiver<Result<Vec<SocketAddr>, Arc<io::Error>>>>;
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Host {
     /// The address of the last successful connection.
     last_reached: Option<SocketAddr>,
@@ -51,14 +50,8 @@ impl Host {
 }
 
 /// A cache of the addresses at which hosts were last reached. Clones share the cache.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct KnownAddresses(Arc<Mutex<BTreeMap<String, Host>>>);
-
-impl fmt::Debug for KnownAddresses {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KnownAddresses").field("hosts", &self.0.lock().len()).finish()
-    }
-}
 
 impl KnownAddresses {
     /// Connects to `address` (`host:port`), trying each socket address that `resolve` finds. If the name does not resolve in time,

@@ -34,10 +34,13 @@ pub use change::{ChangeError, ChangeRequest, change_shards};
 pub use headers::{add_headers, headers};
 pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
-pub use limits::{CLIENT_BYTES_MAX, CONCURRENT_STREAMS_MAX, PEER_BYTES_MAX};
+pub use limits::{
+    CLIENT_BYTES_MAX, CONCURRENT_STREAMS_MAX, CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL,
+    KEEP_ALIVE_TIMEOUT, PEER_BYTES_MAX, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES,
+};
 pub use net::{
-    AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, Listen, Listener, ServerOptions,
-    channel, server,
+    AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, Listen, Listener, ReadMeter, channel,
+    server,
 };
 pub use parse::{
     check_subject, filter, mark, message_view, namespace, producer, subject, subscription, topic,

@@ -1,5 +1,7 @@
 //! Limits of the protocol itself. The limits that a shard enforces are in [`quorate_types::Limits`].
 
+use std::time::Duration;
+
 /// Maximum size of a gRPC message on the client services, in both directions. Twice the size of the largest valid
 /// publish (4 MiB) or of any page of a listing.
 pub const CLIENT_BYTES_MAX: usize = 8 << 20;
@@ -15,8 +17,22 @@ pub(crate) const ELEMENTS_MAX: usize = 40_000;
 
 /// Maximum number of concurrent streams on a connection between nodes. A node needs two for each group that the other
 /// node leads, and one for each forwarded call. At the limit, even heartbeats would have to wait.
-pub(crate) const PEER_STREAMS_MAX: u32 = 1 << 20;
+pub const PEER_STREAMS_MAX: u32 = 1 << 20;
 
 /// Maximum number of concurrent streams on a client connection. tonic sets no limit by default. HTTP/2 servers commonly
 /// allow 100 to 1,000, and a client library shares one connection among all its publishers and consumers.
 pub const CONCURRENT_STREAMS_MAX: u32 = 1_000;
+
+/// The HTTP/2 flow control window of one stream. It allows two log entries of the maximum size in flight. The default
+/// of 64 KiB would stall the pipeline on every round trip.
+pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
+
+/// The HTTP/2 flow control window of a connection. It allows two streams to run at full speed at the same time.
+pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+
+/// Servers and clients send a ping after this long without incoming data. Idle connections then cost almost nothing.
+pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Servers and clients close a connection whose ping is not answered within this time, which is long enough for
+/// intercontinental links.
+pub const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);

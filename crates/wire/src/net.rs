@@ -3,7 +3,7 @@
 //! Production uses TCP ([`crate::TcpNet`]); the simulator supplies its own network. Nodes and the client
 //! library open sockets in no other way.
 
-use crate::limits::{CONCURRENT_STREAMS_MAX, PEER_STREAMS_MAX};
+use crate::limits::{CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES};
 use crate::tls::CertifiedNames;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -13,10 +13,10 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, ReadBuf};
 use tonic::transport::server::{Connected, Server};
 use tonic::transport::{Channel, Endpoint};
 
@@ -87,8 +87,8 @@ impl ChannelOptions {
     pub const fn client() -> Self {
         Self {
             connect_timeout: Duration::from_secs(3),
-            keep_alive_interval: Duration::from_secs(5),
-            keep_alive_timeout: Duration::from_secs(5),
+            keep_alive_interval: KEEP_ALIVE_INTERVAL,
+            keep_alive_timeout: KEEP_ALIVE_TIMEOUT,
             keep_alive_while_idle: true,
             is_proxy: false,
             stream_window_bytes: STREAM_WINDOW_BYTES,
@@ -128,61 +128,21 @@ impl ChannelOptions {
 /// The first byte of a connection that carries proxied calls. HTTP/2 itself always starts with `P`.
 const PROXY_MARKER: u8 = 1;
 
-/// Allows two log entries of the maximum size in flight on a stream. The HTTP/2 default of 64 KiB would stall the pipeline
-/// on every round trip.
-const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-/// Allows two streams to run at full speed at the same time.
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-
 /// Maximum size of an incoming HTTP/2 frame. With the default of 16 KiB, a 4 MiB entry would cost 256 system calls and
 /// as many task wake-ups on each side. With larger frames, one message would delay the others on its connection for too
 /// long.
 const FRAME_BYTES_MAX: u32 = 1 << 20;
 
-/// Settings of a gRPC server. The default is for the client port.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServerOptions {
-    /// Maximum number of concurrent streams on one connection.
-    pub concurrent_streams_max: u32,
-    /// See [`ChannelOptions::keep_alive_interval`].
-    pub keep_alive_interval: Duration,
-    /// See [`ChannelOptions::keep_alive_timeout`].
-    pub keep_alive_timeout: Duration,
-    /// See [`ChannelOptions::stream_window_bytes`].
-    pub stream_window_bytes: u32,
-    /// See [`ChannelOptions::connection_window_bytes`].
-    pub connection_window_bytes: u32,
-}
-
-impl Default for ServerOptions {
-    fn default() -> Self {
-        Self {
-            concurrent_streams_max: CONCURRENT_STREAMS_MAX,
-            keep_alive_interval: Duration::from_secs(5),
-            keep_alive_timeout: Duration::from_secs(5),
-            stream_window_bytes: STREAM_WINDOW_BYTES,
-            connection_window_bytes: CONNECTION_WINDOW_BYTES,
-        }
-    }
-}
-
-impl ServerOptions {
-    /// Settings for the peer port.
-    pub fn peer() -> Self {
-        Self { concurrent_streams_max: PEER_STREAMS_MAX, ..Self::default() }
-    }
-}
-
-/// Creates a gRPC server builder with these settings. The message size limit ([`crate::CLIENT_BYTES_MAX`],
-/// [`crate::PEER_BYTES_MAX`]) must be set on each service separately.
-pub fn server(options: &ServerOptions) -> Server {
+/// Creates a gRPC server builder that allows `streams_max` concurrent streams on each connection. The message size
+/// limit ([`crate::CLIENT_BYTES_MAX`], [`crate::PEER_BYTES_MAX`]) must be set on each service separately.
+pub fn server(streams_max: u32) -> Server {
     Server::builder()
-        .max_concurrent_streams(options.concurrent_streams_max)
+        .max_concurrent_streams(streams_max)
         .max_frame_size(FRAME_BYTES_MAX)
-        .http2_keepalive_interval(Some(options.keep_alive_interval))
-        .http2_keepalive_timeout(Some(options.keep_alive_timeout))
-        .initial_stream_window_size(options.stream_window_bytes)
-        .initial_connection_window_size(options.connection_window_bytes)
+        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }
 
 /// Creates a channel that opens its connections with `dial`. Every implementation of [`Connect`] uses this.
@@ -235,10 +195,22 @@ impl<T: AsyncRead + AsyncWrite + Send> Io for T {}
 
 /// An accepted connection, on a real or simulated network.
 pub struct Connection {
-    io: Pin<Box<dyn Io>>,
+    /// Buffers one byte for [`Self::peek`]. All other reads bypass the buffer.
+    io: BufReader<Pin<Box<dyn Io>>>,
     info: ConnectionInfo,
-    /// A byte that was read ahead. The next read returns it.
-    peeked: Option<u8>,
+    meter: Option<Arc<dyn ReadMeter>>,
+}
+
+/// Counts and limits the bytes that are read from a [`Connection`].
+pub trait ReadMeter: Send + Sync {
+    /// Called before each read.
+    ///
+    /// # Errors
+    /// The error with which the read must fail.
+    fn allow_read(&self) -> io::Result<()>;
+
+    /// Called after each successful read.
+    fn record_read(&self, bytes: usize);
 }
 
 /// Describes the client of a connection. Every request has this in its extensions.
@@ -265,12 +237,22 @@ impl Connection {
     /// Wraps a connection from `remote`.
     pub fn new(io: impl AsyncRead + AsyncWrite + Send + 'static, remote: SocketAddr) -> Self {
         let info = ConnectionInfo { remote, certified: None };
-        Self { io: Box::pin(io), info, peeked: None }
+        Self { io: BufReader::with_capacity(1, Box::pin(io)), info, meter: None }
     }
 
-    /// Puts back the byte that was read last.
-    pub(crate) fn unread(&mut self, byte: u8) {
-        self.peeked = Some(byte);
+    /// Wraps this connection in a new one that reports its reads to `meter`. The new connection has no certified names.
+    #[must_use]
+    pub fn metered(self, meter: Arc<dyn ReadMeter>) -> Self {
+        let remote = self.info.remote;
+        Self { meter: Some(meter), ..Self::new(self, remote) }
+    }
+
+    /// Waits for the next byte and returns it without consuming it.
+    ///
+    /// # Errors
+    /// The connection failed or was closed.
+    pub async fn peek(&mut self) -> io::Result<u8> {
+        self.io.fill_buf().await?.first().copied().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
     /// Waits for the first byte of a connection to the peer port, and returns whether the other node uses the connection
@@ -279,8 +261,11 @@ impl Connection {
     /// # Errors
     /// The connection failed or was closed before its first byte.
     pub async fn is_from_proxy(&mut self) -> io::Result<bool> {
-        self.peeked = Some(self.io.read_u8().await?).filter(|first| *first != PROXY_MARKER);
-        Ok(self.peeked.is_none())
+        let is_from_proxy = self.peek().await? == PROXY_MARKER;
+        if is_from_proxy {
+            self.read_u8().await?;
+        }
+        Ok(is_from_proxy)
     }
 
     /// Records the names from the client's verified certificate.
@@ -310,25 +295,27 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Some(byte) = self.peeked.take_if(|_| buf.remaining() > 0) else {
-            return self.io.as_mut().poll_read(cx, buf);
-        };
-        buf.put_slice(&[byte]);
+        self.meter.as_ref().map_or(Ok(()), |meter| meter.allow_read())?;
+        let filled_bytes = buf.filled().len();
+        ready!(Pin::new(&mut self.io).poll_read(cx, buf))?;
+        if let Some(meter) = &self.meter {
+            meter.record_read(buf.filled().len() - filled_bytes);
+        }
         Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.io.as_mut().poll_write(cx, bytes)
+        Pin::new(&mut self.io).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.io.as_mut().poll_flush(cx)
+        Pin::new(&mut self.io).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.io.as_mut().poll_shutdown(cx)
+        Pin::new(&mut self.io).poll_shutdown(cx)
     }
 
     fn poll_write_vectored(
@@ -336,7 +323,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.io.as_mut().poll_write_vectored(cx, slices)
+        Pin::new(&mut self.io).poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -37,7 +37,7 @@ pub(crate) struct Comparison {
 pub(crate) async fn compare(rounds: u32, paths: &Paths, workloads: &[Workload]) -> Result<Comparison> {
     let mut results = measure_set(rounds, paths, workloads).await?;
     let mut rows = compute_verdicts(workloads, &results, rounds, Set::First);
-    let suspects = suspects(workloads, &rows);
+    let suspects: Vec<Workload> = workloads_judged(&rows, Verdict::Suspect).cloned().collect();
     if !suspects.is_empty() {
         eprintln!("{} of {} workloads may be slower: measuring them again", suspects.len(), workloads.len());
         let repeated = measure_set(rounds, paths, &suspects).await?;
@@ -54,8 +54,7 @@ impl Comparison {
         let expected = self.measurements_expected;
         let failed = expected.saturating_sub(self.results.measurements.len());
         ensure!(failed == 0, "{failed} of {expected} measurements failed: see the lines with FAILED");
-        let slower = self.rows.iter().filter(|row| row.verdict == Verdict::Slower);
-        let slower: Vec<&str> = slower.map(|row| row.workload).collect();
+        let slower: Vec<&str> = workloads_judged(&self.rows, Verdict::Slower).map(|w| w.name).collect();
         ensure!(slower.is_empty(), "slower than the baseline: {}", slower.join(", "));
         Ok(())
     }
@@ -161,8 +160,7 @@ impl Verdict {
 /// One workload in one set of rounds.
 #[derive(Debug)]
 struct Row {
-    workload: &'static str,
-    title: &'static str,
+    workload: Workload,
     metric: Metric,
     /// Medians over the rounds.
     baseline: f64,
@@ -179,18 +177,14 @@ fn compute_verdicts(workloads: &[Workload], results: &Results, rounds: u32, set:
         let (baseline, candidate) = (median(Broker::QuorateBaseline)?, median(Broker::Quorate)?);
         let ratio = metric.ratio(baseline, candidate);
         let verdict = Verdict::of(ratio, rounds, set);
-        let (workload, title) = (workload.name, workload.title);
-        Some(Row { workload, title, metric, baseline, candidate, ratio, verdict })
+        Some(Row { workload: workload.clone(), metric, baseline, candidate, ratio, verdict })
     };
     workloads.iter().filter_map(row).collect()
 }
 
-/// The workloads that have to be measured again.
-fn suspects(workloads: &[Workload], rows: &[Row]) -> Vec<Workload> {
-    let is_suspect = |workload: &&Workload| {
-        rows.iter().any(|row| row.workload == workload.name && row.verdict == Verdict::Suspect)
-    };
-    workloads.iter().filter(is_suspect).cloned().collect()
+/// The workloads that have received this verdict.
+fn workloads_judged(rows: &[Row], verdict: Verdict) -> impl Iterator<Item = &Workload> {
+    rows.iter().filter(move |row| row.verdict == verdict).map(|row| &row.workload)
 }
 
 /// Formats the comparison as a table for the terminal.
@@ -203,7 +197,7 @@ impl fmt::Display for Comparison {
         for row in &self.rows {
             let [baseline, candidate] = [row.baseline, row.candidate].map(|median| row.metric.format(median));
             let ratio = format!("{:.3}", row.ratio);
-            line([row.workload, row.title, &baseline, &candidate, &ratio, row.verdict.text()])?;
+            line([row.workload.name, row.workload.title, &baseline, &candidate, &ratio, row.verdict.text()])?;
         }
         write!(f, "\nValues are medians over the rounds. A ratio below 1 means that the candidate is slower.")
     }

@@ -6,10 +6,10 @@
 use crate::brokers::{Broker, Cluster, Paths};
 use crate::disk;
 use crate::measure::command_line;
-use anyhow::{Context, Result};
-use quorate_bench::{
-    Floor, JetStream, Load, Quorate, RabbitMq, RabbitMqKind, Report, StageStats, StopCondition, Target, run,
-};
+use crate::targets::RabbitMqKind::{Quorum, Stream};
+use crate::targets::{Floor, JetStream, RabbitMq};
+use anyhow::{Context, Error, Result};
+use quorate_bench::{Load, Quorate, Report, StageStats, StopCondition, Target, run};
 use quorate_client::{Client, ClientOptions};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -112,29 +112,18 @@ pub(crate) async fn measure(broker: Broker, plan: Plan, paths: &Paths) -> Result
             let client = Client::connect(&addresses, ClientOptions::default()).await?;
             run_backlog(&Quorate::new(vec![client]), plan, &cluster).await
         }
-        Broker::Floor | Broker::FloorKeeping => {
-            let first = addresses.first().cloned().unwrap_or_default();
-            run_backlog(&Floor::new(first), plan, &cluster).await
-        }
+        Broker::Floor | Broker::FloorKeeping => run_backlog(&Floor::new(addresses), plan, &cluster).await,
         Broker::JetstreamAlways | Broker::Jetstream => {
             run_backlog(&JetStream::new(addresses).publishing_to_leader(), plan, &cluster).await
         }
-        Broker::RabbitmqQuorum => {
-            run_backlog(&RabbitMq::new(addresses, RabbitMqKind::Quorum), plan, &cluster).await
-        }
-        Broker::RabbitmqStream => {
-            run_backlog(&RabbitMq::new(addresses, RabbitMqKind::Stream), plan, &cluster).await
-        }
+        Broker::RabbitmqQuorum => run_backlog(&RabbitMq::new(addresses, Quorum), plan, &cluster).await,
+        Broker::RabbitmqStream => run_backlog(&RabbitMq::new(addresses, Stream), plan, &cluster).await,
     };
     cluster.stop().await?;
     result.with_context(|| format!("backlog benchmark of {}", broker.title())).map(Some)
 }
 
-async fn run_backlog<T: Target + 'static>(
-    target: &T,
-    plan: Plan,
-    cluster: &Cluster,
-) -> Result<BacklogResult> {
+async fn run_backlog(target: &impl Target, plan: Plan, cluster: &Cluster) -> Result<BacklogResult> {
     let messages = plan.messages.unwrap_or(plan.bytes / plan.message_bytes.max(1) as u64);
     let consumers = u32::from(!cluster.broker.is_floor());
     let load = Load {
@@ -160,7 +149,7 @@ async fn run_backlog<T: Target + 'static>(
             most = most.max(disk::used_bytes(dir));
         }
     };
-    target.prepare(&load.layout()).await?;
+    target.prepare(&load.layout()).await.map_err(Error::msg)?;
     let Report { publish, deliver, .. } = run(target, &load, sample_peak_usage).await?;
     let mut disk = DiskUsage { before, most, drained: disk::used_bytes(dir), ..DiskUsage::default() };
     if reclaims_disk_space(cluster.broker) {

@@ -2,13 +2,13 @@
 //!
 //! The *floor* is a minimal replicated log that serves as a baseline. *Peers* are the third-party brokers.
 
-use crate::peers::{Installation, NatsSync, NotInstalled, PeerCluster, start_nats, start_rabbitmq};
-use anyhow::{Context, Result};
+use crate::peers::{Installation, NotInstalled, start_nats, start_rabbitmq};
+use crate::targets::FLOOR_FILE_BYTES;
+use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use quorate_bench::FLOOR_FILE_BYTES;
 use quorate_processes::{ClusterSpec, Command, LocalCluster, Ports, Process, Usage};
 use serde::{Deserialize, Serialize};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
@@ -16,7 +16,10 @@ use tokio::time::{Instant, sleep};
 
 /// How long a cluster may take to become ready. Long enough for a busy machine.
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(60);
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a cluster is checked while it starts or recovers.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The cluster size: the smallest that tolerates the loss of one node.
+const NODES: u16 = 3;
 
 /// A broker in a particular configuration. Tables and charts list the brokers in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
@@ -67,15 +70,29 @@ impl Broker {
     }
 }
 
-/// The paths of the binaries to run, and of their data.
+/// The options that locate the binaries to run, and their data.
+#[derive(Debug, clap::Args)]
 pub(crate) struct Paths {
-    pub(crate) quorate: PathBuf,
-    /// The binary for [`Broker::QuorateBaseline`].
-    pub(crate) baseline: Option<PathBuf>,
-    pub(crate) compare: PathBuf,
+    /// Root directory in which peers.sh installed NATS and RabbitMQ. Default: the system's packages.
+    #[arg(long, global = true, value_name = "DIRECTORY")]
     pub(crate) peers_root: Option<PathBuf>,
-    /// The directory in which each cluster creates its own directory.
-    pub(crate) data_root: PathBuf,
+    /// Path of the `quorate` binary. Default: the output of `cargo build --profile dist`.
+    #[arg(long, global = true, value_name = "PATH")]
+    quorate: Option<PathBuf>,
+    /// Check whether `--quorate` is slower than this Quorate binary.
+    ///
+    /// Runs both binaries alternately, prints the ratio of their medians for each workload, and exits with 1 if a
+    /// workload is slower. A ratio below 1 means that `--quorate` is slower. A ratio below 0.97 is measured a second
+    /// time, and counts only if it is below 0.97 again. This needs at least 5 rounds: with fewer, only ratios are
+    /// printed.
+    ///
+    /// Defaults with this option: 6 rounds, 3 seconds, and ten workloads that cover publishing, delivery and latency. They
+    /// take about 12 minutes, and up to twice as long if workloads are measured a second time.
+    #[arg(long, value_name = "PATH", conflicts_with = "brokers")]
+    pub(crate) against: Option<PathBuf>,
+    /// Directory for the brokers' data. Default: the system's temporary directory.
+    #[arg(long, global = true, value_name = "DIRECTORY")]
+    dir: Option<PathBuf>,
 }
 
 /// A running cluster. Dropping it kills its processes and deletes its files.
@@ -85,7 +102,9 @@ pub(crate) struct Cluster {
     /// processes. Empty for Quorate.
     pub(crate) processes: Vec<Process>,
     pub(crate) quorate: Option<LocalCluster>,
+    /// For RabbitMQ: access to `rabbitmqctl`, because AMQP clients cannot query the cluster's state.
     pub(crate) rabbitmq: Option<Installation>,
+    /// The client address of each node, such as `127.0.0.1:4222`.
     pub(crate) addresses: Vec<String>,
     /// The last field, so that it is deleted after the processes were killed.
     pub(crate) dir: TempDir,
@@ -94,24 +113,19 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts a cluster in a new directory that is named after the benchmark. Returns `None` if the broker is not installed.
     pub(crate) async fn start(broker: Broker, paths: &Paths, benchmark: &str) -> Result<Option<Self>> {
-        let dir = TempDir::with_prefix_in(format!("quorate-{benchmark}-"), &paths.data_root)?;
-        let (root, mut quorate) = (paths.peers_root.as_deref(), None);
+        let data_root = paths.dir.clone().unwrap_or_else(std::env::temp_dir);
+        let dir = TempDir::with_prefix_in(format!("quorate-{benchmark}-"), data_root)?;
+        let (processes, addresses) = (Vec::new(), Vec::new());
+        let mut cluster = Self { broker, processes, quorate: None, rabbitmq: None, addresses, dir };
+        let root = paths.peers_root.as_deref();
         let started = match broker {
-            Broker::Quorate | Broker::QuorateBaseline => {
-                start_quorate(broker, paths, dir.path()).await.map(|cluster| PeerCluster {
-                    addresses: quorate.insert(cluster).addresses(),
-                    ..PeerCluster::default()
-                })
-            }
-            Broker::Floor | Broker::FloorKeeping => Ok(start_floor(broker, paths, dir.path()).await?),
-            Broker::JetstreamAlways => start_nats(root, dir.path(), NatsSync::Always).await,
-            Broker::Jetstream => start_nats(root, dir.path(), NatsSync::Default).await,
-            Broker::RabbitmqQuorum | Broker::RabbitmqStream => start_rabbitmq(root, dir.path()).await,
+            Broker::Quorate | Broker::QuorateBaseline => cluster.start_quorate(paths).await,
+            Broker::Floor | Broker::FloorKeeping => cluster.start_floor().await,
+            Broker::JetstreamAlways | Broker::Jetstream => start_nats(&mut cluster, root).await,
+            Broker::RabbitmqQuorum | Broker::RabbitmqStream => start_rabbitmq(&mut cluster, root).await,
         };
         match started {
-            Ok(PeerCluster { processes, addresses, rabbitmq }) => {
-                Ok(Some(Self { broker, processes, quorate, rabbitmq, addresses, dir }))
-            }
+            Ok(()) => Ok(Some(cluster)),
             Err(error) if error.is::<NotInstalled>() => {
                 eprintln!("SKIPPED: {}: {error}", broker.title());
                 Ok(None)
@@ -128,87 +142,95 @@ impl Cluster {
 
     /// Kills all processes. A clean shutdown is unnecessary, because the data is deleted afterwards.
     pub(crate) async fn stop(mut self) -> Result<()> {
-        for process in &mut self.processes {
-            process.kill().await?;
-        }
-        if let Some(quorate) = &mut self.quorate {
-            for index in 0..quorate.nodes().len() {
-                if let Some(node) = quorate.node_mut(index) {
-                    node.kill().await?;
-                }
-            }
+        for index in 0..self.addresses.len().max(self.processes.len()) {
+            self.node(index)?.kill().await?;
         }
         Ok(())
     }
-}
 
-async fn start_quorate(broker: Broker, paths: &Paths, dir: &Path) -> Result<LocalCluster> {
-    let program = match broker {
-        Broker::QuorateBaseline => paths.baseline.as_ref().context("the baseline needs --against")?,
-        _ => &paths.quorate,
-    };
-    let spec = ClusterSpec {
-        binary: program.clone(),
-        directory: dir.to_owned(),
-        ports: Ports::find_free(3)?,
-        arguments: Vec::new(),
-    };
-    let mut cluster = LocalCluster::new(&spec);
-    cluster.start_all()?;
-    cluster.wait_ready(READY_TIMEOUT, |_, _| {}).await?;
-    Ok(cluster)
-}
+    /// Finds free ports for each node, and sets `addresses` to the client ports.
+    pub(crate) fn allocate_ports(&mut self) -> Result<Vec<Ports>> {
+        let ports = Ports::find_free(NODES)?;
+        self.addresses = ports.iter().map(|ports| format!("127.0.0.1:{}", ports.client)).collect();
+        Ok(ports)
+    }
 
-async fn start_floor(broker: Broker, paths: &Paths, dir: &Path) -> Result<PeerCluster> {
-    let addresses: Vec<String> =
-        Ports::find_free(3)?.iter().map(|p| format!("127.0.0.1:{}", p.client)).collect();
-    let mut processes = Vec::new();
-    // Start the followers first, because the leader (process 0) connects to them.
-    for (index, address) in addresses.iter().enumerate().rev() {
-        let file = dir.join(format!("floor-{index}"));
-        let mut arguments = vec![
-            "floor-node".to_owned(),
-            format!("--listen={address}"),
-            format!("--file={}", file.display()),
-        ];
-        let is_growing = broker == Broker::FloorKeeping;
-        if is_growing {
-            arguments.push("--keep".to_owned());
+    /// Repeats `check` until it succeeds. Fails if one of `processes` exits, or after `timeout` with the message
+    /// `timed_out` and the last error.
+    pub(crate) async fn wait_until<T>(
+        &mut self,
+        timeout: Duration,
+        timed_out: &str,
+        check: impl AsyncFn(&Self) -> Result<T>,
+    ) -> Result<T> {
+        let started_at = Instant::now();
+        loop {
+            let result = check(self).await;
+            self.processes.iter_mut().try_for_each(Process::check)?;
+            let Err(why) = result else { return result };
+            ensure!(started_at.elapsed() < timeout, "{timed_out}: {why:#}");
+            sleep(POLL_INTERVAL).await;
         }
-        if index == 0 {
-            let followers = addresses.get(1..).unwrap_or_default();
-            arguments.push(format!("--followers={}", followers.join(",")));
+    }
+
+    /// Starts the `processes` that are not running yet, and waits until each of `addresses` accepts connections.
+    pub(crate) async fn start_listening(&mut self, addresses: &[String], timeout: Duration) -> Result<()> {
+        self.processes.iter_mut().try_for_each(Process::start)?;
+        for address in addresses {
+            let connect = async |_: &Self| Ok(TcpStream::connect(address).await?);
+            self.wait_until(timeout, &format!("timed out connecting to {address}"), connect).await?;
         }
-        let mut process = Process::new(Command {
-            name: format!("floor {index}"),
-            program: paths.compare.clone(),
-            arguments,
-            environment: Vec::new(),
-            log: dir.join(format!("floor-{index}.log")),
-        });
-        process.start()?;
-        // A follower accepts only one connection, from the leader, so readiness cannot be tested by connecting.
-        // The process preallocates its file just before it starts to listen.
-        let bytes = if is_growing { 0 } else { FLOOR_FILE_BYTES };
-        let is_preallocated = || async { file.metadata().is_ok_and(|metadata| metadata.len() >= bytes) };
-        wait_until(&format!("waiting for {}", file.display()), is_preallocated).await?;
-        // Give the process time to sync the file and bind its port.
-        sleep(Duration::from_secs(2)).await;
-        processes.push(process);
+        Ok(())
     }
-    if let Some(first) = addresses.first() {
-        let is_listening = || async { TcpStream::connect(first).await.is_ok() };
-        wait_until(&format!("connecting to {first}"), is_listening).await?;
+
+    async fn start_quorate(&mut self, paths: &Paths) -> Result<()> {
+        let binary = match (self.broker, &paths.quorate) {
+            (Broker::QuorateBaseline, _) => paths.against.clone().context("the baseline needs --against")?,
+            (_, Some(quorate)) => quorate.clone(),
+            (_, None) => {
+                // This binary is target/<profile>/compare.
+                let target = this_binary()?.ancestors().nth(2).map(|target| target.join("dist/quorate"));
+                target.context("this binary is not in a Cargo target directory")?
+            }
+        };
+        let (directory, ports) = (self.dir.path().to_owned(), self.allocate_ports()?);
+        let spec = ClusterSpec { binary, directory, ports, arguments: Vec::new() };
+        let quorate = self.quorate.insert(LocalCluster::new(&spec));
+        quorate.start_all()?;
+        Ok(quorate.wait_ready(READY_TIMEOUT, |_, _| {}).await?)
     }
-    Ok(PeerCluster { processes, addresses, rabbitmq: None })
+
+    async fn start_floor(&mut self) -> Result<()> {
+        self.allocate_ports()?;
+        let (addresses, is_growing) = (self.addresses.clone(), self.broker == Broker::FloorKeeping);
+        let (leader, followers) = addresses.split_at(1);
+        // Start the followers first, because the leader (process 0) connects to them.
+        for (index, address) in addresses.iter().enumerate().rev() {
+            let file = self.dir.path().join(format!("floor-{index}"));
+            let mut arguments = vec!["floor-node".to_owned(), format!("--listen={address}")];
+            arguments.push(format!("--file={}", file.display()));
+            arguments.extend(is_growing.then(|| "--keep".to_owned()));
+            arguments.extend((index == 0).then(|| format!("--followers={}", followers.join(","))));
+            let (name, program, log) = (format!("floor {index}"), this_binary()?, file.with_extension("log"));
+            let mut process =
+                Process::new(Command { name, program, arguments, environment: Vec::new(), log });
+            process.start()?;
+            self.processes.push(process);
+            // A follower accepts only one connection, from the leader, so readiness cannot be tested by connecting.
+            // The process preallocates its file just before it starts to listen.
+            let is_preallocated = async |_: &Self| {
+                ensure!(file.metadata()?.len() >= FLOOR_FILE_BYTES || is_growing, "not preallocated yet");
+                Ok(())
+            };
+            let timed_out = format!("timed out waiting for {}", file.display());
+            self.wait_until(READY_TIMEOUT, &timed_out, is_preallocated).await?;
+            // Give the process time to sync the file and bind its port.
+            sleep(Duration::from_secs(2)).await;
+        }
+        self.start_listening(leader, READY_TIMEOUT).await
+    }
 }
 
-/// Polls until `is_ready` returns true. `what` completes the error message "timed out …".
-async fn wait_until<F: Future<Output = bool>>(what: &str, is_ready: impl Fn() -> F) -> Result<()> {
-    let started_at = Instant::now();
-    while !is_ready().await {
-        anyhow::ensure!(started_at.elapsed() < READY_TIMEOUT, "timed out {what}");
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
+fn this_binary() -> Result<PathBuf> {
+    std::env::current_exe().context("cannot find the path of this binary")
 }

@@ -1,6 +1,6 @@
 //! Measures the disk usage of a directory and the number of bytes written to its block device.
 
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -26,10 +26,8 @@ pub(crate) fn used_bytes(directory: &Path) -> u64 {
 /// small write.
 pub(crate) fn written_bytes(directory: &Path) -> Option<u64> {
     rustix::fs::syncfs(File::open(directory).ok()?).ok()?;
-    let device = std::fs::metadata(directory).as_ref().map(Metadata::dev).ok()?;
-    // Decode the device number as major(3) and minor(3) do.
-    let major = ((device >> 32) & 0xffff_f000) | ((device >> 8) & 0xfff);
-    let minor = ((device >> 12) & 0xffff_ff00) | (device & 0xff);
+    let device = std::fs::metadata(directory).ok()?.dev();
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let counts = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
     parse_sectors_written(&counts).map(|sectors| sectors * BLOCK_BYTES)
 }

@@ -1,12 +1,11 @@
 //! Cluster operations for the failover benchmark: finding the leader, restarting a node and waiting for recovery.
 
-use crate::brokers::{Broker, Cluster, POLL_INTERVAL, READY_TIMEOUT};
+use crate::brokers::{Broker, Cluster, READY_TIMEOUT};
 use crate::peers::nats_leader;
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use quorate_client::{Client, ClientOptions};
 use quorate_processes::Process;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 /// How long a cluster may take to recover. Next to two busy nodes, a RabbitMQ node needs a minute to restart and
 /// another minute to recover its queues.
@@ -37,24 +36,14 @@ impl Cluster {
         if let Some(quorate) = &mut self.quorate {
             quorate.wait_ready(READY_TIMEOUT, |_, _| {}).await?;
         }
-        let started_at = Instant::now();
-        loop {
-            let why = match self.check_recovered(topic, queue).await {
-                Ok(leader) => return Ok(leader),
-                Err(why) => why,
-            };
-            ensure!(started_at.elapsed() < RECOVERY_TIMEOUT, "the cluster did not recover: {why:#}");
-            sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// Checks once whether the cluster has recovered, and returns the leader's index.
-    async fn check_recovered(&self, topic: &str, queue: &str) -> Result<usize> {
-        if let Some(rabbitmq) = &self.rabbitmq {
-            // rabbitmqctl waits for the other nodes, but fails if the node that it queries is down.
-            rabbitmq.wait_formed().await?;
-        }
-        self.leader(topic, queue).await
+        let find_leader = async |cluster: &Self| {
+            if let Some(rabbitmq) = &cluster.rabbitmq {
+                // rabbitmqctl waits for the other nodes, but fails if the node that it queries is down.
+                rabbitmq.wait_formed().await?;
+            }
+            cluster.leader(topic, queue).await
+        };
+        self.wait_until(RECOVERY_TIMEOUT, "the cluster did not recover", find_leader).await
     }
 
     /// Returns the index, starting at 0, of the node that leads the topic's shard, stream or queue.

@@ -15,16 +15,17 @@ mod plot;
 mod report;
 mod results;
 mod scenario_tables;
+mod targets;
 mod workloads;
 
 use anyhow::{Context, Result, bail, ensure};
 use brokers::{Broker, Paths};
 use clap::builder::ArgPredicate;
 use clap::{Parser, Subcommand};
-use quorate_bench::FloorConfig;
 use results::Results;
 use std::path::PathBuf;
 use std::time::Duration;
+use targets::{FloorConfig, serve_floor};
 use tokio::signal::unix::{SignalKind, signal};
 
 const EXAMPLES: &str = "\
@@ -67,26 +68,8 @@ struct Args {
     /// Publishing time of each workload, in seconds.
     #[arg(long, default_value_t = 5, default_value_if("against", ArgPredicate::IsPresent, "3"))]
     seconds: u64,
-    /// Root directory in which peers.sh installed NATS and RabbitMQ. Default: the system's packages.
-    #[arg(long, global = true, value_name = "DIRECTORY")]
-    peers_root: Option<PathBuf>,
-    /// Path of the `quorate` binary. Default: the output of `cargo build --profile dist`.
-    #[arg(long, global = true, value_name = "PATH")]
-    quorate: Option<PathBuf>,
-    /// Check whether `--quorate` is slower than this Quorate binary.
-    ///
-    /// Runs both binaries alternately, prints the ratio of their medians for each workload, and exits with 1 if a
-    /// workload is slower. A ratio below 1 means that `--quorate` is slower. A ratio below 0.97 is measured a second
-    /// time, and counts only if it is below 0.97 again. This needs at least 5 rounds: with fewer, only ratios are
-    /// printed.
-    ///
-    /// Defaults with this option: 6 rounds, 3 seconds, and ten workloads that cover publishing, delivery and latency. They
-    /// take about 12 minutes, and up to twice as long if workloads are measured a second time.
-    #[arg(long, value_name = "PATH", conflicts_with = "brokers")]
-    against: Option<PathBuf>,
-    /// Directory for the brokers' data. Default: the system's temporary directory.
-    #[arg(long, global = true, value_name = "DIRECTORY")]
-    dir: Option<PathBuf>,
+    #[command(flatten)]
+    paths: Paths,
     /// Directory for the Markdown pages, the charts and benchmarks.json.
     ///
     /// Earlier results in benchmarks.json are retained unless this run measures the same workloads again.
@@ -113,8 +96,7 @@ fn main() -> Result<()> {
     let mut args = Args::parse();
     let mode = args.mode.take();
     if let Some(Mode::FloorNode(node)) = mode {
-        return quorate_bench::serve(&node)
-            .with_context(|| format!("floor process at {} failed", node.listen));
+        return serve_floor(&node).with_context(|| format!("floor process at {} failed", node.listen));
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -131,27 +113,17 @@ fn main() -> Result<()> {
 
 async fn measure(args: &Args, mode: Option<Mode>) -> Result<()> {
     match mode {
-        Some(_) if args.against.is_some() => {
+        Some(_) if args.paths.against.is_some() => {
             bail!("--against compares workloads only: use it without a subcommand")
         }
         Some(Mode::Failover(plan)) => run_failovers(args, plan).await,
         Some(Mode::Backlog(plan)) => run_backlogs(args, plan).await,
-        _ if args.against.is_some() => compare_binaries(args).await,
+        _ if args.paths.against.is_some() => compare_binaries(args).await,
         _ => compare(args).await,
     }
 }
 
 impl Args {
-    fn paths(&self) -> Result<Paths> {
-        let compare = std::env::current_exe().context("cannot find the path of this binary")?;
-        // target/<profile>/compare
-        let target = compare.ancestors().nth(2).context("this binary is not in a Cargo target directory")?;
-        let quorate = self.quorate.clone().unwrap_or_else(|| target.join("dist/quorate"));
-        let data_root = self.dir.clone().unwrap_or_else(std::env::temp_dir);
-        let (baseline, peers_root) = (self.against.clone(), self.peers_root.clone());
-        Ok(Paths { quorate, baseline, compare, peers_root, data_root })
-    }
-
     /// Prints the results and writes them to `--out`, if given.
     fn report(&self, results: Results) -> Result<()> {
         println!("{}", report::tables(&results));
@@ -162,19 +134,18 @@ impl Args {
     fn write(&self, mut results: Results) -> Result<()> {
         let Some(out) = &self.out else { return Ok(()) };
         results.about = vec![report::describe_machine()];
-        results.about.extend(peers::versions(self.peers_root.as_deref()));
+        results.about.extend(peers::versions(self.paths.peers_root.as_deref()));
         report::write(results, out)
     }
 }
 
 async fn compare(args: &Args) -> Result<()> {
     let workloads = workloads::select(&args.workloads, Duration::from_secs(args.seconds))?;
-    let paths = args.paths()?;
     let mut results = Results::default();
     for round in 1..=args.rounds {
         for &broker in &args.brokers {
             let label = format!("{round}/{}", args.rounds);
-            let outcome = measure::run_round(&label, &[broker], &paths, &workloads, &mut results).await;
+            let outcome = measure::run_round(&label, &[broker], &args.paths, &workloads, &mut results).await;
             print_failure(broker, outcome);
         }
     }
@@ -184,7 +155,7 @@ async fn compare(args: &Args) -> Result<()> {
 /// Fails if a workload is slower than with the binary given by `--against`.
 async fn compare_binaries(args: &Args) -> Result<()> {
     let workloads = workloads::select(&args.workloads, Duration::from_secs(args.seconds))?;
-    let comparison = against::compare(args.rounds, &args.paths()?, &workloads).await?;
+    let comparison = against::compare(args.rounds, &args.paths, &workloads).await?;
     println!("{comparison}");
     let outcome = comparison.check();
     args.write(comparison.results)?;
@@ -192,11 +163,10 @@ async fn compare_binaries(args: &Args) -> Result<()> {
 }
 
 async fn run_backlogs(args: &Args, plan: backlog::Plan) -> Result<()> {
-    let paths = args.paths()?;
     let mut results = Results::default();
     for round in 1..=args.rounds {
         for &broker in &args.brokers {
-            if let Some(backlog) = print_failure(broker, backlog::measure(broker, plan, &paths).await) {
+            if let Some(backlog) = print_failure(broker, backlog::measure(broker, plan, &args.paths).await) {
                 eprintln!("{round}/{} {}", args.rounds, backlog.summary_line());
                 results.backlogs.push(backlog);
             }
@@ -206,10 +176,9 @@ async fn run_backlogs(args: &Args, plan: backlog::Plan) -> Result<()> {
 }
 
 async fn run_failovers(args: &Args, plan: failover::Plan) -> Result<()> {
-    let paths = args.paths()?;
     let mut results = Results::default();
     for &broker in &args.brokers {
-        if let Some(outcome) = print_failure(broker, failover::measure(broker, plan, &paths).await) {
+        if let Some(outcome) = print_failure(broker, failover::measure(broker, plan, &args.paths).await) {
             eprintln!("{}", outcome.summary_line());
             results.failovers.push(outcome);
         }

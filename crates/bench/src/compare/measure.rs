@@ -4,9 +4,11 @@
 use crate::brokers::{Broker, Cluster, Paths};
 use crate::disk;
 use crate::results::{Costs, Measurement, Results};
+use crate::targets::RabbitMqKind::{Quorum, Stream};
+use crate::targets::{Floor, JetStream, RabbitMq};
 use crate::workloads::{ConsumerPlacement, Workload};
-use anyhow::{Context, Result};
-use quorate_bench::{Floor, JetStream, Quorate, RabbitMq, RabbitMqKind, Report, Target, run};
+use anyhow::{Context, Error, Result};
+use quorate_bench::{Quorate, Report, Target, run};
 use quorate_client::{Client, ClientOptions};
 use quorate_processes::{Usage, usage};
 use std::time::Duration;
@@ -92,18 +94,12 @@ async fn measure_workload(cluster: &Cluster, workload: &Workload) -> Result<Meas
             let consumers = consumer_clients(cluster, workload.consumer_placement, leader).await?;
             run_load(&Quorate::new(clients).with_retention().consumers(consumers), workload, &meter).await
         }
-        Broker::Floor | Broker::FloorKeeping => {
-            run_load(&Floor::new(addresses.first().cloned().unwrap_or_default()), workload, &meter).await
-        }
+        Broker::Floor | Broker::FloorKeeping => run_load(&Floor::new(addresses), workload, &meter).await,
         Broker::JetstreamAlways | Broker::Jetstream => {
             run_load(&JetStream::new(addresses).publishing_to_leader(), workload, &meter).await
         }
-        Broker::RabbitmqQuorum => {
-            run_load(&RabbitMq::new(addresses, RabbitMqKind::Quorum), workload, &meter).await
-        }
-        Broker::RabbitmqStream => {
-            run_load(&RabbitMq::new(addresses, RabbitMqKind::Stream), workload, &meter).await
-        }
+        Broker::RabbitmqQuorum => run_load(&RabbitMq::new(addresses, Quorum), workload, &meter).await,
+        Broker::RabbitmqStream => run_load(&RabbitMq::new(addresses, Stream), workload, &meter).await,
     };
     let (report, costs) = measured.with_context(|| format!("workload {}", workload.name))?;
     Ok(Measurement { command: command_line(), broker, workload: workload.name.to_owned(), report, costs })
@@ -128,15 +124,11 @@ struct Reading {
 impl Meter<'_> {
     fn read(&self) -> Result<Reading> {
         let usages = self.cluster.usages()?;
-        Ok(Reading {
-            nodes: usages.iter().fold(Usage::default(), |sum, one| sum + *one),
-            process_tree: usage(std::process::id())
-                .context("cannot read the resource usage of this process")?,
-            leader_bytes: self
-                .leader
-                .and_then(|index| usages.get(index))
-                .map(|usage| usage.syscall_write_bytes),
-        })
+        let nodes = usages.iter().fold(Usage::default(), |sum, one| sum + *one);
+        let process_tree =
+            usage(std::process::id()).context("cannot read the resource usage of this process")?;
+        let leader = self.leader.and_then(|index| usages.get(index));
+        Ok(Reading { nodes, process_tree, leader_bytes: leader.map(|usage| usage.syscall_write_bytes) })
     }
 
     /// Computes the costs of a finished load from the reading and the disk's write counter at its start.
@@ -196,14 +188,10 @@ async fn connect_clients(addresses: &[String], workload: &Workload) -> Result<Ve
 
 /// Creates the topics, runs the load and deletes the topics. Creation and deletion are excluded from the costs, because
 /// they can cost a broker more than the load itself.
-async fn run_load<T: Target + 'static>(
-    target: &T,
-    workload: &Workload,
-    meter: &Meter<'_>,
-) -> Result<(Report, Costs)> {
+async fn run_load(target: &impl Target, workload: &Workload, meter: &Meter<'_>) -> Result<(Report, Costs)> {
     let layout = workload.load.layout();
     let measured = async {
-        target.prepare(&layout).await?;
+        target.prepare(&layout).await.map_err(Error::msg)?;
         // Take the first reading at the first progress report, to exclude the cost of connecting.
         let (dir, mut start_reading) = (meter.cluster.dir.path(), None);
         let report = run(target, &workload.load, |_| {
@@ -218,6 +206,6 @@ async fn run_load<T: Target + 'static>(
     // Delete the topics even if the load failed.
     let removal = target.remove(&layout).await;
     let measured = measured?;
-    removal?;
+    removal.map_err(Error::msg)?;
     Ok(measured)
 }

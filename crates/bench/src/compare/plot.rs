@@ -2,7 +2,6 @@
 
 use crate::results::{Measurement, Results};
 use crate::workloads::Workload;
-use anyhow::{Context, Result};
 use svg::Document;
 use svg::node::element::{Group, Rectangle, Text, Title};
 
@@ -23,7 +22,7 @@ pub(crate) fn bar_chart(
     results: &Results,
     workloads: &[&Workload],
     metric: impl Fn(&Measurement) -> Option<f64>,
-) -> Result<String> {
+) -> String {
     let brokers = results.brokers();
     let medians: Vec<Vec<Option<f64>>> = workloads
         .iter()
@@ -58,10 +57,7 @@ pub(crate) fn bar_chart(
         document = document.add(group);
         y += GROUP_GAP;
     }
-    let document = document.set("viewBox", (0, 0, WIDTH, y)).set("font-family", "sans-serif");
-    let mut bytes = Vec::new();
-    svg::write(&mut bytes, &document).context("cannot render the chart")?;
-    String::from_utf8(bytes).context("the rendered chart is not UTF-8")
+    document.set("viewBox", (0, 0, WIDTH, y)).set("font-family", "sans-serif").to_string()
 }
 
 fn rectangle(x: f64, y: f64, width: f64, color: &str) -> Rectangle {

@@ -152,7 +152,7 @@ pub(crate) fn write(mut results: Results, out: &Path) -> Result<()> {
     for (name, title, includes, metric) in plots {
         let plotted_workloads: Vec<&Workload> = workloads.iter().filter(|w| includes(w)).collect();
         if !plotted_workloads.is_empty() {
-            write_file(name, plot::bar_chart(title, results, &plotted_workloads, metric)?.as_bytes())?;
+            write_file(name, plot::bar_chart(title, results, &plotted_workloads, metric).as_bytes())?;
             charts += &format!("![{title}]({name})\n\n");
         }
     }

@@ -1,7 +1,6 @@
 //! `quorate backup`: writes a copy of namespaces to a file or to standard output.
 
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::partial_file::{partial_path, sync_and_rename};
@@ -67,8 +66,7 @@ pub(crate) async fn run(args: BackupArgs, output: Output) -> Result<(), Failure>
         return Ok(());
     }
     let temporary_path = partial_path(&args.file);
-    let unusable = |source| Failure::Directory { path: temporary_path.clone(), source };
-    let file = File::create(&temporary_path).await.map_err(unusable)?;
+    let file = File::create(&temporary_path).await.map_err(Failure::cannot_use(&temporary_path))?;
     let written = write_file(&args, file, output).await;
     if written.is_err() {
         // The partial file is useless. The backup's error matters more than a failure to delete the file.
@@ -89,7 +87,7 @@ async fn write_backup<W: AsyncWrite + Unpin>(
     out: W,
     output: Output,
 ) -> Result<(Vec<NamespaceSummary>, W), Failure> {
-    let client = connect(&args.client).await?;
+    let client = args.client.connect().await?;
     let cluster = client.status().await?.cluster_id;
     let now = SystemClock.now().get();
     let mut backup = BackupWriter::begin(out, &cluster, now).await.map_err(BackupError::from)?;

@@ -1,4 +1,5 @@
-//! The parts that `topic configure` and `subscription configure` share.
+//! Shared by `topic configure` and `subscription configure`: options that accept `none`, and the confirmation of a
+//! change that deletes messages.
 
 use crate::failure::Failure;
 use crate::output::{Output, counted};
@@ -7,7 +8,7 @@ use quorate_client::{CallError, ConfigureMode, Reason, Refusal, v1};
 use serde_json::json;
 
 /// The value of an option that can be disabled with `none`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct OrNone<T>(pub(super) Option<T>);
 
 impl<T> OrNone<T> {

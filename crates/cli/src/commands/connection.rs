@@ -1,8 +1,7 @@
 //! `quorate connection`: lists and closes client connections.
 
 use super::time;
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::{Column, Output};
 use clap::Subcommand;
@@ -20,15 +19,13 @@ Examples:
 const SUBSCRIPTIONS_SHOWN_MAX: usize = 3;
 
 #[derive(Debug, Subcommand)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum ConnectionCommand {
     /// List the client connections of all nodes.
     List {
         /// List only the connections that consume this subscription.
         #[arg(long, value_name = "NAME")]
         subscription: Option<String>,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Close a connection, and requeue the messages that it holds.
     ///
@@ -36,15 +33,13 @@ pub(crate) enum ConnectionCommand {
     Close {
         /// ID of the connection, as shown by `quorate connection list`.
         id: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
 }
 
-pub(crate) async fn run(command: ConnectionCommand, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(command: ConnectionCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
+    let client = args.connect().await?;
     match command {
-        ConnectionCommand::List { subscription, client } => {
-            let client = connect(&client).await?;
+        ConnectionCommand::List { subscription } => {
             let (connections, unreachable) =
                 list_all(&client, subscription.as_deref().unwrap_or_default()).await?;
             for node in unreachable {
@@ -52,8 +47,8 @@ pub(crate) async fn run(command: ConnectionCommand, output: Output) -> Result<()
             }
             output.list(&connections, COLUMNS, document)
         }
-        ConnectionCommand::Close { id, client } => {
-            connect(&client).await?.close_connection(&id).await?;
+        ConnectionCommand::Close { id } => {
+            client.close_connection(&id).await?;
             output.result(format!("closed connection {id}"), &json!({ "connection": id }))
         }
     }

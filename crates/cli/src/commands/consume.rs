@@ -1,7 +1,6 @@
 //! `quorate consume`: prints the messages of a subscription and settles (acks, nacks or rejects) each one.
 
-use crate::args::ClientArgs;
-use crate::clients::{clients_by_shard, connect};
+use crate::clients::{ClientArgs, clients_by_shard};
 use crate::failure::Failure;
 use crate::message_text::{message_document, message_line, raw_line};
 use crate::output::Output;
@@ -84,7 +83,7 @@ pub(crate) async fn run(args: ConsumeArgs, output: Output) -> Result<(), Failure
         ..ConsumerOptions::default()
     };
     let attach =
-        async { Ok::<_, Failure>(connect(&args.client).await?.consume(&args.subscription, options).await?) };
+        async { Ok::<_, Failure>(args.client.connect().await?.consume(&args.subscription, options).await?) };
     let Some(mut consumer) = signals.cancel_on_signal(attach).await.transpose()? else { return Ok(()) };
     let (acks, settling) = mpsc::unbounded_channel();
     let unsettled_task = tokio::spawn(count_unsettled(settling));
@@ -113,7 +112,7 @@ async fn peek_messages(args: &ConsumeArgs, signals: &Signals, output: Output) ->
     let (mut remaining, mut last_printed) = (args.count.unwrap_or(u64::MAX), Instant::now());
     let options = PeekOptions { states: vec![v1::PeekState::Ready], ..PeekOptions::default() };
     let peeker = |(_, client)| Peeker::new(client, &args.subscription, options.clone(), remaining);
-    let shards = clients_by_shard(&connect(&args.client).await?).await?;
+    let shards = clients_by_shard(&args.client.connect().await?).await?;
     let mut peekers: Vec<Peeker<'_>> = shards.into_iter().map(peeker).collect();
     while remaining > 0 {
         let mut has_more = false;

@@ -5,8 +5,7 @@
 //! ranges of the selected numbers to the cluster.
 
 use super::time;
-use crate::args::ClientArgs;
-use crate::clients::{clients_by_shard, connect};
+use crate::clients::{ClientArgs, clients_by_shard};
 use crate::failure::Failure;
 use crate::output::{Output, counted};
 use crate::peeker::Peeker;
@@ -267,7 +266,7 @@ async fn apply_to_selection(
     action: Action,
     output: Output,
 ) -> Result<Option<RedriveResult>, Failure> {
-    let client = connect(&selection.client).await?;
+    let client = selection.client.connect().await?;
     if selection.number.is_empty() && !selection.needs_messages() {
         return action.run(&client, &selection.subscription, &[]).await.map(Some);
     }

@@ -1,9 +1,8 @@
 //! `quorate export`: writes the messages of a topic or subscription as JSON lines.
 
-use crate::args::ClientArgs;
-use crate::clients::{clients_by_shard, connect};
+use crate::clients::{ClientArgs, clients_by_shard};
 use crate::failure::Failure;
-use crate::json_line::{self, Location};
+use crate::json_line;
 use crate::output::{Output, counted, write_failure};
 use crate::peeker::Peeker;
 use crate::terminal;
@@ -56,13 +55,13 @@ pub(crate) struct ExportArgs {
 }
 
 pub(crate) async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
-    let client = connect(&args.client).await?;
+    let client = args.client.connect().await?;
     let is_stdout = args.file == Path::new("-");
     let mut out = if is_stdout {
         Destination::new(tokio::io::stdout())
     } else {
         let file = OpenOptions::new().append(true).create(true).open(&args.file).await;
-        Destination::new(file.map_err(|source| Failure::Directory { path: args.file.clone(), source })?)
+        Destination::new(file.map_err(Failure::cannot_use(&args.file))?)
     };
     let next_offset = match (&args.topic, &args.subscription) {
         (Some(topic), _) => export_topic(&args, topic, &client, &mut out).await?,
@@ -132,10 +131,8 @@ impl Destination {
     }
 
     async fn write(&mut self, topic: &str, stored: StoredMessage) -> Result<(), Failure> {
-        let StoredMessage { offset, shard, timestamp, message } = stored;
-        let location = Location { topic: topic.to_owned(), shard, offset, time_ms: timestamp.get() };
         let mut line =
-            json_line::encode(location, message).map_err(|e| Failure::Output(std::io::Error::other(e)))?;
+            json_line::encode(topic, stored).map_err(|e| Failure::Output(std::io::Error::other(e)))?;
         line.push(b'\n');
         if self.is_terminal {
             line = terminal::escape(&line).into_bytes();

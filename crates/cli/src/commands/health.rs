@@ -4,18 +4,14 @@ use crate::failure::Failure;
 use crate::output::Output;
 use clap::Args;
 use quorate_client::syntax;
+use quorate_processes::http_get;
 use serde_json::json;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 const EXAMPLES: &str = "\
 Examples:
   quorate health                                            check that the local node is serving
   quorate health --url http://127.0.0.1:7431/healthz        check that its process is alive";
-
-/// Maximum size of a response to read. The endpoints answer with only a line or two.
-const RESPONSE_BYTES_MAX: u64 = 4096;
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -32,14 +28,13 @@ pub(crate) struct HealthArgs {
 pub(crate) async fn run(args: HealthArgs, output: Output) -> Result<(), Failure> {
     let (address, path) = split_url(&args.url)?;
     let unhealthy = |why: String| Failure::Unhealthy { url: args.url.clone(), why };
-    let response = tokio::time::timeout(args.timeout, get(address, path)).await;
+    let response = tokio::time::timeout(args.timeout, http_get(address, path)).await;
     let response = response
         .map_err(|_| unhealthy(format!("no response within {}", syntax::format_duration(args.timeout))))?;
-    let response = response.map_err(|error| unhealthy(error.to_string()))?;
-    match parse_response(&response) {
-        (Some(200), body) => output.result(body, &json!({ "url": args.url, "answer": body })),
-        (Some(_), body) => Err(unhealthy(body.to_owned())),
-        (None, _) => Err(unhealthy("the response is not valid HTTP".to_owned())),
+    match response.map_err(|error| unhealthy(error.to_string()))? {
+        Some((200, body)) => output.result(&body, &json!({ "url": args.url, "answer": body })),
+        Some((_, body)) => Err(unhealthy(body)),
+        None => Err(unhealthy("the response is not valid HTTP".to_owned())),
     }
 }
 
@@ -54,22 +49,6 @@ fn split_url(url: &str) -> Result<(&str, &str), Failure> {
     }
 }
 
-async fn get(address: &str, path: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut response = Vec::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
-    Ok(String::from_utf8_lossy(&response).into_owned())
-}
-
-/// Returns the status code and the body of an HTTP response.
-fn parse_response(response: &str) -> (Option<u16>, &str) {
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((response, ""));
-    let status = head.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1));
-    (status.and_then(|s| s.parse().ok()), body.trim())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -80,16 +59,6 @@ mod tests {
         assert_eq!(split_url("http://[::1]:80").unwrap(), ("[::1]:80", "/"));
         for bad in ["", "127.0.0.1:1/x", "https://a:1/x", "http://a/x", "http://a:99999/x"] {
             assert!(matches!(split_url(bad), Err(Failure::Usage(_))), "{bad}");
-        }
-    }
-
-    #[test]
-    fn status_and_body_are_parsed() {
-        assert_eq!(parse_response("HTTP/1.1 200 OK\r\na: b\r\n\r\nready\n"), (Some(200), "ready"));
-        let unready = "HTTP/1.1 503 Service Unavailable\r\n\r\nno leader\n";
-        assert_eq!(parse_response(unready), (Some(503), "no leader"));
-        for other in ["", "SSH-2.0-x", "HTTP/1.1 abc"] {
-            assert_eq!(parse_response(other).0, None, "{other}");
         }
     }
 }

@@ -4,8 +4,7 @@
 //! assigns the same numbers, so the cluster recognizes the lines that it has already stored. After a refusal, the lines
 //! that were not stored are written to a *remainder file*.
 
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::input;
 use crate::json_line::{self, LINE_BYTES_MAX};
@@ -153,7 +152,7 @@ struct PendingLine {
 
 impl<'a> Importer<'a> {
     async fn connect(args: &'a ImportArgs) -> Result<Self, Failure> {
-        let client = connect(&args.client).await?;
+        let client = args.client.connect().await?;
         let shards = client.shards().await?;
         let home_shard = shards.home_shard(&args.topic);
         let home_client = if shards.is_sharded() { client.on_shard(home_shard) } else { client.clone() };
@@ -268,8 +267,7 @@ impl RemainderFile {
     async fn add(&mut self, line: &[u8]) -> Result<(), Failure> {
         self.lines += 1;
         let line = [line.trim_ascii_end(), b"\n"].concat();
-        let written = self.file.write_all(&line).await;
-        written.map_err(|source| Failure::Directory { path: self.path.clone(), source })
+        self.file.write_all(&line).await.map_err(Failure::cannot_use(&self.path))
     }
 
     /// Completes the file and returns the error to report. `lines` is the number of lines in the input.

@@ -3,14 +3,14 @@
 //! `peek` lists the unsettled messages of one subscription. `trace` follows one message of a topic: each *route*
 //! reports the state of that message in one subscription.
 
+use super::choices::{Choices, one_of, word_for};
 use super::time;
-use crate::args::ClientArgs;
-use crate::clients::{clients_by_shard, connect};
+use crate::clients::clients_by_shard;
 use crate::failure::Failure;
 use crate::message_text::{message_document, message_line};
 use crate::output::Output;
 use crate::peeker::Peeker;
-use clap::{Args, ValueEnum};
+use clap::Args;
 use quorate_client::{Client, MessageTrace, PeekOptions, PeekedMessage, PeekedState, TraceRoute, v1};
 use serde_json::{Value, json};
 
@@ -25,13 +25,11 @@ pub(crate) struct PeekArgs {
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: u64,
     /// Only messages in this state; may be repeated.
-    #[arg(long, value_enum)]
-    state: Vec<State>,
+    #[arg(long, value_parser = one_of(STATES))]
+    state: Vec<v1::PeekState>,
     /// Include everything that was confirmed before this command started.
     #[arg(long)]
     linearizable: bool,
-    #[command(flatten)]
-    client: ClientArgs,
 }
 
 #[derive(Args, Debug)]
@@ -45,48 +43,19 @@ pub(crate) struct TraceArgs {
     /// Include everything that was confirmed before this command started.
     #[arg(long)]
     linearizable: bool,
-    #[command(flatten)]
-    client: ClientArgs,
 }
 
-/// The state of an unsettled message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum State {
-    /// Waiting for a consumer.
-    Ready,
-    /// Held by a consumer.
-    Leased,
-    /// Waiting for its delivery time.
-    Delayed,
-    /// A dead letter; cannot be combined with other states.
-    Dead,
-}
+const STATES: Choices<v1::PeekState> = &[
+    ("ready", v1::PeekState::Ready, "Waiting for a consumer"),
+    ("leased", v1::PeekState::Leased, "Held by a consumer"),
+    ("delayed", v1::PeekState::Delayed, "Waiting for its delivery time"),
+    ("dead", v1::PeekState::Dead, "A dead letter; cannot be combined with other states"),
+];
 
-impl State {
-    fn to_proto(self) -> v1::PeekState {
-        match self {
-            Self::Ready => v1::PeekState::Ready,
-            Self::Leased => v1::PeekState::Leased,
-            Self::Delayed => v1::PeekState::Delayed,
-            Self::Dead => v1::PeekState::Dead,
-        }
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            Self::Ready => "ready",
-            Self::Leased => "leased",
-            Self::Delayed => "delayed",
-            Self::Dead => "dead",
-        }
-    }
-}
-
-pub(super) async fn peek(args: PeekArgs, output: Output) -> Result<(), Failure> {
-    let states = args.state.iter().map(|state| state.to_proto()).collect();
+pub(super) async fn peek(client: &Client, args: PeekArgs, output: Output) -> Result<(), Failure> {
+    let states = args.state.clone();
     let options = PeekOptions { position: args.position, limit: 0, states, linearizable: args.linearizable };
-    let client = connect(&args.client).await?;
-    let shards = clients_by_shard(&client).await?;
+    let shards = clients_by_shard(client).await?;
     let mut is_empty = true;
     for (shard, client) in &shards {
         let shard_prefix = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
@@ -105,7 +74,7 @@ pub(super) async fn peek(args: PeekArgs, output: Output) -> Result<(), Failure> 
     }
     if is_empty && args.limit > 0 && !output.is_json() {
         let mut note = no_messages_text(&args, client.shard());
-        if !args.state.contains(&State::Dead) && has_dead_letters(&args, shards).await? {
+        if !args.state.contains(&v1::PeekState::Dead) && has_dead_letters(&args, shards).await? {
             note += "; show its dead letters with `--state dead`";
         }
         output.note(note);
@@ -117,9 +86,9 @@ pub(super) async fn peek(args: PeekArgs, output: Output) -> Result<(), Failure> 
 fn no_messages_text(args: &PeekArgs, shard: Option<u32>) -> String {
     let messages = match args.state.as_slice() {
         [] => "unsettled messages".to_owned(),
-        [State::Dead] => "dead letters".to_owned(),
+        [v1::PeekState::Dead] => "dead letters".to_owned(),
         states => {
-            let names: Vec<&str> = states.iter().map(|state| state.name()).collect();
+            let names: Vec<&str> = states.iter().map(|state| word_for(STATES, *state)).collect();
             format!("{} messages", names.join(" or "))
         }
     };
@@ -148,8 +117,8 @@ fn peeked_document(peeked: &PeekedMessage) -> Value {
     document
 }
 
-pub(super) async fn trace(args: TraceArgs, output: Output) -> Result<(), Failure> {
-    let trace = connect(&args.client).await?.trace(&args.topic, args.offset, args.linearizable).await?;
+pub(super) async fn trace(client: &Client, args: TraceArgs, output: Output) -> Result<(), Failure> {
+    let trace = client.trace(&args.topic, args.offset, args.linearizable).await?;
     if output.is_json() {
         return output.document(&trace_document(&args.topic, args.offset, &trace));
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod bench;
+mod choices;
 pub(crate) mod cluster;
 pub(crate) mod completion;
 mod configure;

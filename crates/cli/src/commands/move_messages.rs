@@ -4,8 +4,7 @@
 //! the command ends, so that the command does not receive it repeatedly.
 
 use super::consume::credit_for;
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::{Output, counted};
 use crate::signals::Signals;
@@ -96,7 +95,7 @@ impl MoveStats {
 pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
     let signals = Signals::catch()?;
     let attach = async {
-        let client = connect(&args.client).await?;
+        let client = args.client.connect().await?;
         let options =
             ConsumerOptions { credit: credit_for(args.credit, args.count), ..ConsumerOptions::default() };
         let consumer = client.consume(&args.subscription, options).await?;

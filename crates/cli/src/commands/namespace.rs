@@ -1,7 +1,6 @@
 //! `quorate namespace`: creates, lists and deletes namespaces.
 
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::{Column, Output};
 use clap::Subcommand;
@@ -19,7 +18,7 @@ Examples:
   quorate namespace list";
 
 #[derive(Debug, Subcommand)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum NamespaceCommand {
     /// Create a namespace.
     ///
@@ -33,31 +32,26 @@ pub(crate) enum NamespaceCommand {
         /// shard, or on all of them by key (`quorate topic create --spread`).
         #[arg(long, value_name = "COUNT", default_value_t = 1)]
         shards: u32,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// List all namespaces.
-    List(ClientArgs),
+    List,
     /// Delete a namespace that is empty or whose restore failed.
     Delete {
         /// Name of the namespace.
         name: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
 }
 
-pub(crate) async fn run(command: NamespaceCommand, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(command: NamespaceCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
+    let client = args.connect().await?;
     match command {
-        NamespaceCommand::Create { name, shards, client } => {
-            let namespace = connect(&client).await?.create_namespace(&name, shards).await?;
+        NamespaceCommand::Create { name, shards } => {
+            let namespace = client.create_namespace(&name, shards).await?;
             output.result(format!("namespace {name} is ready"), &document(&namespace))
         }
-        NamespaceCommand::List(client) => {
-            output.list(&connect(&client).await?.namespaces().await?, COLUMNS, document)
-        }
-        NamespaceCommand::Delete { name, client } => {
-            connect(&client).await?.delete_namespace(&name).await?;
+        NamespaceCommand::List => output.list(&client.namespaces().await?, COLUMNS, document),
+        NamespaceCommand::Delete { name } => {
+            client.delete_namespace(&name).await?;
             output.result(format!("deleted namespace {name}"), &json!({ "namespace": name }))
         }
     }

@@ -1,8 +1,7 @@
 //! `quorate producer`: lists, shows and deletes producers, which are named publishers with sequence numbers.
 
 use super::time;
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::{Column, Output};
 use clap::Subcommand;
@@ -19,16 +18,14 @@ Examples:
   quorate producer delete ingest";
 
 #[derive(Debug, Subcommand)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum ProducerCommand {
     /// List the producers of the namespace.
-    List(ClientArgs),
+    List,
     /// Show a producer's last sequence number and expiry time.
     Show {
         /// Name of the producer.
         producer: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Delete a producer and forget its sequence numbers.
     ///
@@ -36,24 +33,21 @@ pub(crate) enum ProducerCommand {
     Delete {
         /// Name of the producer.
         producer: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
 }
 
-pub(crate) async fn run(command: ProducerCommand, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(command: ProducerCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
+    let client = args.connect().await?;
     match command {
-        ProducerCommand::List(client) => {
-            output.list(&connect(&client).await?.producers().await?, COLUMNS, document)
-        }
-        ProducerCommand::Show { producer, client } => {
-            let producer = connect(&client).await?.describe_producer(&producer).await?;
+        ProducerCommand::List => output.list(&client.producers().await?, COLUMNS, document),
+        ProducerCommand::Show { producer } => {
+            let producer = client.describe_producer(&producer).await?;
             let lines =
                 COLUMNS.iter().map(|(name, cell)| format!("{:<18}{}", name.to_lowercase(), cell(&producer)));
             output.result(lines.collect::<Vec<_>>().join("\n"), &document(&producer))
         }
-        ProducerCommand::Delete { producer, client } => {
-            connect(&client).await?.delete_producer(&producer).await?;
+        ProducerCommand::Delete { producer } => {
+            client.delete_producer(&producer).await?;
             output.result(format!("deleted producer {producer}"), &json!({ "producer": producer }))
         }
     }

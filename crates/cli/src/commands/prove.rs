@@ -8,9 +8,9 @@ use crate::signals::Signals;
 use crate::temp_cluster::TempCluster;
 use clap::Args;
 use quorate_client::OsEntropy;
-use quorate_types::{Entropy, Shards};
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use quorate_types::Entropy;
+use std::path::PathBuf;
+use tempfile::TempDir;
 
 /// Disables the free disk space limit, so that a nearly full disk cannot stop the test. That limit has its own tests.
 const NODE_ARGUMENTS: &[&str] = &["--disk-free-bytes-min=0"];
@@ -34,34 +34,14 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ProveArgs {
-    /// How long to publish and inject faults.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = humantime::parse_duration)]
-    duration: Duration,
+    #[command(flatten)]
+    options: TrialOptions,
     /// Seed that determines the faults [default: random].
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
     /// Check the running cluster at these addresses, without injecting faults.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', conflicts_with_all = ["seed", "dir"])]
     nodes: Vec<String>,
-    /// Also check that workers move each message exactly once.
-    ///
-    /// Worker processes publish each message to another topic and ack it in the same commit. They are killed at random.
-    #[arg(long)]
-    exactly_once: bool,
-    /// Number of publishers, each with its own client and session.
-    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1_000))]
-    publishers: u32,
-    /// Messages per second, over all publishers.
-    #[arg(long, value_name = "N", default_value_t = 2_000)]
-    rate: u32,
-    /// Message size in bytes.
-    #[arg(long, value_name = "BYTES", default_value_t = 256)]
-    message_bytes: usize,
-    /// Number of shards to spread the topic over, up to 16.
-    ///
-    /// With more than one shard, the test creates its own namespace.
-    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
-    shards: u32,
     /// Data directory of the temporary cluster [default: the system's temporary directory].
     #[arg(long, value_name = "PATH")]
     dir: Option<PathBuf>,
@@ -72,21 +52,6 @@ pub(crate) struct ProveArgs {
     keep: bool,
     #[command(flatten)]
     access: AccessArgs,
-}
-
-impl ProveArgs {
-    /// Returns the options of the trial (one run of the test). The workers of `--exactly-once` write their logs into
-    /// `directory`; without one, their logs are discarded.
-    fn options(&self, directory: Option<&Path>, seed: u64) -> TrialOptions {
-        TrialOptions {
-            workers: self.exactly_once.then(|| (directory.map(Path::to_owned), seed)),
-            duration: self.duration,
-            publishers: self.publishers,
-            messages_per_second: self.rate,
-            message_bytes: self.message_bytes,
-            shards: Shards::new(self.shards).unwrap_or(Shards::ONE),
-        }
-    }
 }
 
 pub(crate) async fn run(args: ProveArgs, output: Output) -> Result<(), Failure> {
@@ -100,16 +65,16 @@ pub(crate) async fn run(args: ProveArgs, output: Output) -> Result<(), Failure> 
 /// Runs the test with faults, on a temporary cluster.
 async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     let seed = args.seed.unwrap_or_else(|| OsEntropy.next_u64() % 1_000_000);
-    output.note(format!("seed {seed}: three nodes, {} s of kills and pauses", args.duration.as_secs()));
+    output
+        .note(format!("seed {seed}: three nodes, {} s of kills and pauses", args.options.duration.as_secs()));
     let spinner = output.spinner("starting three nodes");
     let mut cluster = TempCluster::start(3, args.dir.as_deref(), NODE_ARGUMENTS).await?;
     spinner.finish_and_clear();
     let directory = cluster.directory.path().to_owned();
-    let options = args.options(Some(&directory), seed);
     let target = ClusterTarget::without_auth(cluster.processes.addresses());
-    let trial = Trial::new(options, target, output);
+    let trial = Trial::new(args.options, target, output);
     let nemesis = Nemesis::new(&mut cluster.processes, seed, &directory)?;
-    let report = trial.run(Some(nemesis)).await;
+    let report = trial.run(Some(nemesis), seed, Some(&directory)).await;
     let keep = args.keep || !report.as_ref().is_ok_and(|r| r.passed);
     if let Some(kept_directory) = cluster.stop(keep).await? {
         output.note(format!("data, logs and faults.log are in {}", kept_directory.display()));
@@ -121,12 +86,11 @@ async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
 
 /// Runs the test without faults, on the running cluster from `--nodes`.
 async fn audit(args: &ProveArgs, output: Output) -> Result<(), Failure> {
-    output.note(format!("auditing {} for {} s", args.nodes.join(", "), args.duration.as_secs()));
+    output.note(format!("auditing {} for {} s", args.nodes.join(", "), args.options.duration.as_secs()));
     // An audit needs no files. The container image has no writable temporary directory.
-    let directory = tempfile::Builder::new().prefix("quorate-prove-").tempdir().ok();
-    let options = args.options(directory.as_ref().map(tempfile::TempDir::path), OsEntropy.next_u64());
-    let trial = Trial::new(options, ClusterTarget::new(args.nodes.clone(), &args.access)?, output);
-    let report = trial.run(None).await?;
+    let directory = TempDir::with_prefix("quorate-prove-").ok();
+    let trial = Trial::new(args.options, ClusterTarget::new(args.nodes.clone(), &args.access)?, output);
+    let report = trial.run(None, OsEntropy.next_u64(), directory.as_ref().map(TempDir::path)).await?;
     if !args.keep && report.passed {
         trial.clean_up().await?;
     }

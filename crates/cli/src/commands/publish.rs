@@ -1,7 +1,6 @@
 //! `quorate publish`: publishes one message, or one message per line of a file or of standard input.
 
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::message_text::parse_header;
 use crate::output::{Output, counted};
@@ -15,6 +14,7 @@ use quorate_client::{
     Receipt, TraceParent,
 };
 use quorate_types::{Entropy, Millis};
+use serde::Serialize;
 use serde_json::json;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -115,25 +115,21 @@ fn begin_trace() -> TraceParent {
 }
 
 pub(crate) async fn run(args: PublishArgs, output: Output) -> Result<(), Failure> {
-    let client = connect(&args.client).await?;
+    let client = args.client.connect().await?;
     match (&args.message, &args.file) {
         (Some(text), _) => publish_one(&args, &client, text.clone().into(), output).await,
         (None, Some(path)) if args.lines => {
-            let file = File::open(path).await.map_err(|e| unreadable(path, e))?;
+            let file = File::open(path).await.map_err(Failure::cannot_read(path))?;
             publish_lines(&args, &client, BufReader::new(file), path, output).await
         }
         (None, Some(path)) => {
-            let content = tokio::fs::read(path).await.map_err(|e| unreadable(path, e))?;
+            let content = tokio::fs::read(path).await.map_err(Failure::cannot_read(path))?;
             publish_one(&args, &client, content.into(), output).await
         }
         (None, None) => {
             publish_lines(&args, &client, BufReader::new(stdin()), Path::new("standard input"), output).await
         }
     }
-}
-
-fn unreadable(path: &Path, source: std::io::Error) -> Failure {
-    Failure::Input { path: path.to_owned(), source }
 }
 
 impl PublishArgs {
@@ -272,9 +268,9 @@ async fn publish_lines(
         totals.add(confirmed);
         spinner.set_message(format!("{} confirmed", totals.stored));
     };
-    while let Some(line) = lines.next_segment().await.map_err(|e| unreadable(source, e))? {
+    while let Some(line) = lines.next_segment().await.map_err(Failure::cannot_read(source))? {
         if !args.message_id.is_empty()
-            && lines.next_segment().await.map_err(|e| unreadable(source, e))?.is_some()
+            && lines.next_segment().await.map_err(Failure::cannot_read(source))?.is_some()
         {
             let text = "--message-id applies to a single message, but the input has several lines: publish each line separately";
             return Err(Failure::Usage(text.to_owned()));
@@ -293,9 +289,10 @@ async fn publish_lines(
     totals.print(&args.topic, output)
 }
 
-/// The outcomes of the lines that have been confirmed.
-#[derive(Default)]
+/// The outcomes of the lines that have been confirmed. The field names are also the keys of the JSON output.
+#[derive(Default, Serialize)]
 struct Totals {
+    #[serde(rename = "messages")]
     stored: u64,
     duplicates: u64,
     discarded: u64,
@@ -320,7 +317,7 @@ impl Totals {
     }
 
     fn print(self, topic: &str, output: Output) -> Result<(), Failure> {
-        let Self { stored, duplicates, discarded, first_offset, last_offset, last_sequence } = self;
+        let Self { stored, duplicates, discarded, first_offset, last_offset, .. } = self;
         let mut text = match (first_offset, last_offset) {
             (Some(first_offset), Some(last_offset)) if stored > 0 => {
                 format!("{stored} messages stored, {topic}@{first_offset} to {topic}@{last_offset}")
@@ -336,15 +333,8 @@ impl Totals {
             text +=
                 &format!("; {discarded} discarded: no subscription matched, and the topic has no retention");
         }
-        let document = json!({
-            "topic": topic,
-            "messages": stored,
-            "discarded": discarded,
-            "first_offset": first_offset,
-            "last_offset": last_offset,
-            "duplicates": duplicates,
-            "last_sequence": last_sequence,
-        });
+        let mut document = json!(self);
+        document["topic"] = topic.into();
         output.result(text, &document)
     }
 }

@@ -1,7 +1,6 @@
 //! `quorate quota`: sets, lists and deletes the limits on the publish rate and streams of a namespace or user.
 
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::{Column, Output};
 use clap::{Args, Subcommand};
@@ -19,7 +18,7 @@ Examples:
   quorate quota delete --of-namespace shop";
 
 #[derive(Debug, Subcommand)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum QuotaCommand {
     /// Create or replace a quota.
     Set {
@@ -34,18 +33,11 @@ pub(crate) enum QuotaCommand {
         /// Maximum number of open publisher and consumer streams.
         #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
         streams_max: Option<u32>,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// List all quotas.
-    List(ClientArgs),
+    List,
     /// Delete a quota.
-    Delete {
-        #[command(flatten)]
-        of: QuotaTarget,
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    Delete(QuotaTarget),
 }
 
 /// The namespace or user that a quota applies to.
@@ -66,21 +58,20 @@ impl QuotaTarget {
     }
 }
 
-pub(crate) async fn run(command: QuotaCommand, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(command: QuotaCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
+    let client = args.connect().await?;
     match command {
-        QuotaCommand::Set { of, messages_per_second, bytes_per_second, streams_max, client } => {
+        QuotaCommand::Set { of, messages_per_second, bytes_per_second, streams_max } => {
             let quota =
                 v1::Quota { scope: of.into_scope(), messages_per_second, bytes_per_second, streams_max };
-            connect(&client).await?.put_quota(quota.clone()).await?;
+            client.put_quota(quota.clone()).await?;
             output.result(format!("set the quota of {}", target_name(&quota)), &document(&quota))
         }
-        QuotaCommand::List(client) => {
-            output.list(&connect(&client).await?.quotas().await?, COLUMNS, document)
-        }
-        QuotaCommand::Delete { of, client } => {
+        QuotaCommand::List => output.list(&client.quotas().await?, COLUMNS, document),
+        QuotaCommand::Delete(of) => {
             let quota = v1::Quota { scope: of.into_scope(), ..Default::default() };
             if let Some(scope) = quota.scope.clone() {
-                connect(&client).await?.delete_quota(scope).await?;
+                client.delete_quota(scope).await?;
             }
             output.result(format!("{} now has no quota", target_name(&quota)), &document(&quota))
         }

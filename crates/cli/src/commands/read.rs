@@ -1,7 +1,6 @@
 //! `quorate read`: prints the retained messages of a topic without consuming them.
 
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::message_text::{message_document, message_line, raw_line};
 use crate::output::Output;
@@ -60,7 +59,7 @@ pub(crate) async fn run(args: ReadArgs, output: Output) -> Result<(), Failure> {
     let from = from.or(args.last.map(ReadFrom::Newest)).unwrap_or(ReadFrom::Oldest);
     let key = args.key.map(Into::into);
     let options = ReadOptions { from, limit: args.limit, linearizable: args.linearizable, key };
-    let client = connect(&args.client).await?;
+    let client = args.client.connect().await?;
     let mut reader = client.read(&args.topic, options);
     while let Some(stored) = reader.next().await.transpose()? {
         if output.is_json() {

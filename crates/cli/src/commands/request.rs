@@ -1,7 +1,6 @@
 //! `quorate request`: publishes a message and prints the consumer's reply.
 
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::message_text::{content_document, raw_line};
 use crate::output::Output;
@@ -31,7 +30,7 @@ pub(crate) struct RequestArgs {
 }
 
 pub(crate) async fn run(args: RequestArgs, output: Output) -> Result<(), Failure> {
-    let client = connect(&args.client).await?;
+    let client = args.client.connect().await?;
     let message = Message::new(args.message).subject(args.subject);
     let reply = client.request(&args.topic, message, args.client.timeout).await?;
     if output.is_json() {

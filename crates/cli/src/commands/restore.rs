@@ -1,8 +1,7 @@
 //! `quorate restore`: restores namespaces from a backup, optionally under new names.
 
 use super::backup::shard_lines;
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::input;
 use crate::output::Output;
@@ -47,7 +46,7 @@ fn parse_rename(text: &str) -> Result<(String, String), String> {
 pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
     let input = input::open(&args.file).await?;
     let names: BTreeMap<String, String> = args.namespaces.iter().cloned().collect();
-    let client = connect(&args.client).await?;
+    let client = args.client.connect().await?;
     let mut backup = BackupReader::begin(input).await.map_err(RestoreError::from)?;
     let spinner = output.spinner("restoring");
     let progress = |parts: u64| spinner.set_message(format!("{parts} parts restored"));

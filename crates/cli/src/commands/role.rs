@@ -1,7 +1,6 @@
 //! `quorate role`: manages roles. A role is a named list of grants, each of which gives permissions on a set of names.
 
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::{Column, Output};
 use clap::Subcommand;
@@ -24,7 +23,7 @@ Examples:
   quorate role delete clerk";
 
 #[derive(Debug, Subcommand)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum RoleCommand {
     /// Create a role, or replace its grants.
     ///
@@ -35,50 +34,44 @@ pub(crate) enum RoleCommand {
         /// Grants, each as PERMISSIONS@NAMESPACE:NAMES.
         #[arg(value_name = "GRANT", value_parser = parse_grant)]
         grants: Vec<v1::Grant>,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// List all roles except the built-in role `admin`.
-    List(ClientArgs),
+    List,
     /// Show the grants of a role.
     Show {
         /// Name of the role.
         name: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Delete a role that is not assigned to any user.
     Delete {
         /// Name of the role.
         name: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
 }
 
-pub(crate) async fn run(command: RoleCommand, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(command: RoleCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
+    let client = args.connect().await?;
     match command {
-        RoleCommand::Put { name, grants, client } => {
-            connect(&client).await?.put_role(&name, grants.clone()).await?;
+        RoleCommand::Put { name, grants } => {
+            client.put_role(&name, grants.clone()).await?;
             let role = v1::UserRole { name, grants };
             output.result(format!("saved role {}", role.name), &document(&role))
         }
-        RoleCommand::List(client) => {
-            let roles = connect(&client).await?.roles().await?;
+        RoleCommand::List => {
             let columns: &[Column<v1::UserRole>] =
                 &[("ROLE", |role| role.name.clone()), ("GRANTS", |role| format_grants(role).join(" "))];
-            output.list(&roles, columns, document)
+            output.list(&client.roles().await?, columns, document)
         }
-        RoleCommand::Show { name, client } => {
-            let roles = connect(&client).await?.roles().await?;
+        RoleCommand::Show { name } => {
+            let roles = client.roles().await?;
             let Some(role) = roles.into_iter().chain([admin_role()]).find(|role| role.name == name) else {
                 let message = format!("role {name} does not exist");
                 return Err(Failure::Refused(Refusal::new(Reason::RoleNotFound, message)));
             };
             output.result(format_grants(&role).join("\n"), &document(&role))
         }
-        RoleCommand::Delete { name, client } => {
-            connect(&client).await?.delete_role(&name).await?;
+        RoleCommand::Delete { name } => {
+            client.delete_role(&name).await?;
             output.result(format!("deleted role {name}"), &json!({ "role": name }))
         }
     }

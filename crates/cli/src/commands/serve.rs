@@ -44,20 +44,19 @@ pub(crate) struct ServeArgs {
 }
 
 pub(crate) fn run(args: ServeArgs, output: Output) -> Result<(), Failure> {
-    for name in crate::environment::unknown_variables(
-        std::env::vars_os().map(|(n, _)| n.to_string_lossy().into_owned()),
-    ) {
+    let variables = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
+    for name in crate::environment::unknown_variables(variables) {
         output.note(format!("warning: ignoring the unknown variable {name}; see `quorate serve --help`"));
     }
     let file = args.config.as_deref().map(read).transpose()?.unwrap_or_default();
     let settings = Settings::resolve(args.settings.or(file))?;
     if args.print_config {
-        return print(&settings, output);
+        return print(&settings.effective, output);
     }
     // Check this before any file is created or port is opened.
     settings.node.check_exposure()?;
     crate::logging::install(&settings.log, settings.node.node.get())?;
-    block_on(settings.worker_threads(), serve(settings, args.exit_with_parent))
+    block_on(settings.worker_threads, serve(settings, args.exit_with_parent))
 }
 
 async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure> {
@@ -120,11 +119,10 @@ async fn wait_for_parent_exit(exit_with_parent: bool) {
     }
 }
 
-fn print(settings: &Settings, output: Output) -> Result<(), Failure> {
-    let raw = settings.to_raw();
+fn print(settings: &RawSettings, output: Output) -> Result<(), Failure> {
     if output.is_json() {
-        return output.document(&raw);
+        return output.document(settings);
     }
-    let text = toml::to_string(&raw).map_err(|e| Failure::Output(std::io::Error::other(e)))?;
+    let text = toml::to_string(settings).map_err(|e| Failure::Output(std::io::Error::other(e)))?;
     output.text(text.trim_end())
 }

@@ -1,4 +1,4 @@
-//! Formats timestamps.
+//! Formats the timestamps in the output of commands, in RFC 3339.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -12,8 +12,6 @@ use quorate_types::{Clock, UserName};
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -94,21 +92,16 @@ fn create_keys(key_file: &Path, jwks_file: &Path, output: Output) -> Result<(), 
         "kty": "OKP", "crv": "Ed25519", "use": "sig", "alg": "EdDSA", "kid": key_id(&pair),
         "x": URL_SAFE_NO_PAD.encode(pair.public_key().as_ref()),
     });
-    write_new(key_file, &pem, 0o600)?;
-    write_new(jwks_file, &format!("{:#}\n", json!({ "keys": [jwk] })), 0o644)?;
+    let jwks = format!("{:#}\n", json!({ "keys": [jwk] }));
+    for (path, text, mode) in [(key_file, pem, secrets::PRIVATE), (jwks_file, jwks, 0o644)] {
+        secrets::write_new(path, &text, mode).map_err(Failure::cannot_use(path))?;
+    }
     let text = format!(
         "wrote the signing key to {}, and the public key set for the nodes to {}",
         key_file.display(),
         jwks_file.display()
     );
     output.result(text, &json!({ "key_file": key_file, "jwks_file": jwks_file }))
-}
-
-fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
-    let mut options = std::fs::OpenOptions::new();
-    let file = options.write(true).create_new(true).mode(mode).open(path);
-    file.and_then(|mut file| file.write_all(text.as_bytes()))
-        .map_err(|source| Failure::Directory { path: path.to_owned(), source })
 }
 
 /// Returns the key id: a prefix of the public key that is long enough to distinguish the keys of one issuer.

@@ -3,8 +3,7 @@
 use super::configure::{Confirmation, OrNone, nothing_to_change, or_none, set_if_given, suggest_yes};
 use super::inspect::{self, TraceArgs};
 use super::subscription::binding::{MATCH_ALL, bindings_document};
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::{Column, Output, counted};
 use clap::{Args, Subcommand};
@@ -28,7 +27,7 @@ Examples:
   quorate topic unbind orders audit '*.paid'";
 
 #[derive(Debug, Subcommand)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum TopicCommand {
     /// Create a topic.
     ///
@@ -41,23 +40,17 @@ pub(crate) enum TopicCommand {
         /// Spread the topic over all shards of its namespace, by key.
         #[arg(long)]
         spread: bool,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// List the topics of the namespace.
     List {
         /// List only topics whose name contains this text.
         #[arg(long, value_name = "TEXT")]
         contains: Option<String>,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Show a topic and its bindings.
     Describe {
         /// Name of the topic.
         topic: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Change the given settings of a topic, and keep all others.
     Configure {
@@ -67,27 +60,15 @@ pub(crate) enum TopicCommand {
         settings: Settings,
         #[command(flatten)]
         confirmation: Confirmation,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Show the state of one message in each subscription.
     Trace(TraceArgs),
     /// Forward matching messages to another topic.
     ///
     /// Applies to messages that are published from now on. Payloads are not copied.
-    Bind {
-        #[command(flatten)]
-        binding: TopicBinding,
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    Bind(TopicBinding),
     /// Remove a binding between topics; forwarded messages stay.
-    Unbind {
-        #[command(flatten)]
-        binding: TopicBinding,
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    Unbind(TopicBinding),
     /// Delete a topic with its messages and bindings.
     ///
     /// Subscriptions count their unsettled messages from this topic as purged.
@@ -97,8 +78,6 @@ pub(crate) enum TopicCommand {
         /// Also delete the topic's dead letters in all subscriptions.
         #[arg(long)]
         yes: bool,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Cancel a scheduled message that has not been delivered yet.
     Cancel {
@@ -106,13 +85,11 @@ pub(crate) enum TopicCommand {
         topic: String,
         /// Offset of the message, as printed by `publish`.
         offset: u64,
-        #[command(flatten)]
-        client: ClientArgs,
     },
 }
 
 /// The settings that can be changed after creation.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default, PartialEq)]
 pub(crate) struct Settings {
     /// Retain settled messages up to this age, or `none`.
     #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
@@ -168,45 +145,44 @@ fn forwarding_document(from: &str, to: &str, filter: &str) -> Value {
     json!({ "from": from, "to": to, "filter": filter })
 }
 
-pub(crate) async fn run(command: TopicCommand, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
+    // Wrong usage is reported even if no node is reachable.
+    if matches!(&command, TopicCommand::Configure { settings, .. } if *settings == Settings::default()) {
+        return Err(nothing_to_change("topic"));
+    }
+    let client = args.connect().await?;
     match command {
-        TopicCommand::Create { topic, settings, spread, client } => {
+        TopicCommand::Create { topic, settings, spread } => {
             let config = v1::TopicConfig { spread_by_key: spread, ..TopicSettings::from(settings).into() };
-            connect(&client).await?.create_topic(&topic, config).await?;
+            client.create_topic(&topic, config).await?;
             output.result(format!("topic {topic} is ready"), &json!({ "topic": topic }))
         }
-        TopicCommand::List { contains, client } => list(&connect(&client).await?, contains, output).await,
-        TopicCommand::Describe { topic, client } => describe(&connect(&client).await?, &topic, output).await,
-        TopicCommand::Configure { topic, settings, confirmation, client } => {
-            let settings = TopicSettings::from(settings);
-            if settings == TopicSettings::default() {
-                return Err(nothing_to_change("topic"));
-            }
-            let deleted =
-                connect(&client).await?.configure_topic(&topic, &settings, confirmation.mode()).await;
+        TopicCommand::List { contains } => list(&client, contains, output).await,
+        TopicCommand::Describe { topic } => describe(&client, &topic, output).await,
+        TopicCommand::Configure { topic, settings, confirmation } => {
+            let deleted = client.configure_topic(&topic, &settings.into(), confirmation.mode()).await;
             confirmation.report(("topic", &topic), deleted.map_err(suggest_yes)?, output)
         }
-        TopicCommand::Trace(args) => inspect::trace(args, output).await,
-        TopicCommand::Bind { binding: TopicBinding { from, to, filter }, client } => {
-            connect(&client).await?.bind_topic(&from, &to, &filter).await?;
+        TopicCommand::Trace(trace) => inspect::trace(&client, trace, output).await,
+        TopicCommand::Bind(TopicBinding { from, to, filter }) => {
+            client.bind_topic(&from, &to, &filter).await?;
             let text = format!("added binding {from} {filter} -> topic {to}");
             output.result(text, &forwarding_document(&from, &to, &filter))
         }
-        TopicCommand::Unbind { binding: TopicBinding { from, to, filter }, client } => {
-            connect(&client).await?.unbind_topic(&from, &to, &filter).await?;
+        TopicCommand::Unbind(TopicBinding { from, to, filter }) => {
+            client.unbind_topic(&from, &to, &filter).await?;
             let text = format!("removed binding {from} {filter} -> topic {to}");
             output.result(text, &forwarding_document(&from, &to, &filter))
         }
-        TopicCommand::Delete { topic, yes, client } => {
-            let client = connect(&client).await?;
+        TopicCommand::Delete { topic, yes } => {
             if !yes {
                 check_dead_letters(&client, &topic).await?;
             }
             client.delete_topic(&topic).await?;
             output.result(format!("deleted topic {topic}"), &json!({ "topic": topic }))
         }
-        TopicCommand::Cancel { topic, offset, client } => {
-            let subscriptions = connect(&client).await?.cancel_scheduled(&topic, offset).await?;
+        TopicCommand::Cancel { topic, offset } => {
+            let subscriptions = client.cancel_scheduled(&topic, offset).await?;
             let text =
                 format!("cancelled message {topic}@{offset} in {}", counted(subscriptions, "subscription"));
             output.result(text, &json!({ "topic": topic, "offset": offset, "subscriptions": subscriptions }))

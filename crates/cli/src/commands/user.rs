@@ -1,8 +1,7 @@
 //! `quorate user`: manages users, their passwords and their roles.
 
 use super::role::{format_grant, grant_document};
-use crate::args::ClientArgs;
-use crate::clients::{connect, lazy_client};
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::{Column, Output};
 use crate::secrets;
@@ -44,7 +43,7 @@ impl NewPassword {
 }
 
 #[derive(Debug, Subcommand)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum UserCommand {
     /// Create a user.
     Add {
@@ -55,8 +54,6 @@ pub(crate) enum UserCommand {
         roles: Vec<String>,
         #[command(flatten)]
         password: NewPassword,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Change or remove a user's password.
     Password {
@@ -64,8 +61,6 @@ pub(crate) enum UserCommand {
         name: String,
         #[command(flatten)]
         password: NewPassword,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Replace a user's roles.
     Roles {
@@ -73,47 +68,43 @@ pub(crate) enum UserCommand {
         name: String,
         /// New roles; a user without roles has no permissions.
         roles: Vec<String>,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// List the users.
-    List(ClientArgs),
+    List,
     /// Delete a user.
     Delete {
         /// Name of the user.
         name: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Show the user, roles and grants of your credentials.
-    Whoami(ClientArgs),
+    Whoami,
 }
 
-pub(crate) async fn run(command: UserCommand, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
     match command {
-        UserCommand::Add { name, roles, password, client } => {
-            let client = lazy_client(&client)?;
+        UserCommand::Add { name, roles, password } => {
+            let client = args.lazy_client()?;
             let password = password.read(&name, &client)?;
             client.create_user(&name, password.as_deref(), &roles).await?;
             output.result(format!("created user {name}"), &json!({ "user": name, "roles": roles }))
         }
-        UserCommand::Password { name, password, client } => {
-            let client = lazy_client(&client)?;
+        UserCommand::Password { name, password } => {
+            let client = args.lazy_client()?;
             let password = password.read(&name, &client)?;
             client.change_password(&name, password.as_deref()).await?;
             output.result(format!("changed the password of user {name}"), &json!({ "user": name }))
         }
-        UserCommand::Roles { name, roles, client } => {
-            connect(&client).await?.set_roles(&name, &roles).await?;
+        UserCommand::Roles { name, roles } => {
+            args.connect().await?.set_roles(&name, &roles).await?;
             let text = if roles.is_empty() { "none".to_owned() } else { roles.join(", ") };
             output.result(format!("roles of user {name}: {text}"), &json!({ "user": name, "roles": roles }))
         }
-        UserCommand::List(client) => output.list(&connect(&client).await?.users().await?, COLUMNS, document),
-        UserCommand::Delete { name, client } => {
-            connect(&client).await?.delete_user(&name).await?;
+        UserCommand::List => output.list(&args.connect().await?.users().await?, COLUMNS, document),
+        UserCommand::Delete { name } => {
+            args.connect().await?.delete_user(&name).await?;
             output.result(format!("deleted user {name}"), &json!({ "user": name }))
         }
-        UserCommand::Whoami(client) => show_caller(&connect(&client).await?, output).await,
+        UserCommand::Whoami => show_caller(&args.connect().await?, output).await,
     }
 }
 

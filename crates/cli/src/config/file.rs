@@ -19,8 +19,6 @@ pub(crate) enum ConfigFailure {
     InvalidPodName { pod: String },
     #[error("pod {pod} is node {of_pod}, but the node id is set to {node}: set only one of --pod and --node")]
     PodNodeMismatch { pod: String, of_pod: u64, node: u64 },
-    #[error("{what} is {value}, which is more than this machine can address")]
-    TooLarge { what: &'static str, value: u64 },
     #[error(transparent)]
     Invalid(#[from] ConfigError),
 }

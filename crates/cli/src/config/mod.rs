@@ -2,7 +2,7 @@
 //!
 //! Flags override `QUORATE_*` environment variables, which override the TOML file. Each source yields [`RawSettings`],
 //! in which every value is optional. The merged values are validated and become [`Settings`]. Defaults are declared
-//! only in [`quorate_node::Config`] and [`Settings`].
+//! only in [`quorate_node::Config`] and in `settings`.
 
 mod file;
 mod raw;

@@ -44,9 +44,9 @@ section! {
         /// Data directory; created if it does not exist.
         #[arg(long, value_name = "PATH", env = "QUORATE_DATA_DIR")]
         data_dir: PathBuf,
-        /// Peer addresses of all nodes, including this one [default: a single node].
+        /// Peer addresses of the cluster's first nodes [default: a single node].
         ///
-        /// Give the same list to every node.
+        /// Give the same list to every node. A node that is added later is not in the list, and needs --join.
         #[arg(long, value_name = "ID=HOST:PORT,…", env = "QUORATE_PEERS", value_delimiter = ',')]
         peers: Vec<Peer>,
         /// Join the cluster of the listed peers as a new node.
@@ -209,10 +209,10 @@ section! {
         operation_timeout_ms: u64,
         /// Maximum bytes of unanswered publishes per connection.
         #[arg(long, value_name = "BYTES", env = "QUORATE_CONNECTION_BYTES_MAX")]
-        connection_bytes_max: u64,
+        connection_bytes_max: usize,
         /// Maximum bytes of unanswered operations over all connections.
         #[arg(long, value_name = "BYTES", env = "QUORATE_NODE_BYTES_MAX")]
-        node_bytes_max: u64,
+        node_bytes_max: usize,
         /// Refuse publishes (DISK_LOW) when less disk space is free.
         #[arg(long, value_name = "BYTES", env = "QUORATE_DISK_FREE_BYTES_MIN")]
         disk_free_bytes_min: u64,
@@ -223,10 +223,10 @@ section! {
         memory_bytes_max: u64,
         /// Maximum bytes in the buffers of all client connections.
         #[arg(long, value_name = "BYTES", env = "QUORATE_CLIENT_BUFFER_BYTES_MAX")]
-        client_buffer_bytes_max: u64,
+        client_buffer_bytes_max: usize,
         /// Maximum number of client connections, not counting anonymous ones.
         #[arg(long, value_name = "COUNT", env = "QUORATE_CONNECTIONS_MAX")]
-        connections_max: u64,
+        connections_max: usize,
         /// Compact topics by key when that frees this many bytes.
         #[arg(long, value_name = "BYTES", env = "QUORATE_COMPACTION_BYTES_MIN")]
         compaction_bytes_min: u64,

@@ -1,7 +1,7 @@
-//! Converts the raw settings of `quorate serve` into validated [`Settings`], and back for `--print-config`.
+//! Applies the raw settings of `quorate serve` to the defaults, and validates the resulting [`Settings`].
 
 use super::file::ConfigFailure;
-use super::raw::{Advertise, Auth, Consensus, Limits, Listen, Log, Peer, RawSettings, Storage, Tls, Trace};
+use super::raw::{Auth, Peer, RawSettings, Tls};
 use clap::ValueEnum;
 use quorate_node::{AuthConfig, Config, TlsConfig};
 use quorate_types::NodeId;
@@ -17,6 +17,13 @@ const OFF: &str = "off";
 /// The default of `listen.dashboard`. The node library has none, because the dashboard is not part of it.
 const DASHBOARD_ADDRESS: &str = "127.0.0.1:7441";
 
+/// The default of `data_dir`.
+const DATA_DIR: &str = "quorate-data";
+
+/// The default of `log.filter`. openraft warns about every message that it cannot send to a dead peer. The node itself
+/// logs a dead peer once.
+const LOG_FILTER: &str = "info,openraft=error,h2=warn";
+
 /// The validated settings of `quorate serve`.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -24,10 +31,12 @@ pub(crate) struct Settings {
     pub(crate) node: Config,
     /// The node's data directory.
     pub(crate) data_dir: PathBuf,
-    /// Number of worker threads; 0 means one per core.
-    worker_threads: u16,
+    /// Number of worker threads; `None` means one per core.
+    pub(crate) worker_threads: Option<NonZeroUsize>,
     /// The logging settings of the process.
     pub(crate) log: LogSettings,
+    /// The effective value of every setting, in the form of a configuration file. `--print-config` prints it.
+    pub(crate) effective: RawSettings,
 }
 
 /// The filter and format of the log.
@@ -47,177 +56,92 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-impl Default for Settings {
-    fn default() -> Self {
-        let mut node = Config::default();
-        node.listen.dashboard = Some(DASHBOARD_ADDRESS.to_owned());
-        Self {
-            node,
-            data_dir: PathBuf::from("quorate-data"),
-            worker_threads: 0,
-            // openraft warns about every message that it cannot send to a dead peer. The node itself logs a dead peer
-            // once.
-            log: LogSettings { filter: "info,openraft=error,h2=warn".to_owned(), format: LogFormat::Text },
-        }
-    }
-}
-
 impl Settings {
     /// Applies the raw settings to the defaults and validates the result.
     ///
     /// The error names the invalid setting and the values that it accepts.
-    pub(crate) fn resolve(raw: RawSettings) -> Result<Self, ConfigFailure> {
-        let mut settings = Self::default();
-        let RawSettings { listen, advertise, limits, consensus, storage, log, trace, .. } = raw;
-        let config = &mut settings.node;
-        set(&mut config.node, resolve_node_id(raw.node, raw.pod)?.map(NodeId::new));
-        set(&mut settings.data_dir, raw.data_dir);
-        set(&mut settings.worker_threads, raw.worker_threads);
-        set(&mut config.peers, raw.peers.map(peer_map).transpose()?);
-        set(&mut config.join, raw.join);
-        set(&mut config.zone, raw.zone);
-        set(&mut config.auto_create_topics, raw.auto_create_topics);
-        set(&mut config.listen.client, listen.client);
-        set(&mut config.listen.peer, listen.peer);
-        set(&mut config.listen.http, listen.http.map(|http| (http != OFF).then_some(http)));
-        set(
-            &mut config.listen.dashboard,
-            listen.dashboard.map(|address| (address != OFF).then_some(address)),
-        );
-        set(&mut config.advertise.client, advertise.client.map(Some));
-        set(&mut config.advertise.peer, advertise.peer.map(Some));
-        set(&mut config.advertise.dashboard, advertise.dashboard.map(Some));
-        set(&mut config.insecure, raw.insecure);
-        config.tls = tls_config(raw.tls);
-        config.auth = auth_config(raw.auth);
-        set(&mut config.session_timeout, limits.session_timeout_ms.map(Duration::from_millis));
-        set(&mut config.operation_timeout, limits.operation_timeout_ms.map(Duration::from_millis));
-        set(&mut config.connection_bytes_max, to_usize("connection_bytes_max", limits.connection_bytes_max)?);
-        set(&mut config.node_bytes_max, to_usize("node_bytes_max", limits.node_bytes_max)?);
-        set(&mut config.disk_free_bytes_min, limits.disk_free_bytes_min);
-        set(&mut config.memory_bytes_max, limits.memory_bytes_max);
-        let buffer_bytes_max = to_usize("client_buffer_bytes_max", limits.client_buffer_bytes_max)?;
-        set(&mut config.client_buffer_bytes_max, buffer_bytes_max);
-        set(&mut config.connections_max, to_usize("connections_max", limits.connections_max)?);
-        set(&mut config.compaction_bytes_min, limits.compaction_bytes_min);
-        let raft = &mut config.consensus;
-        set(&mut raft.heartbeat_interval, consensus.heartbeat_interval_ms.map(Duration::from_millis));
-        set(&mut raft.election_timeout_min, consensus.election_timeout_min_ms.map(Duration::from_millis));
-        set(&mut raft.election_timeout_max, consensus.election_timeout_max_ms.map(Duration::from_millis));
-        set(&mut raft.checkpoint_interval, consensus.checkpoint_interval_ms.map(Duration::from_millis));
-        set(&mut raft.snapshot_bytes, consensus.snapshot_bytes);
-        set(&mut raft.merge_entries_min, consensus.merge_entries_min);
-        set(&mut config.storage.segment_bytes, storage.segment_bytes);
-        set(&mut config.storage.cache_bytes, storage.log_cache_bytes);
-        set(&mut config.trace.collector, trace.collector.map(|to| (to != OFF).then_some(to)));
-        set(&mut config.trace.per_million, trace.per_million);
-        set(&mut settings.log.filter, log.filter);
-        set(&mut settings.log.format, log.format);
-        settings.node.validate()?;
-        Ok(settings)
-    }
-
-    /// Returns the number of worker threads, or `None` for one per core.
-    pub(crate) fn worker_threads(&self) -> Option<NonZeroUsize> {
-        NonZeroUsize::new(self.worker_threads.into())
-    }
-
-    /// Returns the effective value of every setting, in the form of a configuration file.
-    pub(crate) fn to_raw(&self) -> RawSettings {
-        let config = &self.node;
-        let peer = |(node, address): (&NodeId, &String)| Peer { node: node.get(), address: address.clone() };
-        RawSettings {
-            node: Some(config.node.get()),
-            // The pod name is already resolved into the node id.
-            pod: None,
-            data_dir: Some(self.data_dir.clone()),
-            peers: Some(config.peers.iter().map(peer).collect()),
-            join: Some(config.join),
-            zone: Some(config.zone.clone()),
-            auto_create_topics: Some(config.auto_create_topics),
-            insecure: Some(config.insecure),
-            worker_threads: Some(self.worker_threads),
-            listen: Listen {
-                client: Some(config.listen.client.clone()),
-                peer: Some(config.listen.peer.clone()),
-                http: Some(config.listen.http.clone().unwrap_or_else(|| OFF.to_owned())),
-                dashboard: Some(config.listen.dashboard.clone().unwrap_or_else(|| OFF.to_owned())),
-            },
-            advertise: Advertise {
-                client: config.advertise.client.clone(),
-                peer: config.advertise.peer.clone(),
-                dashboard: config.advertise.dashboard.clone(),
-            },
-            tls: raw_tls(&config.tls),
-            auth: raw_auth(&config.auth),
-            limits: Limits {
-                session_timeout_ms: Some(ms(config.session_timeout)),
-                operation_timeout_ms: Some(ms(config.operation_timeout)),
-                connection_bytes_max: Some(config.connection_bytes_max as u64),
-                node_bytes_max: Some(config.node_bytes_max as u64),
-                disk_free_bytes_min: Some(config.disk_free_bytes_min),
-                memory_bytes_max: Some(config.memory_bytes_max),
-                client_buffer_bytes_max: Some(config.client_buffer_bytes_max as u64),
-                connections_max: Some(config.connections_max as u64),
-                compaction_bytes_min: Some(config.compaction_bytes_min),
-            },
-            consensus: Consensus {
-                heartbeat_interval_ms: Some(ms(config.consensus.heartbeat_interval)),
-                election_timeout_min_ms: Some(ms(config.consensus.election_timeout_min)),
-                election_timeout_max_ms: Some(ms(config.consensus.election_timeout_max)),
-                checkpoint_interval_ms: Some(ms(config.consensus.checkpoint_interval)),
-                snapshot_bytes: Some(config.consensus.snapshot_bytes),
-                merge_entries_min: Some(config.consensus.merge_entries_min),
-            },
-            storage: Storage {
-                segment_bytes: Some(config.storage.segment_bytes),
-                log_cache_bytes: Some(config.storage.cache_bytes),
-            },
-            trace: Trace {
-                collector: Some(config.trace.collector.clone().unwrap_or_else(|| OFF.to_owned())),
-                per_million: Some(config.trace.per_million),
-            },
-            log: Log { filter: Some(self.log.filter.clone()), format: Some(self.log.format) },
-        }
+    pub(crate) fn resolve(mut raw: RawSettings) -> Result<Self, ConfigFailure> {
+        let node = node_config(&mut raw)?;
+        node.validate()?;
+        let data_dir = raw.data_dir.get_or_insert(DATA_DIR.into()).clone();
+        let worker_threads = NonZeroUsize::new(usize::from(*raw.worker_threads.get_or_insert(0)));
+        let filter = raw.log.filter.get_or_insert(LOG_FILTER.to_owned()).clone();
+        let log = LogSettings { filter, format: *raw.log.format.get_or_insert(LogFormat::Text) };
+        Ok(Self { node, data_dir, worker_threads, log, effective: raw })
     }
 }
 
-fn tls_config(raw: Tls) -> TlsConfig {
-    let Tls { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, peer_names } = raw;
-    let peer_names = peer_names.unwrap_or_default();
-    TlsConfig { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, peer_names }
+/// Returns the configuration of the node, and fills the missing values of `raw` with the node's defaults.
+fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
+    let mut config = Config::default();
+    // The pod name is resolved into the node id, and is not printed.
+    config.node = resolve_node_id(raw.node, raw.pod.take())?.map_or(config.node, NodeId::new);
+    raw.node = Some(config.node.get());
+    let peers = raw.peers.get_or_insert_default();
+    config.peers = peer_map(peers.clone())?;
+    peers.sort_by_key(|peer| peer.node);
+    apply(&mut raw.join, &mut config.join);
+    apply(&mut raw.zone, &mut config.zone);
+    apply(&mut raw.auto_create_topics, &mut config.auto_create_topics);
+    apply(&mut raw.insecure, &mut config.insecure);
+
+    let RawSettings { listen, advertise, limits, consensus, storage, trace, tls, auth, .. } = raw;
+    apply(&mut listen.client, &mut config.listen.client);
+    apply(&mut listen.peer, &mut config.listen.peer);
+    apply_address(&mut listen.http, &mut config.listen.http);
+    config.listen.dashboard = Some(DASHBOARD_ADDRESS.to_owned());
+    apply_address(&mut listen.dashboard, &mut config.listen.dashboard);
+    config.advertise.client = advertise.client.clone();
+    config.advertise.peer = advertise.peer.clone();
+    config.advertise.dashboard = advertise.dashboard.clone();
+
+    let peer_names = tls.peer_names.get_or_insert_default().clone();
+    let Tls { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, .. } = tls.clone();
+    config.tls = TlsConfig { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, peer_names };
+    let enabled = *auth.enabled.get_or_insert(false);
+    let Auth { jwks_file, jwt_issuer, jwt_audience, admin_password_file, .. } = auth.clone();
+    config.auth = AuthConfig { enabled, jwks_file, jwt_issuer, jwt_audience, admin_password_file };
+
+    apply_ms(&mut limits.session_timeout_ms, &mut config.session_timeout);
+    apply_ms(&mut limits.operation_timeout_ms, &mut config.operation_timeout);
+    apply(&mut limits.connection_bytes_max, &mut config.connection_bytes_max);
+    apply(&mut limits.node_bytes_max, &mut config.node_bytes_max);
+    apply(&mut limits.disk_free_bytes_min, &mut config.disk_free_bytes_min);
+    apply(&mut limits.memory_bytes_max, &mut config.memory_bytes_max);
+    apply(&mut limits.client_buffer_bytes_max, &mut config.client_buffer_bytes_max);
+    apply(&mut limits.connections_max, &mut config.connections_max);
+    apply(&mut limits.compaction_bytes_min, &mut config.compaction_bytes_min);
+
+    apply_ms(&mut consensus.heartbeat_interval_ms, &mut config.consensus.heartbeat_interval);
+    apply_ms(&mut consensus.election_timeout_min_ms, &mut config.consensus.election_timeout_min);
+    apply_ms(&mut consensus.election_timeout_max_ms, &mut config.consensus.election_timeout_max);
+    apply_ms(&mut consensus.checkpoint_interval_ms, &mut config.consensus.checkpoint_interval);
+    apply(&mut consensus.snapshot_bytes, &mut config.consensus.snapshot_bytes);
+    apply(&mut consensus.merge_entries_min, &mut config.consensus.merge_entries_min);
+
+    apply(&mut storage.segment_bytes, &mut config.storage.segment_bytes);
+    apply(&mut storage.log_cache_bytes, &mut config.storage.cache_bytes);
+    apply_address(&mut trace.collector, &mut config.trace.collector);
+    apply(&mut trace.per_million, &mut config.trace.per_million);
+    Ok(config)
 }
 
-fn auth_config(raw: Auth) -> AuthConfig {
-    let Auth { enabled, jwks_file, jwt_issuer, jwt_audience, admin_password_file } = raw;
-    let enabled = enabled.unwrap_or_default();
-    AuthConfig { enabled, jwks_file, jwt_issuer, jwt_audience, admin_password_file }
+/// Makes both values equal. A `raw` value that was given overwrites `setting`; a missing one gets the default that
+/// `setting` holds.
+fn apply<T: Clone>(raw: &mut Option<T>, setting: &mut T) {
+    *setting = raw.get_or_insert(setting.clone()).clone();
 }
 
-fn raw_auth(config: &AuthConfig) -> Auth {
-    let AuthConfig { enabled, jwks_file, jwt_issuer, jwt_audience, admin_password_file } = config.clone();
-    Auth { enabled: Some(enabled), jwks_file, jwt_issuer, jwt_audience, admin_password_file }
+/// Like [`apply`], for a duration that is given in milliseconds. A default keeps its fraction of a millisecond.
+fn apply_ms(raw: &mut Option<u64>, setting: &mut Duration) {
+    *setting = raw.map_or(*setting, Duration::from_millis);
+    *raw = Some(u64::try_from(setting.as_millis()).unwrap_or(u64::MAX));
 }
 
-fn raw_tls(config: &TlsConfig) -> Tls {
-    let TlsConfig { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, peer_names } =
-        config.clone();
-    Tls { client_cert, client_key, client_ca, peer_cert, peer_key, peer_ca, peer_names: Some(peer_names) }
-}
-
-/// Overwrites `setting` if a value was given, and otherwise keeps its default.
-fn set<T>(setting: &mut T, raw: Option<T>) {
-    if let Some(value) = raw {
-        *setting = value;
-    }
-}
-
-fn to_usize(what: &'static str, raw: Option<u64>) -> Result<Option<usize>, ConfigFailure> {
-    raw.map(|value| usize::try_from(value).map_err(|_| ConfigFailure::TooLarge { what, value })).transpose()
-}
-
-fn ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+/// Like [`apply`], for an address that can be [`OFF`].
+fn apply_address(raw: &mut Option<String>, setting: &mut Option<String>) {
+    let address = raw.get_or_insert(setting.take().unwrap_or(OFF.to_owned()));
+    *setting = (address != OFF).then(|| address.clone());
 }
 
 /// Returns the node id from `--node`, or derives it from the pod name.
@@ -248,15 +172,20 @@ fn peer_map(peers: Vec<Peer>) -> Result<BTreeMap<NodeId, String>, ConfigFailure>
 mod tests {
     use super::*;
 
+    fn defaults() -> Settings {
+        Settings::resolve(RawSettings::default()).unwrap()
+    }
+
     #[test]
     fn empty_settings_resolve_to_the_defaults() {
-        let settings = Settings::resolve(RawSettings::default()).unwrap();
-        assert_eq!(settings.to_raw(), Settings::default().to_raw());
+        let mut expected = Config::default();
+        expected.listen.dashboard = Some(DASHBOARD_ADDRESS.to_owned());
+        assert_eq!(format!("{:?}", defaults().node), format!("{expected:?}"));
     }
 
     #[test]
     fn printed_settings_round_trip() {
-        let mut typed = Settings::default().to_raw();
+        let mut typed = defaults().effective;
         typed.node = Some(2);
         typed.peers = Some(vec!["1=a:1".parse().unwrap(), "2=b:1".parse().unwrap()]);
         typed.listen.http = Some(OFF.to_owned());
@@ -269,14 +198,14 @@ mod tests {
         assert_eq!(settings.node.listen.http, None);
         assert_eq!(settings.node.listen.dashboard, None);
         assert_eq!(settings.node.session_timeout, Duration::from_secs(2));
-        assert_eq!(settings.worker_threads().map(NonZeroUsize::get), Some(3));
-        let printed = toml::to_string(&settings.to_raw()).unwrap();
+        assert_eq!(settings.worker_threads.map(NonZeroUsize::get), Some(3));
+        let printed = toml::to_string(&settings.effective).unwrap();
         assert_eq!(toml::from_str::<RawSettings>(&printed).unwrap(), typed);
     }
 
     #[test]
     fn every_setting_is_printed() {
-        let printed = toml::to_string(&Settings::default().to_raw()).unwrap();
+        let printed = toml::to_string(&defaults().effective).unwrap();
         for setting in
             ["data_dir", "session_timeout_ms", "log_cache_bytes", "election_timeout_max_ms", "filter"]
         {

@@ -5,6 +5,7 @@ use super::checker::ObservedDelivery;
 use super::exclusive::ExclusivityCheck;
 use super::history::History;
 use super::payload::{MessageId, SplitMix64};
+use super::trial::Trial;
 use quorate_client::{Client, Consumer, ConsumerOptions, SettleFuture};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,31 +24,28 @@ const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Time limit for closing a consumer, so that a paused node cannot block the trial.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The settings of one consumer.
-#[derive(Clone, Debug)]
-pub(crate) struct ConsumerSpec {
-    /// Index of the subscription in the checker.
-    pub(crate) subscription_index: usize,
-    pub(crate) subscription: String,
-    /// Set if this must be the only consumer of its subscription. It then attaches only when no other one is attached.
-    pub(crate) exclusive: Option<ExclusivityCheck>,
-}
-
-/// Consumes until `stop` is set, then waits for the results of the pending acks.
-pub(crate) async fn consume(
+/// Consumes the trial's subscription with the index `subscription` until `stop` is set, then waits for the results of
+/// the pending acks. With `exclusive`, the consumer attaches only when no other consumer is attached.
+pub(super) async fn consume(
     client: Client,
-    history: Arc<History>,
-    spec: ConsumerSpec,
+    trial: Arc<Trial>,
+    subscription: usize,
+    exclusive: Option<ExclusivityCheck>,
     mut stop: watch::Receiver<bool>,
 ) {
+    let name = &trial.subscriptions[subscription];
     let (acks, pending_acks) = mpsc::unbounded_channel();
-    let recorder = tokio::spawn(record_acks(pending_acks, Arc::clone(&history), spec.subscription_index));
-    while !*stop.borrow() {
-        let Some(mut consumer) = attach(&client, &spec, &mut stop).await else { continue };
+    let recorder = tokio::spawn(record_acks(pending_acks, Arc::clone(&trial), subscription));
+    loop {
+        let mut consumer = tokio::select! {
+            biased;
+            () = wait_for_stop(&mut stop) => break,
+            consumer = attach(&client, name, exclusive.as_ref()) => consumer,
+        };
         tokio::select! {
             biased;
             () = wait_for_stop(&mut stop) => {}
-            () = settle_deliveries(&mut consumer, &history, &spec, &acks) => {}
+            () = settle_deliveries(&mut consumer, &trial.history, subscription, &acks) => {}
         }
         // Closing requeues the consumer's unsettled messages.
         let _ = timeout(CLOSE_TIMEOUT, consumer.close()).await;
@@ -61,31 +59,25 @@ async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// Attaches a new consumer. Returns `None` if `stop` is set or the attempt failed.
-async fn attach(client: &Client, spec: &ConsumerSpec, stop: &mut watch::Receiver<bool>) -> Option<Consumer> {
-    let attaching = async {
-        if let Some(exclusive) = &spec.exclusive {
-            exclusive.wait().await;
+/// Attaches a new consumer, and retries until that succeeds.
+async fn attach(client: &Client, subscription: &str, exclusive: Option<&ExclusivityCheck>) -> Consumer {
+    loop {
+        if let Some(exclusive) = exclusive {
+            exclusive.wait(subscription).await;
         }
         let options = ConsumerOptions { credit: CREDIT, ..ConsumerOptions::default() };
-        client.consume(&spec.subscription, options).await
-    };
-    let attached = tokio::select! {
-        biased;
-        () = wait_for_stop(stop) => return None,
-        attached = attaching => attached,
-    };
-    if attached.is_err() {
-        // Failures are expected while nodes are being killed.
-        sleep(ATTACH_RETRY_DELAY).await;
+        match client.consume(subscription, options).await {
+            Ok(consumer) => return consumer,
+            // Failures are expected while nodes are being killed.
+            Err(_) => sleep(ATTACH_RETRY_DELAY).await,
+        }
     }
-    attached.ok()
 }
 
 async fn settle_deliveries(
     consumer: &mut Consumer,
     history: &History,
-    spec: &ConsumerSpec,
+    subscription: usize,
     acks: &mpsc::UnboundedSender<PendingAck>,
 ) {
     // The consumer has one attachment (connection) per shard, whose generation increases when it reattaches. That shard
@@ -102,7 +94,7 @@ async fn settle_deliveries(
         let Some(id) = history.identify(&delivery.message.payload) else { continue };
         let (offset, attempt) = (history.global_offset(delivery.shard(), delivery.offset), delivery.attempt);
         let observed = ObservedDelivery { id, offset, attempt, attachment };
-        history.checker.lock().record_delivery(spec.subscription_index, observed);
+        history.checker.lock().record_delivery(subscription, observed);
         if attempt == 1 && is_nacked(history.trial_id, id) {
             drop(delivery.nack());
         } else {
@@ -123,15 +115,11 @@ struct PendingAck {
     settling: SettleFuture,
 }
 
-async fn record_acks(
-    mut acks: mpsc::UnboundedReceiver<PendingAck>,
-    history: Arc<History>,
-    subscription: usize,
-) {
+async fn record_acks(mut acks: mpsc::UnboundedReceiver<PendingAck>, trial: Arc<Trial>, subscription: usize) {
     while let Some(PendingAck { id, attempt, settling }) = acks.recv().await {
         // After an error, the outcome is unknown or the message will be redelivered.
         if settling.await.is_ok() {
-            history.checker.lock().record_ack(subscription, id, attempt);
+            trial.history.checker.lock().record_ack(subscription, id, attempt);
         }
     }
 }

@@ -5,6 +5,7 @@
 //! longer check the order. A consumer that only lost its node reattaches with the same identity, and must receive all
 //! messages in order.
 
+use super::trial::Trial;
 use crate::access::ClusterTarget;
 use crate::clients::client_starting_at;
 use crate::failure::Failure;
@@ -23,27 +24,20 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct ExclusivityCheck {
     nodes: Vec<Client>,
     topic: String,
-    subscription: String,
 }
 
 impl ExclusivityCheck {
-    pub(crate) fn new(
-        cluster: &ClusterTarget,
-        namespace: &str,
-        topic: &str,
-        subscription: &str,
-    ) -> Result<Self, Failure> {
+    pub(crate) fn new(Trial { cluster, namespace, topic, .. }: &Trial) -> Result<Self, Failure> {
         let only = |node: &String| ClusterTarget { nodes: vec![node.clone()], ..cluster.clone() };
         let nodes = cluster.nodes.iter().map(|node| client_starting_at(&only(node), 0, namespace));
-        let nodes = nodes.collect::<Result<_, _>>()?;
-        Ok(Self { nodes, topic: topic.to_owned(), subscription: subscription.to_owned() })
+        Ok(Self { nodes: nodes.collect::<Result<_, _>>()?, topic: topic.clone() })
     }
 
     /// Waits until a node with an up-to-date replica reports that no consumer is attached.
-    pub(crate) async fn wait(&self) {
+    pub(crate) async fn wait(&self, subscription: &str) {
         loop {
             for node in &self.nodes {
-                if let Ok(Ok(true)) = timeout(NODE_TIMEOUT, self.has_no_consumer(node)).await {
+                if let Ok(Ok(true)) = timeout(NODE_TIMEOUT, self.has_no_consumer(node, subscription)).await {
                     return;
                 }
             }
@@ -51,11 +45,11 @@ impl ExclusivityCheck {
         }
     }
 
-    async fn has_no_consumer(&self, node: &Client) -> Result<bool, CallError> {
+    async fn has_no_consumer(&self, node: &Client, subscription: &str) -> Result<bool, CallError> {
         // A linearizable read makes the replica catch up first. A lagging replica would give an outdated answer.
         let newest = ReadOptions { from: ReadFrom::Newest(1), limit: Some(1), linearizable: true, key: None };
         node.read(&self.topic, newest).next().await.transpose()?;
-        let described = node.describe_subscription(&self.subscription).await?;
+        let described = node.describe_subscription(subscription).await?;
         let subscription = described.subscription.unwrap_or_default();
         Ok(subscription.consumers == 0 && subscription.counters.unwrap_or_default().leased == 0)
     }

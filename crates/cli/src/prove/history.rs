@@ -22,7 +22,7 @@ pub(crate) struct History {
 }
 
 /// The time since the last confirm, and the longest such time.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct ConfirmGap {
     last: Option<Instant>,
     longest: Duration,
@@ -42,7 +42,7 @@ impl History {
             trial_id,
             shards,
             checker: Mutex::new(Checker::new(publishers, exclusive)),
-            gap: Mutex::new(ConfirmGap { last: None, longest: Duration::ZERO }),
+            gap: Mutex::default(),
             last_attachment_id: AtomicU32::new(0),
         }
     }

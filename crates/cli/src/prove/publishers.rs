@@ -2,8 +2,8 @@
 //! node and publishes at a steady rate.
 
 use super::checker::Outcome;
-use super::history::History;
 use super::payload::MessageId;
+use super::trial::Trial;
 use quorate_client::{Client, Confirmation, Message, PublishError, PublisherOptions};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,23 +22,10 @@ const WINDOW_MESSAGES: u32 = 1_000;
 /// Time without a confirm after which the outcome is unknown. It is far longer than any planned outage.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The settings of one publisher.
-#[derive(Clone, Debug)]
-pub(crate) struct PublisherSpec {
-    /// Index of the publisher.
-    pub(crate) publisher: u32,
-    pub(crate) topic: String,
-    pub(crate) messages_per_second: u32,
-    pub(crate) message_bytes: usize,
-}
-
-/// Publishes until `stop` is set, then waits for the outcome of every message.
-pub(crate) async fn publish(
-    client: Client,
-    history: Arc<History>,
-    spec: PublisherSpec,
-    stop: watch::Receiver<bool>,
-) {
+/// Runs the publisher with this `index` until `stop` is set, then waits for the outcome of every message.
+pub(super) async fn publish(client: Client, trial: Arc<Trial>, index: u32, stop: watch::Receiver<bool>) {
+    let history = &trial.history;
+    let messages_per_second = (trial.options.rate / trial.options.publishers).max(1);
     let options = PublisherOptions {
         window_messages: WINDOW_MESSAGES,
         timeout: CONFIRM_TIMEOUT,
@@ -48,7 +35,7 @@ pub(crate) async fn publish(
     };
     let publisher = client.publisher(options);
     let (pending_confirms, confirmations) = mpsc::unbounded_channel();
-    let recorder = tokio::spawn(record_outcomes(confirmations, Arc::clone(&history)));
+    let recorder = tokio::spawn(record_outcomes(confirmations, Arc::clone(&trial)));
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut messages_due = 0.0;
@@ -58,14 +45,14 @@ pub(crate) async fn publish(
         // Catch up after a late tick, but not after an outage, so that the rate stays steady.
         let elapsed = last_tick.elapsed().min(CATCH_UP_MAX);
         last_tick = Instant::now();
-        messages_due += f64::from(spec.messages_per_second) * elapsed.as_secs_f64();
+        messages_due += f64::from(messages_per_second) * elapsed.as_secs_f64();
         while messages_due >= 1.0 {
             messages_due -= 1.0;
-            let Some(id) = history.checker.lock().record_send(spec.publisher) else { return };
-            let message = Message::new(id.payload(history.trial_id, spec.message_bytes))
+            let Some(id) = history.checker.lock().record_send(index) else { return };
+            let message = Message::new(id.payload(history.trial_id, trial.options.message_bytes))
                 .subject(format!("prove.{}", id.publisher))
                 .key(id.key_bytes().to_vec());
-            match publisher.send(&spec.topic, message).await {
+            match publisher.send(&trial.topic, message).await {
                 // The channel is open as long as this task lives.
                 Ok(confirmation) => drop(pending_confirms.send((id, confirmation))),
                 Err(error) => history.record_outcome(id, classify_error(&error)),
@@ -77,16 +64,13 @@ pub(crate) async fn publish(
     let _ = recorder.await;
 }
 
-async fn record_outcomes(
-    mut confirmations: mpsc::UnboundedReceiver<(MessageId, Confirmation)>,
-    history: Arc<History>,
-) {
-    while let Some((id, confirmation)) = confirmations.recv().await {
+async fn record_outcomes(mut pending: mpsc::UnboundedReceiver<(MessageId, Confirmation)>, trial: Arc<Trial>) {
+    while let Some((id, confirmation)) = pending.recv().await {
         let outcome = match confirmation.await {
-            Ok(receipt) => Outcome::Confirmed { offset: history.global_offset_of(id, receipt.offset) },
+            Ok(receipt) => Outcome::Confirmed { offset: trial.history.global_offset_of(id, receipt.offset) },
             Err(error) => classify_error(&error),
         };
-        history.record_outcome(id, outcome);
+        trial.history.record_outcome(id, outcome);
     }
 }
 

@@ -5,21 +5,22 @@
 
 use super::audit;
 use super::checker::Checker;
-use super::consumers::{ConsumerSpec, consume};
+use super::consumers::consume;
 use super::exclusive::ExclusivityCheck;
 use super::history::History;
 use super::nemesis::{FaultCounts, Nemesis};
-use super::publishers::{PublisherSpec, publish};
+use super::publishers::publish;
 use super::report::Report;
 use super::workers::Workers;
 use crate::access::ClusterTarget;
 use crate::clients::client_starting_at;
 use crate::failure::Failure;
 use crate::output::Output;
+use clap::Args;
 use indicatif::ProgressBar;
 use quorate_client::{Client, OsEntropy, v1};
 use quorate_types::{Entropy, NamespaceName, Shards};
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -42,29 +43,44 @@ const HEAL_TIMEOUT: Duration = Duration::from_secs(90);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The load and duration of a trial.
-#[derive(Clone, Debug)]
+#[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct TrialOptions {
+    /// How long to publish and inject faults.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = humantime::parse_duration)]
     pub(crate) duration: Duration,
+    /// Also check that workers move each message exactly once.
+    ///
+    /// Worker processes publish each message to another topic and ack it in the same commit. They are killed at random.
+    #[arg(long)]
+    pub(crate) exactly_once: bool,
+    /// Number of publishers, each with its own client and session.
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub(crate) publishers: u32,
-    /// The total rate of all publishers.
-    pub(crate) messages_per_second: u32,
+    /// Messages per second, over all publishers.
+    #[arg(long, value_name = "N", default_value_t = 2_000)]
+    pub(crate) rate: u32,
+    /// Message size in bytes.
+    #[arg(long, value_name = "BYTES", default_value_t = 256)]
     pub(crate) message_bytes: usize,
-    /// Number of shards to spread the topics over. With one shard, the trial uses the namespace `default`.
-    pub(crate) shards: Shards,
-    /// The directory for the workers' logs, if any, and the seed that decides when they are killed. `None`: no workers.
-    pub(crate) workers: Option<(Option<PathBuf>, u64)>,
+    /// Number of shards to spread the topic over, up to 16.
+    ///
+    /// With more than one shard, the test creates its own namespace.
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
+    pub(crate) shards: u32,
 }
 
-/// A trial on a running cluster.
+/// A trial on a running cluster. Its publishers and consumers share it.
 pub(crate) struct Trial {
-    options: TrialOptions,
-    cluster: ClusterTarget,
-    namespace: String,
-    topic: String,
-    subscriptions: Vec<String>,
+    pub(super) options: TrialOptions,
+    pub(super) cluster: ClusterTarget,
+    /// `default`, or a new namespace if the topics are spread over several shards.
+    pub(super) namespace: String,
+    pub(super) topic: String,
+    /// The checker identifies a subscription by its index in this list.
+    pub(super) subscriptions: [String; 2],
     /// The subscription that workers consume, and the topic that they publish to.
-    worker_route: (String, String),
-    history: Arc<History>,
+    pub(super) worker_route: (String, String),
+    pub(super) history: History,
     output: Output,
 }
 
@@ -74,20 +90,27 @@ const EXCLUSIVE: [bool; 2] = [true, false];
 
 impl Trial {
     /// Creates a trial. Its random id is part of its payloads and of the names of its topics and subscriptions.
-    pub(crate) fn new(options: TrialOptions, cluster: ClusterTarget, output: Output) -> Self {
+    pub(crate) fn new(options: TrialOptions, cluster: ClusterTarget, output: Output) -> Arc<Self> {
         let trial_id = OsEntropy.next_u64();
         let topic = format!("prove-{trial_id:016x}");
-        let subscriptions = vec![format!("{topic}-one"), format!("{topic}-many")];
-        let history =
-            Arc::new(History::new(trial_id, options.publishers as usize, &EXCLUSIVE, options.shards));
-        let is_spread = options.shards.is_sharded();
-        let namespace = if is_spread { topic.clone() } else { NamespaceName::DEFAULT.to_owned() };
+        let subscriptions = [format!("{topic}-one"), format!("{topic}-many")];
+        let shards = Shards::new(options.shards).unwrap_or(Shards::ONE);
+        let history = History::new(trial_id, options.publishers as usize, &EXCLUSIVE, shards);
+        let namespace = if shards.is_sharded() { topic.clone() } else { NamespaceName::DEFAULT.to_owned() };
         let worker_route = (format!("{topic}-work"), format!("{topic}-out"));
-        Self { options, cluster, namespace, topic, subscriptions, worker_route, history, output }
+        Arc::new(Self { options, cluster, namespace, topic, subscriptions, worker_route, history, output })
     }
 
     /// Runs the trial, with faults if there is a nemesis, and returns its report.
-    pub(crate) async fn run(&self, mut nemesis: Option<Nemesis<'_>>) -> Result<Report, Failure> {
+    ///
+    /// `seed` decides when workers are killed. They write their logs into `directory`; without one, their logs are
+    /// discarded.
+    pub(crate) async fn run(
+        self: &Arc<Self>,
+        mut nemesis: Option<Nemesis<'_>>,
+        seed: u64,
+        directory: Option<&Path>,
+    ) -> Result<Report, Failure> {
         let clients: Vec<Client> =
             (0..self.cluster.nodes.len()).map(|index| self.client(index)).collect::<Result<_, _>>()?;
         let first_client =
@@ -98,7 +121,8 @@ impl Trial {
         let (stop_consumers, consumers_stop) = watch::channel(false);
         let mut consumers = self.start_consumers(&consumers_stop)?;
         let mut publishers = self.start_publishers(&publishers_stop)?;
-        let mut workers = self.start_workers()?;
+        let mut workers =
+            self.options.exactly_once.then(|| Workers::start(self, seed, directory)).transpose()?;
         self.history.mark_load_boundary();
         self.run_load(nemesis.as_mut(), workers.as_mut()).await?;
         self.history.mark_load_boundary();
@@ -145,12 +169,12 @@ impl Trial {
         for subscription in &self.subscriptions {
             client.delete_subscription(subscription).await?;
         }
-        if self.options.workers.is_some() {
+        if self.options.exactly_once {
             client.delete_subscription(&self.worker_route.0).await?;
             client.delete_topic(&self.worker_route.1).await?;
         }
         client.delete_topic(&self.topic).await?;
-        if self.options.shards.is_sharded() {
+        if self.options.shards > 1 {
             client.delete_namespace(&self.namespace).await?;
         }
         Ok(())
@@ -162,15 +186,14 @@ impl Trial {
     }
 
     async fn prepare(&self, client: &Client) -> Result<(), Failure> {
-        let (shards, retention_ms) = (self.options.shards, Some(RETENTION_MS));
-        if shards.is_sharded() {
-            client.create_namespace(&self.namespace, shards.count()).await?;
+        let (spread_by_key, retention_ms) = (self.options.shards > 1, Some(RETENTION_MS));
+        if spread_by_key {
+            client.create_namespace(&self.namespace, self.options.shards).await?;
         }
         // A moved message keeps its key and therefore its shard, so a worker can publish and ack it in one commit.
-        let spread_by_key = shards.is_sharded();
         let topic_config = v1::TopicConfig { retention_ms, spread_by_key, ..Default::default() };
         client.create_topic(&self.topic, topic_config.clone()).await?;
-        if self.options.workers.is_some() {
+        if self.options.exactly_once {
             client.create_topic(&self.worker_route.1, topic_config).await?;
             let config = v1::SubscriptionConfig::default();
             client.create_subscription(&self.worker_route.0, config, &[(&self.topic, "#")]).await?;
@@ -182,43 +205,30 @@ impl Trial {
         Ok(())
     }
 
-    fn start_publishers(&self, stop: &watch::Receiver<bool>) -> Result<JoinSet<()>, Failure> {
+    fn start_publishers(self: &Arc<Self>, stop: &watch::Receiver<bool>) -> Result<JoinSet<()>, Failure> {
         let mut tasks = JoinSet::new();
-        let count = self.options.publishers.max(1);
-        for publisher in 0..self.options.publishers {
-            let spec = PublisherSpec {
-                publisher,
-                topic: self.topic.clone(),
-                messages_per_second: (self.options.messages_per_second / count).max(1),
-                message_bytes: self.options.message_bytes,
-            };
-            let client = self.client(publisher as usize)?;
-            tasks.spawn(publish(client, Arc::clone(&self.history), spec, stop.clone()));
+        for index in 0..self.options.publishers {
+            tasks.spawn(publish(self.client(index as usize)?, Arc::clone(self), index, stop.clone()));
         }
         Ok(tasks)
     }
 
-    fn start_consumers(&self, stop: &watch::Receiver<bool>) -> Result<JoinSet<()>, Failure> {
+    fn start_consumers(self: &Arc<Self>, stop: &watch::Receiver<bool>) -> Result<JoinSet<()>, Failure> {
         let mut tasks = JoinSet::new();
-        for (subscription_index, subscription) in self.subscriptions.iter().enumerate() {
-            let is_exclusive = EXCLUSIVE[subscription_index];
-            let check = || ExclusivityCheck::new(&self.cluster, &self.namespace, &self.topic, subscription);
-            let exclusive = is_exclusive.then(check).transpose()?;
-            let spec = ConsumerSpec { subscription_index, subscription: subscription.clone(), exclusive };
+        for (subscription, is_exclusive) in EXCLUSIVE.into_iter().enumerate() {
             let count = if is_exclusive { 1 } else { self.cluster.nodes.len() };
-            for index in 0..count {
-                let client = self.client(index)?;
-                tasks.spawn(consume(client, Arc::clone(&self.history), spec.clone(), stop.clone()));
+            for node in 0..count {
+                let exclusive = is_exclusive.then(|| ExclusivityCheck::new(self)).transpose()?;
+                tasks.spawn(consume(
+                    self.client(node)?,
+                    Arc::clone(self),
+                    subscription,
+                    exclusive,
+                    stop.clone(),
+                ));
             }
         }
         Ok(tasks)
-    }
-
-    fn start_workers(&self) -> Result<Option<Workers>, Failure> {
-        let Some((directory, seed)) = &self.options.workers else { return Ok(None) };
-        let (subscription, topic) = &self.worker_route;
-        Workers::start(directory.as_deref(), *seed, (&self.cluster, &self.namespace), (subscription, topic))
-            .map(Some)
     }
 
     async fn run_load(

@@ -1,7 +1,7 @@
 //! The workers of `--exactly-once`: `quorate move` processes that are killed at random while they move messages.
 
 use super::payload::SplitMix64;
-use crate::access::ClusterTarget;
+use super::trial::Trial;
 use crate::failure::Failure;
 use crate::temp_cluster::current_binary;
 use quorate_processes::{Command, Process};
@@ -27,12 +27,8 @@ pub(super) struct Workers {
 
 impl Workers {
     /// Starts the workers. They write their logs into `directory`; without one, their logs are discarded.
-    pub(super) fn start(
-        directory: Option<&Path>,
-        seed: u64,
-        (cluster, namespace): (&ClusterTarget, &str),
-        (subscription, topic): (&str, &str),
-    ) -> Result<Self, Failure> {
+    pub(super) fn start(trial: &Trial, seed: u64, directory: Option<&Path>) -> Result<Self, Failure> {
+        let Trial { cluster, namespace, worker_route: (subscription, topic), .. } = trial;
         let program = current_binary()?;
         let worker = |number: usize| {
             // Each worker lists a different node first.

@@ -5,11 +5,11 @@ use super::error::{BackupError, FormatError};
 use super::format::BackupWriter;
 use crate::client::Client;
 use crate::error::CallError;
+use crate::nodes::{answer_within, unavailable};
 use quorate_types::{Reason, Refusal, Shards};
+use quorate_wire::v1;
 use quorate_wire::v1::backup_part::Part;
-use quorate_wire::{refusal_of, v1};
 use tokio::io::AsyncWrite;
-use tokio::time::timeout;
 use tonic::Streaming;
 
 /// Selects how current a backup must be.
@@ -44,19 +44,18 @@ impl Client {
         for shard in shards.numbers() {
             let interrupted =
                 |last| BackupError::Interrupted { namespace: namespace.to_owned(), shard, last };
-            let unavailable = |text: &str| interrupted(Refusal::new(Reason::Unavailable, text));
-            let timed_out = |_| unavailable("timed out waiting for the next part");
             let mut parts = client.export_shard(shard, source).await?;
             let mut is_complete = false;
             loop {
-                let next = timeout(self.options.call_timeout, parts.message()).await.map_err(timed_out)?;
-                let Some(part) = next.map_err(|status| interrupted(refusal_of(&status)))? else { break };
+                let (limit, timed_out) = (self.options.call_timeout, "timed out waiting for the next part");
+                let next = answer_within(limit, parts.message(), timed_out).await;
+                let Some(part) = next.map_err(interrupted)? else { break };
                 backup.part(&part).await?;
                 progress(backup.bytes());
                 is_complete = matches!(part.part, Some(Part::Trailer(_)));
             }
             if !is_complete {
-                return Err(unavailable("the stream ended before its last part"));
+                return Err(interrupted(unavailable("the stream ended before its last part")));
             }
         }
         Ok(())

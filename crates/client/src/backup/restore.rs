@@ -45,11 +45,11 @@ impl Client {
         &self,
         backup: &mut BackupReader<R>,
         names: &BTreeMap<String, String>,
-        mut progress: impl FnMut(u64),
+        progress: impl FnMut(u64),
     ) -> Result<Vec<RestoredNamespace>, RestoreError> {
         let token = self.random_identity();
         let mut job = RestoreJob { client: self, token, names, started: Vec::new(), current: None };
-        match job.send_all_parts(backup, &mut progress).await {
+        match job.send_all_parts(backup, progress).await {
             Ok(namespaces) => job.open(namespaces).await,
             Err(error) => {
                 job.abort().await;
@@ -63,7 +63,7 @@ impl RestoreJob<'_> {
     async fn send_all_parts<R: AsyncRead + Unpin>(
         &mut self,
         backup: &mut BackupReader<R>,
-        progress: &mut impl FnMut(u64),
+        mut progress: impl FnMut(u64),
     ) -> Result<Vec<NamespaceSummary>, RestoreError> {
         let mut parts = 0;
         loop {

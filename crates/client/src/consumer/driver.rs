@@ -7,23 +7,25 @@
 
 use super::flow::Flow;
 use super::prefetched::PrefetchQueue;
+use super::sources::Source;
 use super::{Attachment, Delivery, Shared};
+use crate::client::Client;
 use crate::error::{CallError, ConsumeError};
 use crate::liveness::LivenessProbe;
 use crate::message::{Message, numbered};
-use crate::nodes::{Failure, Route};
+use crate::nodes::{Route, answer_within, is_final, unavailable};
 use crate::options::ConsumerOptions;
 use futures::future::OptionFuture;
-use quorate_types::{Kind, Millis, Reason};
+use parking_lot::Mutex;
+use quorate_types::{Kind, Millis, Reason, Refusal};
 use quorate_wire::v1::consume_request::Request;
 use quorate_wire::v1::consume_response::Response;
-use quorate_wire::{CLIENT_BYTES_MAX, refusal_of_error, v1};
+use quorate_wire::{CLIENT_BYTES_MAX, refusal_of, refusal_of_error, v1};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
@@ -44,8 +46,8 @@ struct Stream {
 }
 
 /// Whether another attach would fail too. After `CONSUMER_NOT_FOUND`, the client can attach as a new consumer.
-fn is_final(failure: &Failure) -> bool {
-    failure.is_refused() && failure.refusal.reason != Reason::ConsumerNotFound
+fn ends_consumer(failure: &Refusal) -> bool {
+    is_final(failure) && failure.reason != Reason::ConsumerNotFound
 }
 
 pub(super) struct Driver {
@@ -63,23 +65,35 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    /// Attaches for the first time, then spawns the background task.
+    /// Attaches for the first time, then spawns the background task and returns the handle to it.
     pub(super) async fn start(
+        client: Client,
+        subscription: &str,
         options: ConsumerOptions,
-        shared: Arc<Shared>,
-        prefetched: PrefetchQueue,
-    ) -> Result<(watch::Receiver<Attachment>, JoinHandle<()>), CallError> {
+    ) -> Result<Source, CallError> {
+        let shared = Arc::new(Shared {
+            identity: client.random_identity(),
+            client,
+            subscription: subscription.to_owned(),
+            settlements: Mutex::default(),
+            wake: Notify::new(),
+            credit: options.credit.into(),
+            taken_count: 0.into(),
+        });
+        let prefetched = PrefetchQueue::new(options.prefetch_bytes, options.messages_max > 0);
         let (attachment, receiver) = watch::channel(Attachment::default());
         let (route, topic) = (shared.client.nodes.route(), Arc::from(""));
         let (started, call_timeout) = (Instant::now(), shared.client.options.call_timeout);
         let mut driver = Self { options, shared, prefetched, attachment, epoch: 0, credit: 0, route, topic };
-        loop {
+        let stream = loop {
             match driver.attach().await {
-                Ok(stream) => return Ok((receiver, tokio::spawn(driver.run(stream)))),
-                Err(failure) if is_final(&failure) => return Err(failure.refusal.into()),
+                Ok(stream) => break stream,
+                Err(failure) if ends_consumer(&failure) => return Err(failure.into()),
                 Err(failure) => driver.route.retry(failure, started, call_timeout).await?,
             }
-        }
+        };
+        let (shared, prefetched) = (Arc::clone(&driver.shared), driver.prefetched.clone());
+        Ok(Source { attachment: receiver, prefetched, shared, task: tokio::spawn(driver.run(stream)) })
     }
 
     async fn run(mut self, mut stream: Stream) {
@@ -90,7 +104,7 @@ impl Driver {
     }
 
     /// Attaches after a stream has failed. Returns `None` if the consumer has ended instead.
-    async fn attach_again(&mut self, mut failure: Failure) -> Option<Stream> {
+    async fn attach_again(&mut self, mut failure: Refusal) -> Option<Stream> {
         let attached_until = Instant::now();
         loop {
             // The messages of the lost stream are redelivered after the next attach.
@@ -102,13 +116,13 @@ impl Driver {
             }
             // Tolerate `UNAUTHENTICATED` briefly: the credentials may be in rotation, or the node may not know the new
             // ones yet.
-            let may_recover = failure.refusal.reason == Reason::Unauthenticated
+            let may_recover = failure.reason == Reason::Unauthenticated
                 && attached_until.elapsed() < self.shared.client.options.attempt_timeout;
-            if is_final(&failure) && !may_recover {
-                self.prefetched.push(vec![(Err(ConsumeError::Refused(failure.refusal)), 0)], Duration::ZERO);
+            if ends_consumer(&failure) && !may_recover {
+                self.prefetched.push(vec![(Err(ConsumeError::Refused(failure)), 0)], Duration::ZERO);
                 return None;
             }
-            tracing::debug!(refusal = %failure.refusal, "consumer lost its stream");
+            tracing::debug!(refusal = %failure, "consumer lost its stream");
             sleep(self.route.back_off()).await;
             if self.messages_remaining() == Some(0) {
                 return None;
@@ -126,11 +140,10 @@ impl Driver {
         limit.map(|max| max.saturating_sub(self.shared.taken_count.load(Ordering::Relaxed)))
     }
 
-    async fn attach(&mut self) -> Result<Stream, Failure> {
+    async fn attach(&mut self) -> Result<Stream, Refusal> {
         let (address, channel) = self.route.current();
         let limit = self.shared.client.options.attempt_timeout;
-        let timed_out =
-            |_| Failure::unavailable(format!("{address} did not attach the consumer within {limit:?}"));
+        let timed_out = format!("{address} did not attach the consumer within {limit:?}");
         let (requests, queue) = mpsc::channel(STREAM_QUEUE_CAPACITY);
         self.epoch += 1;
         self.credit = self.shared.credit.load(Ordering::Relaxed);
@@ -148,12 +161,11 @@ impl Driver {
         let mut client = channel.consumer().max_encoding_message_size(CLIENT_BYTES_MAX);
         let opening = async {
             let mut responses = client.consume(ReceiverStream::new(queue)).await?.into_inner();
-            let first = responses.message().await?;
-            Ok::<_, Failure>((first.and_then(|r| r.response), responses))
+            Ok((responses.message().await?.and_then(|first| first.response), responses))
         };
-        let (first, responses) = timeout(limit, opening).await.map_err(timed_out)??;
+        let (first, responses) = answer_within(limit, opening, &timed_out).await?;
         let Some(Response::Attached(v1::Attached { consumer, node, credit })) = first else {
-            return Err(Failure::unavailable(format!("{address} did not confirm the attach")));
+            return Err(unavailable(format!("{address} did not confirm the attach")));
         };
         self.shared.settlements.lock().attach(self.epoch);
         self.prefetched.set_credit(credit);
@@ -167,7 +179,7 @@ impl Driver {
 
     /// Passes deliveries and settlements until the stream breaks, or until the consumer is closed and everything is settled. The
     /// stream is dropped before the next attach, because a node that is cut off may still send deliveries whose leases have ended.
-    async fn run_stream(&mut self, stream: Stream) -> Result<(), Failure> {
+    async fn run_stream(&mut self, stream: Stream) -> Result<(), Refusal> {
         let Stream { requests, mut responses, mut liveness } = stream;
         let shared = Arc::clone(&self.shared);
         let mut flow = Flow::Delivering;
@@ -200,7 +212,7 @@ impl Driver {
                 Some(()) = OptionFuture::from(close_deadline.map(sleep_until)) => return Ok(()),
                 Some(()) = OptionFuture::from(retry_at.map(sleep_until)) => retry_at = None,
                 Some(permit) = OptionFuture::from(requests.as_ref().map(mpsc::Sender::reserve)), if sendable => {
-                    let permit = permit.map_err(|_| Failure::unavailable("the connection was lost"))?;
+                    let permit = permit.map_err(|_| unavailable("the connection was lost"))?;
                     if in_flight == 0 {
                         liveness.reset(Instant::now());
                     }
@@ -211,7 +223,7 @@ impl Driver {
                         permit.send(v1::ConsumeRequest { request: Some(Request::Settle(settle)) });
                     }
                 }
-                response = responses.message(), if may_read => match response? {
+                response = responses.message(), if may_read => match response.map_err(|status| refusal_of(&status))? {
                     Some(response) => {
                         liveness.reset(Instant::now());
                         if self.handle_response(response, &mut flow) {
@@ -219,11 +231,11 @@ impl Driver {
                         }
                     }
                     None if done => return Ok(()),
-                    None => return Err(Failure::unavailable("the node ended the stream")),
+                    None => return Err(unavailable("the node ended the stream")),
                 },
                 () = shared.wake.notified() => {}
                 () = liveness.wait_for_hang(), if in_flight > 0 => {
-                    return Err(Failure::unavailable("the node failed a health check"));
+                    return Err(unavailable("the node failed a health check"));
                 }
             }
         }

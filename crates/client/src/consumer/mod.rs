@@ -21,7 +21,6 @@ use quorate_types::{Limits, Millis, Refusal};
 use quorate_wire::v1;
 use settlements::{PendingSettlement, SettlementQueue};
 use sources::Source;
-pub(crate) use sources::start;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};

@@ -1,16 +1,17 @@
 //! Attaches a consumer to its shards. A [`Source`] is the consumer's handle to the stream of one shard.
+//!
+//! The shards share the consumer's *credit*: the maximum number of messages that it may hold without having settled
+//! (acked, nacked or rejected) them.
 
 use super::driver::Driver;
 use super::prefetched::PrefetchQueue;
 use super::{Attachment, Consumer, Shared};
 use crate::client::Client;
-use crate::error::{CallError, ConsumeError};
+use crate::error::{CallError, ConsumeError, is_refused};
 use crate::options::ConsumerOptions;
-use parking_lot::Mutex;
 use quorate_types::Reason;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The credit that nodes grant when a consumer asks for 0.
@@ -34,28 +35,36 @@ impl Source {
     }
 }
 
-/// Dropping a source detaches it. This also covers a [`start`] that is cancelled after attaching to only some shards.
+/// Dropping a source detaches it. This also covers a [`Client::consume`] that is cancelled after attaching to only some shards.
 impl Drop for Source {
     fn drop(&mut self) {
         self.begin_close();
     }
 }
 
-/// Attaches a consumer to the client's shard, or to all shards of the namespace.
-pub(crate) async fn start(
-    client: Client,
-    subscription: &str,
-    options: ConsumerOptions,
-) -> Result<Consumer, ConsumeError> {
-    if client.may_be_single_shard() {
-        match attach(vec![client.clone()], subscription, &options).await {
-            // The namespace has several shards.
-            Err(ConsumeError::Refused(refusal))
-                if refusal.reason == Reason::WrongShard && client.shard().is_none() => {}
-            attached => return attached,
+impl Client {
+    /// Attaches a consumer to a subscription: on the selected shard, or else on all shards of the namespace.
+    ///
+    /// Cancel safe: dropping the future detaches from every shard that was already attached.
+    ///
+    /// # Errors
+    /// [`ConsumeError`] if the attach is refused (`SUBSCRIPTION_NOT_FOUND`, `LIMIT_REACHED`), or does not succeed
+    /// within the call timeout.
+    pub async fn consume(
+        &self,
+        subscription: &str,
+        options: ConsumerOptions,
+    ) -> Result<Consumer, ConsumeError> {
+        if self.may_be_single_shard() {
+            let attached = attach(vec![self.clone()], subscription, &options).await;
+            // `WRONG_SHARD` means that the namespace has several shards.
+            if self.shard.is_some() || !is_refused(&attached, Reason::WrongShard) {
+                return attached.map_err(consume_error);
+            }
         }
+        let clients = self.shard_clients().await.map_err(consume_error)?;
+        attach(clients, subscription, &options).await.map_err(consume_error)
     }
-    attach(client.shard_clients().await.map_err(consume_error)?, subscription, &options).await
 }
 
 fn consume_error(error: CallError) -> ConsumeError {
@@ -70,40 +79,21 @@ async fn attach(
     clients: Vec<Client>,
     subscription: &str,
     options: &ConsumerOptions,
-) -> Result<Consumer, ConsumeError> {
+) -> Result<Consumer, CallError> {
     let shares = split_credit(options.credit, clients.len());
     let prefetch_bytes = options.prefetch_bytes / clients.len().max(1);
     let mut consumer = Consumer { next_source: 0, sources: Vec::new(), has_failed: false };
     for (client, credit) in clients.into_iter().zip(shares) {
         let options = ConsumerOptions { credit, prefetch_bytes, ..options.clone() };
-        match attach_shard(client, subscription, options).await {
+        match Driver::start(client, subscription, options).await {
             Ok(source) => consumer.sources.push(source),
             Err(error) => {
                 consumer.close().await;
-                return Err(consume_error(error));
+                return Err(error);
             }
         }
     }
     Ok(consumer)
-}
-
-async fn attach_shard(
-    client: Client,
-    subscription: &str,
-    options: ConsumerOptions,
-) -> Result<Source, CallError> {
-    let shared = Arc::new(Shared {
-        identity: client.random_identity(),
-        client,
-        subscription: subscription.to_owned(),
-        settlements: Mutex::default(),
-        wake: Notify::new(),
-        credit: AtomicU32::new(options.credit),
-        taken_count: AtomicU64::new(0),
-    });
-    let prefetched = PrefetchQueue::new(options.prefetch_bytes, options.messages_max > 0);
-    let (attachment, task) = Driver::start(options, Arc::clone(&shared), prefetched.clone()).await?;
-    Ok(Source { attachment, prefetched, shared, task })
 }
 
 /// Divides a credit among shards. Credit that one shard does not use is not moved to another.

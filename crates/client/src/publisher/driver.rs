@@ -10,11 +10,11 @@ use super::{Permits, Shared};
 use crate::client::{Client, sending_time};
 use crate::error::{CallError, PublishError};
 use crate::liveness::LivenessProbe;
-use crate::nodes::{Failure, Route};
+use crate::nodes::{Route, answer_within, unavailable};
 use crate::options::{PublisherOptions, millis};
 use quorate_types::{Kind, Reason, Refusal, SessionId};
 use quorate_wire::v1::{self, publish_response, topic_outcome};
-use quorate_wire::{CLIENT_BYTES_MAX, refusal_of_error, vectored_body};
+use quorate_wire::{CLIENT_BYTES_MAX, refusal_of, refusal_of_error, vectored_body};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -63,8 +63,8 @@ pub(super) async fn run(
         if let Some(refusal) = driver.fatal_error.clone() {
             driver.fail_waiting(&refusal);
         } else if let Err(failure) = driver.connect_and_run().await {
-            tracing::debug!(refusal = %failure.refusal, "publisher lost its stream");
-            driver.last_error = Some(failure.refusal);
+            tracing::debug!(refusal = %failure, "publisher lost its stream");
+            driver.last_error = Some(failure);
             let pause = sleep(driver.route.back_off());
             driver.with_expiry(pause).await;
         }
@@ -110,11 +110,11 @@ impl Driver {
 
     /// Opens a stream and runs it. An error is retried on another node after a delay. `Ok` needs no delay: the
     /// publisher is done, or its session has ended or was refused and the affected messages have failed.
-    async fn connect_and_run(&mut self) -> Result<(), Failure> {
+    async fn connect_and_run(&mut self) -> Result<(), Refusal> {
         if self.unconfirmed.session().is_none() {
             match self.open_session().await {
                 Ok(opened) => self.begin_session(opened.session, &opened.leader),
-                Err(CallError::TimedOut { last, .. }) => return Err(Failure { refusal: last }),
+                Err(CallError::TimedOut { last, .. }) => return Err(last),
                 Err(CallError::Refused(refusal)) => {
                     self.fail_waiting(&refusal);
                     return Ok(());
@@ -133,11 +133,10 @@ impl Driver {
         }
         let queue = ReceiverStream::new(queue);
         let open = vectored_body::stream(&mut channel, PUBLISH_STREAM, queue, CLIENT_BYTES_MAX);
-        let open = timeout(self.response_timeout(), open);
+        let open = answer_within(self.response_timeout(), open, "the node did not accept the stream in time");
         let responses = match self.with_expiry(open).await {
-            Ok(Ok(responses)) => responses,
-            Ok(Err(status)) => return self.handle_open_error(status.into()),
-            Err(_) => return Err(Failure::unavailable("the node did not accept the stream in time")),
+            Ok(responses) => responses,
+            Err(failure) => return self.handle_open_error(failure),
         };
         self.unauthenticated_since = None;
         self.run_stream(requests, responses, liveness).await
@@ -145,16 +144,16 @@ impl Driver {
 
     /// Handles a failure to open the stream. `UNAUTHENTICATED` is retried for one attempt timeout, because the
     /// credentials may be in rotation. After that, the session is abandoned.
-    fn handle_open_error(&mut self, failure: Failure) -> Result<(), Failure> {
-        if failure.refusal.reason != Reason::Unauthenticated {
+    fn handle_open_error(&mut self, failure: Refusal) -> Result<(), Refusal> {
+        if failure.reason != Reason::Unauthenticated {
             return Err(failure);
         }
         let since = *self.unauthenticated_since.get_or_insert_with(Instant::now);
         if since.elapsed() < self.client.options.attempt_timeout {
             return Err(failure);
         }
-        self.abandon_session(&failure.refusal);
-        self.fail_waiting(&failure.refusal);
+        self.abandon_session(&failure);
+        self.fail_waiting(&failure);
         Ok(())
     }
 
@@ -175,7 +174,7 @@ impl Driver {
         requests: mpsc::Sender<v1::PublishRequest>,
         mut responses: Streaming<v1::PublishResponse>,
         mut liveness: LivenessProbe,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Refusal> {
         let mut last_response = Instant::now();
         loop {
             let sendable = self.prepare_next_request();
@@ -187,7 +186,8 @@ impl Driver {
                 response = responses.message() => {
                     last_response = Instant::now();
                     liveness.reset(last_response);
-                    let response = response?.ok_or_else(|| Failure::unavailable("the node ended the stream"))?;
+                    let response = response.map_err(|status| refusal_of(&status))?;
+                    let response = response.ok_or_else(|| unavailable("the node ended the stream"))?;
                     let was_full = self.shared.window.is_full();
                     self.handle_response(response)?;
                     if self.unconfirmed.session().is_none() {
@@ -200,7 +200,7 @@ impl Driver {
                     }
                 }
                 permit = requests.reserve(), if sendable => {
-                    let permit = permit.map_err(|_| Failure::unavailable("the connection was lost"))?;
+                    let permit = permit.map_err(|_| unavailable("the connection was lost"))?;
                     if self.unconfirmed.in_flight() == 0 {
                         last_response = Instant::now();
                         liveness.reset(last_response);
@@ -211,13 +211,13 @@ impl Driver {
                 }
                 () = self.shared.wake.notified() => {}
                 () = liveness.wait_for_hang(), if self.unconfirmed.in_flight() > 0 => {
-                    return Err(Failure::unavailable("the node failed a health check"));
+                    return Err(unavailable("the node failed a health check"));
                 }
                 _ = self.expiry.tick() => {
                     self.expire();
                     let limit = self.response_timeout();
                     if self.unconfirmed.in_flight() > 0 && last_response.elapsed() > limit {
-                        return Err(Failure::unavailable(format!("no answer for {limit:?}")));
+                        return Err(unavailable(format!("no answer for {limit:?}")));
                     }
                 }
             }
@@ -249,7 +249,7 @@ impl Driver {
         true
     }
 
-    fn handle_response(&mut self, response: v1::PublishResponse) -> Result<(), Failure> {
+    fn handle_response(&mut self, response: v1::PublishResponse) -> Result<(), Refusal> {
         let extra_outcomes = response.extra_outcomes;
         let outcomes = match response.outcome {
             Some(publish_response::Outcome::Error(error)) if extra_outcomes.is_empty() => {
@@ -265,7 +265,7 @@ impl Driver {
                     Reason::Duplicate if self.is_producer => PublishError::Duplicate,
                     Reason::Duplicate => PublishError::OutcomeUnknown,
                     reason if reason.kind() == Kind::Refused => PublishError::Refused(refusal),
-                    _ => return Err(Failure { refusal }),
+                    _ => return Err(refusal),
                 })
             }
             Some(publish_response::Outcome::Error(error)) => {
@@ -280,7 +280,7 @@ impl Driver {
             self.client.layout.clear();
         }
         let permits = self.unconfirmed.complete(response.sequence, outcomes);
-        self.release(permits.map_err(|_| Failure::unavailable("the response does not match the request"))?);
+        self.release(permits.map_err(|_| unavailable("the response does not match the request"))?);
         Ok(())
     }
 
@@ -369,7 +369,7 @@ impl Drop for Driver {
 fn topic_outcomes(
     first: Result<v1::Receipt, PublishError>,
     extra_outcomes: Vec<v1::TopicOutcome>,
-) -> Result<Outcomes, Failure> {
+) -> Result<Outcomes, Refusal> {
     let mut outcomes = Vec::with_capacity(1 + extra_outcomes.len());
     outcomes.push(first);
     for outcome in extra_outcomes {
@@ -387,6 +387,6 @@ fn to_publish_error(error: &v1::Error) -> PublishError {
     PublishError::Refused(refusal_of_error(error))
 }
 
-fn missing_outcome() -> Failure {
-    Failure::unavailable("the response has no outcome")
+fn missing_outcome() -> Refusal {
+    unavailable("the response has no outcome")
 }

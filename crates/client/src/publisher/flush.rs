@@ -1,4 +1,5 @@
-//! Counts queued and completed confirmations, so that a flush can wait for all earlier messages.
+//! Counts queued and completed confirmations, so that `Publisher::flush` can wait until all earlier messages have a
+//! result.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -60,11 +60,15 @@ pub struct Publisher {
     router: Arc<ShardRouter>,
 }
 
-impl Publisher {
-    pub(crate) fn new(client: Client, options: PublisherOptions) -> Self {
-        Self { router: Arc::new(ShardRouter::new(client, options)) }
+impl Client {
+    /// Creates a publisher. It connects when the first message is published.
+    #[must_use]
+    pub fn publisher(&self, options: PublisherOptions) -> Publisher {
+        Publisher { router: Arc::new(ShardRouter::new(self.clone(), options)) }
     }
+}
 
+impl Publisher {
     /// Publishes a message and waits until it is durable and routed.
     ///
     /// If the future is dropped after it was polled, the message may or may not be published. See [`Publisher::send`].
@@ -359,15 +363,11 @@ impl BatchConfirmation {
     /// # Errors
     /// The first error, after all confirmations have resolved.
     pub async fn receipts(self) -> Result<Vec<Receipt>, PublishError> {
-        let mut receipts = Vec::with_capacity(self.confirmations.len());
-        let mut first_error = None;
+        let mut results = Vec::with_capacity(self.confirmations.len());
         for confirmation in self.confirmations {
-            match confirmation.await {
-                Ok(receipt) => receipts.push(receipt),
-                Err(error) => first_error = first_error.or(Some(error)),
-            }
+            results.push(confirmation.await);
         }
-        first_error.map_or(Ok(receipts), Err)
+        results.into_iter().collect()
     }
 
     /// Returns one confirmation per request, in order. The last one may stand for all messages that were not queued.

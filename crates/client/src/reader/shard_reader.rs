@@ -3,12 +3,12 @@
 use super::{ReadFrom, ReadOptions, StoredMessage, decode_run};
 use crate::client::Client;
 use crate::error::CallError;
-use crate::nodes::{Failure, Route};
+use crate::nodes::{Route, answer_within, is_final};
 use quorate_types::Refusal;
 use quorate_wire::v1;
 use quorate_wire::v1::read_request::From;
 use std::collections::VecDeque;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tonic::Streaming;
 
 /// Reads one shard's messages in offset order, and fails over to another node if necessary.
@@ -60,18 +60,17 @@ impl ShardReader {
     }
 
     /// Receives the next response, opening the stream first if necessary.
-    async fn fill(&mut self) -> Result<(), Failure> {
-        let timed_out = |_| Failure::unavailable("the node did not answer in time");
-        let limit = self.client.options.attempt_timeout;
+    async fn fill(&mut self) -> Result<(), Refusal> {
+        let (limit, timed_out) = (self.client.options.attempt_timeout, "the node did not answer in time");
         let stream = match &mut self.stream {
             Some(stream) => stream,
             none => {
-                let (_, channel) = self.route.current();
-                let opened = timeout(limit, channel.reader().read(self.request.clone())).await;
-                none.insert(opened.map_err(timed_out)??.into_inner())
+                let mut reader = self.route.current().1.reader();
+                let opened = answer_within(limit, reader.read(self.request.clone()), timed_out).await?;
+                none.insert(opened.into_inner())
             }
         };
-        match timeout(limit, stream.message()).await.map_err(timed_out)?? {
+        match answer_within(limit, stream.message(), timed_out).await? {
             Some(response) => self.handle_response(response),
             None => self.has_ended = true,
         }
@@ -90,10 +89,10 @@ impl ShardReader {
         }
     }
 
-    async fn recover(&mut self, failure: Failure) -> Result<(), CallError> {
+    async fn recover(&mut self, failure: Refusal) -> Result<(), CallError> {
         self.stream = None;
-        if failure.is_refused() {
-            return Err(failure.refusal.into());
+        if is_final(&failure) {
+            return Err(failure.into());
         }
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         self.route.retry(failure, since, self.client.options.call_timeout).await

@@ -1,4 +1,4 @@
-//! The selector of a binding: its subject filter and its headers.
+//! Formats the conditions under which a binding routes a message to a subscription: its subject filter and its headers.
 
 use quorate_wire::v1;
 

@@ -1,4 +1,4 @@
-//! Sizes such as `10GB`, and what happens at a limit.
+//! Parses and formats sizes such as `10GB`, and formats a subscription's policy for a full backlog.
 
 use quorate_wire::v1;
 

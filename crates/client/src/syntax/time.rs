@@ -1,4 +1,4 @@
-//! Durations such as `1h 30m`, and times.
+//! Parses and formats durations such as `1h 30m`, and parses points in time.
 
 use quorate_types::Millis;
 use std::time::{Duration, UNIX_EPOCH};

@@ -14,7 +14,7 @@ use quorate_wire::v1::publisher_server::{Publisher, PublisherServer};
 use quorate_wire::v1::reader_server::ReaderServer;
 use quorate_wire::v1::requests_server::RequestsServer;
 use quorate_wire::v1::{publish_response::Outcome, topic_outcome};
-use quorate_wire::{Listen, ServerOptions, TcpNet, error_of, server, status_of, v1};
+use quorate_wire::{CONCURRENT_STREAMS_MAX, Listen, TcpNet, error_of, server, status_of, v1};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -116,7 +116,7 @@ impl FakeNode {
     /// Serves on a free port; returns its address.
     pub(crate) async fn serve(&self) -> String {
         let bound = TcpNet.bind("127.0.0.1:0").await.unwrap();
-        let router = server(&ServerOptions::default())
+        let router = server(CONCURRENT_STREAMS_MAX)
             .add_service(FakeAdmin(self.clone()))
             .add_service(ReaderServer::new(SpreadTopic))
             .add_service(BackupServer::new(TruncatedBackup))

@@ -1,9 +1,11 @@
-//! The fields that several formats contain. An option is a flag, followed by the value if the flag is 1.
+//! Encodes and decodes the values that several Raft messages and disk records contain: voters, votes, log ids and
+//! memberships. An optional value is a flag byte, followed by the value if the flag is 1.
 
 use super::{DecodeError, Input};
-use crate::type_config::{LeaderId, RaftLogId, Vote, raft_log_id};
+use crate::type_config::{LeaderId, Membership, RaftLogId, Vote, raft_log_id};
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_types::{Incarnation, LogId, NodeId, Voter};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A value that can be part of a format. [`Input`] has the methods that read it.
 pub(super) trait Field {
@@ -59,6 +61,29 @@ impl Field for Option<RaftLogId> {
     }
 }
 
+/// A *config* is a set of voters; there are two during joint consensus.
+///
+/// ```text
+/// [configs u32] { [voters u32] { [node u64][incarnation u64] } }
+/// [members u32] { [node u64][incarnation u64][address length u32][address] }
+/// ```
+impl Field for Membership {
+    fn put(&self, out: &mut BytesMut) {
+        let configs = self.get_joint_config();
+        put_count(out, configs.len());
+        for voters in configs {
+            put_count(out, voters.len());
+            voters.iter().for_each(|voter| voter.put(out));
+        }
+        put_count(out, self.nodes().count());
+        for (voter, address) in self.nodes() {
+            voter.put(out);
+            put_count(out, address.len());
+            out.put_slice(address.as_bytes());
+        }
+    }
+}
+
 impl Input {
     pub(super) fn voter(&mut self) -> Result<Voter, DecodeError> {
         Ok(Voter { node: NodeId::new(self.u64()?), incarnation: Incarnation::new(self.u64()?) })
@@ -75,5 +100,22 @@ impl Input {
 
     pub(super) fn optional_log_id(&mut self) -> Result<Option<RaftLogId>, DecodeError> {
         self.flag()?.then(|| self.log_id()).transpose()
+    }
+
+    pub(super) fn membership(&mut self) -> Result<Membership, DecodeError> {
+        let mut configs = Vec::new();
+        for _ in 0..self.count(4)? {
+            let voters = (0..self.count(16)?).map(|_| self.voter());
+            configs.push(voters.collect::<Result<BTreeSet<_>, _>>()?);
+        }
+        let mut members = BTreeMap::new();
+        for _ in 0..self.count(20)? {
+            let voter = self.voter()?;
+            let len = self.count(1)?;
+            let address = String::from_utf8(self.bytes(len)?.to_vec()).map_err(|_| self.invalid())?;
+            members.insert(voter, address);
+        }
+        // An uninitialized group has no configs. openraft's constructor validates the rest.
+        Membership::new(configs, members).map_err(|_| self.invalid())
     }
 }

@@ -1,6 +1,5 @@
 //! Fuzz targets of this crate's decoders: see docs/development/fuzzing.md.
 
-use super::record::{decode_payload, encode_payload};
 use super::*;
 use crate::type_config::{
     Entry, EntryData, Membership, Payload, RaftLogId, SnapshotMeta, StoredMembership, Vote, raft_log_id,

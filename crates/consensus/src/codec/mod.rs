@@ -6,11 +6,8 @@
 
 mod fields;
 mod input;
-mod membership;
 mod message;
 mod record;
-mod snapshot;
-mod vote;
 
 #[cfg(test)]
 mod fuzz;
@@ -21,6 +18,4 @@ use fields::encode;
 pub use input::DecodeError;
 use input::{Input, decode};
 pub(crate) use message::*;
-pub(crate) use record::{decode_entry, encode_payload, extract_batch};
-pub(crate) use snapshot::{decode_snapshot_meta, encode_snapshot_meta};
-pub(crate) use vote::{decode_vote, encode_vote};
+pub(crate) use record::*;

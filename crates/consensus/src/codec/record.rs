@@ -1,14 +1,17 @@
-//! The encoding of a Raft entry's payload, in the log and on the wire.
+//! The formats that are used both on disk and on the wire: the payload of a Raft entry, a vote, and the metadata of a
+//! snapshot.
 //!
 //! A *batch* is the content of a normal entry: a timestamp, operations and their messages. A first byte below
 //! [`TAG_MIN`] is the version byte of a batch in the state machine's encoding. A batch therefore needs no prefix, and
 //! its messages are never copied to add one. Higher values are the tags defined in this file.
 
-use super::membership::get_membership;
-use super::{DecodeError, decode, encode};
-use crate::type_config::{Entry, EntryData, Payload, raft_log_id};
+use super::{DecodeError, Input, decode, encode};
+use crate::type_config::{Entry, EntryData, Payload, SnapshotMeta, StoredMembership, Vote, raft_log_id};
 use bytes::Bytes;
 use quorate_storage::Record;
+
+/// The format version of votes and of snapshot metadata.
+const VERSION: u8 = 1;
 
 /// The lowest tag. The state machine's entry versions must stay below this value.
 const TAG_MIN: u8 = 0xF0;
@@ -42,7 +45,7 @@ pub(crate) fn decode_payload(bytes: Bytes, has_block: bool) -> Result<Payload, D
         Some(&BLANK) if bytes.len() == 1 => Ok(Payload::Blank),
         Some(&BLANK) => Err(DecodeError::Trailing { what: "blank entry", bytes: bytes.len() - 1 }),
         Some(&MEMBERSHIP) => {
-            decode("membership entry", bytes, MEMBERSHIP, get_membership).map(Payload::Membership)
+            decode("membership entry", bytes, MEMBERSHIP, Input::membership).map(Payload::Membership)
         }
         Some(&ESCAPED) => Ok(Payload::Normal(EntryData::new(bytes.slice(1..), has_block))),
         Some(tag) => Err(DecodeError::UnknownTag { what: "entry", found: *tag }),
@@ -63,4 +66,36 @@ pub(crate) fn extract_batch(bytes: Bytes) -> Option<Bytes> {
         Ok(Payload::Normal(data)) => Some(data.bytes),
         Ok(Payload::Blank | Payload::Membership(_)) | Err(_) => None,
     }
+}
+
+/// Encodes a vote: `[version u8][term u64][node u64][incarnation u64][committed u8]`.
+pub(crate) fn encode_vote(vote: &Vote) -> Vec<u8> {
+    encode(VERSION, &[vote]).into()
+}
+
+/// Decodes the output of [`encode_vote`].
+///
+/// # Errors
+/// If the bytes are malformed.
+pub(crate) fn decode_vote(bytes: Bytes) -> Result<Vote, DecodeError> {
+    decode("vote", bytes, VERSION, Input::vote)
+}
+
+/// Encodes the metadata that accompanies the rows of a snapshot or checkpoint:
+/// `[version u8][last log id?][membership's log id?][membership]`. The state machine's version is in the rows.
+pub(crate) fn encode_snapshot_meta(meta: &SnapshotMeta) -> Vec<u8> {
+    let stored = &meta.last_membership;
+    encode(VERSION, &[&meta.last_log_id, stored.log_id(), stored.membership()]).into()
+}
+
+/// Decodes the output of [`encode_snapshot_meta`].
+///
+/// # Errors
+/// If the bytes are malformed.
+pub(crate) fn decode_snapshot_meta(bytes: Bytes) -> Result<SnapshotMeta, DecodeError> {
+    decode("snapshot metadata", bytes, VERSION, |input| {
+        let last_log_id = input.optional_log_id()?;
+        let last_membership = StoredMembership::new(input.optional_log_id()?, input.membership()?);
+        Ok(SnapshotMeta { last_log_id, last_membership })
+    })
 }

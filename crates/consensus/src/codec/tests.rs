@@ -1,6 +1,5 @@
 //! Tests that every format round-trips, and that malformed input is refused without a panic.
 
-use super::record::{decode_payload, encode_payload};
 use super::*;
 use crate::type_config::{Entry, EntryData, Payload, SnapshotMeta, StoredMembership, Vote};
 use bytes::Bytes;

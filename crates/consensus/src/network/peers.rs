@@ -6,12 +6,11 @@
 use crate::options::ConsensusOptions;
 use crate::tick_schedule::TickSchedule;
 use parking_lot::Mutex;
-use quorate_types::{ClusterId, Voter};
+use quorate_types::{ClusterId, Reason, Refusal, Voter};
 use quorate_wire::peer::Link;
-use quorate_wire::{Connect, member, voter};
+use quorate_wire::{Connect, member, status_of, voter};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use thiserror::Error;
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -24,17 +23,6 @@ pub(crate) struct Peers {
     /// The schedule on which all groups of this node send heartbeats.
     pub(crate) tick_schedule: TickSchedule,
     channels: Mutex<BTreeMap<String, Channel>>,
-}
-
-/// Why a frame's link is invalid: it is missing, or names another cluster or receiver.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(crate) enum LinkError {
-    #[error("the frame does not name its sender and receiver")]
-    Missing,
-    #[error("the frame is for cluster {theirs:?}, this node belongs to {ours}")]
-    Cluster { ours: ClusterId, theirs: String },
-    #[error("the frame is for {target}, but this node is {me}, which has a different data directory")]
-    Target { me: Voter, target: Voter },
 }
 
 impl Peers {
@@ -74,15 +62,30 @@ impl Peers {
     /// The sender's incarnation is not checked against the membership, because a replica that was offline may know only
     /// an earlier incarnation of its current leader. Raft itself ignores an earlier incarnation, which is no longer a
     /// voter.
-    pub(crate) fn check(&self, link: Option<&Link>) -> Result<(), LinkError> {
-        let link = link.ok_or(LinkError::Missing)?;
-        if ClusterId::parse(&link.cluster_id) != Some(self.cluster) {
-            return Err(LinkError::Cluster { ours: self.cluster, theirs: link.cluster_id.clone() });
+    pub(crate) fn check(&self, link: Option<&Link>) -> Result<(), Status> {
+        let link = link.ok_or_else(missing_link)?;
+        let (me, ours, theirs) = (self.me, self.cluster, &link.cluster_id);
+        if ClusterId::parse(theirs) != Some(ours) {
+            let text = format!("the frame is for cluster {theirs:?}, this node belongs to {ours}");
+            return Err(refuse(Reason::WrongCluster, text));
         }
-        let target = link.target.as_ref().map(voter).ok_or(LinkError::Missing)?;
-        if target != self.me {
-            return Err(LinkError::Target { me: self.me, target });
+        let target = link.target.as_ref().map(voter).ok_or_else(missing_link)?;
+        if target != me {
+            let text = format!(
+                "the frame is for {target}, but this node is {me}, which has a different data directory"
+            );
+            return Err(refuse(Reason::WrongIncarnation, text));
         }
         Ok(())
     }
+}
+
+/// Returns the status for a frame whose link is missing or incomplete.
+pub(super) fn missing_link() -> Status {
+    refuse(Reason::InvalidArgument, "the frame does not name its sender and receiver".to_owned())
+}
+
+fn refuse(reason: Reason, error: String) -> Status {
+    tracing::debug!(%error, "frame refused");
+    status_of(&Refusal::new(reason, error))
 }

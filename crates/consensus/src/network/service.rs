@@ -3,7 +3,7 @@
 //! Each request names its group and carries a *link*: the cluster id, the sender and the intended receiver.
 
 use super::client::Client;
-use super::peers::LinkError;
+use super::peers::missing_link;
 use super::repair_requests::find_entry;
 use super::snapshot_receiver::{InstallTarget, receive_snapshot};
 use crate::codec::{self, DecodeError};
@@ -14,12 +14,12 @@ use crate::type_config::{Raft, log_id};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, future, stream};
-use quorate_types::{GroupId, LogId, Reason, Refusal};
+use quorate_types::{GroupId, LogId};
 use quorate_wire::peer::raft_server::{self, RaftServer};
 use quorate_wire::peer::{
     FindEntryRequest, FindEntryResponse, Frame, SnapshotFrame, SnapshotReply, snapshot_frame,
 };
-use quorate_wire::{PEER_BYTES_MAX, status_of, voter as voter_of};
+use quorate_wire::{PEER_BYTES_MAX, voter as voter_of};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -40,7 +40,7 @@ impl RaftService {
 
     /// Checks a frame's link and returns its group.
     fn group_of(&self, frame: &Frame) -> Result<Group, Status> {
-        self.groups.peers.check(frame.link.as_ref()).map_err(wrong_link)?;
+        self.groups.peers.check(frame.link.as_ref())?;
         self.groups.get(GroupId::new(frame.group)).ok_or_else(|| no_group(frame.group))
     }
 
@@ -73,16 +73,6 @@ fn raft_if_eligible(group: &Group, last: Option<LogId>) -> Result<&Raft, Status>
 
 fn no_group(id: u64) -> Status {
     Status::unavailable(format!("group {id} does not run on this node"))
-}
-
-fn wrong_link(error: LinkError) -> Status {
-    tracing::debug!(%error, "frame refused");
-    let reason = match error {
-        LinkError::Missing => Reason::InvalidArgument,
-        LinkError::Cluster { .. } => Reason::WrongCluster,
-        LinkError::Target { .. } => Reason::WrongIncarnation,
-    };
-    status_of(&Refusal::new(reason, error.to_string()))
 }
 
 /// The status for a replica that has stopped or is stopping.
@@ -157,7 +147,7 @@ impl raft_server::Raft for RaftService {
         let frame = request.into_inner();
         let group = self.group_of(&frame)?;
         let to = frame.link.and_then(|link| link.source).map(|source| voter_of(&source));
-        let to = to.ok_or_else(|| wrong_link(LinkError::Missing))?;
+        let to = to.ok_or_else(missing_link)?;
         let address = group.members().addresses.get(&to).cloned();
         let address = address.ok_or_else(|| Status::failed_precondition(format!("{to} is not a member")))?;
         // The member cannot start, because it has a damaged entry that this replica has purged.
@@ -173,7 +163,7 @@ impl raft_server::Raft for RaftService {
         request: Request<FindEntryRequest>,
     ) -> Result<Response<FindEntryResponse>, Status> {
         let request = request.into_inner();
-        self.groups.peers.check(request.link.as_ref()).map_err(wrong_link)?;
+        self.groups.peers.check(request.link.as_ref())?;
         find_entry(&self.groups.storage, &request).await.map(Response::new).map_err(stopped)
     }
 
@@ -186,7 +176,7 @@ impl raft_server::Raft for RaftService {
         let Some(snapshot_frame::Frame::Header(header)) = first else {
             return Err(Status::invalid_argument("a snapshot must begin with a header"));
         };
-        self.groups.peers.check(header.link.as_ref()).map_err(wrong_link)?;
+        self.groups.peers.check(header.link.as_ref())?;
         let id = GroupId::new(header.group);
         let receiver = if let Some(group) = self.groups.get(id) {
             InstallTarget::Running(group)

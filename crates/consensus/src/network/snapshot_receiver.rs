@@ -254,7 +254,6 @@ mod tests {
     use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
     use quorate_types::{ClusterId, GroupId, Voter};
     use std::collections::BTreeMap;
-    use tokio::time::Instant;
 
     #[tokio::test]
     async fn entries_that_arrived_before_an_older_snapshot_are_applied() {
@@ -283,6 +282,6 @@ mod tests {
 
         // A heartbeat commits the rest, and no further entry follows.
         assert!(append(Some(id(3)), Vec::new(), Some(id(3))).await.unwrap().is_success());
-        group.wait_applied(3, Instant::now() + Duration::from_secs(5)).await.unwrap();
+        timeout(Duration::from_secs(5), group.wait_applied(3)).await.unwrap().unwrap();
     }
 }

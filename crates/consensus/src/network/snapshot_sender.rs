@@ -95,7 +95,7 @@ async fn transfer(
     let (mut stub, idle_timeout) = (stub(channel), replica.options.transfer_idle_timeout);
     let started = Instant::now();
     let (frames, queue) = mpsc::channel(FRAMES_QUEUED_MAX);
-    let sender = FrameSender { frames, idle_timeout };
+    let sender = FrameSender { frames, replica };
     sender.send(Frame::Header(header)).await?;
     let mut replies = timeout(idle_timeout, stub.snapshot(ReceiverStream::new(queue))).await??.into_inner();
     let peer_blocks = receive_held_blocks(&mut replies, idle_timeout).await?;
@@ -104,7 +104,7 @@ async fn transfer(
     for chunk in chunks(image) {
         sender.send(Frame::Rows(chunk)).await?;
     }
-    let blocks = send_blocks(&sender, image, replica, &peer_blocks).await?;
+    let blocks = sender.send_blocks(image, &peer_blocks).await?;
     sender.send(Frame::End(SnapshotEnd { rows, blocks, live: image.live_blocks.clone() })).await?;
     // No idle timeout here: the receiver installs the snapshot in one durable write, which is slow for a large one.
     let peer_vote = match next_reply(&mut replies).await? {
@@ -119,30 +119,6 @@ async fn transfer(
         drop(log_guard);
     });
     Ok(peer_vote)
-}
-
-/// Sends the live blocks that the receiver lacks or holds with a different checksum. Returns the number sent.
-async fn send_blocks(
-    sender: &FrameSender,
-    image: &Image,
-    replica: &Replica,
-    peer_blocks: &BTreeMap<u64, u32>,
-) -> Result<u64, SendError> {
-    let storage = &replica.storage;
-    let local_blocks: BTreeMap<u64, u32> = storage.held_blocks(u64::MAX).into_iter().collect();
-    let mut sent = 0;
-    for &index in &image.live_blocks {
-        let crc = local_blocks.get(&index);
-        if crc.is_some() && crc == peer_blocks.get(&index) {
-            continue;
-        }
-        let released_error = || SendError::BlockReleased { group: replica.group, index };
-        let record = storage.entry_record(index).await?.ok_or_else(released_error)?;
-        let block = SnapshotBlock { term: record.id.term, index, data: record.bytes };
-        sender.send(Frame::Block(block)).await?;
-        sent += 1;
-    }
-    Ok(sent)
 }
 
 /// Splits the rows into frames of about [`FRAME_ROW_BYTES`].
@@ -182,15 +158,36 @@ async fn next_reply(replies: &mut Streaming<SnapshotReply>) -> Result<Reply, Sen
     replies.message().await?.and_then(|reply| reply.reply).ok_or(SendError::Ended)
 }
 
-/// Queues frames for the network. Fails if the queue stays full for the idle timeout.
-struct FrameSender {
+/// Sends the frames of one transfer.
+struct FrameSender<'a> {
     frames: mpsc::Sender<SnapshotFrame>,
-    idle_timeout: Duration,
+    replica: &'a Replica,
 }
 
-impl FrameSender {
+impl FrameSender<'_> {
+    /// Queues a frame for the network. Fails if the queue stays full for the idle timeout.
     async fn send(&self, frame: Frame) -> Result<(), SendError> {
         let frame = SnapshotFrame { frame: Some(frame) };
-        timeout(self.idle_timeout, self.frames.send(frame)).await?.map_err(|_| SendError::Ended)
+        let queued = timeout(self.replica.options.transfer_idle_timeout, self.frames.send(frame)).await?;
+        queued.map_err(|_| SendError::Ended)
+    }
+
+    /// Sends the live blocks that the receiver lacks or holds with a different checksum. Returns the number sent.
+    async fn send_blocks(&self, image: &Image, peer_blocks: &BTreeMap<u64, u32>) -> Result<u64, SendError> {
+        let storage = &self.replica.storage;
+        let local_blocks: BTreeMap<u64, u32> = storage.held_blocks(u64::MAX).into_iter().collect();
+        let mut sent = 0;
+        for &index in &image.live_blocks {
+            let crc = local_blocks.get(&index);
+            if crc.is_some() && crc == peer_blocks.get(&index) {
+                continue;
+            }
+            let released_error = || SendError::BlockReleased { group: self.replica.group, index };
+            let record = storage.entry_record(index).await?.ok_or_else(released_error)?;
+            let block = SnapshotBlock { term: record.id.term, index, data: record.bytes };
+            self.send(Frame::Block(block)).await?;
+            sent += 1;
+        }
+        Ok(sent)
     }
 }

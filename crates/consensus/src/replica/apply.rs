@@ -9,8 +9,8 @@ use crate::codec;
 use crate::effects::GroupEvent;
 use crate::type_config::{Entry, Payload, SnapshotMeta, StoredMembership, log_id};
 use quorate_machine::{Applied, DeathReason, Effect, FinishedRun, History, Outcome, Reply, entry};
+use quorate_types::GroupId;
 use quorate_types::simulation::{self, Fact};
-use quorate_types::{GroupId, LogId};
 use std::io;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -24,12 +24,12 @@ const WAKE_BYTES: u64 = 256 << 10;
 const WAKE_ROWS: usize = 256;
 
 impl Replica {
-    /// Applies one committed entry and returns its replies.
+    /// Applies one committed entry. Passes its replies, one per operation, to `respond`, and then emits its effects.
     ///
     /// # Errors
     /// If the entry cannot be decoded, or a panic has left the state half-changed. The node must stop, because it would
     /// diverge from the other replicas.
-    pub(crate) fn apply(&self, raft_entry: Entry) -> io::Result<AppliedEntry> {
+    pub(crate) fn apply(&self, raft_entry: Entry, respond: impl FnOnce(Vec<Reply>)) -> io::Result<()> {
         let at = log_id(&raft_entry.log_id);
         let mut bytes = RECORD_OVERHEAD_BYTES;
         let batch = match &raft_entry.payload {
@@ -60,15 +60,10 @@ impl Replica {
                 Applied::default()
             }
         };
-        effects.retain(|effect| match effect {
-            Effect::DropBlock { index } => {
-                state.pending_drops.push(*index);
-                false
-            }
-            Effect::Deliver(_)
-            | Effect::CloseConsumer { .. }
-            | Effect::RecordAck { .. }
-            | Effect::PlacementChanged => true,
+        effects.retain(|effect| {
+            let Effect::DropBlock { index } = effect else { return true };
+            state.pending_drops.push(*index);
+            false
         });
         let (voter, group, hash) = (self.me, self.group, state.machine.hash());
         simulation::record(|| Fact::Applied { voter, group, id: at, state: hash });
@@ -89,20 +84,14 @@ impl Replica {
         if should_wake {
             self.maintenance_wakeup.notify_one();
         }
-        if is_replaying {
-            effects.clear();
-        }
-        Ok(AppliedEntry { at, replies, effects, caught_up })
-    }
-
-    /// Sends the effects of an applied entry to the node's effect sink.
-    pub(crate) fn emit_effects(&self, at: LogId, effects: Vec<Effect>, caught_up: bool) {
+        respond(replies);
         if caught_up {
-            self.effects.emit(GroupEvent::CaughtUp { group: self.group });
+            self.effects.emit(group, GroupEvent::CaughtUp);
         }
-        if !effects.is_empty() {
-            self.effects.emit(GroupEvent::Effects { group: self.group, at, effects });
+        if !is_replaying && !effects.is_empty() {
+            self.effects.emit(group, GroupEvent::Effects { at, effects });
         }
+        Ok(())
     }
 
     /// Replaces the state with that of a snapshot. Durable on return.
@@ -130,9 +119,9 @@ impl Replica {
         new_state.stored_snapshot = (!state.is_running).then(|| (meta.clone(), image));
         *state = new_state;
         self.publish_progress(state, last.index);
-        self.effects.emit(GroupEvent::Installed { group: self.group, at: last });
+        self.effects.emit(group, GroupEvent::Installed);
         if is_replaying {
-            self.effects.emit(GroupEvent::CaughtUp { group: self.group });
+            self.effects.emit(self.group, GroupEvent::CaughtUp);
         }
         Ok(())
     }
@@ -179,16 +168,4 @@ impl State {
             || self.bytes_since_snapshot / WAKE_BYTES != wakes_before
             || rows / WAKE_ROWS != rows_before / WAKE_ROWS
     }
-}
-
-/// The result of applying an entry. The caller sends the replies and then emits the effects.
-pub(crate) struct AppliedEntry {
-    /// The entry's log id.
-    pub(crate) at: LogId,
-    /// One reply per operation.
-    pub(crate) replies: Vec<Reply>,
-    /// The effects for the node; empty during the replay after a start.
-    pub(crate) effects: Vec<Effect>,
-    /// The replay ended with this entry.
-    pub(crate) caught_up: bool,
 }

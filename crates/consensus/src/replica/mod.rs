@@ -148,7 +148,7 @@ impl Replica {
         };
         replica.publish_progress(replica.lock(), applied);
         if caught_up {
-            replica.effects.emit(GroupEvent::CaughtUp { group });
+            replica.effects.emit(group, GroupEvent::CaughtUp);
         }
         Ok(Arc::new(replica))
     }
@@ -214,7 +214,7 @@ impl Replica {
         let caught_up = state.replay_until.is_none();
         drop(state);
         if caught_up {
-            self.effects.emit(GroupEvent::CaughtUp { group: self.group });
+            self.effects.emit(self.group, GroupEvent::CaughtUp);
         }
     }
 

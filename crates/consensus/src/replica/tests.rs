@@ -33,7 +33,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 struct Events(Mutex<Vec<GroupEvent>>);
 
 impl EffectSink for Events {
-    fn emit(&self, event: GroupEvent) {
+    fn emit(&self, group: GroupId, event: GroupEvent) {
+        assert_eq!(group, GROUP);
         self.0.lock().push(event);
     }
 }
@@ -95,9 +96,9 @@ impl Fixture {
     /// Appends an entry of one operation, durably, and applies it.
     async fn apply(&mut self, op: Envelope, block: Bytes) -> Reply {
         let (id, payload) = self.append(op, block).await;
-        let mut applied = self.replica.apply(Entry { log_id: raft_log_id(id), payload }).unwrap();
-        self.replica.emit_effects(applied.at, applied.effects, applied.caught_up);
-        applied.replies.remove(0)
+        let mut replies = Vec::new();
+        self.replica.apply(Entry { log_id: raft_log_id(id), payload }, |all| replies = all).unwrap();
+        replies.remove(0)
     }
 
     async fn append(&mut self, op: Envelope, block: Bytes) -> (LogId, Payload) {
@@ -176,8 +177,7 @@ impl Fixture {
 async fn replay(replica: &Replica) {
     let from = replica.read(|machine| machine.applied()).unwrap().index + 1;
     for record in replica.storage.read(from, u64::MAX, usize::MAX).await.unwrap() {
-        let applied = replica.apply(codec::decode_entry(record).unwrap()).unwrap();
-        replica.emit_effects(applied.at, applied.effects, applied.caught_up);
+        replica.apply(codec::decode_entry(record).unwrap(), drop).unwrap();
     }
 }
 
@@ -273,8 +273,8 @@ async fn replay_restores_the_state_without_emitting_effects() {
     assert!(events.0.lock().is_empty(), "not caught up yet: the log has entries after the checkpoint");
     replay(&replica).await;
     assert_eq!(replica.read(|machine| (machine.applied(), machine.hash())), expected);
-    assert_eq!(*events.0.lock(), [GroupEvent::CaughtUp { group: GROUP }]);
-    assert_eq!(fixture.events.0.lock().first(), Some(&GroupEvent::CaughtUp { group: GROUP }));
+    assert_eq!(*events.0.lock(), [GroupEvent::CaughtUp]);
+    assert_eq!(fixture.events.0.lock().first(), Some(&GroupEvent::CaughtUp));
 }
 
 #[tokio::test]
@@ -402,7 +402,7 @@ async fn truncating_the_unapplied_entries_ends_the_replay() {
     let (_storage, events, replica) = recover(&fixture.disk, &fixture.store).await;
     assert!(events.0.lock().is_empty());
     replica.record_truncation(Some(applied));
-    assert_eq!(*events.0.lock(), [GroupEvent::CaughtUp { group: GROUP }]);
+    assert_eq!(*events.0.lock(), [GroupEvent::CaughtUp]);
 }
 
 #[tokio::test]
@@ -425,7 +425,7 @@ async fn replica_stops_at_an_entry_that_requires_a_newer_version() {
     assert_eq!(fixture.apply(raise(Machine::VERSION), Bytes::new()).await, Ok(Answer::Done));
     let before = fixture.replica.read(|machine| (machine.applied(), machine.hash()));
     let (id, payload) = fixture.append(raise(Machine::VERSION + 1), Bytes::new()).await;
-    let stopped = fixture.replica.apply(Entry { log_id: raft_log_id(id), payload }).err().unwrap();
+    let stopped = fixture.replica.apply(Entry { log_id: raft_log_id(id), payload }, drop).unwrap_err();
     assert!(stopped.to_string().contains("run a newer quorate"), "{stopped}");
     assert_eq!(fixture.replica.read(|machine| (machine.applied(), machine.hash())), before);
 }

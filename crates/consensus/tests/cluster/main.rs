@@ -4,12 +4,12 @@ mod refusals;
 mod repairs;
 mod support;
 
-use quorate_consensus::{GroupEvent, ProposeError, Role, WaitError};
+use quorate_consensus::{GroupEvent, ProposeError, Role};
 use quorate_machine::Answer;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use support::batch::{self, commit, stored_count, tick};
-use support::{Cluster, GROUP, Publisher, TestNode, address, until, voter};
+use support::{Cluster, Publisher, TestNode, address, until, voter};
 use tokio::time::Instant;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,10 +35,11 @@ async fn every_proposal_gets_one_reply_and_all_replicas_agree() {
     for node in 1..=3 {
         let group = cluster.group(node);
         let soon = Instant::now() + Duration::from_secs(20);
-        tokio::spawn(async move { group.wait_applied(index, soon).await }).await.unwrap().unwrap();
+        let applied = tokio::spawn(async move { group.wait_applied(index).await });
+        tokio::time::timeout_at(soon, applied).await.unwrap().unwrap().unwrap();
     }
-    let never = group.wait_applied(index + 1_000, Instant::now()).await;
-    assert_eq!(never, Err(WaitError::Deadline { group: GROUP, index: index + 1_000 }));
+    let never = tokio::time::timeout(Duration::ZERO, group.wait_applied(index + 1_000)).await;
+    assert!(never.is_err(), "an entry that does not exist is never applied");
     cluster.converge().await;
     for node in 1..=3 {
         assert_eq!(stored_count(&cluster.group(node)), 200);
@@ -101,7 +102,7 @@ async fn lagging_follower_receives_a_snapshot_with_live_blocks() {
     let group = cluster.group(away);
     until("the follower reports the installed snapshot", || async {
         let events = cluster.nodes[&away].events().all();
-        events.iter().any(|event| matches!(event, GroupEvent::Installed { .. })).then_some(())
+        events.iter().any(|event| matches!(event, GroupEvent::Installed)).then_some(())
     })
     .await;
     assert_eq!(batch::body(&group, early.index).await.unwrap(), b"before".as_slice());
@@ -239,14 +240,14 @@ async fn restart_emits_no_replayed_effects_and_reports_caught_up_once() {
     cluster.converge().await;
     let events = until("the follower reports that it has caught up", || async {
         let events = cluster.nodes[&node].events().all();
-        events.iter().any(|event| matches!(event, GroupEvent::CaughtUp { .. })).then_some(events)
+        events.iter().any(|event| matches!(event, GroupEvent::CaughtUp)).then_some(events)
     })
     .await;
-    let caught_up = events.iter().filter(|event| matches!(event, GroupEvent::CaughtUp { .. })).count();
+    let caught_up = events.iter().filter(|event| matches!(event, GroupEvent::CaughtUp)).count();
     assert_eq!(caught_up, 1, "{events:?}");
     let effects_index = |event: &GroupEvent| match event {
         GroupEvent::Effects { at, .. } => Some(at.index),
-        GroupEvent::CaughtUp { .. } | GroupEvent::Installed { .. } => None,
+        GroupEvent::CaughtUp | GroupEvent::Installed => None,
     };
     assert!(events.iter().filter_map(effects_index).all(|index| index > last), "{events:?}");
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// A browser waits this long for a drain. A drain that takes longer is undone.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// The same as on the command line. The dialog names it.
+/// How long a node stays drained unless it is undrained or restarted. The dialog's text and the command's default say the same.
 const DRAIN_DURATION: Duration = Duration::from_secs(600);
 
 fn id(visit: &Visit) -> Result<u64, Failure> {

@@ -137,7 +137,7 @@ async fn subscription_to_change(
     visit: &Visit,
 ) -> Result<(v1::Subscription, v1::DescribeSubscriptionResponse), Failure> {
     visit.require(quorate_types::Permission::Configure, visit.name())?;
-    visit.require_leader()?;
+    visit.require_shard_leaders()?;
     let mut details = visit.client.describe_subscription(visit.name()).await?;
     Ok((details.subscription.take().unwrap_or_default(), details))
 }

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use quorate_client::{PeekOptions, v1};
 use std::collections::BTreeSet;
 
-/// The dialog checks the retention of this many topics. With more, it promises no way back.
+/// The dialog checks the retention of this many topics. It does not promise that messages of further topics can be restored.
 const TOPICS_CHECKED_MAX: usize = 100;
 
 /// Whether a seek can bring the purged messages back. The text says why.
@@ -51,7 +51,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
     dialog = match undo(&bound_topics(visit, &details).await, age_ms) {
         Undo::Impossible(why) => dialog.fact("Undo", format!("This cannot be undone: {why}.")),
         Undo::Possible(how) => {
-            // Each purge gets its own mark, so that a second one does not remove the way back from the first.
+            // Each purge gets its own mark, so that the first purge can still be undone after a second one.
             let mark = format!("before-purge-{}", visit.now().stamp());
             let checkbox =
                 Input::Checkbox { text: format!("Set the mark {mark} first"), value: mark.clone() };
@@ -62,9 +62,10 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
             dialog.field(Field::with_value("mark", "Undo", &mark).input(checkbox).hint(hint)).command(command)
         }
     };
+    // The purge stops at each shard's current end position, so messages that arrive later are kept.
     let ends: Vec<(u32, u64)> =
         parts.iter().map(|(shard, part)| (*shard, part.next_position.unwrap_or_default())).collect();
-    // A link must not choose the mark, or say that it exists already.
+    // The target omits the dialog's other query parameters, so that a crafted link cannot choose the mark.
     dialog.target = visit
         .link_to("/actions/purge", name)
         .with("counted", count)
@@ -116,7 +117,9 @@ pub(super) async fn purge(visit: &Visit) -> Result<Done, Failure> {
     Ok(done)
 }
 
-/// A lower bound of the number of ready and delayed messages before the positions in `ends`, which are paired with their shards.
+/// Counts the ready and delayed messages before `ends`, which holds pairs of a shard and a position.
+///
+/// The result is a lower bound, because it assumes that all later messages are still ready or delayed.
 fn waiting_before(parts: &[(u32, v1::Subscription)], ends: &[(u32, u64)]) -> u64 {
     let in_shard = |(shard, part): &(u32, v1::Subscription)| {
         let (_, end) = ends.iter().find(|(other, _)| other == shard)?;
@@ -155,6 +158,7 @@ pub(super) async fn bound_topics(
     join_all(names.into_iter().enumerate().map(describe)).await
 }
 
+/// Decides from the retention of the bound topics whether a purge can be undone.
 /// `age_ms` is the age of the oldest message that would be purged.
 fn undo(topics: &[(String, Option<v1::Topic>)], age_ms: u64) -> Undo {
     let (mut retaining, mut losses) = (Vec::new(), Vec::new());

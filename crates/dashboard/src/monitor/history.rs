@@ -67,9 +67,10 @@ impl std::ops::Index<Counter> for Rates {
     }
 }
 
-/// The counters of one object at one moment. They store a hash of its key, because names can be long.
+/// The counters of one object at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Counters {
+    /// A hash of the object's [`Key`]. The key itself is not stored, because names can be long.
     id: u64,
     /// Number of shards that the values are a sum of. Sums over different shards cannot be compared.
     parts: u32,
@@ -86,9 +87,12 @@ fn id_of(key: Key<'_>) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
 }
 
+/// The counters of all objects in one sample.
 #[derive(Debug)]
 struct Point {
+    /// Monotonic time, for computing rates.
     at: Instant,
+    /// Wall-clock time, for display.
     clock: Now,
     /// Sorted by ID.
     counters: Box<[Counters]>,
@@ -99,7 +103,8 @@ impl Point {
         self.counters.get(self.counters.binary_search_by_key(&id, |counters| counters.id).ok()?)
     }
 
-    /// Returns `None` if the object was recreated in between, or is missing at either point.
+    /// Returns `None` if the object is missing at either point, was recreated in between or has a different
+    /// number of shards, or if the points are less than [`RATE_WINDOW_MIN`] apart.
     fn rates_since(&self, earlier: &Self, id: u64) -> Option<Rates> {
         let (now, before, elapsed) = (self.get(id)?, earlier.get(id)?, self.at - earlier.at);
         // Only the first counter shows a reset reliably. The count of deliveries also decreases when a message is purged.
@@ -146,6 +151,7 @@ impl History {
     }
 
     /// The earliest known time from which a counter has had its current value.
+    /// `None` if the counter has changed since the newest point of the ring.
     pub(crate) fn unchanged_since_ms(&self, key: Key<'_>, counter: Counter) -> Option<u64> {
         let id = id_of(key);
         let value = |point: &Point| point.get(id).map(|counters| counters.values[counter.index()]);

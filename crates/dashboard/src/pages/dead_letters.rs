@@ -64,7 +64,7 @@ struct Source<'a> {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_leader()?;
+    visit.require_shard_leaders()?;
     let request = v1::ListSubscriptionsRequest {
         state: v1::SubscriptionState::DeadLetters.into(),
         names: visit.params.all("name").map(str::to_owned).collect(),

@@ -37,7 +37,7 @@ struct Content {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_leader()?;
+    visit.require_shard_leaders()?;
     let (topic, shard) = (visit.name(), visit.shard_of_message());
     let offset = visit.offset()?;
     let mut history = MessageHistory::load(visit, topic, shard, offset).await?;

@@ -55,7 +55,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
 
 /// The second halves of the answer and of the evidence, which say whether the messages flow.
 fn flow(visit: &Visit, namespace: Option<&NamespaceSample>, worst: Option<&Backlog>) -> (Sentence, String) {
-    if visit.require_leader().is_err() {
+    if visit.require_shard_leaders().is_err() {
         return (" A leader is being elected.".into(), String::new());
     }
     let Some(namespace) = namespace else {

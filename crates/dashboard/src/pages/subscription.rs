@@ -58,7 +58,7 @@ struct UnsettledRow {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_leader()?;
+    visit.require_shard_leaders()?;
     let mut details = visit.client.describe_subscription(visit.name()).await?;
     let subscription = details.subscription.take().unwrap_or_default();
     let (backlog, config) =

@@ -53,7 +53,7 @@ struct Row {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_leader()?;
+    visit.require_shard_leaders()?;
     let (sort, description, order) =
         ORDERS.into_iter().find(|(name, ..)| *name == visit.params.get("sort")).unwrap_or(ORDERS[0]);
     let (_, state) =

@@ -26,9 +26,10 @@ struct Topic<'a> {
     name: String,
     figures: Vec<Figure>,
     arrows: Vec<Arrow>,
+    /// The number of bindings that do not fit into the drawing.
     more_arrows: u64,
     facts: Vec<Fact>,
-    /// Fails if the viewer may not read the topic, or if the search is invalid.
+    /// An error if the viewer may not read the topic, or if the search is invalid.
     messages: Result<Messages, Failure>,
 }
 
@@ -41,7 +42,7 @@ struct Arrow {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_leader()?;
+    visit.require_shard_leaders()?;
     let mut details = visit.client.describe_topic(visit.name()).await?;
     let topic = details.topic.take().unwrap_or_default();
     let config = topic.config.clone().unwrap_or_default();
@@ -160,7 +161,7 @@ fn facts(config: &v1::TopicConfig) -> Vec<Fact> {
     ]
 }
 
-/// Cuts a text to the width of a box in the drawing.
+/// Cuts a text to the width of a box in the drawing. The template calls this function.
 fn label(text: &str) -> String {
     crate::view::printable(text.as_bytes(), LABEL_CHARS_MAX)
 }

@@ -22,7 +22,7 @@ struct Topics<'a> {
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
-    visit.require_leader()?;
+    visit.require_shard_leaders()?;
     let request = v1::ListTopicsRequest {
         after: visit.params.get("after").to_owned(),
         limit: Pager::ROWS,

@@ -20,7 +20,8 @@ use tokio::time::Instant;
 /// The number of pages that are shared per sample. Further pages are rendered for each viewer.
 const SHARED_MAX: usize = 64;
 
-/// The pages that were rendered from the newest sample. Viewers with the same user, roles and URL share one.
+/// The start time of the newest sample, and the pages that were rendered from that sample.
+/// Streams with the same user, roles and URL share one page.
 #[derive(Default)]
 pub(super) struct SharedPages(Mutex<(Option<Instant>, BTreeMap<String, SharedPage>)>);
 
@@ -38,7 +39,9 @@ impl SharedPages {
     }
 }
 
-/// Sends the page that the parameter `page` names once per sample, until the browser disconnects or the user is signed out.
+/// Sends a page at once and then about every [`UPDATE_INTERVAL`]. The query parameter `page` holds its path.
+///
+/// The stream ends when the browser disconnects, the user is signed out, or the node cannot check the login.
 pub(super) async fn stream(user: Result<User, Rejection>) -> Response {
     let user = match user {
         Ok(user) => user,

@@ -56,7 +56,8 @@ impl FromRequestParts<Arc<Dashboard>> for User {
             Some(login) => (login, cookies.session.clone()),
             None => (connection.log_in(WebCredentials::Connection).await.map_err(reject)?, None),
         };
-        // This lifts the limits of an anonymous connection, before the request's body is read.
+        // Called for its side effect: the node now treats the connection as authenticated. The stricter limits
+        // for anonymous connections must be lifted before the request's body is read.
         connection.services(&login).map_err(reject)?;
         Ok(Self {
             dashboard: Arc::clone(dashboard),
@@ -73,7 +74,7 @@ impl User {
     /// Returns a client that calls the node as this user, and the user's current permissions.
     ///
     /// # Errors
-    /// If the session has ended, the password has changed or the token has expired.
+    /// If the session has ended, the password has changed or the login's JWT has expired.
     pub(super) async fn identify(&self, timeout: Duration) -> Result<(Client, Viewer), Rejection> {
         let next = self.uri.to_string();
         if self.session.as_ref().is_some_and(|id| self.dashboard.sessions.get(id).is_none()) {
@@ -94,7 +95,7 @@ impl User {
         Ok(Visit::new(&client, viewer, sample, (self.uri.path(), query_of(&self.uri))))
     }
 
-    /// Reads the form of a request, and checks its token.
+    /// Reads the form of a request, and checks its CSRF token.
     pub(super) async fn form(&self, request: Request) -> Result<Bytes, Rejection> {
         let form: Bytes =
             request.extract().await.map_err(|error: axum::extract::rejection::BytesRejection| {
@@ -125,11 +126,12 @@ impl User {
         response
     }
 
-    /// Fills this user's token into the forms of a page.
+    /// Fills this user's CSRF token into the forms of a page.
     pub(super) fn add_token(&self, html: &str) -> String {
         with_token(html, &self.dashboard.sessions.sign(Purpose::Form, &self.token_owner()))
     }
 
+    /// The text that is signed to make the CSRF token. It ties the token to one session, or else to one user.
     fn token_owner(&self) -> String {
         match &self.session {
             Some(id) => format!("session {id}"),

@@ -99,7 +99,7 @@ impl Visit {
     }
 
     /// Fails at once if calls to the namespace would wait for an election.
-    pub(crate) fn require_leader(&self) -> Result<(), Failure> {
+    pub(crate) fn require_shard_leaders(&self) -> Result<(), Failure> {
         let lacks_leader = self.namespace_sample().is_some_and(|found| found.shards_without_leader > 0);
         if lacks_leader { Err(Failure::NoLeader) } else { Ok(()) }
     }

@@ -9,15 +9,14 @@ use crate::codec::encode_row;
 use crate::rows::RowKey;
 use crate::shard::Block;
 use bytes::Bytes;
-use quorate_types::TopicId;
 use std::ops::Range;
 
 /// A log entry of the source shard, with the topic blocks that refer to it.
 #[derive(Clone, Debug)]
 pub struct SourceEntry {
     pub(super) index: u64,
-    /// Each block with its topic and the offset of its first message.
-    pub(super) blocks: Vec<(TopicId, u64, Block)>,
+    /// Each block with the key of its row.
+    pub(super) blocks: Vec<(RowKey, Block)>,
 }
 
 /// A self-contained part of a log entry: topic blocks and their payloads. It shares no payloads with other parts.
@@ -42,20 +41,20 @@ impl SourceEntry {
     /// [`BlockError`] if the payloads do not belong to this entry.
     pub fn extract(self, payloads: &Bytes) -> Result<Vec<ExtractedEntry>, BlockError> {
         let mut spans = Vec::with_capacity(self.blocks.len());
-        for (topic, first_offset, block) in self.blocks {
+        for (key, block) in self.blocks {
             let slot = block.origin.as_ref().map_or(0, |origin| origin.slot);
-            spans.push((span(payloads, block.fragment, slot, block.count)?, topic, first_offset, block));
+            spans.push((span(payloads, block.fragment, slot, block.count)?, key, block));
         }
-        spans.sort_by_key(|(span, topic, first_offset, _)| (span.start, *topic, *first_offset));
+        spans.sort_by_key(|(span, key, _)| (span.start, *key));
         let mut parts: Vec<Part> = Vec::new();
-        for (span, topic, first_offset, block) in spans {
+        for (span, key, block) in spans {
             match parts.last_mut() {
                 Some(part) if span.start < part.range.end => {
                     part.range.end = part.range.end.max(span.end);
-                    part.blocks.push((topic, first_offset, block));
+                    part.blocks.push((key, block));
                 }
                 // A span that starts after the end of all earlier spans shares nothing with them, and begins a new part.
-                _ => parts.push(Part { range: span, blocks: vec![(topic, first_offset, block)] }),
+                _ => parts.push(Part { range: span, blocks: vec![(key, block)] }),
             }
         }
         Ok(parts.into_iter().map(|part| part.extract(payloads)).collect())
@@ -64,10 +63,10 @@ impl SourceEntry {
     /// Like [`SourceEntry::extract`], for an entry whose payloads are lost. Each message is replaced by `placeholder`.
     #[must_use]
     pub fn extract_lost(self, placeholder: &[u8]) -> Vec<ExtractedEntry> {
-        let extract_block = |(topic, first_offset, block): (TopicId, u64, Block)| {
+        let extract_block = |(key, block): (RowKey, Block)| {
             let slot = block.origin.as_ref().map_or(0, |origin| origin.slot);
             let payloads = fragment(&vec![placeholder; slot as usize + block.count as usize]);
-            let blocks = vec![(topic, first_offset, Block { fragment: 0, ..block })];
+            let blocks = vec![(key, Block { fragment: 0, ..block })];
             Part { range: 0..payloads.len(), blocks }.extract(&payloads)
         };
         self.blocks.into_iter().map(extract_block).collect()
@@ -78,15 +77,14 @@ impl SourceEntry {
 struct Part {
     /// The byte range of the entry's payloads that the blocks cover.
     range: Range<usize>,
-    blocks: Vec<(TopicId, u64, Block)>,
+    blocks: Vec<(RowKey, Block)>,
 }
 
 impl Part {
     fn extract(self, payloads: &Bytes) -> ExtractedEntry {
         let begin = u32::try_from(self.range.start).unwrap_or(u32::MAX);
-        let row = |(topic, first_offset, block): (TopicId, u64, Block)| {
+        let row = |(key, block): (RowKey, Block)| {
             let fragment = block.fragment.saturating_sub(begin);
-            let key = RowKey::Block(topic, first_offset);
             EncodedRow { key: key.encode(), value: encode_row(&with_location(block, 0, fragment, 0)) }
         };
         let payload = Bytes::copy_from_slice(&payloads[self.range]);

@@ -57,7 +57,7 @@ pub enum RestoreStep {
 }
 
 /// The data that a shard needs before it can load the rows of a backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardHeader {
     /// The index of the source shard among the shards of its namespace.
     pub place: ShardPlace,
@@ -166,12 +166,7 @@ pub(crate) struct RestoreProgress {
 
 impl Machine {
     /// Applies one step of a restore. `fragment` is the byte position of the step's payloads in the entry's block.
-    pub(crate) fn restore(
-        &mut self,
-        restore: &Restore,
-        fragment: Option<u32>,
-        ctx: &mut Context<'_>,
-    ) -> Reply {
+    pub(crate) fn restore(&mut self, restore: &Restore, fragment: Option<u32>, ctx: &mut Context) -> Reply {
         let stored_progress = self.require_shard()?.restoring;
         match (&restore.step, stored_progress) {
             (_, Some(progress)) if progress.token != restore.token => {
@@ -190,30 +185,30 @@ impl Machine {
                     RestoreStep::Blocks(entries) => self.restore_blocks(entries, fragment, ctx),
                     RestoreStep::End => self.end_restore(ctx),
                 };
-                load_result.inspect_err(|_| self.fail_restore(ctx))?;
+                if let Err(error) = load_result {
+                    // The step may already have loaded some of its rows, so the shard must refuse all further steps.
+                    self.restore_progress()?.is_failed = true;
+                    ctx.touch(RowKey::Restore);
+                    return Err(error);
+                }
             }
             _ => return Err(RestoreError::StepOutOfOrder(restore.number).into()),
         }
-        let shard = self.require_shard()?;
-        let restoring = shard.restoring.as_mut().ok_or(RestoreError::NotBegun)?;
+        let restoring = self.restore_progress()?;
         restoring.next_step = restore.number.saturating_add(1);
         ctx.touch(RowKey::Restore);
         Ok(restoring.answer())
     }
 
-    /// Makes the shard refuse all further steps. A step that fails may already have loaded some of its rows.
-    fn fail_restore(&mut self, ctx: &mut Context<'_>) {
-        if let Some(restoring) = self.shard_mut().and_then(|shard| shard.restoring.as_mut()) {
-            restoring.is_failed = true;
-            ctx.touch(RowKey::Restore);
-        }
+    fn restore_progress(&mut self) -> Result<&mut RestoreProgress, OpError> {
+        Ok(self.require_shard()?.restoring.as_mut().ok_or(RestoreError::NotBegun)?)
     }
 
     fn begin_restore(
         &mut self,
         token: RestoreToken,
         header: &ShardHeader,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Result<(), OpError> {
         refuse_if!(header.producers > u64::from(ctx.limits.producers_max), RestoreError::TooManyProducers);
         let numbers = [header.now.get(), header.last_topic, header.last_subscription, header.last_binding];
@@ -233,7 +228,7 @@ impl Machine {
         Ok(())
     }
 
-    fn restore_row(&mut self, row: &EncodedRow, ctx: &mut Context<'_>) -> Result<(), OpError> {
+    fn restore_row(&mut self, row: &EncodedRow, ctx: &mut Context) -> Result<(), OpError> {
         let key = RowKey::decode(&row.key).ok_or_else(|| unreadable_row(row.key.clone()))?;
         let local_key = match key {
             RowKey::Session(number) => self.restore_producer(number, &row.value, ctx.now)?,
@@ -256,7 +251,8 @@ impl Machine {
             _ => return Err(unreadable_row(row.key.clone())),
         };
         ctx.touch(local_key);
-        self.add_to_hash(&row.key, &row.value)
+        self.restore_progress()?.hash.add(&row.key, &row.value);
+        Ok(())
     }
 
     /// Loads a row unchanged and returns its key. The row must not exist yet, and encoding the loaded state must
@@ -272,7 +268,7 @@ impl Machine {
     fn restore_producer(&mut self, number: SessionId, value: &[u8], now: Millis) -> Result<RowKey, OpError> {
         let id = self.local_session_id(number)?;
         let key = RowKey::Session(number);
-        let session = rows::session::decode(value).map_err(|_| unreadable_row(key.encode()))?;
+        let session = rows::group::decode_session(value).map_err(|_| unreadable_row(key.encode()))?;
         let producer = session.producer().filter(|p| p.first_session == number && p.previous.is_none());
         let producer = producer.ok_or_else(|| conflicting_row(key))?;
         if self.sessions.get(id).is_some() || self.sessions.producer(&producer.name).is_some() {
@@ -285,9 +281,8 @@ impl Machine {
 
     /// The session id on this shard for the producer with this number in the backup.
     fn local_session_id(&mut self, number: SessionId) -> Result<SessionId, OpError> {
-        let restoring = self.require_shard()?.restoring;
-        let progress = restoring.filter(|restoring| (1..=restoring.producers).contains(&number.get()));
-        let progress = progress.ok_or(RestoreError::UndeclaredProducer)?;
+        let progress = self.restore_progress()?;
+        refuse_if!(!(1..=progress.producers).contains(&number.get()), RestoreError::UndeclaredProducer);
         Ok(SessionId::new(progress.last_session_before.saturating_add(number.get())))
     }
 
@@ -295,7 +290,7 @@ impl Machine {
         &mut self,
         entries: &[RestoreEntry],
         fragment: Option<u32>,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Result<(), OpError> {
         let mut payload_start = fragment.ok_or(RestoreError::FragmentMismatch)?;
         for entry in entries {
@@ -306,7 +301,7 @@ impl Machine {
                 let shard = self.require_shard()?;
                 let hashed_row =
                     shard.restore_block((topic, first), &row.value, (payload_start, entry), ctx)?;
-                self.add_to_hash(&row.key, &hashed_row)?;
+                self.restore_progress()?.hash.add(&row.key, &hashed_row);
             }
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
             payload_start = payload_start.saturating_add(entry.fragment_bytes);
@@ -314,22 +309,14 @@ impl Machine {
         Ok(())
     }
 
-    fn add_to_hash(&mut self, key: &[u8], value: &[u8]) -> Result<(), OpError> {
-        if let Some(restoring) = &mut self.require_shard()?.restoring {
-            restoring.hash.add(key, value);
-        }
-        Ok(())
-    }
-
-    fn end_restore(&mut self, ctx: &mut Context<'_>) -> Result<(), OpError> {
-        let shard = self.require_shard()?;
-        shard.finish_loading(|_| false).map_err(|_| RestoreError::Inconsistent)?;
-        let Some(restoring) = &mut shard.restoring else { return Ok(()) };
+    fn end_restore(&mut self, ctx: &mut Context) -> Result<(), OpError> {
+        self.require_shard()?.finish_loading(|_| false).map_err(|_| RestoreError::Inconsistent)?;
+        let restoring = self.restore_progress()?;
         restoring.is_complete = true;
         let first = restoring.last_session_before.saturating_add(1);
         let end = first.saturating_add(restoring.producers);
         for id in (first..end).map(SessionId::new) {
-            self.sessions.renew(id, ctx.now, ctx.dirty);
+            self.sessions.renew(id, ctx.now, &mut ctx.dirty);
         }
         simulation::reached("shard restored");
         Ok(())
@@ -372,7 +359,7 @@ impl Shard {
         (topic, first): (TopicId, u64),
         value: &[u8],
         (payload_start, entry): (u32, &RestoreEntry),
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Result<Vec<u8>, OpError> {
         let key = RowKey::Block(topic, first);
         let block: Block = rows::decode(key, value).map_err(|error| load_failed(key, &error))?;

@@ -10,11 +10,11 @@ use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
 use crate::sessions::{Session, SessionKind};
 use crate::shard::{Block, Context};
-use quorate_types::{LogId, Millis, SessionId, TopicId};
+use quorate_types::{LogId, Millis, SessionId};
 use std::collections::BTreeMap;
 
 /// The content of a shard, except for the message payloads. A restore loads the fields in this order.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ShardBackup {
     /// The last log entry that the backup includes.
     pub log_id: LogId,
@@ -42,9 +42,9 @@ impl Machine {
         let log_id = self.applied()?;
         let now = self.now();
         let producers = self.numbered_producers();
-        let (limits, mut dirty) = (self.limits().clone(), DirtyRows::default());
+        let mut ctx = Context::new(log_id, now, self.limits().clone(), DirtyRows::default());
         let shard = self.shard_mut().filter(|shard| !shard.is_restoring())?;
-        shard.detach_all_consumers(&mut Context::new(log_id, now, &limits, &mut dirty));
+        shard.detach_all_consumers(&mut ctx);
         let header = ShardHeader {
             place: shard.place,
             now,
@@ -53,19 +53,12 @@ impl Machine {
             last_binding: shard.last_binding,
             producers: producers.len() as u64,
         };
-        let mut backup = ShardBackup {
-            log_id,
-            header,
-            rows: vec![],
-            entries: vec![],
-            trailing_rows: vec![],
-            hash: ContentHash::default(),
-        };
+        let mut backup = ShardBackup { log_id, header, ..ShardBackup::default() };
         for (number, session) in producers {
             backup.add_producer(number, &session);
         }
         let shard = self.shard()?;
-        let mut entries: BTreeMap<u64, Vec<(TopicId, u64, Block)>> = BTreeMap::new();
+        let mut entries: BTreeMap<u64, Vec<(RowKey, Block)>> = BTreeMap::new();
         for key in shard.row_keys() {
             match key {
                 RowKey::Consumer(_) | RowKey::ShardStatus | RowKey::Restore => {}
@@ -74,7 +67,7 @@ impl Machine {
                         continue;
                     };
                     backup.hash.add(&key.encode(), &hashed_form(block));
-                    entries.entry(block.index).or_default().push((topic, first, block.clone()));
+                    entries.entry(block.index).or_default().push((key, block.clone()));
                 }
                 RowKey::KeyIndex(..) | RowKey::Timestamps(..) | RowKey::Superseded(..) => {
                     backup.trailing_rows.extend(hash_row(&mut backup.hash, key, shard.row(key)));

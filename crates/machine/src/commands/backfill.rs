@@ -7,7 +7,7 @@
 use crate::op::Match;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, OpError};
-use crate::shard::{Context, Shard};
+use crate::shard::{Context, Shard, are_ordered_within};
 use quorate_types::{SubscriptionId, TopicId};
 
 impl Shard {
@@ -19,14 +19,15 @@ impl Shard {
         version: u64,
         (from, to): (u64, u64),
         matches: &[Match],
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let scan = self.scan_for(topic, subscription).ok_or(OpError::NoBackfill { subscription, topic })?;
         if (scan.version, scan.from) != (version, from) {
             let (offset, version) = (scan.from, scan.version);
             return Err(OpError::StaleBackfill { subscription, topic, offset, version });
         }
-        if to <= from || to > scan.to || !are_ordered_within(matches, (from, to)) {
+        let ranges = matches.iter().map(|found| (found.offset, found.count));
+        if to <= from || to > scan.to || !are_ordered_within(ranges, (from, to)) {
             return Err(Invalid::BackfillMatches { from, to, end: scan.to }.into());
         }
         let mut cursor = to;
@@ -41,39 +42,5 @@ impl Shard {
         self.move_backfill_cursor((topic, subscription), cursor, ctx);
         self.resume_backfill((topic, subscription), ctx);
         Ok(Answer::Done)
-    }
-}
-
-/// Whether the matches are non-empty, ascending, non-overlapping, and within `from..to`.
-fn are_ordered_within(matches: &[Match], (from, to): (u64, u64)) -> bool {
-    let mut previous_end = from;
-    for Match { offset, count, .. } in matches {
-        match offset.checked_add(*count) {
-            Some(end) if *offset >= previous_end && *count > 0 && end <= to => previous_end = end,
-            _ => return false,
-        }
-    }
-    true
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::message::options::MessageOptions;
-
-    fn to_match((offset, count): (u64, u64)) -> Match {
-        Match { offset, count, options: MessageOptions::default() }
-    }
-
-    #[test]
-    fn matches_must_be_ordered_and_within_the_scanned_range() {
-        let of = |ranges: &[(u64, u64)]| {
-            let matches: Vec<Match> =
-                ranges.iter().map(|(offset, count)| (*offset, *count)).map(to_match).collect();
-            are_ordered_within(&matches, (10, 20))
-        };
-        assert!(of(&[]) && of(&[(10, 10)]) && of(&[(10, 1), (11, 3), (19, 1)]));
-        assert!(!of(&[(9, 1)]) && !of(&[(10, 11)]) && !of(&[(10, 0)]));
-        assert!(!of(&[(12, 3), (14, 1)]) && !of(&[(12, 1), (11, 1)]) && !of(&[(u64::MAX, 2)]));
     }
 }

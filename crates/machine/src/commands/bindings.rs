@@ -20,7 +20,7 @@ impl Shard {
         selectors: &[Selector],
         start: Start,
         create_topic: bool,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(name)?;
         let dead_letter_topic = self.subscriptions.get(&id).and_then(|s| s.config.dead_letter_topic.as_ref());
@@ -71,7 +71,7 @@ impl Shard {
         topic: &TopicName,
         subscription: &SubscriptionName,
         selector: &Selector,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(subscription)?;
         let topic_id = self.topic_id(topic.as_str())?;
@@ -102,7 +102,7 @@ impl Shard {
         from: &TopicName,
         to: &TopicName,
         filters: &[Filter],
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let id = self.topic_id(from.as_str())?;
         let target = self.target_topic(to, Entity::Topic(from.clone()))?;
@@ -114,7 +114,7 @@ impl Shard {
         if new_filters.is_empty() {
             return Ok(Answer::Done);
         }
-        self.check_forwarding(Some(id), target, ctx.limits)?;
+        self.check_forwarding(Some(id), target, &ctx.limits)?;
         let max = ctx.limits.bindings_max;
         let exceeds_limit = |count: usize| count + new_filters.len() > max as usize;
         let outgoing = source.topic_bindings.values().map(BTreeMap::len);
@@ -136,7 +136,7 @@ impl Shard {
         from: &TopicName,
         to: &TopicName,
         filter: &Filter,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let (id, target) = (self.topic_id(from.as_str())?, self.topic_id(to.as_str())?);
         let number = self.topics.get_mut(&id).and_then(|topic| topic.unbind_topic(target, filter));

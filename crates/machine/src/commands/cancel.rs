@@ -12,12 +12,9 @@ use quorate_types::{SubscriptionId, TopicName, simulation};
 impl Shard {
     /// Removes the message from every subscription in which it is scheduled and has never been delivered. It stays in
     /// the topic, where readers can still see it.
-    pub(crate) fn cancel(&mut self, name: &TopicName, offset: u64, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn cancel(&mut self, name: &TopicName, offset: u64, ctx: &mut Context) -> Reply {
         let topic = self.topic_id(name.as_str())?;
-        let state = self.topics.get(&topic);
-        let block = state.and_then(|topic| topic.blocks_in(offset, offset.saturating_add(1)).next());
-        // If the topic does not retain the message, no subscription has it either.
-        let first = block.map_or(offset, |(first, _)| first);
+        let first = self.topics.get(&topic).map_or(offset, |topic| topic.block_start(offset));
         let scheduled = |s: &Subscription| (s.id, s.scheduled_at(topic, first, offset));
         let mut matches: Vec<(SubscriptionId, Vec<u64>)> =
             self.subscriptions.values().map(scheduled).collect();
@@ -39,7 +36,7 @@ impl Shard {
     /// # Errors
     /// `NOT_READY` if a backfill has not passed the message yet, and so would route it after the cancel.
     pub fn check_backfills_passed(&self, name: &TopicName, offset: u64) -> Result<(), OpError> {
-        let topic = self.topic_names.get(name.as_str()).and_then(|id| self.topics.get(&id));
+        let topic = self.find_topic(name.as_str());
         let cursor = topic.filter(|topic| offset < topic.next_offset).and_then(Topic::lowest_backfill_cursor);
         let is_pending = cursor.is_some_and(|cursor| cursor <= offset);
         refuse_if!(is_pending, OpError::BackfillPending { topic: name.clone(), offset });
@@ -47,7 +44,7 @@ impl Shard {
     }
 
     /// Removes the message at `offset` from the delayed run at `position`, and keeps the messages before and after it.
-    fn cancel_in_run(&mut self, (id, position): (SubscriptionId, u64), offset: u64, ctx: &mut Context<'_>) {
+    fn cancel_in_run(&mut self, (id, position): (SubscriptionId, u64), offset: u64, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         let Some(delayed) = subscription.delayed.get(&position) else { return };
         let skipped = offset - delayed.run.offset;

@@ -15,7 +15,7 @@ use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{Commit, CommitSettle, ConsumerToken};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{BacklogProjection, ClaimedKeys, Context, Routing, Shard};
-use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
+use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One settlement of a commit, with its consumer and subscription resolved.
@@ -26,9 +26,10 @@ struct PendingSettlement<'a> {
     settlement: &'a Settlement,
 }
 
-/// A publish that has passed all checks, with its target topic and its routing.
+/// A publish that has passed all checks, with its routing.
 struct AdmittedPublish {
-    target: TargetTopic,
+    /// The topic to create before the publish is stored. Only the first publish to a new topic has it.
+    new_topic: Option<TopicName>,
     checked: ValidatedPublish,
     /// Whether its message id was published before, or occurs earlier in this commit. A duplicate is not stored again.
     is_duplicate: bool,
@@ -36,16 +37,10 @@ struct AdmittedPublish {
     routing: Option<Routing>,
 }
 
-enum TargetTopic {
-    Existing(TopicId),
-    /// The topic is created by this commit. Several publishes may go to it.
-    New(TopicName),
-}
-
 impl Shard {
     /// `fragment` is the byte position of the first publish's fragment in the entry's block; the other fragments follow
     /// it.
-    pub(crate) fn commit(&mut self, commit: &Commit, mut fragment: u32, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn commit(&mut self, commit: &Commit, mut fragment: u32, ctx: &mut Context) -> Reply {
         refuse_if!(commit.settles.is_empty() && commit.publishes.count() == 0, Invalid::EmptyCommit);
         for settle in &commit.settles {
             if let Ok(id) = self.subscription_id(&settle.subscription) {
@@ -66,21 +61,13 @@ impl Shard {
         }
         let mut appended = Vec::with_capacity(admitted.len());
         for (publish, admitted) in commit.publishes.iter().zip(admitted) {
-            let AdmittedPublish { target, checked, routing, .. } = admitted;
-            let topic = match target {
-                TargetTopic::Existing(id) => id,
-                TargetTopic::New(name) => match self.topic_names.get(name.as_str()) {
-                    Some(id) => id,
-                    None => self.insert_topic(&name, &TopicConfig::default(), ctx),
-                },
-            };
+            let AdmittedPublish { new_topic, checked, routing, .. } = admitted;
+            if let Some(name) = new_topic {
+                self.insert_topic(&name, &TopicConfig::default(), ctx);
+            }
             // This also finds a message id that occurs twice in this commit.
             let original = self.original_result(publish.topic, checked, ctx).ok().flatten();
-            appended.push(original.unwrap_or_else(|| {
-                let routing =
-                    routing.unwrap_or_else(|| Routing::without_bindings(topic, checked.count.into()));
-                self.store_checked((topic, &routing), &publish, checked, fragment, ctx)
-            }));
+            appended.push(original.unwrap_or_else(|| self.store(&publish, checked, routing, fragment, ctx)));
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
             fragment = fragment.saturating_add(publish.fragment_bytes);
         }
@@ -89,7 +76,7 @@ impl Shard {
     }
 
     /// Emits one [`Effect::RecordAck`] for each consumer that acks a message.
-    fn report_acks(&self, pending: &[PendingSettlement<'_>], ctx: &mut Context<'_>) {
+    fn report_acks(&self, pending: &[PendingSettlement<'_>], ctx: &mut Context) {
         let acks = pending.iter().filter(|one| one.settlement.verdict == Verdict::Ack);
         let ids: BTreeSet<ConsumerId> = acks.map(|one| one.consumer).collect();
         for consumer in ids.iter().filter_map(|id| self.consumers.get(id)) {
@@ -101,7 +88,7 @@ impl Shard {
     fn resolve_settlements<'a>(
         &self,
         settles: &'a [CommitSettle],
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Result<Vec<PendingSettlement<'a>>, OpError> {
         let mut pending = Vec::new();
         for CommitSettle { subscription: name, token, epoch, settlements } in settles {
@@ -118,7 +105,7 @@ impl Shard {
             }
         }
         let lease_count = |id: ConsumerId| self.consumers.get(&id).map_or(0, |c| c.lease_starts.len() as u64);
-        settle::validate(pending.iter().map(|e| (e.settlement, lease_count(e.consumer))), ctx)?;
+        ctx.count_steps(settle::validate(pending.iter().map(|e| (e.settlement, lease_count(e.consumer))))?);
         for one in &pending {
             let lease_check = self.check_leased(one.consumer, one.subscription, one.settlement);
             lease_check.map_err(|position| stale_lease(one, position))?;
@@ -171,28 +158,21 @@ impl Shard {
         &self,
         pending: &[PendingSettlement<'_>],
         (publishes, admitted): (&Publishes, &[AdmittedPublish]),
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Result<(), OpError> {
-        if self.backlog_limits.rejecting == 0 {
+        if self.config_counts.rejecting == 0 {
             return Ok(());
         }
         let (mut projection, mut steps_left) = (BacklogProjection::default(), ctx.steps_left());
-        for &PendingSettlement { consumer, subscription, settlement, .. } in pending {
-            self.project_settlement(
-                consumer,
-                subscription,
-                settlement,
-                &mut projection,
-                &mut steps_left,
-                ctx,
-            );
+        for &PendingSettlement { consumer, settlement, .. } in pending {
+            self.project_settlement(consumer, settlement, &mut projection, &mut steps_left, ctx);
         }
         let to_store: Vec<_> = publishes.iter().zip(admitted).filter(|(_, a)| !a.is_duplicate).collect();
         let routed =
             to_store.iter().filter_map(|(publish, admitted)| Some((publish, admitted.routing.as_ref()?)));
         // Count the steps only on refusal. A commit that is applied counts the steps of its dead letters when it stores
         // them.
-        self.check_backlogs(routed, &projection)
+        self.check_backlogs(routed, projection)
             .inspect_err(|_| ctx.count_steps(ctx.steps_left() - steps_left))
     }
 
@@ -208,13 +188,8 @@ impl Shard {
     }
 
     /// Checks that all publishes of the commit can be stored, and routes them.
-    fn admit_publishes(
-        &self,
-        commit: &Commit,
-        ctx: &mut Context<'_>,
-    ) -> Result<Vec<AdmittedPublish>, OpError> {
-        let (publishes, limits) = (&commit.publishes, ctx.limits);
-        let max = limits.publish_messages_max;
+    fn admit_publishes(&self, commit: &Commit, ctx: &mut Context) -> Result<Vec<AdmittedPublish>, OpError> {
+        let (publishes, max) = (&commit.publishes, ctx.limits.publish_messages_max);
         refuse_if!(publishes.size() > u64::from(max), Limit::CommitMessages { max });
         let (mut new_topics, mut new_keys) = (BTreeSet::new(), ClaimedKeys::new());
         // The message ids in this commit, for each topic that deduplicates.
@@ -234,20 +209,16 @@ impl Shard {
                     earlier_ids.insert(id);
                 }
             }
-            let target = match self.topic_id(publish.topic) {
-                Ok(id) => TargetTopic::Existing(id),
-                Err(refusal) if !publish.create_topic => return Err(refusal),
-                Err(_) => {
+            let (routing, mut new_topic) = (self.routing_of(&publish, ctx)?, None);
+            if routing.is_none() {
+                refuse_if!(!publish.create_topic, self.topic_not_found(publish.topic));
+                if new_topics.insert(publish.topic) {
                     let name = TopicName::parse(publish.topic).map_err(|_| Invalid::TopicName)?;
-                    if !new_topics.contains(publish.topic) {
-                        self.check_can_add_topic(&name, new_topics.len(), limits)?;
-                        new_topics.insert(publish.topic);
-                    }
-                    TargetTopic::New(name)
+                    self.check_can_add_topic(&name, new_topics.len() - 1, &ctx.limits)?;
+                    new_topic = Some(name);
                 }
-            };
-            let routing = self.routing_of(&publish, ctx)?;
-            self.check_key_limits(publish.runs, routing.as_ref(), &mut new_keys, limits)?;
+            }
+            self.check_key_limits(publish.runs, routing.as_ref(), &mut new_keys, &ctx.limits)?;
             if publish.mandatory && !is_duplicate {
                 Self::check_routable(&publish, routing.as_ref())?;
             }
@@ -255,7 +226,7 @@ impl Shard {
                 refuse_if!(is_duplicate, OpError::AlreadyPublished(publish.topic.to_owned()));
                 self.check_stored(&publish, routing.as_ref())?;
             }
-            admitted.push(AdmittedPublish { target, checked, is_duplicate, routing });
+            admitted.push(AdmittedPublish { new_topic, checked, is_duplicate, routing });
         }
         Ok(admitted)
     }

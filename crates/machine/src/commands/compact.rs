@@ -21,7 +21,7 @@ impl Shard {
         &mut self,
         blocks: &[CompactedBlock],
         mut fragment: u32,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         for CompactedBlock { topic, first, index, runs, unsettled } in blocks {
             // The leader finds the remaining blocks again in its next search.
@@ -51,7 +51,7 @@ impl Shard {
         Ok(Answer::Done)
     }
 
-    fn set_backlog_bytes(&mut self, backlogs: BTreeMap<SubscriptionId, u64>, ctx: &mut Context<'_>) {
+    fn set_backlog_bytes(&mut self, backlogs: BTreeMap<SubscriptionId, u64>, ctx: &mut Context) {
         for (id, bytes) in backlogs {
             if let Some(subscription) = self.subscriptions.get_mut(&id) {
                 subscription.backlog_bytes = bytes;
@@ -69,21 +69,21 @@ impl Shard {
         &mut self,
         blocks: &[MergedBlock],
         mut fragment: u32,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
-        for MergedBlock { topic, first, parts, fragment_bytes } in blocks {
+        for merge in blocks {
             // The leader finds the remaining blocks again in its next search.
             if ctx.budget() == 0 {
                 break;
             }
-            ctx.spend_many(u32::try_from(parts.len()).unwrap_or(u32::MAX));
-            if let Some(topic) = self.topics.get_mut(topic)
-                && topic.merge_blocks(*first, parts, (fragment, *fragment_bytes), ctx)
+            ctx.spend_many(u32::try_from(merge.parts.len()).unwrap_or(u32::MAX));
+            if let Some(topic) = self.topics.get_mut(&merge.topic)
+                && topic.merge_blocks(merge, fragment, ctx)
             {
                 simulation::reached("blocks merged");
                 *self.blocks_per_entry.entry(ctx.id.index).or_default() += 1;
             }
-            fragment = fragment.saturating_add(*fragment_bytes);
+            fragment = fragment.saturating_add(merge.fragment_bytes);
         }
         Ok(Answer::Done)
     }

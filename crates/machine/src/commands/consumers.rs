@@ -19,7 +19,7 @@ impl Shard {
         name: &SubscriptionName,
         (credit, priority): (u32, i32),
         identity: Option<ConsumerIdentity>,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let max = ctx.limits.credit_max;
         refuse_if!(!(1..=max).contains(&credit), Invalid::Credit { credit, max });
@@ -45,7 +45,16 @@ impl Shard {
         let Some(state) = self.subscriptions.get_mut(&subscription) else { return Ok(Answer::Done) };
         state.attach_count += 1;
         let attach_order = former_order.unwrap_or(state.attach_count);
-        let consumer = Consumer::new(id, node, subscription, credit, (priority, attach_order), identity);
+        let consumer = Consumer {
+            id,
+            node,
+            subscription,
+            credit,
+            priority,
+            attach_order,
+            identity,
+            ..Consumer::default()
+        };
         state.add_consumer(&consumer);
         if let Some(identity) = identity {
             state.identities.insert(identity.token, id);
@@ -74,7 +83,7 @@ impl Shard {
     /// All of its leases are requeued in this log entry, before the new consumer is granted any; otherwise it would
     /// receive later messages first. As with a detach, its credit bounds the work. It is unknown which messages were
     /// written to the old connection, so all of them count as an attempt.
-    fn take_over(&mut self, former: ConsumerId, id: ConsumerId, ctx: &mut Context<'_>) {
+    fn take_over(&mut self, former: ConsumerId, id: ConsumerId, ctx: &mut Context) {
         let Some(consumer) = self.consumers.get(&former) else { return };
         let subscription = self.subscriptions.get(&consumer.subscription);
         if subscription.is_some_and(|s| s.consumers.contains(&former)) {
@@ -90,7 +99,7 @@ impl Shard {
     ///
     /// Succeeds without effect if the consumer is not attached. All of its leases are requeued in this log entry; its
     /// credit bounds their number. Only the first `written` messages that it was granted count as an attempt.
-    pub(crate) fn detach_consumer(&mut self, id: ConsumerId, written: u64, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn detach_consumer(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) -> Reply {
         self.detach(id, written, ctx);
         Ok(Answer::Done)
     }
@@ -99,7 +108,7 @@ impl Shard {
     ///
     /// Lowering the credit below the number of messages that the consumer holds revokes no leases. The consumer
     /// receives no more messages until it has settled enough.
-    pub(crate) fn set_credit(&mut self, id: ConsumerId, credit: u32, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn set_credit(&mut self, id: ConsumerId, credit: u32, ctx: &mut Context) -> Reply {
         let max = ctx.limits.credit_max;
         refuse_if!(credit > max, Invalid::Credit { credit, max });
         let consumer = self.consumers.get_mut(&id).ok_or(OpError::ConsumerNotFound(id))?;

@@ -1,23 +1,27 @@
 //! Redrives and discards dead letters.
 //!
-//! Dead letters are numbered per subscription, and stored in *runs* of consecutive numbers. A *backfill* routes already
-//! stored messages to a subscription after a bind or a seek.
+//! A dead letter is a message that a subscription has given up on; that subscription is its *origin*. The origin either
+//! keeps the dead letter, numbered and in *runs* of consecutive numbers, or sends it to a dead-letter topic. There it
+//! waits in the queue of another subscription. To *redrive* a dead letter is to queue it in its origin again.
+//!
+//! A *backfill* routes already stored messages to a subscription after a bind or a seek.
 
 use crate::message::finished::Outcome;
+use crate::message::provenance::Death;
 use crate::op::DeadLetterRange;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{Context, DeadRun, ReadyRun, Shard};
 use quorate_types::{SubscriptionId, SubscriptionName, simulation};
 
-/// Consecutive ready or delayed messages of a subscription that are in one block, and so have the same provenance.
-struct UnleasedRun {
-    position: u64,
-    run: ReadyRun,
-    /// Another subscription dead-lettered the messages. A message that has returned to its origin is not a dead letter.
-    is_dead_letter: bool,
-    /// The subscription that dead-lettered the messages, if it still exists and is not the one that holds them now.
-    origin: Option<SubscriptionId>,
+/// What happens to dead letters that wait in a subscription of a dead-letter topic.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum QueuedAction {
+    /// Moves each message atomically to the end of the queue of its origin, with an attempt count of 0 and no time to
+    /// live. Skips messages whose origin no longer exists.
+    Redrive,
+    /// Deletes the messages.
+    Discard,
 }
 
 impl Shard {
@@ -31,7 +35,7 @@ impl Shard {
         &mut self,
         name: &SubscriptionName,
         ranges: &[DeadLetterRange],
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(name)?;
         validate_ranges(ranges)?;
@@ -94,29 +98,26 @@ impl Shard {
         if let Some((max, topic)) = limit.bytes_max.zip(self.topics.get(&run.topic)) {
             let bytes_left = max.saturating_sub(subscription.backlog_bytes);
             let fits = |count| topic.bytes_in_range(run.offset, count, u32::MAX) <= bytes_left;
-            // Binary search for the largest count that fits.
-            let mut too_many = count + 1;
             if !fits(count) {
-                (too_many, count) = (count, 0);
-            }
-            while too_many - count > 1 {
-                let middle = count + (too_many - count) / 2;
-                if fits(middle) { count = middle } else { too_many = middle }
+                // Binary search for the largest count that fits.
+                let mut too_many = std::mem::take(&mut count);
+                while too_many - count > 1 {
+                    let middle = count + (too_many - count) / 2;
+                    if fits(middle) { count = middle } else { too_many = middle }
+                }
             }
         }
         count
     }
 
-    /// Moves dead letters from a subscription of a dead-letter topic back to their *origin*: the subscription that
-    /// dead-lettered them.
-    ///
-    /// Moves each message atomically to the end of the queue of the subscription that last dead-lettered it, with an
-    /// attempt count of 0 and no time to live. Messages that are leased or are not dead letters are skipped.
-    pub(crate) fn redrive_to_origin(
+    /// Redrives or discards dead letters that wait in a subscription of a dead-letter topic. `ranges` are positions in
+    /// that subscription. Messages that are leased or are not dead letters are skipped.
+    pub(crate) fn take_queued(
         &mut self,
         name: &SubscriptionName,
         ranges: &[DeadLetterRange],
-        ctx: &mut Context<'_>,
+        action: QueuedAction,
+        ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(name)?;
         validate_ranges(ranges)?;
@@ -125,23 +126,30 @@ impl Shard {
         let mut messages = 0;
         for DeadLetterRange { first, last } in ranges {
             let (mut from, last) = (*first, newest.min(*last));
-            while let Some(unleased) = self.next_unleased_run(id, (from, last)) {
-                let UnleasedRun { position, run, origin, .. } = unleased;
+            while let Some((position, run, death)) = self.next_unleased_run(id, (from, last)) {
                 let remaining = |first| Some(DeadLetterRange { first, last });
                 if !ctx.spend() {
                     return Ok(Answer::DeadLetters { messages, remaining: remaining(position) });
                 }
                 from = position + run.count;
-                let Some(origin) = origin else { continue };
+                // A message that has returned to its origin is no longer a dead letter.
+                let Some(death) = death.filter(|death| death.subscription != *name) else { continue };
+                if action == QueuedAction::Discard {
+                    self.purge_unleased(id, position, run, ctx);
+                    messages += run.count;
+                    continue;
+                }
+                let origin_name = death.subscription.clone();
+                let Ok(origin) = self.subscription_id(&origin_name) else { continue };
                 let count = self.count_fitting_backlog(origin, &run, run.count);
                 if count > 0 {
                     simulation::reached("dead letter returned to the subscription that gave it up");
-                    self.move_to_origin(origin, (id, position), ReadyRun { count, ..run }, ctx);
+                    self.enqueue_in_origin(origin, ReadyRun { count, ..run }, ctx);
+                    self.purge_unleased(id, position, ReadyRun { count, ..run }, ctx);
                     messages += count;
                 }
                 if count < run.count {
-                    let name = self.subscriptions.get(&origin).map_or(name, |origin| &origin.name);
-                    refuse_if!(messages == 0, OpError::RedriveBacklogFull(name.clone()));
+                    refuse_if!(messages == 0, OpError::RedriveBacklogFull(origin_name));
                     return Ok(Answer::DeadLetters { messages, remaining: remaining(position + count) });
                 }
             }
@@ -149,89 +157,43 @@ impl Shard {
         Ok(Answer::DeadLetters { messages, remaining: None })
     }
 
-    /// The first ready or delayed messages in a range of positions, up to the end of their block.
-    fn next_unleased_run(&self, id: SubscriptionId, (first, last): (u64, u64)) -> Option<UnleasedRun> {
+    /// The first ready or delayed messages in a range of positions, up to the end of their block. Also returns their
+    /// position, and the record of their last dead-lettering.
+    fn next_unleased_run(
+        &self,
+        id: SubscriptionId,
+        (first, last): (u64, u64),
+    ) -> Option<(u64, ReadyRun, Option<&Death>)> {
         let subscription = self.subscriptions.get(&id)?;
         // Skip messages that a running purge will remove.
         let first = first.max(subscription.purge_below);
         let (position, run) = subscription.next_unleased(first).filter(|(position, _)| *position <= last)?;
-        let run = ReadyRun { count: run.count.min(last - position + 1), ..run };
-        let mut blocks = self.topics.get(&run.topic)?.blocks_in(run.offset, run.offset + run.count);
-        let (begin, block) = blocks.next()?;
-        let count = run.count.min(begin + u64::from(block.count) - run.offset);
-        let death = block.death().filter(|death| death.subscription != subscription.name);
-        let origin = death.and_then(|death| self.subscription_names.get(&death.subscription)).copied();
-        Some(UnleasedRun {
-            position,
-            run: ReadyRun { count, ..run },
-            is_dead_letter: death.is_some(),
-            origin,
-        })
+        let count = run.count.min(last - position + 1);
+        let (block, _, count) = self.topics.get(&run.topic)?.split_by_block(run.offset, count).next()?;
+        Some((position, ReadyRun { count, ..run }, block.death()))
     }
 
-    fn move_to_origin(
-        &mut self,
-        origin: SubscriptionId,
-        (id, position): (SubscriptionId, u64),
-        run: ReadyRun,
-        ctx: &mut Context<'_>,
-    ) {
+    /// Appends messages of one block to the queue of their origin. Call this before the other subscription releases
+    /// them, so that their block is not dropped.
+    fn enqueue_in_origin(&mut self, origin: SubscriptionId, run: ReadyRun, ctx: &mut Context) {
         let Some(target) = self.subscriptions.get_mut(&origin) else { return };
         if let Some(topic) = self.topics.get_mut(&run.topic) {
-            // Take a reference before the other subscription releases the messages, so that their block is not dropped.
-            topic.add_unsettled_range((run.offset, run.count), target.tracks_bytes(), ctx);
+            topic.add_unsettled(topic.block_start(run.offset), run.count, target.tracks_bytes(), ctx);
             target.add_backlog_bytes(Some(topic), (run.offset, run.count));
         }
         let redriven = run.redriven(self.topics.get(&run.topic), ctx.now);
         target.enqueue(ReadyRun { label: target.relevant_label(redriven.label), ..redriven }, ctx.now, ctx);
         // The messages may now be queued after messages with higher offsets of the same topic.
         target.last_rewind_position = target.next_position;
-        self.purge_unleased((id, position), &run, ctx);
     }
 
     /// Removes messages that [`Self::next_unleased_run`] returned, and counts them as purged.
-    fn purge_unleased(
-        &mut self,
-        (id, position): (SubscriptionId, u64),
-        run: &ReadyRun,
-        ctx: &mut Context<'_>,
-    ) {
+    fn purge_unleased(&mut self, id: SubscriptionId, position: u64, run: ReadyRun, ctx: &mut Context) {
         if let Some(subscription) = self.subscriptions.get_mut(&id) {
             subscription.take_unleased((position, run.count), ctx);
             ctx.touch_subscription(id);
         }
-        self.finish_messages(id, run, Outcome::Purged, ctx);
-    }
-
-    /// Deletes dead letters that wait in a subscription of a dead-letter topic, even if their origin no longer exists.
-    /// Messages that are leased or are not dead letters are skipped.
-    pub(crate) fn discard_queued(
-        &mut self,
-        name: &SubscriptionName,
-        ranges: &[DeadLetterRange],
-        ctx: &mut Context<'_>,
-    ) -> Reply {
-        let id = self.subscription_id(name)?;
-        validate_ranges(ranges)?;
-        // Exclude messages that are added to the queue after this point.
-        let newest = self.subscriptions.get(&id).map_or(0, |s| s.next_position.saturating_sub(1));
-        let mut messages = 0;
-        for DeadLetterRange { first, last } in ranges {
-            let (mut from, last) = (*first, newest.min(*last));
-            while let Some(unleased) = self.next_unleased_run(id, (from, last)) {
-                let UnleasedRun { position, run, is_dead_letter, .. } = unleased;
-                if !ctx.spend() {
-                    let remaining = Some(DeadLetterRange { first: position, last });
-                    return Ok(Answer::DeadLetters { messages, remaining });
-                }
-                from = position + run.count;
-                if is_dead_letter {
-                    self.purge_unleased((id, position), &run, ctx);
-                    messages += run.count;
-                }
-            }
-        }
-        Ok(Answer::DeadLetters { messages, remaining: None })
+        self.finish_messages(id, &run, Outcome::Purged, ctx);
     }
 
     /// Deletes dead letters of a subscription. If the log entry's work budget runs out, the reply says which remain.
@@ -239,7 +201,7 @@ impl Shard {
         &mut self,
         name: &SubscriptionName,
         ranges: &[DeadLetterRange],
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(name)?;
         validate_ranges(ranges)?;

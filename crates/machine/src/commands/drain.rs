@@ -15,7 +15,7 @@ const DURATION_MIN: Duration = Duration::from_secs(1);
 const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 
 impl System {
-    pub(crate) fn begin_drain(&mut self, node: NodeId, duration: Duration, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn begin_drain(&mut self, node: NodeId, duration: Duration, ctx: &mut Context) -> Reply {
         refuse_if!(!self.nodes.contains_key(&node), OpError::NodeNotFound(node));
         if let Some(other) = self.drain.filter(|drain| drain.node != node && drain.until > ctx.now) {
             let expires_in_s = other.until.get().saturating_sub(ctx.now.get()).div_ceil(1000);
@@ -26,14 +26,14 @@ impl System {
         Ok(Answer::Done)
     }
 
-    pub(crate) fn end_drain(&mut self, node: NodeId, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn end_drain(&mut self, node: NodeId, ctx: &mut Context) -> Reply {
         if self.drain.is_some_and(|drain| drain.node == node) {
             self.release_drain_slot(ctx);
         }
         Ok(Answer::Done)
     }
 
-    pub(crate) fn release_drain_slot(&mut self, ctx: &mut Context<'_>) {
+    pub(crate) fn release_drain_slot(&mut self, ctx: &mut Context) {
         self.drain = None;
         ctx.touch_and_notify(RowKey::Drain);
     }

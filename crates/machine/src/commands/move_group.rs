@@ -20,7 +20,7 @@ impl System {
         group: GroupId,
         from: &[NodeId],
         to: &[NodeId],
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let Some(placement) = self.placements.get(&group) else { return Ok(Answer::Done) };
         let distinct: BTreeSet<&NodeId> = to.iter().collect();
@@ -49,7 +49,7 @@ impl System {
     /// Completes a move, and clears the group's initial voters. From now on a node without data for the group waits to
     /// receive the log, even if it was an initial voter: it may have left the group in the meantime and lost the record
     /// of its votes.
-    pub(crate) fn group_moved(&mut self, group: GroupId, to: &[NodeId], ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn group_moved(&mut self, group: GroupId, to: &[NodeId], ctx: &mut Context) -> Reply {
         if self.moves.get(&group).is_none_or(|targets| targets != to) {
             return Ok(Answer::Done);
         }

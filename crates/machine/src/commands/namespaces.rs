@@ -18,12 +18,7 @@ const FIRST_REVISION: u64 = 1;
 
 impl System {
     /// Creates a namespace and places its shards on nodes.
-    pub(crate) fn create_namespace(
-        &mut self,
-        name: &NamespaceName,
-        shards: u32,
-        ctx: &mut Context<'_>,
-    ) -> Reply {
+    pub(crate) fn create_namespace(&mut self, name: &NamespaceName, shards: u32, ctx: &mut Context) -> Reply {
         self.check_not_restoring(name)?;
         if let Some(existing) = self.names.get(name).and_then(|id| self.namespaces.get_mut(id)) {
             let (namespace, count) = (name.clone(), existing.groups.len());
@@ -44,7 +39,7 @@ impl System {
     }
 
     /// Creates a group on the nodes with the fewest replicas, in different zones. Ties go to the lowest node ids.
-    fn place_new_group(&mut self, namespace: NamespaceId, ctx: &mut Context<'_>) -> GroupId {
+    fn place_new_group(&mut self, namespace: NamespaceId, ctx: &mut Context) -> GroupId {
         let nodes = self.choose_nodes(REPLICAS);
         self.last_group += 1;
         let group = GroupId::new(self.last_group);
@@ -64,7 +59,7 @@ impl System {
         name: &NamespaceName,
         id: NamespaceId,
         revision: u64,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         refuse_if!(self.names.get(name) != Some(&id), OpError::NamespaceDeleted(name.clone()));
         refuse_if!(name.as_str() == NamespaceName::DEFAULT, OpError::DefaultNamespace);
@@ -76,7 +71,7 @@ impl System {
     }
 
     /// Removes a namespace and all of its groups, without checks.
-    pub(crate) fn remove_namespace(&mut self, id: NamespaceId, ctx: &mut Context<'_>) {
+    pub(crate) fn remove_namespace(&mut self, id: NamespaceId, ctx: &mut Context) {
         self.names.retain(|_, other_id| *other_id != id);
         for group in self.namespaces.remove(&id).map(|view| view.groups).unwrap_or_default() {
             self.placements.remove(&group);
@@ -96,7 +91,7 @@ impl System {
         &mut self,
         name: &NamespaceName,
         id: NamespaceId,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let namespace = self.namespaces.get_mut(&id).filter(|namespace| namespace.name == *name);
         Ok(raise_revision(namespace.ok_or_else(|| OpError::NamespaceDeleted(name.clone()))?, ctx))
@@ -108,7 +103,7 @@ impl Shard {
     ///
     /// A retried or outdated request changes nothing. A shard that was closed at this revision stays closed: the
     /// deletion that closed it began after the creation that sent this request, and so takes precedence.
-    pub(crate) fn open(&mut self, revision: u64, place: ShardPlace, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn open(&mut self, revision: u64, place: ShardPlace, ctx: &mut Context) -> Reply {
         if revision > self.closing.revision {
             self.set_place(place)?;
             self.closing = Closing { revision, is_closed: false };
@@ -122,7 +117,7 @@ impl Shard {
     /// Closes an empty shard before its namespace is deleted. A closed shard accepts no new topics or subscriptions.
     ///
     /// Idempotent. If the shard was opened at a later revision, the request is outdated and the shard stays open.
-    pub(crate) fn close(&mut self, revision: u64, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn close(&mut self, revision: u64, ctx: &mut Context) -> Reply {
         let created = self.closing.revision;
         refuse_if!(revision < created, OpError::CreatedDuringDeletion { created, deleted: revision });
         let (topics, subscriptions) = (self.topic_names.len(), self.subscription_names.len());
@@ -138,7 +133,7 @@ impl Shard {
     }
 }
 
-fn raise_revision(namespace: &mut NamespaceView, ctx: &mut Context<'_>) -> Answer {
+fn raise_revision(namespace: &mut NamespaceView, ctx: &mut Context) -> Answer {
     namespace.revision += 1;
     ctx.touch(RowKey::Namespace(namespace.id));
     let NamespaceView { id, groups, revision, .. } = namespace.clone();

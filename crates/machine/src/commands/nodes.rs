@@ -1,4 +1,6 @@
 //! Forms the cluster, and adds, updates and removes its nodes.
+//!
+//! An *incarnation* identifies one data directory of a node: a node that lost its disk starts with a new one.
 
 use crate::op::NodeRecord;
 use crate::op::applied::{Answer, Reply};
@@ -26,7 +28,7 @@ impl System {
     /// Initializes a new cluster with its nodes and the `default` namespace.
     ///
     /// Succeeds without effect if the cluster has already been formed.
-    pub(crate) fn form_cluster(&mut self, nodes: &[NodeRecord], ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn form_cluster(&mut self, nodes: &[NodeRecord], ctx: &mut Context) -> Reply {
         if !self.nodes.is_empty() {
             return Ok(Answer::Done);
         }
@@ -44,7 +46,7 @@ impl System {
     /// Updates the record of a known node that has started, possibly with a new incarnation or address.
     ///
     /// Does not update the initial voters of placements: they record the incarnations on which the groups were created.
-    pub(crate) fn register_node(&mut self, record: &NodeRecord, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn register_node(&mut self, record: &NodeRecord, ctx: &mut Context) -> Reply {
         check_record(record)?;
         let removed = self.removed_incarnation(record.node);
         let Some(stored_record) = self.nodes.get_mut(&record.node) else {
@@ -64,12 +66,13 @@ impl System {
         record: &NodeRecord,
         zone: &str,
         allow_new: bool,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         check_record(record)?;
-        if zone.len() > ZONE_BYTES_MAX {
-            return Err(Invalid::ZoneTooLong { bytes: zone.len(), max: ZONE_BYTES_MAX }.into());
-        }
+        refuse_if!(
+            zone.len() > ZONE_BYTES_MAX,
+            Invalid::ZoneTooLong { bytes: zone.len(), max: ZONE_BYTES_MAX }
+        );
         if !self.nodes.contains_key(&record.node)
             && allow_new
             && self.removed_incarnation(record.node) != Some(record.incarnation)
@@ -90,7 +93,7 @@ impl System {
 
     /// Removes a node in two steps: it is marked as leaving, and it is forgotten once its replicas have moved to other
     /// nodes.
-    pub(crate) fn remove_node(&mut self, node: NodeId, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn remove_node(&mut self, node: NodeId, ctx: &mut Context) -> Reply {
         if !self.nodes.contains_key(&node) {
             refuse_if!(!self.removed.contains_key(&node), OpError::NodeNotFound(node));
             return Ok(Answer::Done);
@@ -108,7 +111,7 @@ impl System {
         Ok(Answer::Done)
     }
 
-    pub(crate) fn forget_node(&mut self, node: NodeId, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn forget_node(&mut self, node: NodeId, ctx: &mut Context) -> Reply {
         let Some(record) = self.nodes.get(&node).filter(|_| self.is_leaving(node)) else {
             return Ok(Answer::Done);
         };

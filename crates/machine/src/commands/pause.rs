@@ -12,7 +12,7 @@ impl Shard {
         &mut self,
         name: &SubscriptionName,
         user: Option<&UserName>,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(name)?;
         if let Some(subscription) = self.subscriptions.get_mut(&id).filter(|s| s.pause.is_none()) {
@@ -24,7 +24,7 @@ impl Shard {
 
     /// Resumes a subscription. Its ready messages are granted at the end of this log entry, and in later ticks if
     /// they exceed the entry's grant budget.
-    pub(crate) fn resume(&mut self, name: &SubscriptionName, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn resume(&mut self, name: &SubscriptionName, ctx: &mut Context) -> Reply {
         let id = self.subscription_id(name)?;
         if self.subscriptions.get_mut(&id).and_then(|s| s.pause.take()).is_some() {
             ctx.touch_subscription(id);

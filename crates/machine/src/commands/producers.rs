@@ -29,7 +29,7 @@ impl Machine {
         owner: KeyHash,
         instance: Option<ProducerInstance>,
         timeout: Duration,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         self.require_shard()?;
         let timeout = timeout.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
@@ -39,11 +39,11 @@ impl Machine {
                 let (name, first_session) = (name.clone(), self.sessions.next_id());
                 let producer =
                     Producer { name, timeout, epoch: 1, instance, first_session, previous: None, owner };
-                self.sessions.open(SessionKind::Producer(Box::new(producer)), ctx.now, ctx.dirty)
+                self.sessions.open(SessionKind::Producer(Box::new(producer)), ctx.now, &mut ctx.dirty)
             }
             Some((session, producer)) if instance.is_some() && producer.instance == instance => {
                 simulation::reached("producer reopened by the same instance");
-                self.sessions.renew(session, ctx.now, ctx.dirty);
+                self.sessions.renew(session, ctx.now, &mut ctx.dirty);
                 session
             }
             Some((session, producer)) => {
@@ -53,7 +53,7 @@ impl Machine {
                 simulation::reached("producer fenced");
                 let (epoch, previous) = (epoch.saturating_add(1), Some((session, producer.instance)));
                 let producer = Producer { timeout, epoch, instance, previous, ..producer.clone() };
-                self.sessions.take_over(session, producer, ctx.now, ctx.dirty)
+                self.sessions.take_over(session, producer, ctx.now, &mut ctx.dirty)
             }
         };
         let last_sequence = self.sessions.get(session).map_or(0, |session| session.last_sequence);
@@ -65,7 +65,7 @@ impl Machine {
         &self,
         name: &ProducerName,
         owner: KeyHash,
-        ctx: &Context<'_>,
+        ctx: &Context,
     ) -> Result<(), OpError> {
         self.check_session_limit(ctx)?;
         let max = ctx.limits.producers_max;
@@ -76,11 +76,11 @@ impl Machine {
     }
 
     /// Deletes a producer. Later operations in the producer's session are refused.
-    pub(crate) fn delete_producer(&mut self, name: &ProducerName, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn delete_producer(&mut self, name: &ProducerName, ctx: &mut Context) -> Reply {
         self.require_shard()?;
         let (session, _) =
             self.sessions.producer(name).ok_or_else(|| OpError::ProducerNotFound(name.clone()))?;
-        self.sessions.end(session, ctx.dirty);
+        self.sessions.end(session, &mut ctx.dirty);
         Ok(Answer::Done)
     }
 }

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 impl Shard {
     /// `fragment` is the byte position of the publish's fragment in the entry's block.
-    pub(crate) fn publish(&mut self, publish: &Publish, fragment: u32, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn publish(&mut self, publish: &Publish, fragment: u32, ctx: &mut Context) -> Reply {
         let Appended { first_offset, count, routed, duplicate_of, discarded } =
             self.append(&publish.view(), fragment, ctx)?;
         let (log_id, duplicate) = (duplicate_of.unwrap_or(ctx.id), duplicate_of.is_some());
@@ -37,7 +37,7 @@ impl Shard {
         &mut self,
         publish: &PublishView<'_>,
         fragment: u32,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Result<Appended, OpError> {
         let checked = validate(publish, ctx)?;
         self.check_publish_shard(publish)?;
@@ -49,12 +49,13 @@ impl Shard {
         if publish.mandatory && (publish.create_topic || routing.is_some()) {
             Self::check_routable(publish, routing.as_ref())?;
         }
-        self.check_backlogs(routing.iter().map(|routing| (publish, routing)), &BacklogProjection::default())?;
-        self.check_key_limits(publish.runs, routing.as_ref(), &mut ClaimedKeys::new(), ctx.limits)?;
-        let default = TopicConfig::default();
-        let id = self.get_or_create_topic(publish.topic, publish.create_topic.then_some(&default), ctx)?;
-        let routing = routing.unwrap_or_else(|| Routing::without_bindings(id, checked.count.into()));
-        Ok(self.store_checked((id, &routing), publish, checked, fragment, ctx))
+        self.check_backlogs(routing.iter().map(|routing| (publish, routing)), BacklogProjection::default())?;
+        self.check_key_limits(publish.runs, routing.as_ref(), &mut ClaimedKeys::new(), &ctx.limits)?;
+        if routing.is_none() {
+            let default = TopicConfig::default();
+            self.get_or_create_topic(publish.topic, publish.create_topic.then_some(&default), ctx)?;
+        }
+        Ok(self.store(publish, checked, routing, fragment, ctx))
     }
 
     /// Computes where the messages of a publish go. Returns `None` if its topic does not exist.
@@ -64,7 +65,7 @@ impl Shard {
     pub(super) fn routing_of(
         &self,
         publish: &PublishView<'_>,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Result<Option<Routing>, OpError> {
         let Some(id) = self.topic_names.get(publish.topic) else { return Ok(None) };
         let routing = ctx.with_steps_left(|steps_left| self.route_within(id, publish.runs, steps_left));
@@ -75,19 +76,22 @@ impl Shard {
     }
 
     /// Stores a publish that has passed [`validate`] in an existing topic, and records its message id if it has one.
-    pub(super) fn store_checked(
+    /// `routing` is `None` if the topic was created for this operation.
+    pub(super) fn store(
         &mut self,
-        (id, routing): (TopicId, &Routing),
         publish: &PublishView<'_>,
         checked: ValidatedPublish,
+        routing: Option<Routing>,
         fragment: u32,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Appended {
+        let Some(id) = self.topic_names.get(publish.topic) else { return Appended::default() };
+        let routing = routing.unwrap_or_else(|| Routing::without_bindings(id, checked.count.into()));
         let block = Block {
             has_timed_messages: checked.has_timing,
             ..Block::new(fragment, checked.count, publish.fragment_bytes, ctx)
         };
-        let appended = self.append_and_forward(publish.runs, block, routing, ctx);
+        let appended = self.append_and_forward(publish.runs, block, &routing, ctx);
         // The id of a discarded message is not recorded, so that the message can be published again.
         if let Some(message_id) = checked.message_id.filter(|_| appended.discarded.is_empty()) {
             self.remember_message_id(id, message_id, &appended, ctx);
@@ -104,7 +108,7 @@ impl Shard {
         &self,
         topic: &str,
         ValidatedPublish { count, message_id, .. }: ValidatedPublish,
-        ctx: &Context<'_>,
+        ctx: &Context,
     ) -> Result<Option<Appended>, OpError> {
         let Some((message_id, state, window)) = self.deduplication_window(topic, message_id) else {
             return Ok(None);
@@ -122,13 +126,12 @@ impl Shard {
         topic: &str,
         ValidatedPublish { message_id, .. }: ValidatedPublish,
         pending: usize,
-        ctx: &Context<'_>,
+        ctx: &Context,
     ) -> Result<(), OpError> {
         let Some((_, state, window)) = self.deduplication_window(topic, message_id) else { return Ok(()) };
         let max = ctx.limits.message_ids_max;
-        if state.message_ids.count_within(window, ctx.now) + pending as u64 >= u64::from(max) {
-            return Err(Limit::MessageIds { topic: topic.to_owned(), max }.into());
-        }
+        let count = state.message_ids.count_within(window, ctx.now) + pending as u64;
+        refuse_if!(count >= u64::from(max), Limit::MessageIds { topic: topic.to_owned(), max });
         Ok(())
     }
 
@@ -140,7 +143,7 @@ impl Shard {
         message_id: Option<KeyHash>,
     ) -> Option<(KeyHash, &Topic, Duration)> {
         let message_id = message_id?;
-        let state = self.topics.get(&self.topic_names.get(topic)?)?;
+        let state = self.find_topic(topic)?;
         Some((message_id, state, state.config.message_id_window?))
     }
 
@@ -154,7 +157,7 @@ impl Shard {
         runs: Runs<'_>,
         mut block: Block,
         (routes, forwarded): (&[Route], &[MessageRange]),
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Appended {
         let Some(topic) = self.topics.get_mut(&id) else { return Appended::default() };
         let (first_offset, count, ttl) = (topic.next_offset, block.count, topic.config.ttl);
@@ -172,13 +175,13 @@ impl Shard {
         block.unsettled = routes.iter().map(|(_, (_, n))| n).sum();
         let tracks_bytes = |id| self.subscriptions.get(id).is_some_and(Subscription::tracks_bytes);
         block.byte_accounted =
-            self.backlog_limits.tracking_bytes > 0 && routes.iter().any(|(id, _)| tracks_bytes(id));
+            self.config_counts.tracking_bytes > 0 && routes.iter().any(|(id, _)| tracks_bytes(id));
         topic.next_offset += u64::from(count);
         ctx.touch(RowKey::Topic(id));
         let had_settled_blocks = !topic.settled_blocks.is_empty();
         if block.unsettled > 0 || topic.retains_settled() {
             let index = block.index;
-            if topic.append(first_offset, block, ctx.dirty) {
+            if topic.append(first_offset, block, &mut ctx.dirty) {
                 *self.blocks_per_entry.entry(index).or_default() += 1;
                 if index != ctx.id.index {
                     ctx.entries_with_new_blocks.insert(index);
@@ -211,7 +214,7 @@ impl Shard {
         routes: &[Route],
         runs: Runs<'_>,
         ttl: Option<Duration>,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         let has_timing = !routes.is_empty() && runs.into_iter().any(|run| run.options.has_timing());
         let (mut numbered, mut all_default) = (None, None);
@@ -262,7 +265,7 @@ impl Shard {
         &mut self,
         publishes: &Publishes,
         mut fragment: u32,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let (topics, max) = (publishes.count(), ctx.limits.publish_messages_max);
         refuse_if!(topics == 0, Invalid::NoTopics);
@@ -289,8 +292,8 @@ pub(super) struct ValidatedPublish {
 }
 
 /// Checks that a publish is well-formed and within the limits.
-pub(super) fn validate(publish: &PublishView<'_>, ctx: &Context<'_>) -> Result<ValidatedPublish, OpError> {
-    let (topic, limits) = (publish.topic, ctx.limits);
+pub(super) fn validate(publish: &PublishView<'_>, ctx: &Context) -> Result<ValidatedPublish, OpError> {
+    let (topic, limits) = (publish.topic, &ctx.limits);
     let (mut messages, mut shortest_run, mut message_id, mut has_timing) =
         (Some(0u32), u32::MAX, None, false);
     for RunView { count, options, .. } in publish.runs {
@@ -305,10 +308,8 @@ pub(super) fn validate(publish: &PublishView<'_>, ctx: &Context<'_>) -> Result<V
     let Some(count) = messages.filter(|count| *count <= max) else {
         return Err(Limit::PublishMessages { topic: topic.to_owned(), max }.into());
     };
-    let (bytes, bytes_max) = (publish.message_bytes_max, limits.message_bytes_max);
-    if bytes > bytes_max {
-        return Err(OpError::MessageTooLarge { topic: topic.to_owned(), bytes, max: bytes_max });
-    }
+    let (bytes, max) = (publish.message_bytes_max, limits.message_bytes_max);
+    refuse_if!(bytes > max, OpError::MessageTooLarge { topic: topic.to_owned(), bytes, max });
     if (publish.fragment_bytes as usize) < block::fragment_bytes(count as usize, 0) {
         return Err(Invalid::FragmentTooSmall { bytes: publish.fragment_bytes, count }.into());
     }

@@ -1,4 +1,4 @@
-//! Sets and deletes quotas.
+//! Sets and deletes quotas. The system group only stores them, one per [`QuotaTarget`]; the nodes enforce them.
 
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, refuse_if};
@@ -11,7 +11,7 @@ impl System {
     /// Creates or replaces a quota.
     ///
     /// Row keys consist of numbers, so a new quota is assigned the lowest unused number.
-    pub(crate) fn put_quota(&mut self, target: &QuotaTarget, quota: Quota, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn put_quota(&mut self, target: &QuotaTarget, quota: Quota, ctx: &mut Context) -> Reply {
         refuse_if!(!quota.is_valid(), Invalid::EmptyQuota);
         if let QuotaTarget::User(name) = target {
             let max = QuotaTarget::USER_BYTES_MAX;
@@ -29,7 +29,7 @@ impl System {
     /// Deletes a quota.
     ///
     /// Succeeds without effect if the quota does not exist.
-    pub(crate) fn delete_quota(&mut self, target: &QuotaTarget, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn delete_quota(&mut self, target: &QuotaTarget, ctx: &mut Context) -> Reply {
         if let Some(number) = self.quota_number(target) {
             self.quotas.remove(&number);
             ctx.touch_and_notify(RowKey::Quota(number));

@@ -1,4 +1,7 @@
 //! Raises the version of the state machine that a group has agreed on.
+//!
+//! The version selects the rules by which all replicas apply operations, so old and new binaries compute the same state
+//! during an upgrade. The leader proposes a newer version once all nodes of the group support it.
 
 use crate::machine::Machine;
 use crate::op::Op;
@@ -42,7 +45,7 @@ impl Batch {
 impl Machine {
     /// Succeeds without effect if the group already has this version or a higher one: two leaders may have proposed the
     /// same version.
-    pub(crate) fn raise_version(&mut self, to: u32, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn raise_version(&mut self, to: u32, ctx: &mut Context) -> Reply {
         refuse_if!(to > Self::VERSION, Invalid::UnknownVersion { version: to, newest: Self::VERSION });
         if to > self.version() {
             simulation::reached("state machine version raised");

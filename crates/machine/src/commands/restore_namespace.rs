@@ -10,7 +10,7 @@ use crate::system::System;
 use quorate_types::{NamespaceId, NamespaceName, Shards, simulation};
 
 impl System {
-    pub(crate) fn restore_namespace(&mut self, restore: &NamespaceRestore, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn restore_namespace(&mut self, restore: &NamespaceRestore, ctx: &mut Context) -> Reply {
         match restore {
             NamespaceRestore::Begin { namespace, shards, token, replaces } => {
                 self.begin_restore((namespace, *shards), *token, *replaces, ctx)
@@ -25,7 +25,7 @@ impl System {
         (name, shards): (&NamespaceName, u32),
         token: RestoreToken,
         replaces: Option<(NamespaceId, u64)>,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         // Clients rely on the default namespace having exactly one shard.
         if name.as_str() == NamespaceName::DEFAULT && shards != 1 {
@@ -54,7 +54,7 @@ impl System {
     }
 
     /// The proposer has checked that all shards are restored. That cannot change afterwards.
-    fn open_restored(&mut self, id: NamespaceId, token: &RestoreToken, ctx: &mut Context<'_>) -> Reply {
+    fn open_restored(&mut self, id: NamespaceId, token: &RestoreToken, ctx: &mut Context) -> Reply {
         match self.restoring.get(&id) {
             Some(current_token) if current_token == token => {
                 self.restoring.remove(&id);
@@ -69,7 +69,7 @@ impl System {
         }
     }
 
-    fn abort_restore(&mut self, id: NamespaceId, ctx: &mut Context<'_>) -> Reply {
+    fn abort_restore(&mut self, id: NamespaceId, ctx: &mut Context) -> Reply {
         if self.restoring.remove(&id).is_some() {
             ctx.touch(RowKey::RestoredNamespace(id));
             let aborted = self.namespaces.get(&id).cloned();
@@ -87,9 +87,10 @@ impl System {
 
     /// Refuses an operation on a namespace that is being restored.
     pub(crate) fn check_not_restoring(&self, name: &NamespaceName) -> Result<(), OpError> {
-        if self.names.get(name).is_some_and(|id| self.is_restoring(*id)) {
-            return Err(OpError::NamespaceRestoring);
-        }
+        refuse_if!(
+            self.names.get(name).is_some_and(|id| self.is_restoring(*id)),
+            OpError::NamespaceRestoring
+        );
         Ok(())
     }
 }

@@ -16,7 +16,7 @@ impl Shard {
     ///
     /// Starts the backfill of each topic before the queue is purged. The backfill retains the messages from the new
     /// start on, so currently unsettled messages after that start are delivered again.
-    pub(crate) fn seek(&mut self, name: &SubscriptionName, to: &SeekTo, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn seek(&mut self, name: &SubscriptionName, to: &SeekTo, ctx: &mut Context) -> Reply {
         let id = self.subscription_id(name)?;
         let Some(subscription) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
         let starts = self.seek_offsets(subscription, to)?;
@@ -59,7 +59,7 @@ impl Shard {
         &mut self,
         subscription: &SubscriptionName,
         name: &MarkName,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(subscription)?;
         let Some(state) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
@@ -80,7 +80,7 @@ impl Shard {
         &mut self,
         subscription: &SubscriptionName,
         name: &MarkName,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(subscription)?;
         let Some(state) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };

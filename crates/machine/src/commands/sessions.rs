@@ -18,17 +18,17 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Machine {
     /// Opens a client session. The timeout is clamped to the allowed range.
-    pub(crate) fn open_session(&mut self, owner: KeyHash, timeout: Duration, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn open_session(&mut self, owner: KeyHash, timeout: Duration, ctx: &mut Context) -> Reply {
         self.check_session_limit(ctx)?;
         let max = ctx.limits.sessions_per_owner_max;
         refuse_if!(self.sessions.usage_of(owner).sessions >= max, Limit::SessionsOfOwner { max });
         let timeout = timeout.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
-        let session = self.sessions.open(SessionKind::Client { owner, timeout }, ctx.now, ctx.dirty);
+        let session = self.sessions.open(SessionKind::Client { owner, timeout }, ctx.now, &mut ctx.dirty);
         Ok(Answer::SessionOpened { session })
     }
 
     /// Checks that the group has room for one more session.
-    pub(super) fn check_session_limit(&self, ctx: &Context<'_>) -> Result<(), OpError> {
+    pub(super) fn check_session_limit(&self, ctx: &Context) -> Result<(), OpError> {
         let max = ctx.limits.sessions_max;
         refuse_if!(self.sessions.len() >= max as usize, Limit::Sessions { max });
         Ok(())
@@ -38,24 +38,24 @@ impl Machine {
     ///
     /// Succeeds without effect if the session is not open. Refuses the session of a node, which a client may not close,
     /// and that of a producer, which outlives its clients.
-    pub(crate) fn close_session(&mut self, session: SessionId, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn close_session(&mut self, session: SessionId, ctx: &mut Context) -> Reply {
         if let Some(node) = self.sessions.node(session) {
             return Err(Invalid::CloseNodeSession { session, node }.into());
         }
         if let Some(producer) = self.sessions.get(session).and_then(Session::producer) {
             return Err(Invalid::CloseProducerSession { session, producer: producer.name.clone() }.into());
         }
-        self.sessions.end(session, ctx.dirty);
+        self.sessions.end(session, &mut ctx.dirty);
         Ok(Answer::Done)
     }
 
     /// Opens the session of a node for a new boot (a start of its process), and ends the node's previous session.
-    pub(crate) fn open_node_session(&mut self, node: NodeId, boot: BootId, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn open_node_session(&mut self, node: NodeId, boot: BootId, ctx: &mut Context) -> Reply {
         if let Some(NodeSession { session, boot: current, .. }) = self.sessions.node_session(node) {
             refuse_if!(current >= boot, OpError::StaleBoot { node, boot, current });
             self.end_session(session, &OpError::NodeRestarted(node), ctx);
         }
-        let session = self.sessions.open(SessionKind::Node { node, boot }, ctx.now, ctx.dirty);
+        let session = self.sessions.open(SessionKind::Node { node, boot }, ctx.now, &mut ctx.dirty);
         Ok(Answer::SessionOpened { session })
     }
 
@@ -63,7 +63,7 @@ impl Machine {
     /// consumers.
     ///
     /// Succeeds without effect if the session is not open.
-    pub(crate) fn expire_node(&mut self, session: SessionId, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn expire_node(&mut self, session: SessionId, ctx: &mut Context) -> Reply {
         let Some(node) = self.sessions.node(session) else {
             refuse_if!(self.sessions.get(session).is_some(), Invalid::ExpireClientSession(session));
             return Ok(Answer::Done);

@@ -10,7 +10,7 @@ use crate::message::finished::Outcome;
 use crate::message::provenance::DeathReason;
 use crate::op::applied::{Answer, Reply, SettleResult};
 use crate::op::settlement::{Settlement, Verdict};
-use crate::op_error::{Invalid, Limit, OpError};
+use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{
     Context, Lease, LeaseEndReason, LeasePart, QueuedRun, STEPS_PER_LEASE, Shard, Subscription,
 };
@@ -28,7 +28,7 @@ impl Shard {
         &mut self,
         consumer_id: ConsumerId,
         settlements: &[Settlement],
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let subscription_id =
             self.consumers.get(&consumer_id).ok_or(OpError::ConsumerNotFound(consumer_id))?.subscription;
@@ -37,7 +37,7 @@ impl Shard {
         self.revoke_out_of_order_leases(subscription_id, ctx);
         let lease_count =
             self.consumers.get(&consumer_id).map_or(0, |consumer| consumer.lease_starts.len() as u64);
-        validate(settlements.iter().map(|s| (s, lease_count)), ctx)?;
+        ctx.count_steps(validate(settlements.iter().map(|s| (s, lease_count)))?);
         let mut results = Vec::with_capacity(settlements.len());
         for settlement in settlements {
             // An earlier settlement may have requeued a message. Later messages with its key must not be finished
@@ -56,7 +56,7 @@ impl Shard {
         consumer_id: ConsumerId,
         subscription_id: SubscriptionId,
         settlement: &Settlement,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> SettleResult {
         let requested = (settlement.last - settlement.first).saturating_add(1);
         let mut settled = 0;
@@ -114,7 +114,7 @@ impl Shard {
         subscription_id: SubscriptionId,
         position: u64,
         settlement: &Settlement,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> u64 {
         let subscription = self.subscriptions.get(&subscription_id).filter(|s| !s.leases_revoked);
         let lease = subscription.and_then(|s| s.leases.get(&position));
@@ -159,7 +159,7 @@ impl Shard {
     }
 
     /// Leases the messages to the same consumer again, for a full lease timeout from now.
-    fn extend_lease(&mut self, id: SubscriptionId, part: &LeasePart, ctx: &mut Context<'_>) -> u64 {
+    fn extend_lease(&mut self, id: SubscriptionId, part: &LeasePart, ctx: &mut Context) -> u64 {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return 0 };
         let lease = Lease { deadline: ctx.now.after(subscription.config.lease_timeout), ..part.lease };
         subscription.put(part.position, QueuedRun::Leased(lease), ctx);
@@ -186,27 +186,13 @@ impl Subscription {
     }
 }
 
-/// Checks the settlements of one request, each given with the number of leases that its consumer has, and charges their
-/// work to the operation.
-pub(super) fn validate<'a>(
-    settlements: impl Iterator<Item = (&'a Settlement, u64)>,
-    ctx: &mut Context<'_>,
-) -> Result<(), OpError> {
-    let leases_covered = count_leases_covered(settlements)?;
-    ctx.count_steps(leases_covered * STEPS_PER_LEASE);
-    Ok(())
-}
-
-/// Validates the settlements, and returns an upper bound for the number of leases that they cover in total.
-fn count_leases_covered<'a>(
-    settlements: impl Iterator<Item = (&'a Settlement, u64)>,
-) -> Result<u64, OpError> {
+/// Checks the settlements of one request, each given with the number of leases that its consumer has. Returns an upper
+/// bound for their work, in the *steps* that [`Context`] counts.
+pub(super) fn validate<'a>(settlements: impl Iterator<Item = (&'a Settlement, u64)>) -> Result<u64, OpError> {
     let (mut count, mut leases_covered) = (0, 0u64);
-    for (settlement, lease_count) in settlements {
-        if settlement.last < settlement.first {
-            return Err(Invalid::ReversedRange { first: settlement.first, last: settlement.last }.into());
-        }
-        if let Verdict::NackAfter { delay_ms } = settlement.verdict
+    for (&Settlement { first, last, verdict, .. }, lease_count) in settlements {
+        refuse_if!(last < first, Invalid::ReversedRange { first, last });
+        if let Verdict::NackAfter { delay_ms } = verdict
             && Duration::from_millis(u64::from(delay_ms)) > Backoff::DELAY_MAX
         {
             let max_ms = Backoff::DELAY_MAX.as_secs() * 1000;
@@ -214,14 +200,13 @@ fn count_leases_covered<'a>(
         }
         count += 1;
         // At most one lease per position, but no more than the consumer has. The lookup itself counts as one.
-        leases_covered = leases_covered
-            .saturating_add((settlement.last - settlement.first).saturating_add(1).min(lease_count + 1));
+        leases_covered = leases_covered.saturating_add((last - first).saturating_add(1).min(lease_count + 1));
     }
     let count_max = Settlement::PER_OP_MAX;
     if count > count_max || leases_covered > LEASES_COVERED_MAX {
         return Err(Limit::Settlements { ranges_max: count_max, leases_max: LEASES_COVERED_MAX }.into());
     }
-    Ok(leases_covered)
+    Ok(leases_covered * STEPS_PER_LEASE)
 }
 
 #[cfg(test)]
@@ -230,7 +215,7 @@ mod tests {
     use quorate_types::Reason;
 
     fn refusal_reason(settlements: &[Settlement], leases: u64) -> Option<Reason> {
-        count_leases_covered(settlements.iter().map(|s| (s, leases))).err().map(|refusal| refusal.reason())
+        validate(settlements.iter().map(|s| (s, leases))).err().map(|refusal| refusal.reason())
     }
 
     #[test]

@@ -27,10 +27,10 @@ impl Shard {
         name: &SubscriptionName,
         config: &SubscriptionConfig,
         create_topic: bool,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         validate(name, config)?;
-        if let Some(existing) = self.subscription_names.get(name).and_then(|id| self.subscriptions.get(id)) {
+        if let Some(existing) = self.find_subscription(name.as_str()) {
             refuse_if!(existing.config != *config, OpError::SubscriptionExists(name.clone()));
             return Ok(Answer::Done);
         }
@@ -45,8 +45,7 @@ impl Shard {
         let subscription = Subscription::new(id, name.clone(), config.clone());
         self.subscriptions.insert(id, Subscription { next_position: self.first_position, ..subscription });
         self.subscription_names.insert(name.clone(), id);
-        self.backlog_limits.add(config);
-        self.dead_letter_topics.add(config);
+        self.config_counts.add(config);
         ctx.touch_subscription(id);
         Ok(Answer::Done)
     }
@@ -58,7 +57,7 @@ impl Shard {
         name: &SubscriptionName,
         topic: &TopicName,
         create: bool,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Result<(), OpError> {
         let topic_config = TopicConfig {
             retention_age: Some(DEAD_LETTER_TOPIC_RETENTION),
@@ -70,14 +69,14 @@ impl Shard {
             true => self.get_or_create_topic(topic.as_str(), Some(&topic_config), ctx)?,
             false => self.target_topic(topic, Entity::Subscription(name.clone()))?,
         };
-        self.check_dead_letter_target(id, name)
+        self.check_on_every_shard(id, Entity::Subscription(name.clone()))
     }
 
     /// Removes the ready and delayed messages of a subscription. Leased messages stay with their consumers.
     ///
     /// The subscription grants no leases until the purge is complete. A leased message that is requeued before then is
     /// purged too.
-    pub(crate) fn purge(&mut self, name: &SubscriptionName, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn purge(&mut self, name: &SubscriptionName, ctx: &mut Context) -> Reply {
         let id = self.subscription_id(name)?;
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
         let messages = subscription.counters.ready + subscription.counters.delayed;
@@ -94,7 +93,7 @@ impl Shard {
         &mut self,
         name: &SubscriptionName,
         position: u64,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(name)?;
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
@@ -117,14 +116,13 @@ impl Shard {
     ///
     /// The name is freed and the consumers are closed immediately. The messages are removed within the work budget of
     /// this log entry and of later ticks.
-    pub(crate) fn delete_subscription(&mut self, name: &SubscriptionName, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn delete_subscription(&mut self, name: &SubscriptionName, ctx: &mut Context) -> Reply {
         let id = self.subscription_id(name)?;
         self.subscription_names.remove(name);
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
         subscription.deleting = true;
         self.first_position = self.first_position.max(subscription.next_position);
-        self.backlog_limits.remove(&subscription.config);
-        self.dead_letter_topics.remove(&subscription.config);
+        self.config_counts.remove(&subscription.config);
         subscription.with_credit.clear();
         subscription.standby_order.clear();
         subscription.identities.clear();
@@ -156,7 +154,7 @@ impl Shard {
         name: &SubscriptionName,
         settings: &[SubscriptionSetting],
         mode: ConfigureMode,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(name)?;
         let Some(subscription) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
@@ -170,11 +168,9 @@ impl Shard {
         self.check_bindings(subscription, &config)?;
         let mut deletion = self.beyond_backlog_limit(subscription, &config.backlog, ctx)?;
         if config.dead_letters.age < subscription.config.dead_letters.age {
-            let now = ctx.now;
+            let (now, age) = (ctx.now, config.dead_letters.age);
             let runs = subscription.dead_letters.runs().map(|(_, dead_run)| dead_run);
-            for dead_run in
-                runs.take_while(|dead_run| dead_run.dead_lettered_at.after(config.dead_letters.age) <= now)
-            {
+            for dead_run in runs.take_while(|dead_run| dead_run.dead_lettered_at.after(age) <= now) {
                 ctx.count_steps(1);
                 deletion.add(dead_run.run.count, dead_run.bytes);
             }
@@ -215,7 +211,7 @@ impl Shard {
         &self,
         subscription: &Subscription,
         limit: &BacklogLimit,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Result<Deletion, OpError> {
         let mut count_block = || {
             ctx.count_steps(STEPS_PER_BLOCK);
@@ -249,16 +245,10 @@ impl Shard {
         subscription: &'a Subscription,
     ) -> impl Iterator<Item = (&'a Block, u64, u64)> {
         let runs = subscription.runs().filter_map(|run| Some((self.topics.get(&run.topic)?, run)));
-        runs.flat_map(|(topic, run)| {
-            let end = run.offset + run.count;
-            topic.blocks_in(run.offset, end).map(move |(first, block)| {
-                let begin = run.offset.max(first);
-                (block, begin - first, end.min(first + u64::from(block.count)) - begin)
-            })
-        })
+        runs.flat_map(|(topic, run)| topic.split_by_block(run.offset, run.count))
     }
 
-    fn replace_config(&mut self, id: SubscriptionId, config: SubscriptionConfig, ctx: &mut Context<'_>) {
+    fn replace_config(&mut self, id: SubscriptionId, config: SubscriptionConfig, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         if !config.backlog.tracks_bytes() {
             subscription.backlog_bytes = 0;
@@ -271,10 +261,8 @@ impl Shard {
             }
             subscription.backlog_bytes = bytes;
         }
-        self.backlog_limits.remove(&subscription.config);
-        self.backlog_limits.add(&config);
-        self.dead_letter_topics.remove(&subscription.config);
-        self.dead_letter_topics.add(&config);
+        self.config_counts.remove(&subscription.config);
+        self.config_counts.add(&config);
         subscription.config = config;
         ctx.touch_subscription(id);
     }
@@ -288,14 +276,14 @@ fn validate(name: &SubscriptionName, config: &SubscriptionConfig) -> Result<(), 
 fn check_settings(config: &SubscriptionConfig) -> Result<(), InvalidSetting> {
     refuse_if!(config.lease_timeout.as_millis() == 0, InvalidSetting::ZeroLeaseTimeout);
     refuse_if!(config.max_attempts == Some(0), InvalidSetting::ZeroAttempts);
-    if config.priorities && config.kind == SubscriptionKind::KeyShared {
-        return Err(InvalidSetting::PrioritiesWithKeyOrder);
-    }
+    let has_key_order = config.kind == SubscriptionKind::KeyShared;
+    refuse_if!(config.priorities && has_key_order, InvalidSetting::PrioritiesWithKeyOrder);
     config.dead_letters.check()?;
     let retains_dead_letters = config.dead_letter_topic.is_some() || config.dead_letters.messages_max > 0;
-    if config.dead_letter_expired && !retains_dead_letters {
-        return Err(InvalidSetting::ExpiredWithoutDeadLetters);
-    }
+    refuse_if!(
+        config.dead_letter_expired && !retains_dead_letters,
+        InvalidSetting::ExpiredWithoutDeadLetters
+    );
     config.backlog.check(retains_dead_letters)?;
     config.backoff.check()
 }

@@ -1,4 +1,6 @@
 //! The tick operation, which expires idle sessions and runs the timer tasks that are due.
+//!
+//! The state machine has no clock of its own, so the leader proposes a tick whenever a deadline has passed.
 
 use crate::machine::Machine;
 use crate::op::applied::{Answer, Reply};
@@ -6,12 +8,12 @@ use crate::shard::Context;
 
 impl Machine {
     /// Expires client and producer sessions first. Each uses one unit of the entry's work budget.
-    pub(crate) fn tick(&mut self, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn tick(&mut self, ctx: &mut Context) -> Reply {
         while let Some(session) = self.sessions.first_expired(ctx.now) {
             if !ctx.spend() {
                 return Ok(Answer::Done);
             }
-            self.sessions.end(session, ctx.dirty);
+            self.sessions.end(session, &mut ctx.dirty);
         }
         if let Some(shard) = self.shard_mut() {
             shard.tick(ctx);

@@ -6,6 +6,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::shard::{Block, Context, Shard, Topic};
 use quorate_types::{Limits, Millis, TopicId, TopicName};
+use std::time::Duration;
 
 impl Shard {
     /// Creates a topic.
@@ -13,10 +14,10 @@ impl Shard {
         &mut self,
         name: &TopicName,
         config: &TopicConfig,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         validate(name, config)?;
-        match self.topic_names.get(name.as_str()).and_then(|id| self.topics.get(&id)) {
+        match self.find_topic(name.as_str()) {
             Some(topic) if topic.config == *config => Ok(Answer::Done),
             Some(_) => Err(OpError::TopicExists(name.clone())),
             None => self.add_topic(name, config, ctx).map(|_| Answer::Done),
@@ -28,7 +29,7 @@ impl Shard {
         &mut self,
         name: &str,
         create: Option<&TopicConfig>,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Result<TopicId, OpError> {
         match (self.topic_id(name), create) {
             (Err(_), Some(config)) => {
@@ -43,11 +44,11 @@ impl Shard {
         &mut self,
         name: &TopicName,
         config: &TopicConfig,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Result<TopicId, OpError> {
-        self.check_can_add_topic(name, 0, ctx.limits)?;
+        self.check_can_add_topic(name, 0, &ctx.limits)?;
         self.check_home(name, config)?;
-        self.check_alternate(name, config, ctx.limits)?;
+        self.check_alternate(name, config, &ctx.limits)?;
         Ok(self.insert_topic(name, config, ctx))
     }
 
@@ -69,7 +70,7 @@ impl Shard {
         &mut self,
         name: &TopicName,
         config: &TopicConfig,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> TopicId {
         self.last_topic_id += 1;
         let id = TopicId::new(self.last_topic_id);
@@ -88,13 +89,13 @@ impl Shard {
         name: &TopicName,
         settings: &[TopicSetting],
         mode: ConfigureMode,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         let id = self.topic_id(name.as_str())?;
         let Some(topic) = self.topics.get(&id) else { return Ok(Answer::Done) };
         let config = topic.config.with(settings);
         validate(name, &config)?;
-        self.check_alternate(name, &config, ctx.limits)?;
+        self.check_alternate(name, &config, &ctx.limits)?;
         ctx.count_steps(topic.blocks.len() as u64);
         let answer = topic.deleted_by(&config, ctx.now).reply(mode, Entity::Topic(name.clone()))?;
         if mode == ConfigureMode::DryRun {
@@ -115,7 +116,7 @@ impl Shard {
     /// Refused while the topic is a dead-letter topic or an alternate topic. Otherwise its name is freed immediately,
     /// none of its messages is delivered any more, and settlements of them are stale. Its unsettled messages are
     /// counted as purged.
-    pub(crate) fn delete_topic(&mut self, name: &TopicName, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn delete_topic(&mut self, name: &TopicName, ctx: &mut Context) -> Reply {
         let id = self.topic_id(name.as_str())?;
         self.check_unused(name)?;
         self.topic_names.remove(name);
@@ -135,8 +136,8 @@ impl Shard {
             let subscription = user.name.clone();
             return Err(OpError::UsedAsDeadLetterTopic { topic: name.clone(), subscription });
         }
-        if let Some(user) = self.topic_using_alternate(name) {
-            return Err(OpError::UsedAsAlternateTopic { topic: name.clone(), of: user.clone() });
+        if let Some(user) = self.live_topics().find(|t| t.config.alternate_topic.as_ref() == Some(name)) {
+            return Err(OpError::UsedAsAlternateTopic { topic: name.clone(), of: user.name.clone() });
         }
         Ok(())
     }
@@ -144,10 +145,9 @@ impl Shard {
 
 /// Refuses settings that are out of range.
 fn validate(name: &TopicName, config: &TopicConfig) -> Result<(), OpError> {
-    refuse_if!(config.ttl.is_some_and(|ttl| ttl.as_millis() == 0), Invalid::ZeroTtl(name.clone()));
-    if config.message_id_window.is_some_and(|window| window.as_millis() == 0) {
-        return Err(Invalid::ZeroMessageIdWindow(name.clone()).into());
-    }
+    let is_zero = |setting: Option<Duration>| setting.is_some_and(|time| time.as_millis() == 0);
+    refuse_if!(is_zero(config.ttl), Invalid::ZeroTtl(name.clone()));
+    refuse_if!(is_zero(config.message_id_window), Invalid::ZeroMessageIdWindow(name.clone()));
     Ok(())
 }
 

@@ -24,12 +24,7 @@ const GRANTS_MAX: usize = 100;
 impl System {
     /// With `only_if_first`, the user is created only if there are no users yet. This lets the operator who starts a
     /// cluster create the initial user. Later attempts are refused.
-    pub(crate) fn create_user(
-        &mut self,
-        user: &UserRecord,
-        only_if_first: bool,
-        ctx: &mut Context<'_>,
-    ) -> Reply {
+    pub(crate) fn create_user(&mut self, user: &UserRecord, only_if_first: bool, ctx: &mut Context) -> Reply {
         let any_user = || self.users.records().next().filter(|_| only_if_first);
         if let Some(existing) = self.users.get(&user.name).or_else(any_user) {
             return Err(OpError::UserExists(existing.name.clone()));
@@ -41,12 +36,7 @@ impl System {
         Ok(Answer::Done)
     }
 
-    pub(crate) fn change_user(
-        &mut self,
-        name: &UserName,
-        change: &UserChange,
-        ctx: &mut Context<'_>,
-    ) -> Reply {
+    pub(crate) fn change_user(&mut self, name: &UserName, change: &UserChange, ctx: &mut Context) -> Reply {
         let mut user = self.users.get(name).ok_or_else(|| OpError::UserNotFound(name.clone()))?.clone();
         if let Some(password) = &change.password {
             check_hash(password.as_ref())?;
@@ -60,7 +50,7 @@ impl System {
         Ok(Answer::Done)
     }
 
-    pub(crate) fn delete_user(&mut self, name: &UserName, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn delete_user(&mut self, name: &UserName, ctx: &mut Context) -> Reply {
         let number = self.users.remove(name).ok_or_else(|| OpError::UserNotFound(name.clone()))?;
         ctx.touch_and_notify(RowKey::User(number));
         Ok(Answer::Done)
@@ -75,20 +65,19 @@ impl System {
     }
 
     /// Creates a role, or replaces its grants. The change applies immediately to all users with the role.
-    pub(crate) fn put_role(&mut self, role: &RoleRecord, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn put_role(&mut self, role: &RoleRecord, ctx: &mut Context) -> Reply {
         refuse_if!(role.name.as_str() == RoleName::ADMIN, Invalid::AdminRoleChanged);
         refuse_if!(role.grants.len() > GRANTS_MAX, Limit::GrantsOfRole { max: GRANTS_MAX });
         let is_invalid =
             |permissions: &[Permission]| permissions.is_empty() || permissions.len() > Permission::ALL.len();
         refuse_if!(role.grants.iter().any(|grant| is_invalid(&grant.permissions)), Invalid::GrantPermissions);
-        if self.roles.get(&role.name).is_none() && self.roles.records().len() >= ROLES_MAX {
-            return Err(Limit::Roles { max: ROLES_MAX }.into());
-        }
+        let is_new = self.roles.get(&role.name).is_none();
+        refuse_if!(is_new && self.roles.records().len() >= ROLES_MAX, Limit::Roles { max: ROLES_MAX });
         ctx.touch_and_notify(RowKey::Role(self.roles.put(role.name.clone(), role.clone())));
         Ok(Answer::Done)
     }
 
-    pub(crate) fn delete_role(&mut self, name: &RoleName, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn delete_role(&mut self, name: &RoleName, ctx: &mut Context) -> Reply {
         refuse_if!(name.as_str() == RoleName::ADMIN, OpError::AdminRoleDeleted);
         if let Some(user) = self.users.records().find(|user| user.roles.contains(name)) {
             return Err(OpError::RoleInUse { role: name.clone(), user: user.name.clone() });

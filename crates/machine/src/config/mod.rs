@@ -59,7 +59,8 @@ pub struct SubscriptionConfig {
     pub lease_timeout: Duration,
     /// Number of failed attempts after which a message becomes a dead letter, at least 1. `None` means no limit.
     ///
-    /// If the last attempt ends by a crash or a timeout of a consumer with several messages, each is delivered once more, alone.
+    /// A consumer may crash or time out during the last attempt while it holds several messages. It is then unknown which
+    /// message caused the failure, so each is delivered once more, alone.
     pub max_attempts: Option<u32>,
     /// The delay before a message is redelivered after a nack or a lease timeout.
     pub backoff: Backoff,

@@ -13,22 +13,22 @@ use std::fmt::Debug;
 macro_rules! with_row_type {
     ($key:expr, $function:ident($($argument:expr),*)) => {
         match $key {
-            RowKey::Meta => $function::<rows::meta::Meta>($($argument),*),
+            RowKey::Meta => $function::<rows::group::Meta>($($argument),*),
             RowKey::Limits => $function::<quorate_types::Limits>($($argument),*),
             RowKey::Session(_) => $function::<crate::sessions::Session>($($argument),*),
             RowKey::ReplyPage(..) => $function::<crate::sessions::reply_cache::ReplyPage>($($argument),*),
             RowKey::Topic(_) => $function::<rows::topic::TopicRow>($($argument),*),
-            RowKey::Binding(..) => $function::<rows::binding::BindingRow>($($argument),*),
+            RowKey::Binding(..) => $function::<rows::topic::BindingRow>($($argument),*),
             RowKey::Block(..) => $function::<crate::shard::Block>($($argument),*),
-            RowKey::Subscription(_) => $function::<rows::subscription::SubscriptionRow>($($argument),*),
-            RowKey::MessagePage(..) => $function::<rows::message_page::Page>($($argument),*),
+            RowKey::Subscription(_) => $function::<crate::shard::Subscription>($($argument),*),
+            RowKey::MessagePage(..) => $function::<rows::subscription::MessagePage>($($argument),*),
             RowKey::Consumer(_) => $function::<crate::shard::Consumer>($($argument),*),
             RowKey::Node(_) => $function::<crate::NodeRecord>($($argument),*),
             RowKey::Namespace(_) => $function::<crate::NamespaceView>($($argument),*),
             RowKey::Placement(_) => $function::<crate::Placement>($($argument),*),
             RowKey::Backfill(..) => $function::<crate::shard::Backfill>($($argument),*),
             RowKey::ShardStatus => $function::<(crate::shard::Closing, quorate_types::ShardPlace)>($($argument),*),
-            RowKey::Mark(..) => $function::<rows::mark::MarkRow>($($argument),*),
+            RowKey::Mark(..) => $function::<rows::subscription::MarkRow>($($argument),*),
             RowKey::ExpiredProducers => {
                 $function::<std::collections::BTreeSet<quorate_types::SessionId>>($($argument),*)
             }
@@ -36,11 +36,11 @@ macro_rules! with_row_type {
                 $function::<std::collections::BTreeMap<quorate_types::SessionId, crate::sessions::producers::FencedSession>>($($argument),*)
             }
             RowKey::TopicBinding(..) => $function::<quorate_types::Filter>($($argument),*),
-            RowKey::MessageIds(..) => $function::<rows::message_ids::Page>($($argument),*),
-            RowKey::KeyIndex(..) => $function::<Vec<(u16, crate::shard::LatestEntry)>>($($argument),*),
+            RowKey::MessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
+            RowKey::KeyIndex(..) => $function::<rows::topic::KeyPage>($($argument),*),
             RowKey::Timestamps(..) => $function::<Vec<u8>>($($argument),*),
             RowKey::Superseded(..) => $function::<u64>($($argument),*),
-            RowKey::DeadLetters(..) => $function::<rows::dead_letters::Page>($($argument),*),
+            RowKey::DeadLetters(..) => $function::<rows::subscription::DeadLetterPage>($($argument),*),
             RowKey::Restore => $function::<crate::backup::RestoreProgress>($($argument),*),
             RowKey::RestoredNamespace(_) => $function::<crate::RestoreToken>($($argument),*),
             RowKey::User(_) => $function::<crate::UserRecord>($($argument),*),

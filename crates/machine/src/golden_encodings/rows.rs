@@ -4,14 +4,13 @@ use super::Example;
 use super::values::{
     consumer, label, namespace, node_record, selector, subscription, subscription_config, topic, topic_config,
 };
-use crate::codec::encode_row;
+use crate::codec::{decode_row, encode_row};
 use crate::config::{SubscriptionConfig, TopicConfig};
 use crate::message::counters::MessageCounters;
 use crate::message::options::{KeyHash, Label};
 use crate::message::provenance::{Death, DeathReason, Provenance};
 use crate::op::ConsumerIdentity;
-use crate::rows::binding::BindingRow;
-use crate::rows::meta::Meta;
+use crate::rows::group::Meta;
 use crate::rows::{self, RowKey};
 use crate::sessions::producers::{FencedSession, Producer};
 use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
@@ -72,12 +71,12 @@ fn group_rows() -> Vec<Example> {
     let page = ReplyPage { count: 2, bytes: vec![2, 0, 0, 1, 0] };
     let expired: BTreeSet<SessionId> = [1, 300, u64::MAX].map(SessionId::new).into();
     let mut all = Vec::new();
-    all.extend(Example::row((RowKey::Meta, ""), meta.clone(), encode_row(&meta), rows::meta::decode));
+    all.extend(Example::row((RowKey::Meta, ""), meta.clone(), encode_row(&meta), rows::group::decode_meta));
     all.extend(Example::plain_row((RowKey::Limits, ""), limits));
     for (name, kind) in session_kinds {
         let (key, session) = (RowKey::Session(SessionId::new(300)), session(kind));
         let bytes = encode_row(&session);
-        all.extend(Example::row((key, name), session, bytes, rows::session::decode));
+        all.extend(Example::row((key, name), session, bytes, rows::group::decode_session));
     }
     let key = RowKey::ReplyPage(SessionId::new(300), 70_000);
     all.extend(Example::plain_row((key, ""), page));
@@ -154,19 +153,13 @@ fn topic_rows() -> Vec<Example> {
     }
     let parts = [(1, 1 << 40), (300, (1 << 40) + 5), (1, 1 << 41)];
     let times = Timestamps::from_parts(parts.map(|(count, at)| (count, Millis::new(at)))).unwrap();
-    let bytes = rows::timestamps::encode(&times);
+    let bytes = encode_row(&times.bytes());
     let key = RowKey::Timestamps(TOPIC, 70_000);
-    all.extend(Example::row((key, ""), times, bytes, rows::timestamps::decode));
+    all.extend(Example::row((key, ""), times, bytes, rows::topic::decode_timestamps));
     let (key, since) = (RowKey::Superseded(TOPIC, 70_000), 1 << 40);
-    all.extend(Example::row((key, ""), since, rows::superseded::encode(since), rows::superseded::decode));
-    let binding = BindingRow { selector: selector(), from: 1 << 40 };
-    let bytes = rows::binding::encode(&binding.selector, binding.from);
-    all.extend(Example::row(
-        (RowKey::Binding(TOPIC, SUBSCRIPTION, 7), ""),
-        binding,
-        bytes,
-        rows::binding::decode,
-    ));
+    all.extend(Example::row((key, ""), since, encode_row(&since), rows::topic::decode_superseded));
+    let binding: rows::topic::BindingRow = (selector(), 1 << 40);
+    all.extend(Example::plain_row((RowKey::Binding(TOPIC, SUBSCRIPTION, 7), ""), binding));
     let filter = Filter::parse("orders.*.packed").unwrap();
     let key = RowKey::TopicBinding(TOPIC, TopicId::new(5), 7);
     all.extend(Example::plain_row((key, ""), filter));
@@ -180,26 +173,21 @@ fn topic_rows() -> Vec<Example> {
         routed: 2,
         log_id: LogId { term: 2, index: 70_000 },
     });
-    let page = 70_000 / rows::message_ids::IDS_PER_PAGE;
-    let bytes = rows::message_ids::encode(&ids, page).unwrap();
-    let decoded = rows::message_ids::decode(&bytes).unwrap();
+    let page = 70_000 / rows::topic::IDS_PER_PAGE;
+    let bytes = rows::topic::encode_id_page(&ids, page).unwrap();
+    let decoded: rows::topic::IdPage = decode_row(&bytes).unwrap();
     let (first, remembered) = ids.range(0, u64::MAX);
-    assert_eq!(decoded, rows::message_ids::Page { first, ids: remembered });
-    all.extend(Example::row(
-        (RowKey::MessageIds(TOPIC, page), ""),
-        decoded,
-        bytes,
-        rows::message_ids::decode,
-    ));
+    assert_eq!(decoded, rows::topic::IdPage { first, ids: remembered });
+    all.extend(Example::row((RowKey::MessageIds(TOPIC, page), ""), decoded, bytes, decode_row));
     let of = LatestEntry { key: KeyHash::of(b"customer 7"), tombstone: true };
     let mut newest = KeyIndex::default();
-    newest.insert(rows::key_index::OFFSETS_PER_PAGE + 300, of);
-    let bytes = rows::key_index::encode(&newest, 1).unwrap();
+    newest.insert(rows::topic::OFFSETS_PER_PAGE + 300, of);
+    let bytes = rows::topic::encode_key_page(&newest, 1).unwrap();
     all.extend(Example::row(
         (RowKey::KeyIndex(TOPIC, 1), ""),
         vec![(300, of)],
         bytes,
-        rows::key_index::decode,
+        decode_row::<rows::topic::KeyPage>,
     ));
     all
 }
@@ -225,7 +213,7 @@ fn subscription_rows() -> Vec<Example> {
         (subscription.leases_revoked, subscription.last_rewind_position) = (true, 300);
         subscription.dead_letters.next_number = 70_000;
         subscription.last_served = Some(consumer());
-        let bytes = rows::subscription::encode(&subscription);
+        let bytes = encode_row(&subscription);
         let decode = |bytes: &[u8]| rows::subscription::decode(SUBSCRIPTION, bytes);
         all.extend(Example::row((RowKey::Subscription(SUBSCRIPTION), name), subscription, bytes, decode));
     }
@@ -242,7 +230,7 @@ fn subscription_rows() -> Vec<Example> {
         label: label(),
     };
     let delayed = DelayedRun { run, due: Millis::new(1 << 41) };
-    let first = rows::message_page::POSITIONS_PER_PAGE;
+    let first = rows::subscription::POSITIONS_PER_PAGE;
     unsettled.ready.insert(first + 3, run);
     unsettled.leases.insert(first, lease);
     unsettled.delayed.insert(first + 300, delayed);
@@ -254,35 +242,44 @@ fn subscription_rows() -> Vec<Example> {
         bytes: 1 << 40,
     };
     let mut dead_letters = DeadLetters::default();
-    dead_letters.insert(rows::dead_letters::NUMBERS_PER_PAGE + 300, dead);
-    let bytes = rows::dead_letters::encode(&dead_letters, 1).unwrap();
+    dead_letters.insert(rows::subscription::NUMBERS_PER_PAGE + 300, dead);
+    let bytes = rows::subscription::encode_dead_letter_page(&dead_letters, 1).unwrap();
     let key = RowKey::DeadLetters(SUBSCRIPTION, 1);
-    all.extend(Example::row((key, ""), vec![(300, dead)], bytes, rows::dead_letters::decode));
-    let bytes = rows::message_page::encode(&unsettled, 1).unwrap();
-    let page = rows::message_page::Page {
+    all.extend(Example::row(
+        (key, ""),
+        vec![(300, dead)],
+        bytes,
+        decode_row::<rows::subscription::DeadLetterPage>,
+    ));
+    let bytes = rows::subscription::encode_message_page(&unsettled, 1).unwrap();
+    let page = rows::subscription::MessagePage {
         ready: vec![(3, run)],
         leases: vec![(0, lease)],
         delayed: vec![(300, delayed)],
     };
-    all.extend(Example::row(
-        (RowKey::MessagePage(SUBSCRIPTION, 1), ""),
-        page,
-        bytes,
-        rows::message_page::decode,
-    ));
+    all.extend(Example::row((RowKey::MessagePage(SUBSCRIPTION, 1), ""), page, bytes, decode_row));
     let identity = Some(ConsumerIdentity { token: [7; 16], epoch: 1 << 50 });
     for (name, identity) in [("nameless", None), ("known", identity)] {
         let id = consumer();
-        let mut consumer = Consumer::new(id, NodeId::new(3), SUBSCRIPTION, 1_000, (-7, 1 << 40), identity);
+        let mut consumer = Consumer {
+            id,
+            node: NodeId::new(3),
+            subscription: SUBSCRIPTION,
+            credit: 1_000,
+            priority: -7,
+            attach_order: 1 << 40,
+            identity,
+            ..Consumer::default()
+        };
         consumer.granted = 1 << 40;
-        let bytes = rows::consumer::encode(&consumer);
-        let decode = move |bytes: &[u8]| rows::consumer::decode(id, bytes);
+        let bytes = encode_row(&consumer);
+        let decode = move |bytes: &[u8]| decode_row(bytes).map(|stored| Consumer { id, ..stored });
         all.extend(Example::row((RowKey::Consumer(id), name), consumer, bytes, decode));
     }
     let name = MarkName::parse("before-the-release").unwrap();
     let mark = Mark { number: 7, at: Millis::new(1 << 41), offsets: vec![(TOPIC, 1 << 40)] };
-    let bytes = rows::mark::encode(&name, &mark);
-    let decode = |bytes: &[u8]| rows::mark::decode(7, bytes);
+    let bytes = encode_row(&(&name, &mark));
+    let decode = |bytes: &[u8]| decode_row(bytes).map(|(name, stored)| (name, Mark { number: 7, ..stored }));
     all.extend(Example::row((RowKey::Mark(SUBSCRIPTION, 7), ""), (name, mark), bytes, decode));
     all
 }

@@ -1,6 +1,7 @@
 //! Dispatches each operation to its implementation in `commands/`, after checking its origin and the kind of group.
 
 use super::Machine;
+use crate::commands::QueuedAction;
 use crate::op::Op;
 use crate::op::applied::Reply;
 use crate::op_error::{Invalid, OpError, refuse_if};
@@ -19,7 +20,7 @@ impl Machine {
         op: &Op,
         origin: Option<SessionId>,
         fragment: Option<u32>,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         match op {
             Op::OpenNodeSession { node, boot } => self.open_node_session(*node, *boot, ctx),
@@ -98,15 +99,21 @@ impl Machine {
             Op::Redrive { subscription, numbers } => {
                 self.shard_for_session(origin)?.redrive(subscription, numbers, ctx)
             }
-            Op::RedriveToOrigin { subscription, positions } => {
-                self.shard_for_session(origin)?.redrive_to_origin(subscription, positions, ctx)
-            }
+            Op::RedriveToOrigin { subscription, positions } => self.shard_for_session(origin)?.take_queued(
+                subscription,
+                positions,
+                QueuedAction::Redrive,
+                ctx,
+            ),
             Op::Discard { subscription, numbers } => {
                 self.shard_for_session(origin)?.discard(subscription, numbers, ctx)
             }
-            Op::DiscardQueued { subscription, positions } => {
-                self.shard_for_session(origin)?.discard_queued(subscription, positions, ctx)
-            }
+            Op::DiscardQueued { subscription, positions } => self.shard_for_session(origin)?.take_queued(
+                subscription,
+                positions,
+                QueuedAction::Discard,
+                ctx,
+            ),
             Op::JoinNode { node, zone, allow_new } => {
                 self.require_system()?.join_node(node, zone, *allow_new, ctx)
             }

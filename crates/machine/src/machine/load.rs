@@ -5,7 +5,7 @@ use super::{GroupState, Machine};
 use crate::codec::encode_row;
 use crate::commands::UnsupportedVersion;
 use crate::rows::dirty::DirtyRows;
-use crate::rows::{self, LoadError, RowKey, meta::Meta};
+use crate::rows::{self, LoadError, RowKey, group::Meta};
 use crate::sessions::producers::Producers;
 use crate::sessions::reply_cache::ReplyPage;
 use quorate_types::{GroupId, SessionId, simulation};
@@ -131,10 +131,10 @@ impl Machine {
     pub(crate) fn load_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
         let invalid_row = |source| LoadError::value(key, source);
         match key {
-            RowKey::Meta => self.load_meta(&rows::meta::decode(bytes).map_err(invalid_row)?)?,
+            RowKey::Meta => self.load_meta(&rows::group::decode_meta(bytes).map_err(invalid_row)?)?,
             RowKey::Limits => self.limits = rows::decode(key, bytes)?,
             RowKey::Session(id) => {
-                let mut session = rows::session::decode(bytes).map_err(invalid_row)?;
+                let mut session = rows::group::decode_session(bytes).map_err(invalid_row)?;
                 if simulation::bug_enabled("a snapshot loses session sequence numbers") {
                     session.last_sequence = 0;
                 }

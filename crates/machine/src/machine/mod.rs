@@ -13,7 +13,7 @@ use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
 use crate::sessions::producers::ProducerView;
 use crate::sessions::reply_cache::EncodedReply;
-use crate::sessions::{Admission, NodeSession, Sessions};
+use crate::sessions::{NodeSession, Sessions};
 use crate::shard::{Context, Shard, Violation};
 use crate::system::System;
 use hash_chain::AppliedBatch;
@@ -89,9 +89,7 @@ impl Machine {
     /// Applies all operations of one committed log entry, in order. Never panics, whatever the batch contains.
     pub fn apply(&mut self, id: LogId, batch: &Batch) -> Applied {
         self.now = self.now.max(batch.timestamp);
-        let mut dirty = std::mem::take(&mut self.dirty);
-        let limits = self.limits.clone();
-        let mut ctx = Context::new(id, self.now, &limits, &mut dirty);
+        let mut ctx = Context::new(id, self.now, self.limits.clone(), std::mem::take(&mut self.dirty));
         ctx.block_bytes = u32::try_from(batch.block.len()).unwrap_or(u32::MAX);
         let mut fragment = fragments_fill_block(batch).then_some(0u32);
         let mut replies = Vec::with_capacity(batch.ops.len());
@@ -106,9 +104,9 @@ impl Machine {
             GroupState::System(_) if has_block => ctx.effects.push(Effect::DropBlock { index: id.index }),
             GroupState::System(_) => {}
         }
+        self.dirty = std::mem::take(&mut ctx.dirty);
         let (finished, encoded) = (std::mem::take(&mut ctx.finished), std::mem::take(&mut ctx.replies));
         let applied = Applied { replies, effects: ctx.into_effects(), finished };
-        self.dirty = dirty;
         self.advance(id, Some(AppliedBatch { batch, applied: &applied, replies: &encoded }));
         applied
     }
@@ -241,30 +239,26 @@ impl Machine {
     }
 
     /// Applies one operation unless it is a retry or out of sequence, and caches the reply in its session.
-    fn apply_operation(
-        &mut self,
-        envelope: &Envelope,
-        fragment: Option<u32>,
-        ctx: &mut Context<'_>,
-    ) -> Reply {
-        let (session, admission) = match envelope.origin {
+    fn apply_operation(&mut self, envelope: &Envelope, fragment: Option<u32>, ctx: &mut Context) -> Reply {
+        let (session, early_reply) = match envelope.origin {
             Origin::Session { session, sequence } => {
-                (Some(session), self.sessions.admit(session, sequence, ctx.limits.reply_cache_entries_max))
+                let window = ctx.limits.reply_cache_entries_max;
+                (Some(session), self.sessions.early_reply(session, sequence, window))
             }
-            _ => (None, Admission::Next),
+            Origin::Leader => (None, None),
         };
-        let (reply, session_to_update) = match admission {
-            Admission::Reply(reply) => (reply, None),
+        let (reply, session_to_update) = match early_reply {
+            Some(reply) => (reply, None),
             // The entry has used up its work budget, which bounds how long other operations wait. This refusal does not
             // consume the sequence number, so the node can send the operation again.
-            Admission::Next if !ctx.begin_operation() => (Err(entry_budget_exhausted()), None),
-            Admission::Next => (self.execute_if_allowed(&envelope.op, session, fragment, ctx), session),
+            None if !ctx.begin_operation() => (Err(entry_budget_exhausted()), None),
+            None => (self.execute_if_allowed(&envelope.op, session, fragment, ctx), session),
         };
         let begin = ctx.replies.len();
         codec::append(&mut ctx.replies, &reply);
         if let Some(session) = session_to_update {
             let encoded = EncodedReply { reply: &reply, bytes: &ctx.replies[begin..] };
-            self.sessions.record_reply(session, encoded, ctx.now, ctx.limits, ctx.dirty);
+            self.sessions.record_reply(session, encoded, ctx.now, &ctx.limits, &mut ctx.dirty);
         }
         reply
     }
@@ -274,7 +268,7 @@ impl Machine {
         op: &Op,
         origin: Option<SessionId>,
         fragment: Option<u32>,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Reply {
         if self.shard().is_some_and(Shard::is_restoring) && !op.is_allowed_during_restore() {
             return Err(OpError::NamespaceRestoring);
@@ -284,8 +278,8 @@ impl Machine {
     }
 
     /// Ends a node's session and detaches its consumers.
-    pub(crate) fn end_session(&mut self, session: SessionId, reason: &OpError, ctx: &mut Context<'_>) {
-        self.sessions.end(session, ctx.dirty);
+    pub(crate) fn end_session(&mut self, session: SessionId, reason: &OpError, ctx: &mut Context) {
+        self.sessions.end(session, &mut ctx.dirty);
         if let Some(shard) = self.shard_mut() {
             shard.close_session_consumers(session, reason, ctx);
         }
@@ -300,7 +294,7 @@ impl Machine {
 }
 
 fn entry_budget_exhausted() -> OpError {
-    simulation::reached("operation put off for the work of its entry");
+    simulation::reached("operation refused because its entry is out of steps");
     OpError::EntryBudgetExhausted
 }
 

@@ -1,4 +1,7 @@
 //! Estimates the work of an operation in *steps*, the unit of [`quorate_types::Limits::steps_max`].
+//!
+//! A step is about the cost of matching one filter. The leader adds up the estimates to decide how many operations fit into a
+//! log entry. A *run* is consecutive messages that are handled together.
 
 use super::Machine;
 use crate::message::options::MessageOptions;
@@ -94,8 +97,7 @@ impl Machine {
                 1 + u64::from(self.limits.credit_max.min(*credit)) * STEPS_PER_LEASE
             }
             Op::Resume { subscription } => {
-                let id = shard.subscription_names.get(subscription);
-                let leases = id.and_then(|id| shard.subscriptions.get(id)).map_or(0, |s| {
+                let leases = shard.find_subscription(subscription.as_str()).map_or(0, |s| {
                     // Each lease uses up a ready run, or the share of a consumer.
                     let consumers = s.consumers.len() as u64;
                     (s.ready.len() as u64 + consumers).min(consumers * u64::from(self.limits.credit_max))

@@ -5,19 +5,9 @@
 //! they are in memory; the modules here define the rows that need a conversion. Derived data (indexes, sums) is not
 //! stored, and is rebuilt on load. Large collections are split into *pages* of one row each.
 
-pub(crate) mod binding;
-pub(crate) mod consumer;
-pub(crate) mod dead_letters;
 pub(crate) mod dirty;
-pub(crate) mod key_index;
-pub(crate) mod mark;
-pub(crate) mod message_ids;
-pub(crate) mod message_page;
-pub(crate) mod meta;
-pub(crate) mod session;
+pub(crate) mod group;
 pub(crate) mod subscription;
-pub(crate) mod superseded;
-pub(crate) mod timestamps;
 pub(crate) mod topic;
 
 use crate::codec::{DecodeError, decode_key, decode_row, encode_key};
@@ -144,6 +134,11 @@ pub(crate) enum RowKey {
 /// Decodes the value of a row that needs no conversion.
 pub(crate) fn decode<T: DeserializeOwned>(key: RowKey, bytes: &[u8]) -> Result<T, LoadError> {
     decode_row(bytes).map_err(|source| LoadError::value(key, source))
+}
+
+/// The entries of the page that begins at `first`, with their offsets, positions or numbers made relative to `first`.
+fn page_entries<T>(first: u64, entries: impl Iterator<Item = (u64, T)>) -> Vec<(u16, T)> {
+    entries.filter_map(|(at, entry)| Some((u16::try_from(at - first).ok()?, entry))).collect()
 }
 
 /// The index of the log entry whose block a row refers to; `None` if the row refers to no block.

@@ -1,87 +1,97 @@
-//! One row per subscription. The state of its messages is stored in separate rows (*pages*), from which the counts of
-//! ready, leased, delayed and dead messages are derived.
+//! The rows (key-value records of the state) that store a subscription.
+//!
+//! One row has the subscription's settings and counters, and each mark and each consumer has a row of its own. The
+//! messages are stored as *runs* (consecutive messages in the same state), which are split into *pages* of one row each.
 
+use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
-use crate::config::SubscriptionConfig;
 use crate::message::counters::MessageCounters;
-use crate::shard::{DeadLetters, Pause, Subscription};
-use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName};
+use crate::shard::{DeadLetters, DeadRun, DelayedRun, Lease, Mark, ReadyRun, Subscription};
+use quorate_types::{MarkName, SubscriptionId};
 use serde::{Deserialize, Serialize};
 
-/// The stored fields of a [`Subscription`], which documents them.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct SubscriptionRow {
-    name: SubscriptionName,
-    config: SubscriptionConfig,
-    counters: MessageCounters,
-    backlog_bytes: u64,
-    next_position: u64,
-    deleting: bool,
-    purge_below: u64,
-    leases_revoked: bool,
-    last_rewind_position: u64,
-    next_dead_letter: u64,
-    last_served: Option<ConsumerId>,
-    attach_count: u64,
-    pause: Option<Pause>,
-    has_deferred_grants: bool,
+/// Positions per page. In the worst case each is a separate lease of up to 100 bytes, so the row stays within 64 KiB.
+pub(crate) const POSITIONS_PER_PAGE: u64 = 512;
+
+/// Dead-letter numbers per page. In the worst case each is a separate run of up to 80 bytes.
+pub(crate) const NUMBERS_PER_PAGE: u64 = 512;
+
+/// A mark (a saved point to seek to) with its name. Each mark is a row, because a subscription may have a hundred, each
+/// with offsets for a thousand topics.
+pub(crate) type MarkRow = (MarkName, Mark);
+
+/// The runs of dead letters that begin in a fixed range of numbers. The numbers are relative to the start of the page.
+pub(crate) type DeadLetterPage = Vec<(u16, DeadRun)>;
+
+/// The runs of the queue that begin in a fixed range of positions. The positions are relative to the start of the page.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MessagePage {
+    pub(crate) ready: Vec<(u16, ReadyRun)>,
+    pub(crate) leases: Vec<(u16, Lease)>,
+    pub(crate) delayed: Vec<(u16, DelayedRun)>,
 }
 
-pub(crate) fn encode(subscription: &Subscription) -> Vec<u8> {
-    encode_row(&SubscriptionRow {
-        name: subscription.name.clone(),
-        config: subscription.config.clone(),
-        counters: without_derived_counts(subscription.counters),
-        backlog_bytes: subscription.backlog_bytes,
-        next_position: subscription.next_position,
-        deleting: subscription.deleting,
-        purge_below: subscription.purge_below,
-        leases_revoked: subscription.leases_revoked,
-        last_rewind_position: subscription.last_rewind_position,
-        next_dead_letter: subscription.dead_letters.next_number,
-        last_served: subscription.last_served,
-        attach_count: subscription.attach_count,
-        pause: subscription.pause.clone(),
-        has_deferred_grants: subscription.has_deferred_grants,
-    })
-}
-
-/// Zeroes the counters that are derived from the pages on load.
-fn without_derived_counts(counters: MessageCounters) -> MessageCounters {
-    MessageCounters { ready: 0, leased: 0, delayed: 0, dead: 0, ..counters }
-}
-
+/// Decodes a subscription without its messages, marks and consumers.
 pub(crate) fn decode(id: SubscriptionId, bytes: &[u8]) -> Result<Subscription, DecodeError> {
-    let row: SubscriptionRow = decode_row(bytes)?;
-    let MessageCounters { routed, redelivered, .. } = row.counters;
-    let numbers = [row.next_position, row.last_rewind_position, row.backlog_bytes, row.next_dead_letter];
-    check_counters(&numbers)?;
+    let row: Subscription = decode_row(bytes)?;
+    let (MessageCounters { routed, redelivered, .. }, next_dead_letter) =
+        (row.counters, row.dead_letters.next_number);
+    check_counters(&[row.next_position, row.last_rewind_position, row.backlog_bytes, next_dead_letter])?;
     check_counters(&[row.attach_count, routed, redelivered])?;
-    Ok(Subscription {
-        counters: without_derived_counts(row.counters),
-        backlog_bytes: row.backlog_bytes,
-        next_position: row.next_position,
-        deleting: row.deleting,
-        purge_below: row.purge_below,
-        leases_revoked: row.leases_revoked,
-        last_rewind_position: row.last_rewind_position,
-        dead_letters: DeadLetters::with_next_number(row.next_dead_letter),
-        last_served: row.last_served,
-        attach_count: row.attach_count,
-        pause: row.pause,
-        has_deferred_grants: row.has_deferred_grants,
-        ..Subscription::new(id, row.name, row.config)
-    })
+    Ok(Subscription { id, ..row })
+}
+
+/// Encodes the page of the queue with this number; `None` if no run begins in it.
+pub(crate) fn encode_message_page(subscription: &Subscription, page: u64) -> Option<Vec<u8>> {
+    let first = page.checked_mul(POSITIONS_PER_PAGE)?;
+    let positions = || first..=first.saturating_add(POSITIONS_PER_PAGE - 1);
+    let row = MessagePage {
+        ready: page_entries(first, subscription.ready.range(positions()).map(|(p, run)| (*p, *run))),
+        leases: page_entries(first, subscription.leases.range(positions()).map(|(p, run)| (*p, *run))),
+        delayed: page_entries(first, subscription.delayed.range(positions()).map(|(p, run)| (*p, *run))),
+    };
+    (row != MessagePage::default()).then(|| encode_row(&row))
+}
+
+/// Encodes the page of dead letters with this number; `None` if no run begins in it.
+pub(crate) fn encode_dead_letter_page(dead_letters: &DeadLetters, page: u64) -> Option<Vec<u8>> {
+    let first = page.checked_mul(NUMBERS_PER_PAGE)?;
+    let runs = dead_letters.starting_in(first, first.saturating_add(NUMBERS_PER_PAGE - 1));
+    let row: DeadLetterPage = page_entries(first, runs);
+    (!row.is_empty()).then(|| encode_row(&row))
+}
+
+/// Stores a subscription's counters with zeros for ready, leased, delayed and dead messages. Loading the pages counts
+/// those messages again.
+pub(crate) mod stored_counters {
+    use super::MessageCounters;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(counters: &MessageCounters, out: S) -> Result<S::Ok, S::Error> {
+        without_derived_counts(*counters).serialize(out)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<MessageCounters, D::Error> {
+        MessageCounters::deserialize(input).map(without_derived_counts)
+    }
+
+    fn without_derived_counts(counters: MessageCounters) -> MessageCounters {
+        MessageCounters { ready: 0, leased: 0, delayed: 0, dead: 0, ..counters }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::SubscriptionKind;
-    use quorate_types::{Millis, SessionId, UserName};
+    use crate::config::{SubscriptionConfig, SubscriptionKind};
+    use crate::message::options::{KeyHash, Label};
+    use crate::message::provenance::DeathReason;
+    use crate::op::ConsumerIdentity;
+    use crate::shard::{Consumer, Holding, Pause};
+    use quorate_types::{ConsumerId, Millis, NodeId, SessionId, SubscriptionName, TopicId, UserName};
 
     #[test]
-    fn round_trip() {
+    fn subscription_round_trip() {
         let name = SubscriptionName::parse("billing").unwrap();
         let config = SubscriptionConfig { kind: SubscriptionKind::Failover, ..SubscriptionConfig::default() };
         let mut subscription = Subscription::new(SubscriptionId::new(4), name, config);
@@ -93,6 +103,121 @@ mod tests {
         subscription.has_deferred_grants = true;
         subscription.pause = Some(Pause { user: UserName::parse("ops").ok(), at: Millis::new(9) });
         subscription.last_served = Some(ConsumerId { session: SessionId::new(1), number: 2 });
-        assert_eq!(decode(subscription.id, &encode(&subscription)), Ok(subscription));
+        assert_eq!(decode(subscription.id, &encode_row(&subscription)), Ok(subscription));
+    }
+
+    #[test]
+    fn consumer_round_trip() {
+        let id = ConsumerId { session: SessionId::new(3), number: 4 };
+        for identity in [None, Some(ConsumerIdentity { token: [7; 16], epoch: 1 << 50 })] {
+            let mut consumer = Consumer {
+                id,
+                node: NodeId::new(1),
+                subscription: SubscriptionId::new(2),
+                credit: 1_000,
+                priority: -7,
+                attach_order: 1 << 40,
+                identity,
+                ..Consumer::default()
+            };
+            consumer.granted = 1 << 40;
+            consumer.holding = Holding::Isolated;
+            let decoded = decode_row(&encode_row(&consumer)).unwrap();
+            assert_eq!(Consumer { id, ..decoded }, consumer);
+        }
+    }
+
+    #[test]
+    fn mark_round_trip() {
+        let name = MarkName::parse("before-the-release").unwrap();
+        let mark = Mark { number: 7, at: Millis::new(1 << 41), offsets: vec![(TopicId::new(3), 1 << 40)] };
+        let (decoded_name, decoded): MarkRow = decode_row(&encode_row(&(&name, &mark))).unwrap();
+        assert_eq!((decoded_name, Mark { number: 7, ..decoded }), (name, mark));
+    }
+
+    #[test]
+    fn largest_mark_fits_in_a_row() {
+        let name = MarkName::parse(&"m".repeat(200)).unwrap();
+        let offsets = (0..1_000).map(|i| (TopicId::new(u64::MAX - i), u64::MAX)).collect();
+        let mark = Mark { number: 0, at: Millis::new(u64::MAX), offsets };
+        assert!(encode_row(&(name, mark)).len() <= 64 << 10);
+    }
+
+    fn subscription() -> Subscription {
+        let name = SubscriptionName::parse("s").unwrap();
+        Subscription::new(SubscriptionId::new(1), name, SubscriptionConfig::default())
+    }
+
+    fn lease(offset: u64) -> Lease {
+        Lease {
+            topic: TopicId::new(u64::from(u32::MAX)),
+            offset,
+            count: 1,
+            attempt: 3,
+            consumer: ConsumerId { session: SessionId::new(u64::from(u32::MAX)), number: u64::MAX },
+            deadline: Millis::new(1 << 42),
+            granted_before: u64::MAX - 2,
+            label: label(),
+        }
+    }
+
+    fn label() -> Label {
+        Label {
+            key: KeyHash::of(b"k"),
+            priority: 9,
+            expires: Millis::new(1 << 42),
+            due_after_secs: u32::MAX,
+            rest_due_after_secs: u32::MAX,
+        }
+    }
+
+    #[test]
+    fn message_page_round_trip() {
+        let mut subscription = subscription();
+        let run = ReadyRun { topic: TopicId::new(7), offset: 9, count: 1 << 33, attempts: 2, label: label() };
+        subscription.ready.insert(POSITIONS_PER_PAGE + 3, run);
+        subscription.leases.insert(POSITIONS_PER_PAGE, lease(5));
+        let delayed = DelayedRun { run, due: Millis::new(1 << 41) };
+        subscription.delayed.insert(2 * POSITIONS_PER_PAGE, delayed);
+        let page = decode_row::<MessagePage>(&encode_message_page(&subscription, 1).unwrap()).unwrap();
+        assert_eq!(page, MessagePage { ready: vec![(3, run)], leases: vec![(0, lease(5))], delayed: vec![] });
+        let page = decode_row::<MessagePage>(&encode_message_page(&subscription, 2).unwrap()).unwrap();
+        assert_eq!(page, MessagePage { ready: vec![], leases: vec![], delayed: vec![(0, delayed)] });
+        assert_eq!(
+            (encode_message_page(&subscription, 0), encode_message_page(&subscription, 3)),
+            (None, None)
+        );
+    }
+
+    #[test]
+    fn full_message_page_fits_in_a_row() {
+        let mut subscription = subscription();
+        subscription.leases.extend((0..POSITIONS_PER_PAGE).map(|p| (p, lease(u64::MAX - p))));
+        assert!(encode_message_page(&subscription, 0).unwrap().len() <= 64 << 10);
+    }
+
+    #[test]
+    fn dead_letter_page_round_trip() {
+        let label = Label {
+            key: KeyHash::of(b"k"),
+            priority: 9,
+            expires: Millis::default(),
+            due_after_secs: u32::MAX,
+            rest_due_after_secs: u32::MAX,
+        };
+        let run = ReadyRun { topic: TopicId::new(7), offset: u64::MAX - 3, count: 2, attempts: 5, label };
+        let dead_run = DeadRun {
+            run,
+            reason: DeathReason::MaxAttempts,
+            dead_lettered_at: Millis::new(1 << 42),
+            bytes: 1 << 40,
+        };
+        let mut dead_letters = DeadLetters::default();
+        dead_letters.insert(NUMBERS_PER_PAGE + 3, dead_run);
+        assert_eq!(encode_dead_letter_page(&dead_letters, 0), None);
+        assert_eq!(
+            decode_row::<DeadLetterPage>(&encode_dead_letter_page(&dead_letters, 1).unwrap()),
+            Ok(vec![(3, dead_run)])
+        );
     }
 }

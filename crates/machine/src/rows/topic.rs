@@ -1,10 +1,39 @@
-//! One row per topic. Its blocks (the locations of its messages in the log) and bindings have rows of their own.
+//! The rows (key-value records of the state) that store a topic.
+//!
+//! One row has the topic's settings and counters. Each binding and each *block* (the location of consecutive messages in
+//! the log) has a row of its own. The message ids and the key index are split into *pages* of one row each.
 
+use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::config::TopicConfig;
-use crate::shard::{MessageIds, SweepCursor, Topic};
-use quorate_types::{TopicId, TopicName};
+use crate::shard::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, SweepCursor, Timestamps, Topic};
+use quorate_types::{Selector, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
+
+/// Offsets per page of the key index. In the worst case each has an index entry of up to 23 bytes, so the row stays within
+/// 64 KiB. A publish rewrites the pages of its own offsets and of the messages that it supersedes.
+pub(crate) const OFFSETS_PER_PAGE: u64 = 1_024;
+
+/// Message ids per page. At up to 75 bytes each, the row stays well within 64 KiB. Ids are added to the last page and
+/// removed from the first, so a checkpoint writes few rows.
+pub(crate) const IDS_PER_PAGE: u64 = 512;
+
+/// The selector of a binding, and the first offset that it applies to. Each binding is a row, because a subscription may
+/// have a thousand, each with a 255-byte filter and sixteen headers.
+pub(crate) type BindingRow = (Selector, u64);
+
+/// A page of a compacted topic's key index: the messages in a fixed range of offsets that are the newest of their key.
+/// The offsets are relative to the start of the page.
+pub(crate) type KeyPage = Vec<(u16, LatestEntry)>;
+
+/// A page of the message ids in a topic's deduplication window. The ids are numbered consecutively, and a page covers a
+/// fixed range of numbers.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct IdPage {
+    /// The number of the first id.
+    pub(crate) first: u64,
+    pub(crate) ids: Vec<MessageIdRecord>,
+}
 
 /// The stored fields of a [`Topic`], which documents them.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -45,13 +74,44 @@ pub(crate) fn decode(id: TopicId, bytes: &[u8]) -> Result<Topic, DecodeError> {
     })
 }
 
+/// Encodes the page of the key index with this number; `None` if it is empty.
+pub(crate) fn encode_key_page(index: &KeyIndex, page: u64) -> Option<Vec<u8>> {
+    let begin = page.checked_mul(OFFSETS_PER_PAGE)?;
+    let row: KeyPage = page_entries(begin, index.range(begin, begin.saturating_add(OFFSETS_PER_PAGE)));
+    (!row.is_empty()).then(|| encode_row(&row))
+}
+
+/// Encodes the page of message ids with this number; `None` if it is empty.
+pub(crate) fn encode_id_page(ids: &MessageIds, page: u64) -> Option<Vec<u8>> {
+    let begin = page.checked_mul(IDS_PER_PAGE)?;
+    let (first, ids) = ids.range(begin, begin.saturating_add(IDS_PER_PAGE));
+    (!ids.is_empty()).then(|| encode_row(&IdPage { first, ids }))
+}
+
+/// Decodes the timestamps of a block that was merged from several log entries. They have a row of their own, because most
+/// blocks are not merged.
+pub(crate) fn decode_timestamps(bytes: &[u8]) -> Result<Timestamps, DecodeError> {
+    let malformed = || DecodeError::Malformed("the timestamp table is invalid or not ascending".to_owned());
+    Timestamps::from_bytes(decode_row(bytes)?).ok_or_else(malformed)
+}
+
+/// Decodes the offset of the first message that *superseded* a message of a block: a newer message with the same key, in a
+/// compacted topic. It has a row of its own, because most blocks have no superseded messages.
+pub(crate) fn decode_superseded(bytes: &[u8]) -> Result<u64, DecodeError> {
+    let superseding_offset = decode_row(bytes)?;
+    check_counters(&[superseding_offset])?;
+    Ok(superseding_offset)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_types::SubscriptionId;
+    use crate::message::options::KeyHash;
+    use bytes::Bytes;
+    use quorate_types::{Filter, HeaderMatch, LogId, MatchRule, Millis, SubscriptionId};
 
     #[test]
-    fn round_trip() {
+    fn topic_round_trip() {
         let config = TopicConfig {
             retention_bytes: Some(9),
             alternate_topic: TopicName::parse("rest").ok(),
@@ -64,5 +124,98 @@ mod tests {
             topic.sweep = sweep;
             assert_eq!(decode(topic.id, &encode(&topic)), Ok(topic.clone()));
         }
+    }
+
+    #[test]
+    fn binding_round_trip() {
+        let filter = Filter::parse("orders.*.packed").unwrap();
+        let pairs = [("kind".to_owned(), Bytes::from_static(&[0, 255])), ("kind".to_owned(), Bytes::new())];
+        let headers = HeaderMatch::new(MatchRule::Any, pairs).unwrap();
+        for headers in [None, Some(headers)] {
+            let selector = Selector { filter: filter.clone(), headers };
+            let row: BindingRow = (selector, 1 << 40);
+            assert_eq!(decode_row(&encode_row(&row)), Ok(row));
+        }
+    }
+
+    #[test]
+    fn invalid_selector_is_refused() {
+        let decode = |bytes: &[u8]| decode_row::<BindingRow>(bytes);
+        let none: Option<u8> = None;
+        assert!(decode(&encode_row(&("a*", none, 0u64))).is_err());
+        assert!(decode(&encode_row(&("a.*", none, 0u64))).is_ok());
+        let pairs = |count: usize| vec![("k", vec![1u8]); count];
+        assert!(decode(&encode_row(&("#", Some((MatchRule::All, pairs(0))), 0u64))).is_err());
+        assert!(decode(&encode_row(&("#", Some((MatchRule::All, pairs(1))), 0u64))).is_ok());
+    }
+
+    #[test]
+    fn timestamps_round_trip() {
+        let parts = [(1, 1 << 40), (300, (1 << 40) + 5), (1, 1 << 41)];
+        let times = Timestamps::from_parts(parts.map(|(count, at)| (count, Millis::new(at)))).unwrap();
+        assert_eq!(decode_timestamps(&encode_row(&times.bytes())), Ok(times));
+        assert!(decode_timestamps(&encode_row(&vec![1u8, 1])).is_err());
+    }
+
+    #[test]
+    fn superseded_round_trip() {
+        assert_eq!(decode_superseded(&encode_row(&(1u64 << 40))), Ok(1 << 40));
+        assert!(decode_superseded(&encode_row(&u64::MAX)).is_err());
+    }
+
+    #[test]
+    fn full_key_page_survives_the_round_trip_and_fits_in_a_row() {
+        let mut index = KeyIndex::default();
+        let of = |offset: u64| LatestEntry {
+            key: KeyHash::of(&offset.to_le_bytes()),
+            tombstone: offset.is_multiple_of(3),
+        };
+        for offset in OFFSETS_PER_PAGE - 1..3 * OFFSETS_PER_PAGE {
+            index.insert(offset, of(offset));
+        }
+        let first = decode_row::<KeyPage>(&encode_key_page(&index, 0).unwrap()).unwrap();
+        assert_eq!(first, [(1_023, of(OFFSETS_PER_PAGE - 1))]);
+        let bytes = encode_key_page(&index, 1).unwrap();
+        assert!(bytes.len() <= 64 << 10);
+        let second = decode_row::<KeyPage>(&bytes).unwrap();
+        assert_eq!((second.len(), second[5]), (1_024, (5, of(OFFSETS_PER_PAGE + 5))));
+        assert_eq!(encode_key_page(&index, 3), None);
+    }
+
+    fn remembered(n: u64) -> MessageIdRecord {
+        let log_id = LogId { term: u64::MAX, index: u64::MAX - n };
+        MessageIdRecord {
+            id: KeyHash::of(&n.to_le_bytes()),
+            stored_at: Millis::new(u64::MAX - 1),
+            offset: u64::MAX - n,
+            routed: u32::MAX,
+            log_id,
+        }
+    }
+
+    fn ids(count: u64) -> MessageIds {
+        let mut ids = MessageIds::with_numbers((IDS_PER_PAGE - 2, 0));
+        (0..count).for_each(|n| {
+            ids.push(remembered(n));
+        });
+        ids
+    }
+
+    #[test]
+    fn id_page_round_trip() {
+        let ids = ids(4);
+        let decoded = |page| decode_row::<IdPage>(&encode_id_page(&ids, page).unwrap()).unwrap();
+        let first = IdPage { first: IDS_PER_PAGE - 2, ids: vec![remembered(0), remembered(1)] };
+        assert_eq!(decoded(0), first);
+        assert_eq!(decoded(1), IdPage { first: IDS_PER_PAGE, ids: vec![remembered(2), remembered(3)] });
+        assert_eq!(encode_id_page(&ids, 2), None);
+        let mut loaded = MessageIds::with_numbers(ids.numbers());
+        assert!(loaded.load(0, first) && loaded.load(1, decoded(1)) && loaded.is_complete());
+        assert_eq!(loaded, ids);
+    }
+
+    #[test]
+    fn full_id_page_fits_in_a_row() {
+        assert!(encode_id_page(&ids(2 * IDS_PER_PAGE), 1).unwrap().len() <= 64 << 10);
     }
 }

@@ -98,15 +98,6 @@ pub struct NodeSession {
     pub boot: BootId,
 }
 
-/// The result of checking the sequence number of an operation.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
-    /// The operation is the next in its session: apply it, then call [`Sessions::record_reply`].
-    Next,
-    /// The operation is a retry or is refused: return this reply without applying it.
-    Reply(Reply),
-}
-
 /// The number of sessions and the reply cache size of one user or address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
@@ -122,7 +113,7 @@ pub(crate) struct Sessions {
     open: BTreeMap<SessionId, Session>,
     pub(crate) last_id: u64,
     /// The session of each node. A node has only one, because a new boot ends the previous session. Derived.
-    nodes: BTreeMap<NodeId, SessionId>,
+    nodes: BTreeMap<NodeId, NodeSession>,
     /// The expiry times of client and producer sessions. Derived.
     expiries: TimerQueue<SessionId>,
     pub(crate) producers: Producers,
@@ -186,7 +177,9 @@ impl Sessions {
         }
         match &session.kind {
             SessionKind::Client { .. } => {}
-            SessionKind::Node { node, .. } => drop(self.nodes.insert(*node, id)),
+            &SessionKind::Node { node, boot } => {
+                _ = self.nodes.insert(node, NodeSession { session: id, node, boot })
+            }
             SessionKind::Producer(producer) => self.producers.insert(id, producer),
         }
         self.open.insert(id, session);
@@ -208,7 +201,7 @@ impl Sessions {
         }
         match &session.kind {
             SessionKind::Client { .. } => {}
-            SessionKind::Node { node, .. } => drop(self.nodes.remove(node)),
+            SessionKind::Node { node, .. } => _ = self.nodes.remove(node),
             SessionKind::Producer(producer) => self.producers.remove(producer),
         }
         Some(session)
@@ -243,29 +236,31 @@ impl Sessions {
         Some((id, self.open.get(&id)?.producer()?))
     }
 
-    /// Checks a sequence number against the session, without changing anything.
-    pub(crate) fn admit(&self, id: SessionId, sequence: u64, reply_cache_entries_max: u32) -> Admission {
+    /// Checks an operation's sequence number, without changing anything. For a retry or a refusal, returns the reply to send
+    /// instead of applying the operation. `None` means that the operation is next: apply it, then call [`Self::record_reply`].
+    /// `window` is the number of most recent operations whose replies a retry can still receive.
+    pub(crate) fn early_reply(&self, id: SessionId, sequence: u64, window: u32) -> Option<Reply> {
         let Some(session) = self.open.get(&self.effective_session(id)) else {
             if let Some(refusal) = self.producers.refusal(id) {
                 simulation::reached("fenced producer session refused");
-                return Admission::Reply(Err(refusal));
+                return Some(Err(refusal));
             }
             simulation::reached("session not found");
-            return Admission::Reply(Err(OpError::SessionNotFound(id)));
+            return Some(Err(OpError::SessionNotFound(id)));
         };
         let next = session.last_sequence.saturating_add(1);
         if sequence == next {
-            return Admission::Next;
+            return None;
         }
         if sequence > next {
             simulation::reached("sequence gap refused");
-            return Admission::Reply(Err(OpError::SequenceGap { session: id, sequence, next }));
+            return Some(Err(OpError::SequenceGap { session: id, sequence, next }));
         }
         simulation::reached("retry answered from the reply cache");
-        Admission::Reply(session.replies.get(sequence, session.last_sequence, reply_cache_entries_max))
+        Some(session.replies.get(sequence, session.last_sequence, window))
     }
 
-    /// The session in which an operation is admitted. This is always `id`, except with a planted bug.
+    /// The session in which an operation is admitted. This is always `id`, unless the simulator injects a bug.
     fn effective_session(&self, id: SessionId) -> SessionId {
         if simulation::bug_enabled("accept a fenced producer") {
             return self.producers.by_previous_session(id).unwrap_or(id);
@@ -354,16 +349,12 @@ impl Sessions {
 
     /// The sessions of all nodes, ordered by node id.
     pub(crate) fn node_sessions(&self) -> impl Iterator<Item = NodeSession> {
-        self.nodes.keys().filter_map(|node| self.node_session(*node))
+        self.nodes.values().copied()
     }
 
     /// The session of a node.
     pub(crate) fn node_session(&self, node: NodeId) -> Option<NodeSession> {
-        let session = *self.nodes.get(&node)?;
-        match self.open.get(&session)?.kind {
-            SessionKind::Node { boot, .. } => Some(NodeSession { session, node, boot }),
-            SessionKind::Client { .. } | SessionKind::Producer(_) => None,
-        }
+        self.nodes.get(&node).copied()
     }
 
     /// The node that owns a session; `None` if it is not an open node session.
@@ -414,9 +405,9 @@ mod tests {
         );
     }
 
-    fn reason(admission: Admission) -> Option<Reason> {
+    fn reason(admission: Option<Reply>) -> Option<Reason> {
         match admission {
-            Admission::Reply(Err(refusal)) => Some(refusal.reason()),
+            Some(Err(refusal)) => Some(refusal.reason()),
             _ => None,
         }
     }
@@ -424,22 +415,22 @@ mod tests {
     #[test]
     fn only_the_next_sequence_is_admitted_and_a_retry_gets_the_original_result() {
         let (mut sessions, id) = client();
-        assert_eq!(reason(sessions.admit(id, 2, 10)), Some(Reason::SequenceGap));
-        assert_eq!(reason(sessions.admit(id, u64::MAX, 10)), Some(Reason::SequenceGap));
-        assert_eq!(sessions.admit(id, 1, 10), Admission::Next);
+        assert_eq!(reason(sessions.early_reply(id, 2, 10)), Some(Reason::SequenceGap));
+        assert_eq!(reason(sessions.early_reply(id, u64::MAX, 10)), Some(Reason::SequenceGap));
+        assert_eq!(sessions.early_reply(id, 1, 10), None);
         let refused = Err(OpError::TopicNotFound("x".to_owned()));
         record_reply(&mut sessions, id, &refused, NOW, 10);
-        assert_eq!(sessions.admit(id, 1, 10), Admission::Reply(refused));
-        assert_eq!(sessions.admit(id, 2, 10), Admission::Next);
+        assert_eq!(sessions.early_reply(id, 1, 10), Some(refused));
+        assert_eq!(sessions.early_reply(id, 2, 10), None);
     }
 
     #[test]
     fn retry_older_than_the_reply_cache_is_a_duplicate() {
         let (mut sessions, id) = client();
         (0..3).for_each(|_| record_reply(&mut sessions, id, &Ok(Answer::Done), NOW, 2));
-        assert_eq!(reason(sessions.admit(id, 1, 2)), Some(Reason::Duplicate));
-        assert_eq!(reason(sessions.admit(id, 0, 2)), Some(Reason::Duplicate));
-        assert_eq!(sessions.admit(id, 2, 2), Admission::Reply(Ok(Answer::Done)));
+        assert_eq!(reason(sessions.early_reply(id, 1, 2)), Some(Reason::Duplicate));
+        assert_eq!(reason(sessions.early_reply(id, 0, 2)), Some(Reason::Duplicate));
+        assert_eq!(sessions.early_reply(id, 2, 2), Some(Ok(Answer::Done)));
     }
 
     #[test]
@@ -482,6 +473,6 @@ mod tests {
     fn unknown_session_is_refused() {
         let (sessions, id) = client();
         let other = SessionId::new(id.get() + 1);
-        assert_eq!(reason(sessions.admit(other, 1, 10)), Some(Reason::SessionNotFound));
+        assert_eq!(reason(sessions.early_reply(other, 1, 10)), Some(Reason::SessionNotFound));
     }
 }

@@ -132,11 +132,11 @@ impl ReplyCache {
     ///
     /// Returns `DUPLICATE` if the operation is outside the window, or if its reply was evicted early. All replicas
     /// return the same result, because the pages are replicated state.
-    pub(crate) fn get(&self, sequence: u64, last: u64, max: u32) -> Reply {
-        let in_window = sequence.saturating_add(u64::from(max)) > last;
+    pub(crate) fn get(&self, sequence: u64, last: u64, window: u32) -> Reply {
+        let in_window = sequence.saturating_add(u64::from(window)) > last;
         let page = self.pages.range(..=sequence).next_back().filter(|_| in_window);
         page.and_then(|(first, page)| page.get(sequence - first))
-            .unwrap_or(Err(OpError::ReplyEvicted { sequence, window: max }))
+            .unwrap_or(Err(OpError::ReplyEvicted { sequence, window }))
     }
 }
 

@@ -1,7 +1,10 @@
 //! Invariants of a shard that must hold after every log entry. A violation is a bug. Tests and the simulator check
 //! all of them; a running node checks only that the message counters add up ([`super::ShardStats`]).
+//!
+//! Most checks compute a counter or an index again and compare it with the recorded one. A *run* is consecutive messages of
+//! a subscription in the same state. A *block* is consecutive messages of a topic in one log entry.
 
-use super::{BacklogLimitCounts, Block, Consumer, DeadLetters, ReadyRun, Shard, Subscription, Topic};
+use super::{Block, ConfigCounts, Consumer, ReadyRun, Shard, Subscription, Topic};
 use crate::config::SubscriptionKind;
 use crate::message::counters::MessageCounters;
 use quorate_types::{ConsumerId, Millis};
@@ -199,15 +202,13 @@ impl Shard {
                 "the pending scans do not match the backfill of subscription {id} from topic {topic}"
             ));
         }
-        let mut limits = BacklogLimitCounts::default();
-        self.subscriptions.values().filter(|s| !s.deleting).for_each(|s| limits.add(&s.config));
-        if limits != self.backlog_limits {
-            report("the count of subscriptions with a backlog limit is wrong");
-        }
-        let mut dead_letter_topics = super::DeadLetterTopics::default();
-        self.subscriptions.values().filter(|s| !s.deleting).for_each(|s| dead_letter_topics.add(&s.config));
-        if dead_letter_topics != self.dead_letter_topics {
-            report("the set of dead-letter topics is wrong");
+        let mut counts = ConfigCounts::default();
+        self.live_subscriptions().for_each(|subscription| counts.add(&subscription.config));
+        if counts != self.config_counts {
+            report(&format!(
+                "the subscriptions have {counts:?}, but the shard records {:?}",
+                self.config_counts
+            ));
         }
         if self.compaction != self.rebuild_compaction_index() {
             report("the compaction index does not match the blocks");
@@ -249,7 +250,7 @@ fn check_runs(subscription: &Subscription, report: &mut impl FnMut(&str)) {
     let Subscription { id, name, config, counters, dead_letters, .. } = subscription;
     let mut rebuilt = Subscription::new(*id, name.clone(), config.clone());
     subscription.runs_by_state().for_each(|(position, queued)| rebuilt.insert(position, queued));
-    rebuilt.dead_letters = DeadLetters::with_next_number(dead_letters.next_number);
+    rebuilt.dead_letters.next_number = dead_letters.next_number;
     dead_letters.runs().for_each(|(number, dead_run)| rebuilt.dead_letters.insert(number, *dead_run));
     let MessageCounters { ready, leased, delayed, .. } = rebuilt.counters;
     let dead: u64 = dead_letters.runs().map(|(_, dead_run)| dead_run.run.count).sum();

@@ -20,14 +20,15 @@ const TRANSITIONS_MIN: u32 = 3;
 const FULL_CONSUMERS_PER_ENTRY: u32 = 10;
 
 /// Everything except the state itself that operations read or change while one log entry is applied.
-pub(crate) struct Context<'a> {
+#[derive(Default)]
+pub(crate) struct Context {
     /// The entry that is being applied.
     pub(crate) id: LogId,
     /// Log time.
     pub(crate) now: Millis,
-    pub(crate) limits: &'a Limits,
-    /// Rows that changed.
-    pub(crate) dirty: &'a mut DirtyRows,
+    pub(crate) limits: Limits,
+    /// Rows that changed since the last checkpoint. The state machine takes them back at the end of the entry.
+    pub(crate) dirty: DirtyRows,
     pub(crate) effects: Vec<Effect>,
     /// The encoded replies so far, concatenated. They are encoded once for both the reply cache and the hash chain.
     pub(crate) replies: Vec<u8>,
@@ -65,32 +66,21 @@ pub(crate) struct Context<'a> {
     deliveries: BTreeMap<ConsumerId, (NodeId, Vec<LeaseRun>)>,
 }
 
-impl<'a> Context<'a> {
-    pub(crate) fn new(id: LogId, now: Millis, limits: &'a Limits, dirty: &'a mut DirtyRows) -> Self {
+impl Context {
+    pub(crate) fn new(id: LogId, now: Millis, limits: Limits, dirty: DirtyRows) -> Self {
         let budget = Budget(limits.transitions_max.max(TRANSITIONS_MIN));
         let evictions = u64::from(limits.steps_max) / STEPS_PER_LEASE;
         Self {
-            id,
-            now,
-            limits,
-            dirty,
-            effects: Vec::new(),
-            replies: Vec::new(),
-            finished: Vec::new(),
-            changed_subscriptions: BTreeSet::new(),
-            changed_topics: BTreeSet::new(),
-            compaction_updates: BTreeSet::new(),
-            entries_with_new_blocks: BTreeSet::new(),
-            block_bytes: 0,
-            entries_with_removed_blocks: Vec::new(),
             budget,
             overflow_budget: budget,
             eviction_budget: Budget(u32::try_from(evictions).unwrap_or(u32::MAX).max(1)),
             grant_budget: Budget(limits.credit_max.saturating_mul(FULL_CONSUMERS_PER_ENTRY).max(1)),
             mark_budget: budget,
-            steps: 0,
-            steps_before: 0,
-            deliveries: BTreeMap::new(),
+            id,
+            now,
+            limits,
+            dirty,
+            ..Self::default()
         }
     }
 
@@ -178,7 +168,7 @@ impl<'a> Context<'a> {
 }
 
 /// The units of one kind of work that an entry may still do.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Budget(u32);
 
 impl Budget {

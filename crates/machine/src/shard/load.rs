@@ -3,13 +3,12 @@
 //! or numbers.
 
 use super::timers::TimerTask;
-use super::{Binding, Block, Closing, Consumer, QueuedRun, ReadyRun, Shard};
+use super::{Binding, Block, Closing, Consumer, Mark, QueuedRun, ReadyRun, Shard};
 use crate::codec::encode_row;
 use crate::op_error::refuse_if;
-use crate::rows::binding::BindingRow;
-use crate::rows::{
-    self, LoadError, RowKey, dead_letters::NUMBERS_PER_PAGE, message_page::POSITIONS_PER_PAGE,
-};
+use crate::rows::subscription::{DeadLetterPage, MarkRow, MessagePage, NUMBERS_PER_PAGE, POSITIONS_PER_PAGE};
+use crate::rows::topic::BindingRow;
+use crate::rows::{self, LoadError, RowKey};
 use quorate_types::{SessionId, SubscriptionId, TopicId};
 use std::collections::BTreeSet;
 
@@ -17,12 +16,12 @@ impl Shard {
     /// Encodes a row. `None` if the row does not exist or is not of a kind that shards have.
     pub(crate) fn row(&self, key: RowKey) -> Option<Vec<u8>> {
         let topic = |id| self.topics.get(&id);
+        let subscription = |id| self.subscriptions.get(&id);
         match key {
             RowKey::Topic(id) => topic(id).map(rows::topic::encode),
             RowKey::Binding(t, s, number) => {
-                let selectors = topic(t)?.bindings.get(&s)?;
-                let entry = selectors.iter().find(|(_, binding)| binding.number == number);
-                entry.map(|(selector, binding)| rows::binding::encode(selector, binding.from))
+                let entry = topic(t)?.bindings.get(&s)?.iter().find(|(_, binding)| binding.number == number);
+                entry.map(|(selector, binding)| encode_row(&(selector, binding.from)))
             }
             RowKey::TopicBinding(from, to, number) => {
                 let entry = topic(from)?.topic_bindings.get(&to)?.iter().find(|(_, n)| **n == number);
@@ -30,22 +29,21 @@ impl Shard {
             }
             RowKey::Block(id, first) => topic(id)?.blocks.get(&first).map(encode_row),
             RowKey::Timestamps(id, first) => {
-                topic(id)?.blocks.get(&first)?.timestamps.as_deref().map(rows::timestamps::encode)
+                Some(encode_row(&topic(id)?.blocks.get(&first)?.timestamps.as_ref()?.bytes()))
             }
-            RowKey::Superseded(id, first) => topic(id)?.superseded.since(first).map(rows::superseded::encode),
+            RowKey::Superseded(id, first) => topic(id)?.superseded.since(first).as_ref().map(encode_row),
             RowKey::Backfill(t, s) => topic(t)?.backfills.get(&s).map(encode_row),
-            RowKey::KeyIndex(id, page) => rows::key_index::encode(&topic(id)?.key_index, page),
-            RowKey::MessageIds(id, page) => rows::message_ids::encode(&topic(id)?.message_ids, page),
-            RowKey::Subscription(id) => self.subscriptions.get(&id).map(rows::subscription::encode),
-            RowKey::MessagePage(id, page) => rows::message_page::encode(self.subscriptions.get(&id)?, page),
+            RowKey::KeyIndex(id, page) => rows::topic::encode_key_page(&topic(id)?.key_index, page),
+            RowKey::MessageIds(id, page) => rows::topic::encode_id_page(&topic(id)?.message_ids, page),
+            RowKey::Subscription(id) => subscription(id).map(encode_row),
+            RowKey::MessagePage(id, page) => rows::subscription::encode_message_page(subscription(id)?, page),
             RowKey::DeadLetters(id, page) => {
-                rows::dead_letters::encode(&self.subscriptions.get(&id)?.dead_letters, page)
+                rows::subscription::encode_dead_letter_page(&subscription(id)?.dead_letters, page)
             }
-            RowKey::Consumer(id) => self.consumers.get(&id).map(rows::consumer::encode),
+            RowKey::Consumer(id) => self.consumers.get(&id).map(encode_row),
             RowKey::Mark(id, number) => {
-                let mut marks = self.subscriptions.get(&id)?.marks.iter();
-                let (name, mark) = marks.find(|(_, mark)| mark.number == number)?;
-                Some(rows::mark::encode(name, mark))
+                let name_and_mark = subscription(id)?.marks.iter().find(|(_, mark)| mark.number == number);
+                name_and_mark.as_ref().map(encode_row)
             }
             RowKey::Restore => self.restoring.as_ref().map(encode_row),
             RowKey::ShardStatus if self.closing != Closing::default() => {
@@ -102,7 +100,7 @@ impl Shard {
                 self.topics.insert(id, topic);
             }
             RowKey::Binding(topic, subscription, number) => {
-                let BindingRow { selector, from } = rows::binding::decode(bytes).map_err(invalid_row)?;
+                let (selector, from): BindingRow = rows::decode(key, bytes)?;
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
                 topic.bind(subscription, selector, Binding { number, from });
             }
@@ -123,7 +121,7 @@ impl Shard {
             RowKey::MessagePage(id, page) => self.load_message_page(id, page, bytes)?,
             RowKey::DeadLetters(id, page) => self.load_dead_letters(id, page, bytes)?,
             RowKey::Consumer(id) => {
-                let consumer = rows::consumer::decode(id, bytes).map_err(invalid_row)?;
+                let consumer = Consumer { id, ..rows::decode(key, bytes)? };
                 refuse_if!(!self.subscriptions.contains_key(&consumer.subscription), dangling());
                 self.consumers.insert(id, consumer);
             }
@@ -134,10 +132,11 @@ impl Shard {
                 topic.backfills.insert(subscription, backfill);
             }
             RowKey::Mark(id, number) => {
-                let (name, mark) = rows::mark::decode(number, bytes).map_err(invalid_row)?;
+                let (name, mark): MarkRow = rows::decode(key, bytes)?;
                 let subscription = self.subscriptions.get_mut(&id).filter(|s| !s.deleting);
                 let marks = &mut subscription.ok_or_else(dangling)?.marks;
-                refuse_if!(marks.insert(name, mark).is_some(), LoadError::contradiction(key));
+                let previous = marks.insert(name, Mark { number, ..mark });
+                refuse_if!(previous.is_some(), LoadError::contradiction(key));
             }
             RowKey::ShardStatus => (self.closing, self.place) = rows::decode(key, bytes)?,
             RowKey::Restore => self.restoring = Some(rows::decode(key, bytes)?),
@@ -153,22 +152,22 @@ impl Shard {
         let dangling = || LoadError::dangling(key);
         let is_valid = match key {
             RowKey::Timestamps(topic, first) => {
-                let timestamps = rows::timestamps::decode(bytes).map_err(invalid_row)?;
+                let timestamps = rows::topic::decode_timestamps(bytes).map_err(invalid_row)?;
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
                 topic.blocks.get_mut(&first).ok_or_else(dangling)?.set_timestamps(timestamps)
             }
             RowKey::Superseded(topic, first) => {
-                let since = rows::superseded::decode(bytes).map_err(invalid_row)?;
+                let since = rows::topic::decode_superseded(bytes).map_err(invalid_row)?;
                 let topic = self.topics.get_mut(&topic).filter(|topic| topic.blocks.contains_key(&first));
                 topic.ok_or_else(dangling)?.superseded.insert(first, since)
             }
             RowKey::KeyIndex(topic, page) => {
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
-                topic.load_key_index_page(page, rows::key_index::decode(bytes).map_err(invalid_row)?)
+                topic.load_key_index_page(page, rows::decode(key, bytes)?)
             }
             RowKey::MessageIds(topic, page) => {
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
-                topic.message_ids.load(page, rows::message_ids::decode(bytes).map_err(invalid_row)?)
+                topic.message_ids.load(page, rows::decode(key, bytes)?)
             }
             _ => return Err(LoadError::Key(key.encode())),
         };
@@ -197,7 +196,7 @@ impl Shard {
     fn load_message_page(&mut self, id: SubscriptionId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
         let key = RowKey::MessagePage(id, page);
         let page_start = page.checked_mul(POSITIONS_PER_PAGE).ok_or_else(|| LoadError::contradiction(key))?;
-        let page = rows::message_page::decode(bytes).map_err(|source| LoadError::value(key, source))?;
+        let page: MessagePage = rows::decode(key, bytes)?;
         let subscription = self.subscriptions.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
         let ready = page.ready.into_iter().map(|(index, run)| (index, QueuedRun::Ready(run)));
         let leased = page.leases.into_iter().map(|(index, lease)| (index, QueuedRun::Leased(lease)));
@@ -219,7 +218,7 @@ impl Shard {
     fn load_dead_letters(&mut self, id: SubscriptionId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
         let key = RowKey::DeadLetters(id, page);
         let page_start = page.checked_mul(NUMBERS_PER_PAGE).ok_or_else(|| LoadError::contradiction(key))?;
-        let page = rows::dead_letters::decode(bytes).map_err(|source| LoadError::value(key, source))?;
+        let page: DeadLetterPage = rows::decode(key, bytes)?;
         let subscription = self.subscriptions.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
         for (index_in_page, dead_run) in page {
             let (number, count) = (page_start.saturating_add(u64::from(index_in_page)), dead_run.run.count);
@@ -246,8 +245,7 @@ impl Shard {
         }
         for subscription in self.subscriptions.values_mut() {
             if !subscription.deleting {
-                self.backlog_limits.add(&subscription.config);
-                self.dead_letter_topics.add(&subscription.config);
+                self.config_counts.add(&subscription.config);
             }
             let key = RowKey::Subscription(subscription.id);
             refuse_if!(!subscription.counters.is_conserved(), LoadError::contradiction(key));

@@ -14,7 +14,6 @@ mod closing;
 mod compaction;
 mod context;
 mod delivery;
-mod detach_all;
 mod load;
 mod placement;
 mod query;
@@ -47,16 +46,16 @@ pub(crate) use routing::admission::BacklogProjection;
 #[cfg(test)]
 pub(crate) use routing::backfill::Backfill;
 pub use routing::backfill::Scan;
-pub(crate) use routing::range_set::{MessageRange, NumberedRuns, difference, union};
+pub(crate) use routing::range_set::{MessageRange, NumberedRuns, are_ordered_within, difference, union};
 pub(crate) use routing::{Route, Routing, STEPS_PER_LEASE, STEPS_PER_ROUTE, TopicRouting};
+use subscription::ConfigCounts;
+pub use subscription::Pause;
 pub(crate) use subscription::Subscription;
-pub(crate) use subscription::backlog::{BacklogLimitCounts, byte_share};
+pub(crate) use subscription::backlog::byte_share;
 pub use subscription::dead_letter_store::DeadLettersView;
 pub(crate) use subscription::dead_letter_store::{DeadLetters, DeadRun};
-use subscription::dead_letter_topics::DeadLetterTopics;
 pub(crate) use subscription::finish::RemovedRun;
 pub(crate) use subscription::mark::Mark;
-pub use subscription::pause::Pause;
 pub(crate) use subscription::queue::LeasePart;
 pub(crate) use subscription::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 pub(crate) use topic::message_ids::{MessageIdRecord, MessageIds};
@@ -108,10 +107,8 @@ pub struct Shard {
     ending_sessions: BTreeSet<SessionId>,
     /// Backfills that wait for the leader to scan message payloads. Derived.
     pending_scans: BTreeSet<(TopicId, SubscriptionId)>,
-    /// Number of subscriptions with each kind of backlog limit. Derived.
-    pub(crate) backlog_limits: BacklogLimitCounts,
-    /// Topics that are the dead-letter topic of a subscription. Derived.
-    pub(crate) dead_letter_topics: DeadLetterTopics,
+    /// Number of subscriptions with a backlog limit, and with each dead-letter topic. Derived.
+    pub(crate) config_counts: ConfigCounts,
     /// Timer tasks, ordered by when they are due. Derived.
     timers: TimerQueue<TimerTask>,
 }
@@ -131,7 +128,7 @@ impl Shard {
     }
 
     /// The subscription with this name, unless it does not exist or was deleted.
-    fn find_subscription(&self, name: &str) -> Option<&Subscription> {
+    pub(crate) fn find_subscription(&self, name: &str) -> Option<&Subscription> {
         self.subscriptions.get(self.subscription_names.get(name)?)
     }
 
@@ -141,7 +138,7 @@ impl Shard {
     }
 
     /// The topics that are not deleted.
-    fn live_topics(&self) -> impl Iterator<Item = &Topic> {
+    pub(crate) fn live_topics(&self) -> impl Iterator<Item = &Topic> {
         self.topics.values().filter(|topic| !topic.is_deleting())
     }
 
@@ -156,7 +153,7 @@ impl Shard {
 
     /// Starts removing a deleted topic's messages from all subscriptions. Ticks finish the work that exceeds the
     /// entry's budget.
-    pub(crate) fn start_topic_deletion(&mut self, id: TopicId, ctx: &mut Context<'_>) {
+    pub(crate) fn start_topic_deletion(&mut self, id: TopicId, ctx: &mut Context) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         topic.sweep = Some(SweepCursor::BEGIN);
         topic.message_ids.invalidate_all();
@@ -171,7 +168,7 @@ impl Shard {
 
     /// Starts dropping the messages of a purged or deleted subscription. Ticks finish the work that exceeds the entry's
     /// budget.
-    pub(crate) fn start_purge(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    pub(crate) fn start_purge(&mut self, id: SubscriptionId, ctx: &mut Context) {
         ctx.touch_subscription(id);
         self.run_task(TimerTask::Purge(id), ctx);
     }
@@ -182,7 +179,7 @@ impl Shard {
         &mut self,
         session: SessionId,
         refusal: &OpError,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         for (id, consumer) in self.consumers.range(consumer_ids(session)) {
             if let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) {
@@ -202,7 +199,7 @@ impl Shard {
 
     /// Removes the consumers of ended sessions from a subscription that is being deleted. They are already closed, and
     /// their rows must not outlive the subscription's row.
-    pub(crate) fn remove_closed_consumers(&mut self, subscription: SubscriptionId, ctx: &mut Context<'_>) {
+    pub(crate) fn remove_closed_consumers(&mut self, subscription: SubscriptionId, ctx: &mut Context) {
         for session in self.ending_sessions.clone() {
             let closed =
                 self.consumers.extract_if(consumer_ids(session), |_, c| c.subscription == subscription);
@@ -222,7 +219,7 @@ impl Shard {
 
     /// Runs at the end of every log entry: expires messages, enforces backlog limits, grants leases, applies retention
     /// and releases log entries that are no longer needed.
-    pub(crate) fn finish_entry(&mut self, has_block: bool, ctx: &mut Context<'_>) {
+    pub(crate) fn finish_entry(&mut self, has_block: bool, ctx: &mut Context) {
         // The dead letters of this phase must not depend on the steps that the last operation has left.
         ctx.begin_operation();
         let mut changed = BTreeSet::new();
@@ -251,7 +248,7 @@ impl Shard {
 
     /// Emits [`Effect::DropBlock`] for log entries that no topic refers to. This must wait until the end of the entry,
     /// because one operation may remove the last reference and another may add a new one.
-    fn release_unused_entries(&mut self, has_block: bool, ctx: &mut Context<'_>) {
+    fn release_unused_entries(&mut self, has_block: bool, ctx: &mut Context) {
         let mut dropped = BTreeSet::new();
         if has_block && !self.blocks_per_entry.contains_key(&ctx.id.index) {
             dropped.insert(ctx.id.index);

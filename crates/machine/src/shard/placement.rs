@@ -9,7 +9,7 @@ use super::{Shard, Topic};
 use crate::config::TopicConfig;
 use crate::op::publishes::PublishView;
 use crate::op_error::{Entity, OpError, WrongShard};
-use quorate_types::{ShardPlace, SubscriptionName, TopicId, TopicName};
+use quorate_types::{ShardPlace, TopicId, TopicName};
 
 impl Shard {
     /// This shard's number and the number of shards in its namespace.
@@ -76,17 +76,8 @@ impl Shard {
         })
     }
 
-    /// Checks that a topic can be a dead-letter topic. Subscriptions exist on every shard, so the topic must too.
-    pub(crate) fn check_dead_letter_target(
-        &self,
-        topic: TopicId,
-        subscription: &SubscriptionName,
-    ) -> Result<(), OpError> {
-        self.check_on_every_shard(topic, Entity::Subscription(subscription.clone()))
-    }
-
     /// Checks that a topic to which `from` sends messages exists on every shard.
-    fn check_on_every_shard(&self, to: TopicId, from: Entity) -> Result<(), OpError> {
+    pub(crate) fn check_on_every_shard(&self, to: TopicId, from: Entity) -> Result<(), OpError> {
         match self.topics.get(&to).filter(|to| self.place.shards.is_sharded() && !to.config.spread_by_key) {
             None => Ok(()),
             Some(to) => Err(OpError::TargetNotSpread { from, to: to.name.clone() }),

@@ -3,6 +3,9 @@
 //!
 //! Each entry has a budget of *transitions*. A transition is a visit to one run, lease or block, so purging ten million
 //! messages in ten thousand blocks costs about ten thousand transitions, not ten million.
+//!
+//! A *run* is consecutive messages of a subscription in the same state. A *block* is consecutive messages of a topic in one
+//! log entry.
 
 use super::delivery::requeue::LeaseEndReason;
 use super::sets::set_member;
@@ -51,7 +54,7 @@ impl Shard {
     }
 
     /// Runs the timer tasks that are due, within the entry's budget.
-    pub(crate) fn tick(&mut self, ctx: &mut Context<'_>) {
+    pub(crate) fn tick(&mut self, ctx: &mut Context) {
         while ctx.budget() > 0 {
             let Some(task) = self.timers.first_due(ctx.now) else { return };
             self.run_task(task, ctx);
@@ -60,7 +63,7 @@ impl Shard {
     }
 
     /// Runs a task. It either finishes or uses some of the budget, which guarantees that [`Self::tick`] terminates.
-    pub(super) fn run_task(&mut self, task: TimerTask, ctx: &mut Context<'_>) {
+    pub(super) fn run_task(&mut self, task: TimerTask, ctx: &mut Context) {
         match task {
             TimerTask::RequeueSessionLeases(session) => self.requeue_session_leases(session, ctx),
             TimerTask::Purge(id) => self.continue_purge(id, ctx),
@@ -131,7 +134,7 @@ impl Shard {
         set_member(&mut self.compacted_topics, id, self.topics.get(&id).is_some_and(Topic::is_compacted));
     }
 
-    fn requeue_session_leases(&mut self, session: SessionId, ctx: &mut Context<'_>) {
+    fn requeue_session_leases(&mut self, session: SessionId, ctx: &mut Context) {
         while let Some((&id, consumer)) = self.consumers.range(consumer_ids(session)).next() {
             if !ctx.spend() {
                 return;
@@ -145,7 +148,7 @@ impl Shard {
         self.ending_sessions.remove(&session);
     }
 
-    fn expire_leases(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    fn expire_leases(&mut self, id: SubscriptionId, ctx: &mut Context) {
         while let Some(subscription) = self.subscriptions.get(&id)
             && let Some(position) = first_due(&subscription.indexes.lease_deadlines, ctx.now)
             && ctx.spend()
@@ -157,7 +160,7 @@ impl Shard {
 
     /// Drops ready and delayed messages below the purge position, and after a seek the leased ones too. Drops all
     /// messages of a deleted subscription, and then removes it.
-    fn continue_purge(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    fn continue_purge(&mut self, id: SubscriptionId, ctx: &mut Context) {
         let mut may_continue = true;
         while may_continue && let Some(subscription) = self.subscriptions.get_mut(&id) {
             let purge_end = subscription.purge_end(false);
@@ -188,7 +191,7 @@ impl Shard {
     }
 
     /// Removes a deleted topic's messages and bindings from every subscription.
-    fn sweep_topic(&mut self, id: TopicId, ctx: &mut Context<'_>) {
+    fn sweep_topic(&mut self, id: TopicId, ctx: &mut Context) {
         ctx.touch_topic(id);
         while let Some(cursor) = self.topics.get(&id).and_then(|t| t.sweep) {
             let Some((&subscription, state)) = self.subscriptions.range(cursor.subscription..).next() else {
@@ -232,7 +235,7 @@ impl Shard {
     }
 
     /// Removes all bindings from a topic to a subscription.
-    pub(crate) fn unbind_all(&mut self, topic: TopicId, subscription: SubscriptionId, ctx: &mut Context<'_>) {
+    pub(crate) fn unbind_all(&mut self, topic: TopicId, subscription: SubscriptionId, ctx: &mut Context) {
         let Some(state) = self.topics.get_mut(&topic) else { return };
         let filters = state.unbind_all(subscription);
         for binding in filters.values() {
@@ -253,7 +256,7 @@ impl Shard {
         id: SubscriptionId,
         position: u64,
         count: u64,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> bool {
         let run = self.subscriptions.get(&id).and_then(|s| s.ready.get(&position)).copied();
         let Some(run) = run.filter(|_| ctx.spend()) else { return false };
@@ -277,7 +280,7 @@ impl Shard {
         id: SubscriptionId,
         position: u64,
         count: u64,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> bool {
         if !ctx.spend() {
             return false;
@@ -288,7 +291,7 @@ impl Shard {
     }
 
     /// Applies a topic's retention, and removes a deleted topic once it is empty.
-    pub(super) fn prune(&mut self, id: TopicId, ctx: &mut Context<'_>) {
+    pub(super) fn prune(&mut self, id: TopicId, ctx: &mut Context) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         topic.prune(ctx);
         let is_empty = topic.blocks.is_empty() && topic.message_ids.is_empty();

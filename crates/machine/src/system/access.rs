@@ -59,7 +59,7 @@ impl<N: Ord + Clone, R> NamedRows<N, R> {
 }
 
 impl System {
-    pub(crate) fn change_access(&mut self, change: &AccessChange, ctx: &mut Context<'_>) -> Reply {
+    pub(crate) fn change_access(&mut self, change: &AccessChange, ctx: &mut Context) -> Reply {
         match change {
             AccessChange::CreateUser { user, only_if_first } => self.create_user(user, *only_if_first, ctx),
             AccessChange::ChangeUser { user, change } => self.change_user(user, change, ctx),

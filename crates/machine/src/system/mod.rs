@@ -182,7 +182,7 @@ impl System {
         self.drain.map(|drain| drain.until)
     }
 
-    pub(crate) fn tick(&mut self, ctx: &mut Context<'_>) {
+    pub(crate) fn tick(&mut self, ctx: &mut Context) {
         if self.drain.is_some_and(|drain| drain.until <= ctx.now) {
             self.release_drain_slot(ctx);
         }
@@ -255,7 +255,7 @@ impl System {
     }
 }
 
-impl Context<'_> {
+impl Context {
     /// Marks a row of the system group as changed, and notifies the tasks that wait for changes to that group.
     pub(crate) fn touch_and_notify(&mut self, key: RowKey) {
         self.touch(key);

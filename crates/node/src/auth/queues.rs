@@ -1,4 +1,4 @@
-//! Fair queueing: one FIFO queue of waiting callers per key.
+//! Fair queueing for password checks: one FIFO queue of waiting callers per key, such as a source address.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

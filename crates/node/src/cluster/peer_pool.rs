@@ -1,4 +1,4 @@
-//! A cache of gRPC channels, one per peer address. Raft does not use it and has its own channels.
+//! A cache of gRPC channels to the other nodes (*peers*), one per address. Raft does not use it and has its own channels.
 
 use parking_lot::Mutex;
 use quorate_types::Refusal;

@@ -27,31 +27,22 @@ impl ClusterState {
     }
 
     /// Runs `query` now and after each change, and passes each result to `on_change`, until the node stops.
-    pub(crate) async fn follow<R>(self, query: impl Fn(&System) -> R, mut on_change: impl FnMut(R)) {
-        let mut changed = self.changed.clone();
-        loop {
-            changed.mark_unchanged();
+    pub(crate) async fn follow<R>(mut self, query: impl Fn(&System) -> R, mut on_change: impl FnMut(R)) {
+        self.changed.mark_changed();
+        while self.wait_for_change().await {
             if let Some(value) = self.read(&query) {
                 on_change(value);
             }
-            if !self.wait_for_change(&mut changed).await {
-                return;
-            }
         }
     }
 
-    /// Waits until `changed`, a watch from [`Self::changed`], is notified. Returns false if the node stops instead.
-    pub(crate) async fn wait_for_change(&self, changed: &mut watch::Receiver<u64>) -> bool {
+    /// Waits for a change that this clone of the handle has not waited for yet. Returns false if the node stops instead.
+    pub(crate) async fn wait_for_change(&mut self) -> bool {
         tokio::select! {
             biased;
             () = self.stop.cancelled() => false,
-            result = changed.changed() => result.is_ok(),
+            result = self.changed.changed() => result.is_ok(),
         }
-    }
-
-    /// Returns a watch that is notified whenever the state changes.
-    pub(crate) fn changed(&self) -> watch::Receiver<u64> {
-        self.changed.clone()
     }
 
     /// Whether a node is being drained.

@@ -79,21 +79,12 @@ pub(crate) struct QueuedReply {
 /// All inboxes of a node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Inboxes {
-    table: Arc<Mutex<InboxTable>>,
+    table: Arc<Mutex<BTreeMap<InboxId, Inbox>>>,
     shared_budget: Arc<Semaphore>,
     metrics: DataMetrics,
 }
 
-#[derive(Default)]
-struct InboxTable {
-    by_id: BTreeMap<InboxId, Inbox>,
-    /// The number of the last opened inbox. Numbers keep the end of an old stream from closing an inbox that was
-    /// reopened.
-    last_number: u64,
-}
-
 struct Inbox {
-    number: u64,
     replies: mpsc::Sender<QueuedReply>,
     budget: Arc<Semaphore>,
 }
@@ -103,7 +94,6 @@ pub(crate) struct InboxReceiver {
     pub(crate) replies: mpsc::Receiver<QueuedReply>,
     pub(crate) id: InboxId,
     inboxes: Inboxes,
-    number: u64,
 }
 
 impl Inboxes {
@@ -118,15 +108,13 @@ impl Inboxes {
     pub(crate) fn open(&self, token: Token) -> Result<InboxReceiver, Refusal> {
         let id = id_of(&token);
         let mut table = self.table.lock();
-        if table.by_id.len() >= INBOXES_MAX && !table.by_id.contains_key(&id) {
+        if table.len() >= INBOXES_MAX && !table.contains_key(&id) {
             let text = format!("this node has reached its limit of {INBOXES_MAX} inboxes: use another node");
             return Err(Refusal::new(Reason::LimitReached, text));
         }
-        table.last_number += 1;
-        let number = table.last_number;
         let (replies, receiver) = mpsc::channel(REPLIES_MAX);
-        table.by_id.insert(id, Inbox { number, replies, budget: Arc::new(Semaphore::new(INBOX_BYTES_MAX)) });
-        Ok(InboxReceiver { replies: receiver, id, inboxes: self.clone(), number })
+        table.insert(id, Inbox { replies, budget: Arc::new(Semaphore::new(INBOX_BYTES_MAX)) });
+        Ok(InboxReceiver { replies: receiver, id, inboxes: self.clone() })
     }
 
     /// Queues a reply in an inbox.
@@ -135,7 +123,7 @@ impl Inboxes {
     /// `NO_INBOX` if the inbox is not open. `OVERLOADED` if the inbox is full, or needs the shared budget and that is
     /// used up; the reply is then dropped and counted.
     pub(crate) fn put(&self, id: InboxId, reply: v1::InboxReply) -> Result<(), Refusal> {
-        let (replies, budget) = match self.table.lock().by_id.get(&id) {
+        let (replies, budget) = match self.table.lock().get(&id) {
             Some(inbox) => (inbox.replies.clone(), Arc::clone(&inbox.budget)),
             None => return Err(no_inbox()),
         };
@@ -154,7 +142,7 @@ impl Inboxes {
     }
 
     fn drop_reply(&self) -> Refusal {
-        self.metrics.reply_dropped();
+        self.metrics.replies_dropped.inc();
         let text = "reply dropped: the requester's inbox or the node's shared inbox space is full, because clients are not reading their replies";
         Refusal::new(Reason::Overloaded, text)
     }
@@ -162,9 +150,11 @@ impl Inboxes {
 
 impl Drop for InboxReceiver {
     fn drop(&mut self) {
+        self.replies.close();
         let mut table = self.inboxes.table.lock();
-        if table.by_id.get(&self.id).is_some_and(|inbox| inbox.number == self.number) {
-            table.by_id.remove(&self.id);
+        // If the entry is still open, it belongs to a newer stream that has reopened this inbox.
+        if table.get(&self.id).is_some_and(|inbox| inbox.replies.is_closed()) {
+            table.remove(&self.id);
         }
     }
 }
@@ -183,10 +173,9 @@ mod fuzz;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use prometheus_client::registry::Registry;
 
     fn inboxes() -> Inboxes {
-        Inboxes::new(DataMetrics::new(&mut Registry::default()))
+        Inboxes::new(DataMetrics::default())
     }
 
     fn open(inboxes: &Inboxes, token: u8) -> InboxReceiver {

@@ -41,9 +41,9 @@ async fn step(term: &LeaderTerm, reader: &mut MessageReader, last_scan: &mut Las
     let (mut proposals, mut bytes_read) = (Vec::new(), 0);
     for scan in scans.unwrap_or_default() {
         *last_scan = Some((scan.topic, scan.subscription));
-        let result = run_scan(&*term.messages, reader, scan).await?;
-        bytes_read += result.bytes;
-        proposals.push(Proposal { op: result.op, fragment: Rope::new() });
+        let (op, bytes) = run_scan(&*term.messages, reader, scan).await?;
+        bytes_read += bytes;
+        proposals.push(Proposal { op, fragment: Rope::new() });
         if bytes_read >= READ_BYTES_MAX {
             break;
         }
@@ -51,15 +51,8 @@ async fn step(term: &LeaderTerm, reader: &mut MessageReader, last_scan: &mut Las
     Ok(proposals)
 }
 
-/// The result of one scan: an operation that lists the matching messages.
-#[derive(Debug)]
-struct ScanResult {
-    op: Op,
-    /// Size of the messages that were read.
-    bytes: usize,
-}
-
-/// Reads the next messages of a topic and selects the messages that match the subscription.
+/// Reads the next messages of a topic and selects the messages that match the subscription. Returns the operation
+/// that lists them, and the size in bytes of all messages read.
 ///
 /// # Errors
 /// When a block cannot be read, or was deleted in the meantime.
@@ -67,13 +60,13 @@ async fn run_scan(
     messages: &dyn MessageSource,
     reader: &mut MessageReader,
     scan: Scan,
-) -> Result<ScanResult, Refusal> {
+) -> Result<(Op, usize), Refusal> {
     let Scan { topic, subscription, version, from, to, selectors } = scan;
     let count = (to - from).min(SCAN_MESSAGES_MAX);
     let range = reader.read(topic, from, count, READ_BYTES_MAX).await?;
     let mut matches: Vec<Match> = Vec::new();
     for run in &range.runs {
-        for (offset, message) in (run.first()..).zip(&run.run.messages) {
+        for (offset, message) in (run.first..).zip(&run.run.messages) {
             let (subject, options) = match &run.routed_by {
                 Some(name) => (name.as_str(), MessageOptions::default()),
                 None => {
@@ -97,7 +90,7 @@ async fn run_scan(
     // The reader skips blocks that it cannot find. If the topic's retained messages differ from the messages read,
     // fail and scan again: otherwise unread messages would be treated as non-matching.
     let retained = messages.locate(topic, from, range.end - from).slices;
-    let scanned_count: u64 = range.runs.iter().map(|run| run.end() - run.first()).sum();
+    let scanned_count: u64 = range.runs.iter().map(|run| run.end() - run.first).sum();
     if retained.iter().map(|slice| u64::from(slice.count)).sum::<u64>() != scanned_count {
         let text = format!(
             "some of messages {from} to {} of topic {topic} could not be read: scan again",
@@ -116,7 +109,7 @@ async fn run_scan(
         matches.pop();
     }
     let bytes = range.runs.iter().map(|run| run.bytes).sum();
-    Ok(ScanResult { op: Op::Backfill { topic, subscription, version, from, to: range.end, matches }, bytes })
+    Ok((Op::Backfill { topic, subscription, version, from, to: range.end, matches }, bytes))
 }
 
 #[cfg(test)]
@@ -177,7 +170,7 @@ mod tests {
         let selectors = filters.iter().map(|filter| Filter::parse(filter).unwrap().into()).collect();
         let (topic, subscription) = (TopicId::new(1), SubscriptionId::new(2));
         let scan = Scan { topic, subscription, version: 3, from, to, selectors };
-        run_scan(&*replica, &mut MessageReader::new(replica.clone()), scan).await.map(|result| result.op)
+        run_scan(&*replica, &mut MessageReader::new(replica.clone()), scan).await.map(|(op, _)| op)
     }
 
     fn backfill_op(from: u64, to: u64, matches: &[(u64, u64)]) -> Op {
@@ -244,9 +237,7 @@ mod tests {
             let (topic, subscription) = (TopicId::new(1), SubscriptionId::new(2));
             let scan = Scan { topic, subscription, version: 3, from: 10, to: 15, selectors };
             async move {
-                run_scan(&*replica, &mut MessageReader::new(replica.clone()), scan)
-                    .await
-                    .map(|result| result.op)
+                run_scan(&*replica, &mut MessageReader::new(replica.clone()), scan).await.map(|(op, _)| op)
             }
         };
         let both = &[("k", "v"), ("j", "w")];

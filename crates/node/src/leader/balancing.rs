@@ -25,13 +25,11 @@ impl LeaderTasks {
         if wait_start.elapsed() < liveness.session_timeout() / 2 {
             return;
         }
-        let Some(preferred) = state.read(|system| preferred_leader(system, group.id())).flatten() else {
+        let preferred = state.read(|system| preferred_leader(system, group.id())).flatten();
+        let Some(preferred) = preferred.filter(|node| node != me && self.can_lead(group, *node)) else {
             return;
         };
-        if preferred == *me
-            || !self.can_lead(group, preferred)
-            || !self.handover_cooldown.try_start(HANDOVER_INTERVAL)
-        {
+        if !self.handover_cooldown.try_start(HANDOVER_INTERVAL) {
             return;
         }
         *wait_start = Instant::now();

@@ -4,15 +4,13 @@
 //! subscription, to copy the messages that compaction retains, and to merge small blocks. The leader proposes the
 //! result. The state machine accepts it only if the data that the leader read has not changed since.
 //!
-//! A *block* holds the message payloads of one log entry, and a *fragment* is one part of a block. A *step* is one
-//! bounded round of reading and proposing.
+//! A *step* is one bounded round of reading and proposing.
 
 use crate::data::delivery::MessageSource;
 use crate::data::gateway::Gateway;
-use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
 use quorate_consensus::Group;
-use quorate_machine::{Op, block};
+use quorate_machine::Op;
 use quorate_types::{Refusal, Rope};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +19,6 @@ use tokio::time::sleep;
 
 /// The delay after a failed step.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Maximum bytes that one step writes, unless its first block is larger: a quarter of the largest entry.
-pub(super) const STEP_BYTES_MAX: u64 = 1 << 20;
 
 /// One term in which this node leads a group.
 pub(super) struct LeaderTerm {
@@ -68,13 +64,6 @@ pub(super) type StepResult = Result<Vec<Proposal>, Refusal>;
 /// An operation that a leader proposes.
 pub(super) struct Proposal {
     pub(super) op: Op,
-    /// The operation's part of the entry's block. Empty for an operation without messages.
+    /// The encoded messages that the operation stores. Empty for an operation without messages.
     pub(super) fragment: Rope,
-}
-
-/// Appends messages as one fragment, and returns the fragment's size in bytes.
-pub(super) fn append_fragment(fragments: &mut BytesMut, bodies: &[Bytes]) -> u32 {
-    let start_len = fragments.len();
-    block::append_fragment(fragments, bodies);
-    u32::try_from(fragments.len() - start_len).unwrap_or(u32::MAX)
 }

@@ -5,23 +5,18 @@
 //! starts when that frees enough bytes. If retention or a backfill still needs the old entries, it tries again later.
 //! Once an hour it also rewrites the blocks that keep expired tombstones on disk, however little that frees.
 //!
-//! A *tombstone* is a message that deletes its key. A *block* holds a topic's payloads in one entry, and a *run* is
-//! consecutive messages of a block. A *step* copies a bounded amount and makes one proposal.
+//! A *tombstone* is a message that deletes its key. A *block* holds a topic's payloads in one entry. A *step*
+//! copies a bounded amount and makes one proposal.
 
-use super::block_work::{LeaderTerm, Proposal, STEP_BYTES_MAX, StepResult, append_fragment};
-use crate::data::delivery::{BlockReader, MessageSource};
-use bytes::BytesMut;
-use quorate_machine::{CompactableBlock, CompactedBlock, Machine, Op, RetainedRun};
-use quorate_types::{Refusal, simulation};
+use super::block_work::{LeaderTerm, StepResult};
+use super::rewrite::RewriteBatch;
+use quorate_machine::{CompactedBlock, Machine, Op};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// Maximum number of entries that one step examines.
 const STEP_ENTRIES_MAX: usize = 64;
-/// Maximum number of runs in one step. Each run becomes a separate block, and one entry may change at most this many
-/// blocks.
-const STEP_RUNS_MAX: usize = 10_000;
 /// Time between two searches for blocks that keep expired tombstones on disk. It can be long, because tombstones are
 /// retained for a long time anyway.
 const TOMBSTONE_SEARCH_INTERVAL: Duration = Duration::from_secs(60 * 60);
@@ -67,7 +62,7 @@ async fn step(term: &LeaderTerm, is_tombstone_search: bool, last_examined: &mut 
     };
     let (blocks, last) = term.group.read(find_blocks).unwrap_or_default();
     *last_examined = last;
-    let mut batch = CompactionBatch::new(Arc::clone(&term.messages));
+    let mut batch = RewriteBatch::<CompactedBlock>::new(Arc::clone(&term.messages));
     for block in blocks {
         if batch.is_full(&block) {
             // The next step begins with this entry.
@@ -76,115 +71,5 @@ async fn step(term: &LeaderTerm, is_tombstone_search: bool, last_examined: &mut 
         }
         batch.add(block).await?;
     }
-    Ok(batch.into_proposal().into_iter().collect())
-}
-
-/// Collects the message copies for one `Compact` proposal.
-pub(super) struct CompactionBatch {
-    blocks: Vec<CompactedBlock>,
-    /// The encoded messages of all blocks.
-    fragments: BytesMut,
-    run_count: usize,
-    reader: BlockReader,
-}
-
-impl CompactionBatch {
-    pub(super) fn new(messages: Arc<dyn MessageSource>) -> Self {
-        let reader = BlockReader::new(messages);
-        Self { blocks: Vec::new(), fragments: BytesMut::new(), run_count: 0, reader }
-    }
-
-    pub(super) fn is_full(&self, next: &CompactableBlock) -> bool {
-        let bytes = self.fragments.len() as u64 + next.bytes;
-        let exceeds_limit = bytes > STEP_BYTES_MAX || self.run_count + next.slices.len() > STEP_RUNS_MAX;
-        exceeds_limit && !self.blocks.is_empty()
-    }
-
-    /// Reads the needed messages of a block. Skips a block that was deleted in the meantime.
-    pub(super) async fn add(&mut self, block: CompactableBlock) -> Result<(), Refusal> {
-        let CompactableBlock { topic, first, index, unsettled, slices, .. } = block;
-        let (mut runs, start_len) = (Vec::with_capacity(slices.len()), self.fragments.len());
-        for mut slice in slices {
-            if simulation::bug_enabled("compaction copies the wrong message") {
-                slice.slot = 0;
-            }
-            let Some(bodies) = self.reader.bodies(&slice).await? else {
-                self.fragments.truncate(start_len);
-                return Ok(());
-            };
-            let fragment_bytes = append_fragment(&mut self.fragments, &bodies);
-            runs.push(RetainedRun { offset: slice.offset, count: slice.count, fragment_bytes });
-        }
-        self.run_count += runs.len() + unsettled.len();
-        self.blocks.push(CompactedBlock { topic, first, index, runs, unsettled });
-        Ok(())
-    }
-
-    /// Returns the proposal, or `None` if there is nothing to copy.
-    pub(super) fn into_proposal(self) -> Option<Proposal> {
-        let op = (!self.blocks.is_empty()).then_some(Op::Compact { blocks: self.blocks })?;
-        Some(Proposal { op, fragment: self.fragments.freeze().into() })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::data::delivery::MessageLocations;
-    use bytes::Bytes;
-    use futures::future::BoxFuture;
-    use quorate_machine::{BlockSlice, block};
-    use quorate_types::{Millis, TopicId};
-
-    /// A replica with one block, or `None` if the block was deleted.
-    struct Fake(Option<Bytes>);
-
-    impl MessageSource for Fake {
-        fn locate(&self, _: TopicId, _: u64, _: u64) -> MessageLocations {
-            MessageLocations::default()
-        }
-
-        fn block(&self, _: u64) -> BoxFuture<'_, Result<Option<Bytes>, Refusal>> {
-            Box::pin(async move { Ok(self.0.clone()) })
-        }
-    }
-
-    fn slice(offset: u64, slot: u32, count: u32) -> BlockSlice {
-        BlockSlice { index: 4, fragment: 0, slot, offset, count, timestamp: Millis::new(1), provenance: None }
-    }
-
-    fn compactable(slices: Vec<BlockSlice>, bytes: u64) -> CompactableBlock {
-        CompactableBlock { topic: TopicId::new(1), first: 10, index: 4, unsettled: Vec::new(), slices, bytes }
-    }
-
-    #[tokio::test]
-    async fn needed_messages_are_copied_with_one_fragment_per_run() {
-        let entry = Fake(Some(block::fragment(&["a", "b", "c", "d", "e"])));
-        let mut step = CompactionBatch::new(Arc::new(entry));
-        step.add(compactable(vec![slice(11, 1, 2), slice(14, 4, 1)], 3)).await.unwrap();
-        let runs: Vec<(u64, u32)> = step.blocks[0].runs.iter().map(|run| (run.offset, run.count)).collect();
-        assert_eq!(runs, [(11, 2), (14, 1)]);
-        let fragments = step.fragments.clone().freeze();
-        assert_eq!(block::bodies(&fragments, 0, 0, 2).unwrap(), ["b", "c"]);
-        let second = step.blocks[0].runs[0].fragment_bytes;
-        assert_eq!(block::bodies(&fragments, second, 0, 1).unwrap(), ["e"]);
-    }
-
-    #[tokio::test]
-    async fn a_step_is_bounded_and_one_large_block_is_a_step_of_its_own() {
-        let entry = Fake(Some(block::fragment(&["a", "b", "c", "d", "e"])));
-        let mut step = CompactionBatch::new(Arc::new(entry));
-        let large = || compactable(vec![slice(10, 0, 1)], STEP_BYTES_MAX);
-        assert!(!step.is_full(&large()));
-        step.add(large()).await.unwrap();
-        assert!(step.is_full(&large()) && !step.is_full(&compactable(vec![slice(11, 1, 1)], 1)));
-        assert!(step.is_full(&compactable(vec![slice(11, 1, 1); STEP_RUNS_MAX], 1)));
-    }
-
-    #[tokio::test]
-    async fn deleted_block_is_skipped() {
-        let mut step = CompactionBatch::new(Arc::new(Fake(None)));
-        step.add(compactable(vec![slice(10, 0, 1)], 1)).await.unwrap();
-        assert!(step.blocks.is_empty());
-    }
+    Ok(batch.finish(|blocks| Op::Compact { blocks }))
 }

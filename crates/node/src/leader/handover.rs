@@ -1,4 +1,6 @@
-//! Transfers the leadership of a group to another node.
+//! Transfers the leadership of a Raft group to another node (a *handover*), and chooses that node.
+//!
+//! A *draining* node is about to be stopped. A *silent* node has sent no recent heartbeat.
 
 use crate::cluster::liveness::Liveness;
 use crate::cluster::state::ClusterState;

@@ -89,7 +89,7 @@ fn desired_members(state: &ClusterState, group: GroupId, voting: &[NodeId]) -> O
 
 /// A change for the group's leader to make.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+enum Change {
     /// Replicate to this node, which does not vote.
     AddLearner(NodeRecord),
     /// Replace the set of voters.
@@ -103,11 +103,11 @@ pub(crate) enum Change {
 
 /// The members that a group should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DesiredMembers {
+struct DesiredMembers {
     /// The nodes that should vote.
-    pub(crate) voters: Vec<NodeRecord>,
+    voters: Vec<NodeRecord>,
     /// The nodes that should receive the log without voting.
-    pub(crate) learners: Vec<NodeRecord>,
+    learners: Vec<NodeRecord>,
 }
 
 /// Returns the next change towards one up-to-date replica on each desired node.
@@ -118,7 +118,7 @@ pub(crate) struct DesiredMembers {
 ///
 /// `is_changing` is true while a change of voters is in progress. `has_caught_up` returns whether a learner has nearly
 /// all of the leader's entries.
-pub(crate) fn next_change(
+fn next_change(
     voters: &BTreeSet<Voter>,
     learners: &BTreeSet<Voter>,
     is_changing: bool,

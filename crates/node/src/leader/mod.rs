@@ -10,6 +10,7 @@ mod machine_version;
 mod membership;
 mod merging;
 mod placement;
+mod rewrite;
 mod sparse_compaction;
 mod tasks;
 

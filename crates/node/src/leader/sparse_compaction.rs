@@ -6,9 +6,9 @@
 //! A *search* visits all blocks (the payloads of one topic in one entry), a bounded number at a time.
 
 use super::block_work::{LeaderTerm, StepResult};
-use super::compaction::CompactionBatch;
+use super::rewrite::RewriteBatch;
 use quorate_consensus::Group;
-use quorate_machine::{CompactableBlock, Machine, SparseSearch};
+use quorate_machine::{CompactableBlock, CompactedBlock, Machine, Op, SparseSearch};
 use quorate_types::{Millis, simulation};
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +61,7 @@ impl SparseCompaction {
     }
 
     async fn step(&mut self, term: &LeaderTerm) -> StepResult {
-        let mut copies = CompactionBatch::new(Arc::clone(&term.messages));
+        let mut copies = RewriteBatch::<CompactedBlock>::new(Arc::clone(&term.messages));
         while let Some(mut block) = self.next_block(&term.group).await {
             if copies.is_full(&block) {
                 self.pending_blocks.push(block);
@@ -72,6 +72,6 @@ impl SparseCompaction {
             }
             copies.add(block).await?;
         }
-        Ok(copies.into_proposal().into_iter().collect())
+        Ok(copies.finish(|blocks| Op::Compact { blocks }))
     }
 }

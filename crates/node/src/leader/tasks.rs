@@ -1,4 +1,8 @@
-//! The background tasks of a group's leader.
+//! Starts the background tasks of a Raft group when this node becomes its leader, and stops them when the term ends.
+//!
+//! The main loop fires the state machine's timers, ends the sessions of silent nodes, and maintains the group's members
+//! and leadership. To *hand over* is to transfer the leadership to another voter. The tasks that read stored messages
+//! (backfill, compaction and merging) run next to that loop.
 
 use super::block_work::LeaderTerm;
 use super::cooldown::Cooldown;
@@ -161,7 +165,8 @@ impl LeaderTasks {
                 continue;
             }
             tracing::info!(group = %group.id(), node = %session.node, "no heartbeat for a session timeout: detaching the node's consumers");
-            // A node without a replica stopped delivering half a timeout after the leader's last answer, not after its own heartbeat.
+            // The simulator checks expiries against the node's last heartbeat. Skip a node without a replica: it stopped
+            // delivering half a timeout after the leader's last answer, even if it still sends heartbeats.
             if noticed_at.is_none() {
                 simulation::record(|| Fact::NodeExpiring { by: me, node: session.node });
             }

@@ -11,7 +11,9 @@ use super::{ConnectionDetails, Origin};
 use crate::observe::metrics::Connections;
 use parking_lot::Mutex;
 use quorate_types::{Reason, Refusal};
+use quorate_wire::ReadMeter;
 use std::collections::BTreeMap;
+use std::io;
 use std::net::IpAddr;
 use std::ops::Bound;
 use std::pin::pin;
@@ -24,6 +26,10 @@ use tokio_util::sync::CancellationToken;
 
 /// At 64 KiB each, this many anonymous connections take 128 MiB.
 const ANONYMOUS_MAX: usize = 2_048;
+
+/// Bytes that a client may send before it is identified. This bounds every buffer of TLS and of the protocol above it.
+/// It is enough for a handshake with a certificate chain and one TLS record of the largest size, 16 KiB.
+const ANONYMOUS_BYTES_MAX: usize = 32 << 10;
 
 /// The limits of one port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,10 +87,9 @@ impl ConnectionTable {
         let source = source.to_string();
         let mut table = self.table.lock();
         if table.anonymous.by_id.len() >= self.limits.anonymous_max
-            && let Some((owner, slots)) = table.anonymous.largest()
-            && let Some(oldest) = slots.keys().next().copied()
+            && let Some((&oldest, _)) = table.anonymous.largest().and_then(Slots::first_key_value)
         {
-            self.evict(&mut table.anonymous, &owner, oldest);
+            self.evict(&mut table.anonymous, oldest);
         }
         table.last_id += 1;
         let slot = Arc::new(Slot {
@@ -119,14 +124,11 @@ impl ConnectionTable {
     /// Closes an established connection for an operator. Returns whether the connection was open.
     pub(crate) fn close(&self, number: u64) -> bool {
         let established = &mut self.table.lock().established;
-        let Some((owner, slot)) = established.by_id.get(&number).cloned() else { return false };
-        established.remove(&owner, number);
-        slot.evicted.cancel();
-        true
+        established.remove(number).inspect(|slot| slot.evicted.cancel()).is_some()
     }
 
-    fn evict(&self, owners: &mut Owners, owner: &str, id: u64) {
-        if let Some(slot) = owners.remove(owner, id) {
+    fn evict(&self, owners: &mut Owners, id: u64) {
+        if let Some(slot) = owners.remove(id) {
             slot.evicted.cancel();
             self.metrics.evicted.inc();
         }
@@ -146,9 +148,9 @@ impl ConnectionTable {
                 return;
             };
             let Some(largest) = slots.values().max_by_key(|slot| slot.bytes.load(Relaxed)) else { return };
-            let (owner, id) = (owner.clone(), largest.id);
+            let id = largest.id;
             tracing::warn!(owner, bytes, "closing a connection because client_buffer_bytes_max is reached");
-            self.evict(established, &owner, id);
+            self.evict(established, id);
         }
     }
 }
@@ -173,21 +175,19 @@ impl Owners {
         self.by_id.insert(slot.id, (owner.to_owned(), Arc::clone(slot)));
     }
 
-    fn remove(&mut self, owner: &str, id: u64) -> Option<Arc<Slot>> {
-        let slots = self.slots.get_mut(owner)?;
-        let slot = slots.remove(&id)?;
+    fn remove(&mut self, id: u64) -> Option<Arc<Slot>> {
+        let (owner, slot) = self.by_id.remove(&id)?;
+        let slots = self.slots.get_mut(&owner)?;
+        slots.remove(&id);
         if slots.is_empty() {
-            self.slots.remove(owner);
+            self.slots.remove(&owner);
         }
-        self.by_id.remove(&id);
         Some(slot)
     }
 
-    /// The owner with the most connections. Among equals, the one with the oldest connection.
-    fn largest(&self) -> Option<(String, &Slots)> {
-        let rank = |slots: &Slots| (slots.len(), std::cmp::Reverse(slots.keys().next().copied()));
-        let (owner, slots) = self.slots.iter().max_by_key(|(_, slots)| rank(slots))?;
-        Some((owner.clone(), slots))
+    /// The connections of the owner that has the most. Among equals, of the owner with the oldest connection.
+    fn largest(&self) -> Option<&Slots> {
+        self.slots.values().max_by_key(|slots| (slots.len(), std::cmp::Reverse(slots.keys().next().copied())))
     }
 }
 
@@ -235,12 +235,11 @@ impl Admission {
         }
         if table.established.by_id.len() >= self.port.limits.established_max {
             let own_count = table.established.slots.get(owner).map_or(0, Slots::len);
-            let largest = table.established.largest().filter(|(_, slots)| slots.len() > own_count + 1);
-            let newest = largest.and_then(|(other, slots)| Some((other, *slots.keys().next_back()?)));
-            let (other, id) = newest.ok_or_else(limit_reached)?;
-            self.port.evict(&mut table.established, &other, id);
+            let largest = table.established.largest().filter(|slots| slots.len() > own_count + 1);
+            let (&newest, _) = largest.and_then(Slots::last_key_value).ok_or_else(limit_reached)?;
+            self.port.evict(&mut table.established, newest);
         }
-        table.anonymous.remove(&self.source, self.slot.id);
+        table.anonymous.remove(self.slot.id);
         let sibling = table.established.slots.get(owner).and_then(|slots| slots.values().next());
         let user_share = sibling.and_then(|slot| slot.user_share.get().cloned());
         self.slot.user_share.get_or_init(|| user_share.unwrap_or_else(|| Arc::new(UserShare::new())));
@@ -255,7 +254,7 @@ impl Admission {
     /// Removes this anonymous connection from the table, because the table of another port counts it from now on. It is
     /// no longer anonymous, and takes no place among the established connections of this port.
     pub(crate) fn hand_over(&self) {
-        self.port.table.lock().anonymous.remove(&self.source, self.slot.id);
+        self.port.table.lock().anonymous.remove(self.slot.id);
         self.owner.get_or_init(|| self.source.clone());
         self.note_request();
     }
@@ -285,14 +284,6 @@ impl Admission {
     /// The bytes that the node has read while the connection was anonymous, including the TLS handshake.
     pub(crate) fn anonymous_bytes(&self) -> usize {
         self.anonymous_bytes.load(Relaxed)
-    }
-
-    pub(super) fn add_anonymous_bytes(&self, bytes: usize) {
-        self.anonymous_bytes.fetch_add(bytes, Relaxed);
-    }
-
-    pub(super) fn note_read(&self) {
-        *self.last_read.lock() = Instant::now();
     }
 
     /// When the node last received bytes on this connection.
@@ -351,13 +342,27 @@ impl Admission {
     }
 }
 
+impl ReadMeter for Admission {
+    fn allow_read(&self) -> io::Result<()> {
+        if !self.is_established() && self.anonymous_bytes() >= ANONYMOUS_BYTES_MAX {
+            return Err(io::Error::other("the client sent too much before it authenticated"));
+        }
+        Ok(())
+    }
+
+    fn record_read(&self, bytes: usize) {
+        if !self.is_established() {
+            self.anonymous_bytes.fetch_add(bytes, Relaxed);
+        }
+        *self.last_read.lock() = Instant::now();
+    }
+}
+
 impl Drop for Admission {
     fn drop(&mut self) {
         let mut table = self.port.table.lock();
-        match self.owner.get() {
-            Some(owner) => table.established.remove(owner, self.slot.id),
-            None => table.anonymous.remove(&self.source, self.slot.id),
-        };
+        table.anonymous.remove(self.slot.id);
+        table.established.remove(self.slot.id);
         self.port.metrics.open.dec();
     }
 }

@@ -7,7 +7,6 @@ mod admission;
 #[cfg(test)]
 mod admission_tests;
 mod details;
-mod metered;
 mod port;
 #[cfg(test)]
 mod port_tests;

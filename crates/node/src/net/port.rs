@@ -1,6 +1,6 @@
-//! The accept loop of a port.
+//! The accept loop of a port. It enters each connection in the port's [`ConnectionTable`], performs the TLS handshake,
+//! and passes the connection to the handler of the port's protocol.
 
-use super::metered::MeteredSocket;
 use super::{Admission, ConnectionTable, Origin, Protocol};
 use futures::StreamExt;
 use quorate_wire::{Connection, Listener, ServerTls};
@@ -70,8 +70,9 @@ async fn serve_connection<F: Future<Output = ()>>(
 ) {
     let remote = socket.info().remote;
     let serve = async {
-        let mut connection =
-            Connection::new(MeteredSocket::new(socket, Arc::clone(&admission)).await?, remote);
+        let mut connection = socket.metered(admission.clone());
+        // Wait for the client's first byte, so that a silent connection costs no buffers.
+        connection.peek().await?;
         // Both futures are boxed, so that a silent connection does not pay for their state.
         if let Some(tls) = tls {
             connection = Box::pin(tls.accept(connection)).await?;

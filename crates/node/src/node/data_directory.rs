@@ -148,10 +148,8 @@ pub(super) async fn join_recovered(
 }
 
 /// Keeps the list of nodes in the identity file current, until the node stops.
-pub(super) async fn persist_node_list(mut identity: Identity, disk: Arc<dyn Disk>, state: ClusterState) {
-    let mut changed = state.changed();
+pub(super) async fn persist_node_list(mut identity: Identity, disk: Arc<dyn Disk>, mut state: ClusterState) {
     loop {
-        changed.mark_unchanged();
         let nodes = state.read(quorate_machine::System::nodes).unwrap_or_default();
         if !nodes.is_empty() && nodes != identity.nodes {
             let old_nodes = std::mem::replace(&mut identity.nodes, nodes);
@@ -161,7 +159,7 @@ pub(super) async fn persist_node_list(mut identity: Identity, disk: Arc<dyn Disk
                 identity.nodes = old_nodes;
             }
         }
-        if !state.wait_for_change(&mut changed).await {
+        if !state.wait_for_change().await {
             return;
         }
     }

@@ -1,8 +1,8 @@
 //! Sends heartbeats to the other nodes.
 //!
-//! A heartbeat keeps this node's sessions alive and reports whether the node is short of disk or memory. A leader's
-//! response renews this node's permission to deliver (see `cluster::liveness`). Every response also reports the peer's
-//! clock.
+//! A heartbeat tells the leaders that this node is alive, so that they keep its sessions and consumers. It also reports
+//! whether the node is short of disk or memory. A leader's response allows this node to deliver that group's messages for
+//! another half of the session timeout (see `cluster::liveness`). Every response also reports the peer's clock.
 
 use super::failure::{Failure, FailureSignal};
 use crate::cluster::liveness::quorum_age;
@@ -47,10 +47,8 @@ impl Heartbeats {
             // Until all leaders have answered, this node serves no consumers.
             let is_serving = !groups.is_empty() && groups.iter().all(|g| liveness.may_deliver(g.id()));
             let next = if is_serving { next } else { schedule.next(interval / STARTUP_SPEEDUP) };
-            tokio::select! {
-                biased;
-                () = self.gateway.stopping().cancelled() => return,
-                () = sleep_until(next) => {}
+            if self.gateway.stopping().run_until_cancelled(sleep_until(next)).await.is_none() {
+                return;
             }
         }
     }
@@ -72,8 +70,9 @@ impl Heartbeats {
             !leadership.is_leader && leadership.leader.is_some_and(|leader| leader.node == peer.node)
         });
         // Read before the request is sent: the answer does not cover sessions that are opened later.
+        let session_of = |id| Some((id, (*gateway.local_group(id).ok()?.forwarder.session().borrow())?));
         let sessions: BTreeMap<GroupId, SessionId> =
-            groups.iter().filter_map(|g| Some((g.id(), gateway.session(g.id())?))).collect();
+            groups.iter().map(Group::id).filter_map(session_of).collect();
         let shortage = pressure.own();
         let request = HeartbeatRequest {
             link: Some(gateway.link(peer.voter())),
@@ -102,8 +101,10 @@ impl Heartbeats {
             pressure.record_leader(id, shortage);
             if !led_group.session
                 && let Some(session) = sessions.get(&id)
+                && let Ok(local_group) = gateway.local_group(id)
             {
-                gateway.renew_session(id, *session);
+                // The leader does not know this node's session, so open a new one.
+                local_group.forwarder.renew(*session);
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::cluster::identity::IdentityError;
 use crate::config::tls::ExposureError;
 use crate::config::{Config, ConfigError};
 use crate::environment::Environment;
-use crate::rpc::cluster::drain::Drain;
+use crate::rpc::cluster::ClusterService;
 use crate::rpc::in_process;
 use crate::rpc::servers::ClientServices;
 use axum::Router;
@@ -95,7 +95,7 @@ pub struct Addresses {
 pub struct Node {
     addresses: Addresses,
     /// The handles that a shutdown needs. Set once the node belongs to a cluster.
-    serving: Arc<OnceLock<Drain>>,
+    serving: Arc<OnceLock<ClusterService>>,
     clients: ClientServices,
     /// Passes the router to the task of the dashboard port. `None` once it is used.
     web_router: Option<oneshot::Sender<Router>>,
@@ -144,14 +144,14 @@ impl Node {
     /// Returns why the node is not ready to serve, or `None` if it is ready.
     pub fn unready(&self) -> Option<String> {
         match self.serving.get() {
-            Some(serving) => serving.reporter.status.unready_reason(),
+            Some(serving) => serving.local.unready_reason(),
             None => Some("the node does not belong to a cluster yet".to_owned()),
         }
     }
 
     /// The replicas that run on this node. Empty until it belongs to a cluster. For programs that embed a node.
     pub fn groups(&self) -> Vec<Group> {
-        self.serving.get().map(|serving| serving.registry.groups()).unwrap_or_default()
+        self.serving.get().map(|serving| serving.local.registry.groups()).unwrap_or_default()
     }
 
     /// Stops the node gracefully: finishes accepted operations, hands over leadership and writes checkpoints. Takes at
@@ -164,13 +164,13 @@ impl Node {
     async fn stop(self, time_limit: Duration) {
         let deadline = Instant::now() + time_limit;
         if let Some(serving) = self.serving.get() {
-            serving.gateway.drain(Instant::now() + time_limit / CLIENT_DRAIN_DIVISOR).await;
+            serving.local.gateway.drain(Instant::now() + time_limit / CLIENT_DRAIN_DIVISOR).await;
             hand_over_all(serving, deadline.min(Instant::now() + HANDOVER_TIMEOUT)).await;
         }
         self.stop.cancel();
         let close = async {
             if let Some(serving) = self.serving.get() {
-                serving.registry.shutdown().await;
+                serving.local.registry.shutdown().await;
             }
             self.storage.close().await;
         };
@@ -181,14 +181,14 @@ impl Node {
     }
 }
 
-async fn hand_over_all(serving: &Drain, deadline: Instant) {
-    for group in serving.registry.groups() {
+async fn hand_over_all(serving: &ClusterService, deadline: Instant) {
+    for group in serving.local.registry.groups() {
         if group.leadership().borrow().is_leader {
             serving.handover.to_any(&group).await;
         }
     }
     let is_leading = || {
-        let groups = serving.registry.groups();
+        let groups = serving.local.registry.groups();
         groups.iter().any(|g| g.leadership().borrow().is_leader && g.members().voters.len() > 1)
     };
     while is_leading() && Instant::now() < deadline {

@@ -1,11 +1,11 @@
-//! Binds the ports of a node.
+//! Binds the ports of a node (clients, peers, HTTP and dashboard), and gives each its TLS settings and connection limits.
 
 use super::StartError;
 use crate::config::Config;
 use crate::environment::Environment;
 use crate::net::{ConnectionTable, Port, PortLimits, Protocol};
 use crate::observe::metrics::{Connections, DataMetrics};
-use quorate_wire::{Listener, ServerTls};
+use quorate_wire::ServerTls;
 use std::sync::Arc;
 
 /// The ports that a node has bound.
@@ -22,7 +22,7 @@ pub(super) async fn bind(
     environment: &Environment,
     metrics: &DataMetrics,
 ) -> Result<Listeners, StartError> {
-    let limits = PortLimits::new(environment.port_connections_max);
+    let (listen, limits) = (&config.listen, PortLimits::new(environment.port_connections_max));
     let client_limits = PortLimits {
         established_max: limits.established_max.min(config.connections_max),
         bytes_max: config.client_buffer_bytes_max,
@@ -35,41 +35,29 @@ pub(super) async fn bind(
             "the open file limit is too low for connections_max: raise it with `ulimit -n` or LimitNOFILE"
         );
     }
-    let client = Port {
-        listener: open(environment, "clients", &config.listen.client).await?,
-        protocol: Protocol::Grpc,
-        tls: environment.client_tls.clone(),
-        connection_table: ConnectionTable::new(client_limits, metrics.client_connections.clone()),
+    let open = async |what, address: &str, protocol, tls, connection_table| {
+        let bind_error = |source| StartError::Bind { address: address.to_owned(), what, source };
+        let listener = environment.listen.bind(address).await.map_err(bind_error)?;
+        Ok::<_, StartError>(Port { listener, protocol, tls, connection_table })
     };
-    let peer = Port {
-        listener: open(environment, "peers", &config.listen.peer).await?,
-        protocol: Protocol::Peer,
-        tls: environment.peer_tls.clone(),
-        connection_table: ConnectionTable::new(limits, metrics.peer_connections.clone()),
-    };
-    let http = match &config.listen.http {
-        Some(address) => Some(Port {
-            listener: open(environment, "HTTP", address).await?,
-            protocol: Protocol::Http,
-            tls: None,
-            connection_table: ConnectionTable::new(limits, Connections::default()),
-        }),
-        None => None,
-    };
-    let dashboard = match &config.listen.dashboard {
-        Some(address) => Some(Port {
-            listener: open(environment, "the dashboard", address).await?,
-            protocol: Protocol::Dashboard,
-            tls: client.tls.as_ref().map(ServerTls::for_http1),
-            // A user has one share of the node, whichever port it connects to.
-            connection_table: Arc::clone(&client.connection_table),
-        }),
-        None => None,
-    };
-    Ok(Listeners { client, peer, http, dashboard })
-}
 
-async fn open(environment: &Environment, what: &'static str, address: &str) -> Result<Listener, StartError> {
-    let bind_error = |source| StartError::Bind { address: address.to_owned(), what, source };
-    environment.listen.bind(address).await.map_err(bind_error)
+    let table = ConnectionTable::new(client_limits, metrics.client_connections.clone());
+    let client =
+        open("clients", &listen.client, Protocol::Grpc, environment.client_tls.clone(), table).await?;
+
+    let table = ConnectionTable::new(limits, metrics.peer_connections.clone());
+    let peer = open("peers", &listen.peer, Protocol::Peer, environment.peer_tls.clone(), table).await?;
+
+    let mut ports = Listeners { client, peer, http: None, dashboard: None };
+    if let Some(address) = &listen.http {
+        let table = ConnectionTable::new(limits, Connections::default());
+        ports.http = Some(open("HTTP", address, Protocol::Http, None, table).await?);
+    }
+    if let Some(address) = &listen.dashboard {
+        let tls = environment.client_tls.as_ref().map(ServerTls::for_http1);
+        // A user has one share of the node, whichever port it connects to.
+        let table = Arc::clone(&ports.client.connection_table);
+        ports.dashboard = Some(open("the dashboard", address, Protocol::Dashboard, tls, table).await?);
+    }
+    Ok(ports)
 }

@@ -79,11 +79,10 @@ impl Replicas {
     /// # Errors
     /// When a group cannot start.
     pub(super) async fn follow_placement(&self) -> Result<(), StartError> {
-        let (mut changed, me) = (self.state.changed(), self.gateway.me());
+        let (mut state, me) = (self.state.clone(), self.gateway.me());
         let mut caught_up = pin!(self.catch_up());
         let (mut is_current, mut is_applied) = (false, true);
         loop {
-            changed.mark_unchanged();
             let view = self.state.read(|s| {
                 let placements =
                     s.groups().into_iter().filter(|placement| s.has_replica_on(placement.group, me.node));
@@ -108,7 +107,7 @@ impl Replicas {
                         tokio::spawn(self.clone().end_own_drain());
                     }
                 }
-                result = changed.changed() => if result.is_err() { return Ok(()) },
+                is_running = state.wait_for_change() => if !is_running { return Ok(()) },
                 () = sleep(RETRY_AFTER), if !is_applied => {}
             }
         }

@@ -12,7 +12,7 @@ use super::store_cleanup::clean_up_stores;
 use super::{Addresses, Node, StartError};
 use crate::auth::{AccessControl, AccessView, Passwords};
 use crate::cluster::drain_wait::DrainWait;
-use crate::cluster::formation::{PeerList, find_cluster, wait_for_foreign_peer};
+use crate::cluster::formation::{ForeignPeer, PeerList, find_cluster, wait_for_foreign_peer};
 use crate::cluster::identity::{BootCounter, Identity};
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
@@ -26,23 +26,23 @@ use crate::data::pressure::{Pressure, Watermarks};
 use crate::environment::Environment;
 use crate::leader::{Cooldown, Handover, LeaderTasks};
 use crate::net::ConnectionTable;
-use crate::observe::metrics::{Expiry, Metrics};
-use crate::observe::traces::{TraceEnvironment, Traces};
+use crate::observe::metrics::DataMetrics;
+use crate::observe::traces::Traces;
+use crate::rpc::access::AccessService;
+use crate::rpc::cluster::ClusterService;
 use crate::rpc::cluster::connections::LocalConnections;
-use crate::rpc::cluster::drain::Drain;
-use crate::rpc::cluster::reports::Reporter;
+use crate::rpc::guards::Guarded;
 use crate::rpc::http::{self, Endpoints};
-use crate::rpc::node_status::{NodeStatus, Sources};
+use crate::rpc::node_status::NodeStatus;
 use crate::rpc::peers::{PeersService, Serving};
 use crate::rpc::proxy::Proxy;
-use crate::rpc::servers::{ClientParts, ClientServices, DeferredRaft, serve_clients, serve_peers};
+use crate::rpc::servers::{ClientServices, DeferredRaft, serve_clients, serve_peers};
 use crate::rpc::web::WebServer;
 use axum::Router;
-use quorate_consensus::Registry;
+use quorate_consensus::{Registry, StartError as GroupStartError};
 use quorate_machine::NodeRecord;
 use quorate_storage::Storage;
 use quorate_types::ClusterId;
-use quorate_wire::ServerTls;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -53,8 +53,8 @@ use tokio_util::sync::CancellationToken;
 pub(super) async fn start(config: Config, environment: Environment) -> Result<Node, StartError> {
     config.validate()?;
     config.check_exposure()?;
-    let metrics = Arc::new(Metrics::new(certificates(&environment)));
-    let listeners = bind(&config, &environment, &metrics.data).await?;
+    let metrics = DataMetrics::default();
+    let listeners = bind(&config, &environment, &metrics).await?;
     let addresses = Addresses {
         client: listeners.client.listener.address,
         peer: listeners.peer.listener.address,
@@ -71,8 +71,10 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
     let Environment { token_keys, clock, entropy, .. } = &environment;
     let new_access_control =
         || AccessControl::new(token_keys.clone(), Arc::clone(clock), Arc::clone(entropy));
+    let tls = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
+    let tls = tls.into_iter().filter_map(|(port, tls)| Some((port, tls.clone()?))).collect();
     let startup = Startup {
-        pages: Endpoints { metrics, status: Arc::default(), is_restart: identity.cluster.is_some() },
+        pages: Endpoints { metrics, tls, status: Arc::default(), is_restart: identity.cluster.is_some() },
         peers,
         raft: DeferredRaft::default(),
         clients: ClientServices::default(),
@@ -93,16 +95,6 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
     let mut tasks = startup.listen(listeners, router);
     tasks.push(tokio::spawn(startup.run()));
     Ok(Node { addresses, serving, clients, web_router: Some(web_router), storage, failure, stop, tasks })
-}
-
-/// Returns, for each port with TLS, a function that reads the expiry of its certificate.
-fn certificates(environment: &Environment) -> Vec<(&'static str, Expiry)> {
-    let ports = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
-    let expiry_of = |(port, tls): (&'static str, &Option<ServerTls>)| {
-        let tls = tls.clone()?;
-        Some((port, Box::new(move || tls.expiry()) as Expiry))
-    };
-    ports.into_iter().filter_map(expiry_of).collect()
 }
 
 /// Builds the record that this node advertises to the others.
@@ -134,7 +126,7 @@ pub(super) struct Startup {
     dashboard_url: String,
     /// `None` if clients need not authenticate.
     access: Option<AccessControl>,
-    serving: Arc<OnceLock<Drain>>,
+    serving: Arc<OnceLock<ClusterService>>,
     failure: FailureSignal,
     stop: CancellationToken,
 }
@@ -181,48 +173,42 @@ impl Startup {
             () = stop.cancelled() => return,
             found = find_cluster(&mut self.identity, &self.me, peers, disk, &pool, entropy) => found,
         };
-        let result = match cluster_result {
-            Ok(cluster) => {
-                self.peers.set_identity(&self.identity);
-                tokio::spawn(self.watch_for_foreign_peers(Arc::clone(&pool)));
-                self.serve(cluster, pool).await
-            }
-            Err(error) => Err(error.to_string()),
+        let cluster = match cluster_result {
+            Ok(cluster) => cluster,
+            Err(error) => return self.failure.fail(Failure::Start(error.to_string())),
         };
-        if let Err(reason) = result {
-            self.failure.fail(Failure::Start(reason));
+        self.peers.set_identity(&self.identity);
+        let startup = Arc::new(self);
+        tokio::spawn(Arc::clone(&startup).watch_for_foreign_peers(cluster, Arc::clone(&pool)));
+        if let Err(error) = startup.serve(cluster, pool).await {
+            startup.failure.fail(Failure::Start(error.to_string()));
         }
     }
 
     /// Stops the node if a listed peer belongs to a different cluster. Then either this is the wrong data directory, or
     /// the cluster was recovered without this node.
-    fn watch_for_foreign_peers(&self, pool: Arc<PeerPool>) -> impl Future<Output = ()> + use<> {
-        let (me, peer_list, identity) = (self.me.clone(), self.peer_list.clone(), self.identity.clone());
-        let (failure, stop) = (self.failure.clone(), self.stop.clone());
-        let (disk, storage) = (Arc::clone(&self.environment.disk), self.storage.clone());
-        async move {
-            let Some(ours) = identity.cluster else { return };
-            let peer = tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                peer = wait_for_foreign_peer(&me, &peer_list, &pool, (ours, &identity.former_clusters)) => peer,
-            };
-            let (node, theirs) = (peer.node, peer.cluster);
-            failure.fail(if !peer.is_recovered {
-                Failure::WrongCluster { ours, node, theirs }
-            } else if join_recovered(identity, theirs, &*disk, &storage).await {
-                Failure::Recovered { ours, node, theirs }
-            } else {
-                Failure::LeftBehind { ours, node, theirs }
-            });
-        }
+    async fn watch_for_foreign_peers(self: Arc<Self>, ours: ClusterId, pool: Arc<PeerPool>) {
+        let own_ids = (ours, &self.identity.former_clusters[..]);
+        let ForeignPeer { node, cluster: theirs, is_recovered } = tokio::select! {
+            biased;
+            () = self.stop.cancelled() => return,
+            peer = wait_for_foreign_peer(&self.me, &self.peer_list, &pool, own_ids) => peer,
+        };
+        self.failure.fail(if !is_recovered {
+            Failure::WrongCluster { ours, node, theirs }
+        } else if join_recovered(self.identity.clone(), theirs, &*self.environment.disk, &self.storage).await
+        {
+            Failure::Recovered { ours, node, theirs }
+        } else {
+            Failure::LeftBehind { ours, node, theirs }
+        });
     }
 
     /// Builds the data plane, starts all services and tasks, and follows the placement until the node stops.
     ///
     /// # Errors
     /// When a group cannot start.
-    async fn serve(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> Result<(), String> {
+    async fn serve(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> Result<(), GroupStartError> {
         let plane = self.data_plane(cluster, pool);
         tokio::spawn(stop_on_consensus_failure(plane.registry.clone(), self.failure.clone()));
         // Serve Raft RPCs early: other nodes may need entries from this node's log before they can start.
@@ -230,16 +216,16 @@ impl Startup {
         let liveness = plane.gateway.liveness().clone();
         let handover = Handover { me: self.me.node, state: plane.state.clone(), liveness };
         let replicas = self.replicas(&plane, &handover);
-        replicas.start_system(&self.identity).await.map_err(|e| e.to_string())?;
+        replicas.start_system(&self.identity).await?;
         plane.gateway.pressure().measure(self.me.node, &self.storage, &plane.registry).await;
         self.start_services(&plane, handover);
         tracing::info!(node = %self.me.node, %cluster, "serving");
         self.spawn_tasks(plane);
-        replicas.follow_placement().await.map_err(|e| e.to_string())
+        replicas.follow_placement().await
     }
 
     fn data_plane(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> DataPlane {
-        let environment = &self.environment;
+        let (environment, metrics) = (&self.environment, self.pages.metrics.clone());
         let effects = Arc::new(EffectRouter::default());
         let Config { disk_free_bytes_min, memory_bytes_max, .. } = self.config;
         let watermarks = Watermarks { disk_free_bytes_min, memory_bytes_max };
@@ -250,11 +236,11 @@ impl Startup {
             self.storage.clone(),
             Arc::clone(&environment.connect),
             self.config.consensus.clone(),
-            Arc::clone(&effects) as Arc<dyn quorate_consensus::EffectSink>,
+            effects.clone(),
         );
         let state = ClusterState::new(registry.clone(), effects.placement_changed(), self.stop.clone());
         let gateway = Gateway::new(GatewayParts {
-            traces: self.traces(cluster),
+            traces: Traces::start(&self.config, cluster, environment, metrics.clone(), self.stop.clone()),
             me: self.identity.voter(),
             cluster,
             boots: BootCounter::new(self.identity.boot),
@@ -265,27 +251,10 @@ impl Startup {
             block_cache: BlockCache::new(block_cache_bytes),
             limits: GatewayLimits::new(&self.config),
             pressure: Arc::new(Pressure::new(watermarks, Arc::clone(&environment.memory))),
-            metrics: self.pages.metrics.data.clone(),
+            metrics,
             stop: self.stop.clone(),
         });
         DataPlane { gateway, registry, state }
-    }
-
-    /// Messages are traced only if a collector is configured.
-    fn traces(&self, cluster: ClusterId) -> Traces {
-        let environment = TraceEnvironment {
-            clock: Arc::clone(&self.environment.clock),
-            entropy: Arc::clone(&self.environment.entropy),
-            collector: Arc::clone(&self.environment.collector),
-        };
-        let me = (self.identity.node, cluster.to_string());
-        let metrics = self.pages.metrics.data.clone();
-        let started =
-            Traces::start(&self.config.trace, (me.0, &me.1), environment, metrics, self.stop.clone());
-        started.unwrap_or_else(|error| {
-            tracing::error!(%error, "cannot start the trace exporter: tracing is off");
-            Traces::default()
-        })
     }
 
     fn replicas(&self, plane: &DataPlane, handover: &Handover) -> Replicas {
@@ -312,7 +281,8 @@ impl Startup {
     /// Gives the peer, client and HTTP services their dependencies, so that they start to answer requests.
     fn start_services(&self, plane: &DataPlane, handover: Handover) {
         let DataPlane { gateway, registry, state } = plane;
-        let status = NodeStatus::new(Sources {
+        let status = Arc::new(NodeStatus {
+            record: self.me.clone(),
             gateway: gateway.clone(),
             registry: registry.clone(),
             storage: self.storage.clone(),
@@ -327,25 +297,20 @@ impl Startup {
             tls: self.environment.client_tls.iter().chain(&self.environment.peer_tls).cloned().collect(),
             dashboard_url: self.dashboard_url.clone(),
         });
-        let inboxes = Inboxes::new(self.pages.metrics.data.clone());
-        self.peers.serve(Serving { inboxes: inboxes.clone(), status: status.clone() });
+        let inboxes = Inboxes::new(self.pages.metrics.clone());
+        self.peers.serve(Serving { inboxes: inboxes.clone(), status: Arc::clone(&status) });
         let proxy =
             Arc::new(Proxy::new(gateway.clone(), state.clone(), Arc::clone(&self.environment.connect)));
         tokio::spawn(Arc::clone(&proxy).follow_placement());
-        let reporter = Reporter { me: self.me.clone(), status: status.clone() };
-        tokio::spawn(clean_up_stores(reporter.clone(), self.storage.clone(), self.stop.clone()));
-        let drain = Drain { gateway: gateway.clone(), registry: registry.clone(), handover, reporter };
-        let client_parts = ClientParts {
-            gateway: gateway.clone(),
-            inboxes,
-            drain: drain.clone(),
-            passwords: self.passwords(),
-            proxy,
-        };
-        self.clients.serve(client_parts, &self.config);
+        let stores = Arc::clone(&self.environment.store);
+        tokio::spawn(clean_up_stores(Arc::clone(&status), stores, self.stop.clone()));
+        let cluster = ClusterService { local: Arc::clone(&status), handover };
+        let access = AccessService { gateway: gateway.clone(), passwords: self.passwords() };
+        self.clients
+            .serve(Guarded { gateway: gateway.clone(), inboxes, access, cluster: cluster.clone() }, proxy);
         // Both are set only here, once.
         drop(self.pages.status.set(status));
-        drop(self.serving.set(drain));
+        drop(self.serving.set(cluster));
     }
 
     fn passwords(&self) -> Passwords {

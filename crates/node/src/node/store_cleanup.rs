@@ -2,10 +2,12 @@
 //!
 //! The *row store* is the key-value store that holds the state machines' checkpoints.
 
-use crate::rpc::cluster::reports::{Reporter, Reports};
-use quorate_storage::Storage;
+use crate::rpc::cluster::reports::{Reports, collect_reports};
+use crate::rpc::node_status::NodeStatus;
+use quorate_storage::OpenStore;
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -17,20 +19,22 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 ///
 /// A set-aside copy may hold the only good version of some data. So it is retained until each replica on this node has
 /// had the same state as a replica on another node.
-pub(super) async fn clean_up_stores(reporter: Reporter, storage: Storage, stop: CancellationToken) {
+pub(super) async fn clean_up_stores(
+    local: Arc<NodeStatus>,
+    stores: Arc<dyn OpenStore>,
+    stop: CancellationToken,
+) {
+    let (storage, me) = (&local.storage, local.me());
     let mut verified_groups: BTreeSet<GroupId> = BTreeSet::new();
-    while storage.count_stores_aside().await.is_ok_and(|copies| copies > 0) {
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            () = sleep(COMPARE_INTERVAL) => {}
+    while stores.count_aside().await.is_ok_and(|copies| copies > 0) {
+        if stop.run_until_cancelled(sleep(COMPARE_INTERVAL)).await.is_none() {
+            return;
         }
-        let reports = reporter.reports().await;
+        let reports = collect_reports(&local).await;
         let groups = storage.groups();
-        let me = reporter.me.node;
         verified_groups.extend(groups.iter().filter(|group| matches_another_replica(&reports, me, **group)));
         if groups.iter().all(|group| verified_groups.contains(group)) {
-            match storage.remove_stores_aside().await {
+            match stores.remove_aside().await {
                 Ok(()) => {
                     tracing::info!("all replicas are verified: deleted the old copies of the row store")
                 }

@@ -2,8 +2,9 @@
 
 use crate::auth::Passwords;
 use crate::data::gateway::Gateway;
-use quorate_machine::{AccessChange, Grant, Op, RoleRecord, System, UserChange, UserRecord};
-use quorate_types::{Filter, GroupId, NamespaceName, Permission, Reason, Refusal, RoleName, UserName};
+use crate::rpc::read_system;
+use quorate_machine::{AccessChange, Grant, Op, RoleRecord, UserChange, UserRecord};
+use quorate_types::{Filter, GroupId, NamespaceName, Permission, Refusal, RoleName, UserName};
 use quorate_wire::v1;
 
 /// The namespace of a grant that applies to all namespaces.
@@ -11,23 +12,17 @@ const EVERY_NAMESPACE: &str = "*";
 
 /// Serves `quorate.v1.Access`.
 pub(crate) struct AccessService {
-    pub(super) gateway: Gateway,
-    pub(super) passwords: Passwords,
+    pub(crate) gateway: Gateway,
+    pub(crate) passwords: Passwords,
 }
 
 impl AccessService {
-    async fn change(&self, change: AccessChange) -> Result<(), Refusal> {
+    /// Applies a change, and returns the response `R`, which has no fields.
+    async fn change<R: Default>(&self, change: AccessChange) -> Result<R, Refusal> {
         let gateway = &self.gateway;
         gateway.call(GroupId::SYSTEM, Op::Access(change), gateway.deadline()).await?;
         // Wait for the local replica, so that the next call through this node sees the change.
-        gateway.current_replica(GroupId::SYSTEM, gateway.deadline()).await.map(drop)
-    }
-
-    async fn read_system<R>(&self, read_system: impl FnOnce(&System) -> R) -> Result<R, Refusal> {
-        let gateway = &self.gateway;
-        let system = gateway.current_replica(GroupId::SYSTEM, gateway.deadline()).await?;
-        let not_ready = || Refusal::new(Reason::NotReady, "group 0 has no system state");
-        system.read(|machine| machine.system().map(read_system)).ok_or_else(not_ready)
+        gateway.current_replica(GroupId::SYSTEM, gateway.deadline()).await.map(|_| R::default())
     }
 
     pub(super) async fn create_user(
@@ -40,8 +35,7 @@ impl AccessService {
             None => None,
         };
         let user = UserRecord { name, password, roles };
-        self.change(AccessChange::CreateUser { user, only_if_first: false }).await?;
-        Ok(v1::CreateUserResponse {})
+        self.change(AccessChange::CreateUser { user, only_if_first: false }).await
     }
 
     pub(super) async fn update_user(
@@ -56,23 +50,22 @@ impl AccessService {
             (None, false) => None,
         };
         let roles = request.roles.as_ref().map(|new| roles(&new.names)).transpose()?;
-        self.change(AccessChange::ChangeUser { user, change: UserChange { password, roles } }).await?;
-        Ok(v1::UpdateUserResponse {})
+        self.change(AccessChange::ChangeUser { user, change: UserChange { password, roles } }).await
     }
 
     pub(super) async fn delete_user(
         &self,
         request: &v1::DeleteUserRequest,
     ) -> Result<v1::DeleteUserResponse, Refusal> {
-        self.change(AccessChange::DeleteUser { user: user(&request.user)? }).await?;
-        Ok(v1::DeleteUserResponse {})
+        self.change(AccessChange::DeleteUser { user: user(&request.user)? }).await
     }
 
     pub(super) async fn list_users(
         &self,
         _: &v1::ListUsersRequest,
     ) -> Result<v1::ListUsersResponse, Refusal> {
-        let users = self.read_system(|system| system.users().iter().map(user_to_proto).collect()).await?;
+        let users =
+            read_system(&self.gateway, |system| system.users().iter().map(user_to_proto).collect()).await?;
         Ok(v1::ListUsersResponse { users })
     }
 
@@ -82,23 +75,22 @@ impl AccessService {
     ) -> Result<v1::PutRoleResponse, Refusal> {
         let proto = request.role.clone().unwrap_or_default();
         let grants = proto.grants.iter().map(grant).collect::<Result<_, _>>()?;
-        self.change(AccessChange::PutRole { role: RoleRecord { name: role(&proto.name)?, grants } }).await?;
-        Ok(v1::PutRoleResponse {})
+        self.change(AccessChange::PutRole { role: RoleRecord { name: role(&proto.name)?, grants } }).await
     }
 
     pub(super) async fn delete_role(
         &self,
         request: &v1::DeleteRoleRequest,
     ) -> Result<v1::DeleteRoleResponse, Refusal> {
-        self.change(AccessChange::DeleteRole { role: role(&request.role)? }).await?;
-        Ok(v1::DeleteRoleResponse {})
+        self.change(AccessChange::DeleteRole { role: role(&request.role)? }).await
     }
 
     pub(super) async fn list_roles(
         &self,
         _: &v1::ListRolesRequest,
     ) -> Result<v1::ListRolesResponse, Refusal> {
-        let roles = self.read_system(|system| system.roles().iter().map(role_to_proto).collect()).await?;
+        let roles =
+            read_system(&self.gateway, |system| system.roles().iter().map(role_to_proto).collect()).await?;
         Ok(v1::ListRolesResponse { roles })
     }
 }

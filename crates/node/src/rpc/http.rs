@@ -1,7 +1,7 @@
 //! The HTTP endpoints for monitoring: `/metrics`, `/healthz`, `/startupz` and `/readyz`.
 
 use crate::net::Port;
-use crate::observe::metrics::Metrics;
+use crate::observe::metrics::{DataMetrics, Scrape};
 use crate::observe::stats::REPORTED_MAX;
 use crate::rpc::node_status::NodeStatus;
 use axum::Router;
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
+use quorate_wire::ServerTls;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -29,9 +30,11 @@ const SHARE_METRICS_FOR: Duration = Duration::from_secs(1);
 /// The data sources of the endpoints.
 #[derive(Clone)]
 pub(crate) struct Endpoints {
-    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) metrics: DataMetrics,
+    /// The name of each port that uses TLS, and its certificate.
+    pub(crate) tls: Vec<(&'static str, ServerTls)>,
     /// Set once the node belongs to a cluster.
-    pub(crate) status: Arc<OnceLock<NodeStatus>>,
+    pub(crate) status: Arc<OnceLock<Arc<NodeStatus>>>,
     /// Whether the data directory already belonged to a cluster when this process started, so that there is state to
     /// recover.
     pub(crate) is_restart: bool,
@@ -79,7 +82,9 @@ async fn metrics(endpoints: Endpoints, latest: Arc<Mutex<LatestMetrics>>) -> Res
         Some(text) => text,
         None => {
             let stats = endpoints.status.get().map(|status| status.stats(REPORTED_MAX));
-            let text = match endpoints.metrics.render(stats) {
+            let certificates = endpoints.tls.iter().filter_map(|(port, tls)| Some((*port, tls.expiry()?)));
+            let scrape = Scrape { certificates: certificates.collect(), stats };
+            let text = match scrape.render(&endpoints.metrics) {
                 Ok(text) => Arc::new(text),
                 Err(error) => return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
             };
@@ -125,7 +130,8 @@ mod tests {
     /// The statuses of `/startupz` and `/readyz` on a node that has not joined its cluster yet.
     async fn statuses_before_joining(is_restart: bool) -> (StatusCode, StatusCode) {
         let endpoints = Endpoints {
-            metrics: Arc::new(Metrics::new(Vec::new())),
+            metrics: DataMetrics::default(),
+            tls: Vec::new(),
             status: Arc::new(OnceLock::new()),
             is_restart,
         };

@@ -1,4 +1,5 @@
-//! The client services for callers in this process. Their calls pass the same guards as calls on the client port.
+//! Lets code in this process, such as the dashboard, call the gRPC services without a socket. These calls pass the same
+//! permission checks as calls on the client port.
 
 use super::servers::ClientServices;
 use crate::auth::{AsNode, CALLER_HEADER, Caller};

@@ -1,6 +1,9 @@
 //! The services that clients, other nodes and operators call. They check and translate requests; [`crate::data`] does the work.
+//!
+//! [`servers`] puts the services on the ports. A client's call arrives through [`http2`], may be passed on to another node by
+//! [`proxy`], has its permissions checked in [`guards`], and is then served by the module that is named after its service.
 
-mod access;
+pub(crate) mod access;
 mod admin;
 mod backup;
 pub(crate) mod cluster;
@@ -8,7 +11,7 @@ mod consumer;
 pub(crate) mod deferred_service;
 #[cfg(test)]
 mod fuzz;
-mod guards;
+pub(crate) mod guards;
 pub(crate) mod http;
 mod http2;
 pub(crate) mod in_process;
@@ -24,10 +27,11 @@ mod session;
 pub(crate) mod web;
 
 use crate::auth::{CachedCaller, Caller};
+use crate::data::gateway::Gateway;
 use crate::net::Admission;
 use futures::stream::BoxStream;
-use quorate_machine::Answer;
-use quorate_types::{Reason, Refusal};
+use quorate_machine::{Answer, System};
+use quorate_types::{GroupId, Reason, Refusal};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,6 +57,13 @@ fn not_from_client() -> tonic::Status {
     tonic::Status::internal("the call did not arrive on a client connection")
 }
 
+/// Reads the state of the system group (group 0). The result reflects every change that was confirmed before the call.
+async fn read_system<R>(gateway: &Gateway, read: impl FnOnce(&System) -> R) -> Result<R, Refusal> {
+    let replica = gateway.current_replica(GroupId::SYSTEM, gateway.deadline()).await?;
+    let not_ready = || Refusal::new(Reason::NotReady, "group 0 has no system state");
+    replica.read(|machine| machine.system().map(read)).ok_or_else(not_ready)
+}
+
 /// The response or the refusal of a call to another node.
 fn remote_result<T>(result: RpcResult<T>) -> Result<T, Refusal> {
     result.map(tonic::Response::into_inner).map_err(|status| quorate_wire::refusal_of(&status))
@@ -67,15 +78,3 @@ fn unexpected_answer(answer: &Answer) -> Refusal {
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
-
-pub(crate) use access::AccessService;
-pub(crate) use admin::AdminService;
-pub(crate) use backup::BackupService;
-pub(crate) use cluster::ClusterService;
-pub(crate) use consumer::ConsumerService;
-pub(crate) use peers::PeersService;
-pub(crate) use publisher::PublisherService;
-pub(crate) use quotas::QuotasService;
-pub(crate) use reader::ReaderService;
-pub(crate) use requests::RequestsService;
-pub(crate) use session::group_of;

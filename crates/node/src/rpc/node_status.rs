@@ -1,18 +1,17 @@
-//! The health and the statistics of this node.
+//! Reports whether this node has started and is ready, and collects its statistics, for the health checks, the metrics page
+//! and the cluster status. *Group 0* is the Raft group that stores the nodes of the cluster and the placement of all other groups.
 
 use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::observe::stats::{GroupStats, NodeStats};
 use crate::rpc::cluster::connections::LocalConnections;
-use quorate_consensus::{Group, Registry, TickSchedule};
-use quorate_machine::{Machine, System};
+use quorate_consensus::{Group, Registry};
+use quorate_machine::{Machine, NodeRecord, System};
 use quorate_storage::Storage;
 use quorate_types::{GroupId, Millis, NodeId};
 use quorate_wire::ServerTls;
 use std::collections::BTreeMap;
-use std::ops::Deref;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,12 +19,10 @@ use tokio::time::Instant;
 /// operator stops the next node once this one is ready, and commits would then have to wait for this node to catch up.
 const READY_LAG_MAX: u64 = 1_000;
 
-/// A read-only view of this node's health and statistics. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct NodeStatus(Arc<Sources>);
-
-/// The components that [`NodeStatus`] reads, and to which it dereferences.
-pub(crate) struct Sources {
+/// Reads this node's health and statistics from its components.
+pub(crate) struct NodeStatus {
+    /// The ID and the addresses that this node advertises.
+    pub(crate) record: NodeRecord,
     pub(crate) gateway: Gateway,
     pub(crate) registry: Registry,
     pub(crate) storage: Storage,
@@ -39,17 +36,15 @@ pub(crate) struct Sources {
     pub(crate) dashboard_url: String,
 }
 
-impl Deref for NodeStatus {
-    type Target = Sources;
-
-    fn deref(&self) -> &Sources {
-        &self.0
-    }
-}
-
 impl NodeStatus {
-    pub(crate) fn new(sources: Sources) -> Self {
-        Self(Arc::new(sources))
+    /// This node's ID.
+    pub(crate) fn me(&self) -> NodeId {
+        self.record.node
+    }
+
+    /// The record of any node of the cluster. `None` if the node is unknown.
+    pub(crate) fn record_of(&self, node: NodeId) -> Option<NodeRecord> {
+        self.state.read(|system| system.node(node).cloned())?
     }
 
     /// How long this node has belonged to its cluster since the process started.
@@ -68,19 +63,12 @@ impl NodeStatus {
         Some(u64::try_from(seconds).unwrap_or_default().saturating_mul(1_000))
     }
 
-    /// The shared schedule of this node's periodic tasks.
-    pub(crate) fn schedule(&self) -> TickSchedule {
-        self.registry.tick_schedule()
-    }
-
     /// Describes the groups that are on this node's disk but not running yet. `None` when all have been recovered.
     /// Groups that must be copied from other nodes do not count.
     pub(crate) fn recovering(&self) -> Option<String> {
-        let Sources { storage, state, registry, .. } = &*self.0;
-        let mut groups = storage.groups();
-        let me = self.me();
-        state.read(|system| groups.retain(|group| system.has_replica_on(*group, me)))?;
-        groups.retain(|group| registry.group(*group).is_none());
+        let mut groups = self.storage.groups();
+        self.state.read(|system| groups.retain(|group| system.has_replica_on(*group, self.me())))?;
+        groups.retain(|group| self.registry.group(*group).is_none());
         (!groups.is_empty()).then(|| format!("{} groups on the disk are not running yet", groups.len()))
     }
 
@@ -146,13 +134,12 @@ impl NodeStatus {
             let shard = shard.unwrap_or_default();
             topics_max -= shard.topics.len();
             subscriptions_max -= shard.subscriptions.len();
-            let local_group = gateway.local_group(group.id());
+            let pending = gateway.local_group(group.id()).map(|local| local.forwarder.pending_operations());
             groups.push(GroupStats {
                 status: group.status(),
                 namespace: namespaces.get(&group.id()).cloned().unwrap_or_default(),
                 time_ahead: self.time_ahead(&group),
-                pending_operations: local_group
-                    .map_or(0, |local_group| local_group.forwarder.pending_operations()),
+                pending_operations: pending.unwrap_or(0),
                 shard,
             });
         }
@@ -188,10 +175,6 @@ impl NodeStatus {
             all.flat_map(|n| n.groups.into_iter().map(move |group| (group, n.name.to_string()))).collect()
         });
         names.unwrap_or_default()
-    }
-
-    fn me(&self) -> NodeId {
-        self.gateway.me().node
     }
 }
 

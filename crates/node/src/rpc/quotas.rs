@@ -1,40 +1,39 @@
 //! `quorate.v1.Quotas`: manages the quotas of namespaces and users, which are stored in the system group (group 0).
 
 use crate::data::gateway::Gateway;
-use quorate_machine::{Op, Quota, QuotaTarget};
+use crate::rpc::read_system;
+use quorate_machine::{Op, Quota, QuotaTarget, System};
 use quorate_types::{GroupId, Refusal};
 use quorate_wire as wire;
 use quorate_wire::v1::{self, quota};
 
-/// Serves `quorate.v1.Quotas`.
-pub(crate) struct QuotasService {
-    pub(super) gateway: Gateway,
+pub(super) async fn put(
+    gateway: &Gateway,
+    request: &v1::PutQuotaRequest,
+) -> Result<v1::PutQuotaResponse, Refusal> {
+    let v1::Quota { scope, messages_per_second, bytes_per_second, streams_max } =
+        request.quota.clone().unwrap_or_default();
+    let quota = Quota { messages_per_second, bytes_per_second, streams_max };
+    let op = Op::PutQuota { target: parse_scope(scope.as_ref())?, quota };
+    gateway.call(GroupId::SYSTEM, op, gateway.deadline()).await?;
+    Ok(v1::PutQuotaResponse {})
 }
 
-impl QuotasService {
-    pub(super) async fn put(&self, request: &v1::PutQuotaRequest) -> Result<v1::PutQuotaResponse, Refusal> {
-        let v1::Quota { scope, messages_per_second, bytes_per_second, streams_max } =
-            request.quota.clone().unwrap_or_default();
-        let quota = Quota { messages_per_second, bytes_per_second, streams_max };
-        let op = Op::PutQuota { target: parse_scope(scope.as_ref())?, quota };
-        self.gateway.call(GroupId::SYSTEM, op, self.gateway.deadline()).await?;
-        Ok(v1::PutQuotaResponse {})
-    }
+pub(super) async fn delete(
+    gateway: &Gateway,
+    request: &v1::DeleteQuotaRequest,
+) -> Result<v1::DeleteQuotaResponse, Refusal> {
+    let target = parse_scope(request.quota.as_ref().and_then(|quota| quota.scope.as_ref()))?;
+    gateway.call(GroupId::SYSTEM, Op::DeleteQuota { target }, gateway.deadline()).await?;
+    Ok(v1::DeleteQuotaResponse {})
+}
 
-    pub(super) async fn delete(
-        &self,
-        request: &v1::DeleteQuotaRequest,
-    ) -> Result<v1::DeleteQuotaResponse, Refusal> {
-        let target = parse_scope(request.quota.as_ref().and_then(|quota| quota.scope.as_ref()))?;
-        self.gateway.call(GroupId::SYSTEM, Op::DeleteQuota { target }, self.gateway.deadline()).await?;
-        Ok(v1::DeleteQuotaResponse {})
-    }
-
-    pub(super) async fn list(&self, _: &v1::ListQuotasRequest) -> Result<v1::ListQuotasResponse, Refusal> {
-        let system = self.gateway.current_replica(GroupId::SYSTEM, self.gateway.deadline()).await?;
-        let quotas = system.read(|m| m.system().map(|system| system.quotas())).unwrap_or_default();
-        Ok(v1::ListQuotasResponse { quotas: quotas.iter().map(quota_to_proto).collect() })
-    }
+pub(super) async fn list(
+    gateway: &Gateway,
+    _: &v1::ListQuotasRequest,
+) -> Result<v1::ListQuotasResponse, Refusal> {
+    let quotas = read_system(gateway, System::quotas).await?;
+    Ok(v1::ListQuotasResponse { quotas: quotas.iter().map(quota_to_proto).collect() })
 }
 
 fn parse_scope(scope: Option<&quota::Scope>) -> Result<QuotaTarget, Refusal> {

@@ -1,21 +1,14 @@
 //! The gRPC servers of a node, one for peers and one for clients. They listen from startup, and serve once the node
 //! belongs to a cluster.
 
-use crate::auth::{AccessControl, AuthLayer, Passwords};
-use crate::config::Config;
-use crate::data::gateway::Gateway;
-use crate::data::inboxes::Inboxes;
+use crate::auth::{AccessControl, AuthLayer};
 use crate::net::{Admission, ConnectionTable, Port, Protocol};
-use crate::rpc::cluster::drain::Drain;
 use crate::rpc::deferred_service::DeferredService;
 use crate::rpc::guards::Guarded;
 use crate::rpc::http2::ClientServer;
 use crate::rpc::node_status::NodeStatus;
+use crate::rpc::peers::PeersService;
 use crate::rpc::proxy::{Proxied, Proxy};
-use crate::rpc::{
-    AccessService, AdminService, BackupService, ClusterService, ConsumerService, PeersService,
-    PublisherService, QuotasService, ReaderService, RequestsService,
-};
 use quorate_consensus::RaftService;
 use quorate_wire::peer::peers_server::PeersServer;
 use quorate_wire::peer::raft_server::RaftServer;
@@ -24,7 +17,7 @@ use quorate_wire::v1::{
     cluster_server::ClusterServer, consumer_server::ConsumerServer, publisher_server::PublisherServer,
     quotas_server::QuotasServer, reader_server::ReaderServer, requests_server::RequestsServer,
 };
-use quorate_wire::{CLIENT_BYTES_MAX, Connection, Listener, PEER_BYTES_MAX, ServerOptions, server};
+use quorate_wire::{CLIENT_BYTES_MAX, Connection, Listener, PEER_BYTES_MAX, PEER_STREAMS_MAX, server};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,44 +41,33 @@ pub(crate) type DeferredRaft = DeferredService<RaftServer<RaftService>>;
 /// The public services, which are set once the node belongs to a cluster.
 #[derive(Clone, Default)]
 pub(crate) struct ClientServices {
-    backup: DeferredService<BackupServer<Guarded<BackupService>>>,
-    publisher: DeferredService<PublisherServer<Guarded<PublisherService>>>,
-    consumer: DeferredService<ConsumerServer<Guarded<ConsumerService>>>,
-    reader: DeferredService<ReaderServer<Guarded<ReaderService>>>,
-    requests: DeferredService<RequestsServer<Guarded<RequestsService>>>,
-    admin: DeferredService<AdminServer<Guarded<AdminService>>>,
-    quotas: DeferredService<QuotasServer<Guarded<QuotasService>>>,
-    cluster: DeferredService<ClusterServer<Guarded<ClusterService>>>,
-    access: DeferredService<AccessServer<Guarded<AccessService>>>,
-    status: DeferredService<NodeStatus>,
+    backup: DeferredService<BackupServer<Guarded>>,
+    publisher: DeferredService<PublisherServer<Guarded>>,
+    consumer: DeferredService<ConsumerServer<Guarded>>,
+    reader: DeferredService<ReaderServer<Guarded>>,
+    requests: DeferredService<RequestsServer<Guarded>>,
+    admin: DeferredService<AdminServer<Guarded>>,
+    quotas: DeferredService<QuotasServer<Guarded>>,
+    cluster: DeferredService<ClusterServer<Guarded>>,
+    access: DeferredService<AccessServer<Guarded>>,
+    status: DeferredService<Arc<NodeStatus>>,
     proxy: DeferredService<Arc<Proxy>>,
 }
 
 impl ClientServices {
     /// Creates the services. Called when the node belongs to a cluster.
-    pub(crate) fn serve(&self, parts: ClientParts, config: &Config) {
-        let ClientParts { gateway, inboxes, drain, passwords, proxy } = parts;
-        let max = CLIENT_BYTES_MAX;
-        let publisher = Guarded(PublisherService { gateway: gateway.clone() });
-        self.publisher.set(PublisherServer::new(publisher).max_decoding_message_size(max));
-        let consumer = Guarded(ConsumerService { gateway: gateway.clone() });
-        self.consumer.set(ConsumerServer::new(consumer).max_decoding_message_size(max));
-        let reader = Guarded(ReaderService { gateway: gateway.clone() });
-        self.reader.set(ReaderServer::new(reader).max_decoding_message_size(max));
-        let requests = Guarded(RequestsService { gateway: gateway.clone(), inboxes });
-        self.requests.set(RequestsServer::new(requests).max_decoding_message_size(max));
-        let backup = Guarded(BackupService { gateway: gateway.clone() });
-        self.backup.set(BackupServer::new(backup).max_decoding_message_size(max));
-        let admin =
-            Guarded(AdminService { gateway: gateway.clone(), create_topics: config.auto_create_topics });
-        self.admin.set(AdminServer::new(admin).max_decoding_message_size(max));
-        let quotas = Guarded(QuotasService { gateway: gateway.clone() });
-        self.quotas.set(QuotasServer::new(quotas).max_decoding_message_size(max));
-        self.status.set(drain.reporter.status.clone());
-        let cluster = Guarded(ClusterService::new(drain));
-        self.cluster.set(ClusterServer::new(cluster).max_decoding_message_size(max));
-        let access = Guarded(AccessService { gateway, passwords });
-        self.access.set(AccessServer::new(access).max_decoding_message_size(max));
+    pub(crate) fn serve(&self, guarded: Guarded, proxy: Arc<Proxy>) {
+        self.status.set(Arc::clone(&guarded.cluster.local));
+        let (guarded, max) = (Arc::new(guarded), CLIENT_BYTES_MAX);
+        self.publisher.set(PublisherServer::from_arc(Arc::clone(&guarded)).max_decoding_message_size(max));
+        self.consumer.set(ConsumerServer::from_arc(Arc::clone(&guarded)).max_decoding_message_size(max));
+        self.reader.set(ReaderServer::from_arc(Arc::clone(&guarded)).max_decoding_message_size(max));
+        self.requests.set(RequestsServer::from_arc(Arc::clone(&guarded)).max_decoding_message_size(max));
+        self.backup.set(BackupServer::from_arc(Arc::clone(&guarded)).max_decoding_message_size(max));
+        self.admin.set(AdminServer::from_arc(Arc::clone(&guarded)).max_decoding_message_size(max));
+        self.quotas.set(QuotasServer::from_arc(Arc::clone(&guarded)).max_decoding_message_size(max));
+        self.cluster.set(ClusterServer::from_arc(Arc::clone(&guarded)).max_decoding_message_size(max));
+        self.access.set(AccessServer::from_arc(guarded).max_decoding_message_size(max));
         self.proxy.set(proxy);
     }
 
@@ -103,15 +85,6 @@ impl ClientServices {
     }
 }
 
-/// The components that the public services use.
-pub(crate) struct ClientParts {
-    pub(crate) gateway: Gateway,
-    pub(crate) inboxes: Inboxes,
-    pub(crate) drain: Drain,
-    pub(crate) passwords: Passwords,
-    pub(crate) proxy: Arc<Proxy>,
-}
-
 /// Serves other nodes until stopped. A connection that carries proxied client calls counts as a connection of their user in
 /// `client_table`, so the limits on memory and CPU time are the same as for a client that is connected directly.
 pub(crate) async fn serve_peers(
@@ -125,7 +98,7 @@ pub(crate) async fn serve_peers(
     let peers = PeersServer::new(peers)
         .max_decoding_message_size(PEER_BYTES_MAX)
         .max_encoding_message_size(PEER_BYTES_MAX);
-    let router = server(&ServerOptions::peer())
+    let router = server(PEER_STREAMS_MAX)
         .layer(AuthLayer::for_peers(access.clone()))
         .add_service(peers)
         .add_service(raft)
@@ -147,7 +120,7 @@ pub(crate) async fn serve_peers(
         Port { listener, protocol: Protocol::Proxy, tls: None, connection_table: client_table }
             .serve(stop.clone(), move |connection, admission| proxied.serve(connection, admission));
 
-    // A connection that gets this far is from a node: it has passed mutual TLS, or the port is trusted without it.
+    // Every connection to this port is from a node: it has passed mutual TLS, or the port is trusted without TLS.
     let dispatch = move |mut connection: Connection, admission: Arc<Admission>| async move {
         let sender = match connection.is_from_proxy().await {
             // Clients decide how many of these exist, so they must not take the places of Raft's connections.
@@ -191,7 +164,7 @@ pub(crate) async fn serve_clients(
 
 /// Reports the same health as `/readyz` through the gRPC health service.
 async fn report_health(
-    source: DeferredService<NodeStatus>,
+    source: DeferredService<Arc<NodeStatus>>,
     reporter: HealthReporter,
     stop: CancellationToken,
 ) {
@@ -200,7 +173,7 @@ async fn report_health(
         let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
         reporter.set_service_status("", status).await;
         match source.get() {
-            Some(status) => sleep_until(status.schedule().next(HEALTH_INTERVAL)).await,
+            Some(status) => sleep_until(status.registry.tick_schedule().next(HEALTH_INTERVAL)).await,
             None => sleep(HEALTH_INTERVAL).await,
         }
     }

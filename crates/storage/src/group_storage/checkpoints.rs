@@ -47,11 +47,10 @@ impl GroupStorage {
     /// # Errors
     /// A refusal if a key or `meta` is too large. All other errors are fatal.
     pub async fn checkpoint(&self, checkpoint: Checkpoint) -> Result<()> {
-        let this = self.clone();
-        self.run_to_completion(async move { this.try_checkpoint(checkpoint).await }).await
+        self.run_to_completion(self.clone().try_checkpoint(checkpoint)).await
     }
 
-    async fn try_checkpoint(&self, checkpoint: Checkpoint) -> Result<()> {
+    async fn try_checkpoint(self, checkpoint: Checkpoint) -> Result<()> {
         let Checkpoint { applied, meta, rows, dropped } = checkpoint;
         self.check_sizes(&meta, rows.iter().map(|(key, _)| key))?;
         let mut group_rows = self.lock_rows().await?;
@@ -112,7 +111,7 @@ impl GroupStorage {
             Some(rows) => Ok(rows),
             None => group_rows.read_rows(&*self.shared.store, self.id).await,
         };
-        let rows = self.shared.stop_if_fatal(rows.map_err(|error| error.into_storage_error(self.id))).await?;
+        let rows = self.shared.stop_if_fatal(rows).await?;
         Ok(Recovered { applied: group_rows.applied, meta: group_rows.meta.clone(), rows })
     }
 }

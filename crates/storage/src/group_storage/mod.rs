@@ -11,7 +11,7 @@ pub use checkpoints::{Checkpoint, Recovered};
 
 use crate::error::{Result, StorageError, check_len};
 use crate::group_rows::{GroupRows, META_BYTES_MAX, ROW_KEY_BYTES_MAX};
-use crate::log::{GroupLog, Log};
+use crate::log::{GroupLog, StopOnPanic};
 use crate::shared::{Shared, SharedGroupRows};
 use quorate_types::GroupId;
 use std::sync::Arc;
@@ -70,15 +70,6 @@ impl GroupStorage {
     fn check_sizes<'a>(&self, meta: &[u8], keys: impl Iterator<Item = &'a Vec<u8>>) -> Result<()> {
         check_len(self.id, "the meta of a checkpoint", meta.len(), META_BYTES_MAX)?;
         check_len(self.id, "the key of a row", keys.map(Vec::len).max().unwrap_or(0), ROW_KEY_BYTES_MAX)
-    }
-}
-
-/// Stops the storage if the task that holds this guard panics.
-struct StopOnPanic<'a>(&'a Log);
-
-impl Drop for StopOnPanic<'_> {
-    fn drop(&mut self) {
-        self.0.stop_if_panicking();
     }
 }
 

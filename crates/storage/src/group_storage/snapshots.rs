@@ -23,11 +23,10 @@ impl GroupStorage {
         let live =
             self.inspect(|group| group.blocks_between(None, last.index).map(|(index, _)| index).collect());
         let stored_snapshot = StoredSnapshot { last, meta, rows, live_blocks: live.unwrap_or_default() };
-        let this = self.clone();
-        self.run_to_completion(async move { this.try_write_snapshot(stored_snapshot).await }).await
+        self.run_to_completion(self.clone().try_write_snapshot(stored_snapshot)).await
     }
 
-    async fn try_write_snapshot(&self, snapshot: StoredSnapshot) -> Result<()> {
+    async fn try_write_snapshot(self, snapshot: StoredSnapshot) -> Result<()> {
         let _guard = self.lock_rows().await?;
         // If the row store is lost, it is rebuilt from the snapshot and the log. So the durable log must reach the
         // snapshot.
@@ -97,11 +96,10 @@ impl GroupStorage {
     pub async fn install(&self, meta: Vec<u8>, last: LogId, rows: Vec<Row>, live: Vec<u64>) -> Result<()> {
         let mut snapshot = StoredSnapshot { last, meta, rows, live_blocks: live };
         snapshot.live_blocks.sort_unstable();
-        let this = self.clone();
-        self.run_to_completion(async move { this.try_install(snapshot).await }).await
+        self.run_to_completion(self.clone().try_install(snapshot)).await
     }
 
-    async fn try_install(&self, snapshot: StoredSnapshot) -> Result<()> {
+    async fn try_install(self, snapshot: StoredSnapshot) -> Result<()> {
         self.check_sizes(&snapshot.meta, snapshot.rows.iter().map(|row| &row.key))?;
         let (last, live) = (snapshot.last, &snapshot.live_blocks);
         // While this lock is held, no checkpoint can release a received block.
@@ -119,8 +117,7 @@ impl GroupStorage {
         new_rows.installed = Some(last);
         // This atomic write is the commit point of the install.
         let mut commit: Vec<Change> = group_rows::live_blocks(store, self.id)
-            .await
-            .map_err(|error| error.into_storage_error(self.id))?
+            .await?
             .into_iter()
             .filter(|index| live.binary_search(index).is_err())
             .map(|index| group_rows::delete_live_block(self.id, index))

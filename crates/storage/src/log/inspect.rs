@@ -1,4 +1,5 @@
-//! Inspects the log on a simulated disk, so that fault injection can follow the same rules as a starting node.
+//! Finds the newest segment (file of the log) on a simulated disk, by the same rules as a starting node. The simulator
+//! uses it to choose which file to damage.
 
 use super::replay::{list, open_file};
 use super::scan::{OnDestroyed, scan};

@@ -58,9 +58,6 @@ pub(crate) const DAMAGED_MARKER: &str = "log.damaged";
 /// only matters while that page cache survives.
 pub(crate) const UNSYNCED_MARKER: &str = "log.unsynced";
 
-/// Number of background tasks: the writer, the maintenance task and the verifier.
-const TASK_COUNT: u8 = 3;
-
 /// One Raft entry, as it is appended to and read from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
@@ -87,8 +84,8 @@ pub struct Log {
     prefill_done: Notify,
     /// Set to the first fatal error when the log stops.
     pub(crate) failed: watch::Sender<Option<Arc<StorageError>>>,
-    /// Number of background tasks that have finished.
-    finished_tasks: watch::Sender<u8>,
+    /// Each background task holds a receiver until it ends, so the channel is closed when all of them have ended.
+    running_tasks: watch::Sender<()>,
 }
 
 impl Log {
@@ -112,7 +109,7 @@ impl Log {
             damage_changes: watch::Sender::new(0),
             prefill_done: Notify::new(),
             failed: watch::Sender::new(None),
-            finished_tasks: watch::Sender::new(0),
+            running_tasks: watch::Sender::new(()),
         });
         log.spawn(writer::Writer::new(Arc::clone(&log), tail).run());
         log.spawn(maintenance::MaintenanceTask::new(Arc::clone(&log)).run());
@@ -122,9 +119,10 @@ impl Log {
 
     /// Runs a background task. If the task fails or panics, the log stops.
     fn spawn(self: &Arc<Self>, task: impl Future<Output = Result<()>> + Send + 'static) {
-        let log = Arc::clone(self);
+        let (log, running) = (Arc::clone(self), self.running_tasks.subscribe());
         tokio::spawn(async move {
-            let _guard = TaskGuard(&log);
+            let _running = running;
+            let _guard = StopOnPanic(&log);
             match task.await {
                 Ok(()) | Err(StorageError::Stopped(_) | StorageError::Closed) => {}
                 Err(error) => drop(log.fail(error).await),
@@ -164,15 +162,6 @@ impl Log {
         self.wake_all();
         fail_callbacks(queued, &first_error);
         StorageError::Stopped(first_error)
-    }
-
-    /// Stops the log if the calling task is unwinding from a panic. The task may have left a change half done, and
-    /// callers may be waiting for it.
-    pub(crate) fn stop_if_panicking(&self) {
-        if std::thread::panicking() {
-            // There is no caller to return the error to.
-            drop(self.stop(StorageError::Panicked));
-        }
     }
 
     fn wake_all(&self) {
@@ -294,7 +283,6 @@ impl Log {
 
     /// Writes all queued records and stops the background tasks.
     pub(crate) async fn close(&self) {
-        let mut finished_tasks = self.finished_tasks.subscribe();
         {
             let mut state = self.state.lock();
             if state.active_has_records() && state.check_usable().is_ok() {
@@ -304,8 +292,7 @@ impl Log {
             state.is_closed = true;
         }
         self.wake_all();
-        // The sender lives as long as the log, so the wait cannot fail.
-        let _ = finished_tasks.wait_for(|finished_tasks| *finished_tasks == TASK_COUNT).await;
+        self.running_tasks.closed().await;
         if self.state.lock().stop_error.is_none()
             && let Err(error) = file::remove_if_exists(&*self.disk, UNSYNCED_MARKER).await
         {
@@ -314,13 +301,16 @@ impl Log {
     }
 }
 
-/// A guard that each background task holds while it runs. [`Log::close`] waits until all of them are dropped.
-struct TaskGuard<'a>(&'a Log);
+/// Stops the log if the task that holds this guard panics. The task may have left a change half done, and callers may
+/// be waiting for it.
+pub(crate) struct StopOnPanic<'a>(pub(crate) &'a Log);
 
-impl Drop for TaskGuard<'_> {
+impl Drop for StopOnPanic<'_> {
     fn drop(&mut self) {
-        self.0.stop_if_panicking();
-        self.0.finished_tasks.send_modify(|finished_tasks| *finished_tasks += 1);
+        if std::thread::panicking() {
+            // There is no caller to return the error to.
+            drop(self.0.stop(StorageError::Panicked));
+        }
     }
 }
 

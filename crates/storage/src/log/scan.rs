@@ -3,6 +3,8 @@
 //! A *write* is the sequence of records that the writer syncs together. A write is *torn* if a crash interrupted it.
 //! Only the last write can be torn, because a write starts only after the previous one is durable. So an invalid record
 //! that is followed by a valid record of a later write is damage.
+//!
+//! A *segment* is one file of the log. It is *sealed* when it is full.
 
 use super::flipped_bit;
 use super::record::{ALIGN, BODY_BYTES_MAX, HEADER_LEN, Header, Kind, SegmentStart, record_size};

@@ -83,11 +83,12 @@ pub trait OpenStore: Send + Sync + 'static {
     /// Returns the number of stores that were moved aside and have not been deleted.
     fn count_aside(&self) -> StoreFuture<usize>;
 
-    /// Deletes all stores that were moved aside.
+    /// Deletes all stores that were moved aside. Call this only when the replicas on this node are known to be intact:
+    /// until then, such a store may hold the only good copy of some data.
     fn remove_aside(&self) -> StoreFuture<()>;
 }
 
-fn broken(error: impl std::fmt::Display) -> StoreError {
+pub(crate) fn broken(error: impl std::fmt::Display) -> StoreError {
     StoreError::Broken { reason: error.to_string() }
 }
 

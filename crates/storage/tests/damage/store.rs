@@ -50,12 +50,12 @@ async fn a_damaged_row_store_is_set_aside_and_rebuilt() {
         check_rebuilt(&storage.group(GROUP)).await;
         assert_eq!(store.times_set_aside(), 1, "the store is rebuilt only once");
         assert_eq!(
-            storage.count_stores_aside().await.unwrap(),
+            store.mount().count_aside().await.unwrap(),
             1,
             "the old store is kept until it is deleted explicitly"
         );
-        storage.remove_stores_aside().await.unwrap();
-        assert_eq!(storage.count_stores_aside().await.unwrap(), 0);
+        store.mount().remove_aside().await.unwrap();
+        assert_eq!(store.mount().count_aside().await.unwrap(), 0);
     }
 }
 

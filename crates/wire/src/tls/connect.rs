@@ -1,7 +1,7 @@
-//! The client side of TLS.
+//! The client side of TLS: outgoing connections of clients, and of nodes to their peers.
 
 use super::files::{self, ClientFiles, Contents};
-use super::reload::{Loaded, Reloader};
+use super::reload::{Loaded, load_and_watch};
 use super::{TlsError, protocols, provider};
 use crate::net::{AddressError, ChannelOptions, Connect, channel};
 use crate::tcp::{self, TcpNet};
@@ -13,13 +13,14 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::Channel;
 
 /// The trusted certificate authorities and the optional client certificate for outgoing connections. Cheap to clone.
 #[derive(Clone)]
-pub struct ClientTls(Arc<Reloader<ClientConfig>>);
+pub struct ClientTls(watch::Receiver<Loaded<ClientConfig>>);
 
 /// TCP with TLS. The server must present a certificate for the dialled host name, issued by a trusted authority.
 #[derive(Clone)]
@@ -31,7 +32,7 @@ impl ClientTls {
     /// # Errors
     /// [`TlsError`] if a file is unreadable or invalid.
     pub fn new(files: ClientFiles) -> Result<Self, TlsError> {
-        Reloader::start(files.paths(), move |contents| build_config(&files, contents)).map(Self)
+        load_and_watch(files.paths(), move |contents| build_config(&files, contents)).map(Self)
     }
 }
 
@@ -83,7 +84,7 @@ async fn dial(tls: ClientTls, uri: Uri) -> io::Result<TlsStream<TcpStream>> {
     let stream = tcp::dial(&uri).await?;
     let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']').to_owned();
     let name = ServerName::try_from(host).map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))?;
-    let connector = TlsConnector::from(tls.0.current());
+    let connector = TlsConnector::from(Arc::clone(&tls.0.borrow().value));
     connector.connect(name, stream).await.map_err(|error| {
         let authority = uri.authority().map_or("", |authority| authority.as_str());
         io::Error::new(error.kind(), format!("TLS handshake with {authority} failed: {error}"))

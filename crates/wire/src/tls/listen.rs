@@ -1,21 +1,22 @@
-//! The server's side of TLS.
+//! The server side of TLS: the certificate of a port, and the handshake of each accepted connection.
 
 use super::files::{self, Contents, ServerFiles};
 use super::names::CertifiedNames;
 use super::plaintext;
-use super::reload::{Loaded, Reloader};
+use super::reload::{Loaded, load_and_watch};
 use super::{TlsError, protocols, provider};
 use crate::net::Connection;
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
 use std::io;
 use std::sync::Arc;
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 /// The certificate of a port, and the client certificates that it accepts. Cheap to clone.
 #[derive(Clone)]
 pub struct ServerTls {
-    reloader: Arc<Reloader<ServerConfig>>,
+    loaded: watch::Receiver<Loaded<ServerConfig>>,
     names: Arc<Vec<String>>,
     /// The port speaks HTTP/1.1 instead of HTTP/2.
     is_http1: bool,
@@ -28,8 +29,8 @@ impl ServerTls {
     /// [`TlsError`] if a file is unreadable or invalid.
     pub fn new(files: ServerFiles) -> Result<Self, TlsError> {
         let names = Arc::new(files.names.clone());
-        let reloader = Reloader::start(files.paths(), move |contents| build_config(&files, contents))?;
-        Ok(Self { reloader, names, is_http1: false })
+        let loaded = load_and_watch(files.paths(), move |contents| build_config(&files, contents))?;
+        Ok(Self { loaded, names, is_http1: false })
     }
 
     /// The same certificates for a port that speaks HTTP/1.1. Both ports share one task that reloads the files.
@@ -40,7 +41,7 @@ impl ServerTls {
 
     /// When the port's certificate expires, in seconds since 1970.
     pub fn expiry(&self) -> Option<i64> {
-        self.reloader.expiry()
+        self.loaded.borrow().expiry
     }
 
     /// Performs the handshake. The caller must limit its duration and the bytes that it reads.
@@ -50,7 +51,7 @@ impl ServerTls {
     pub async fn accept(self, connection: Connection) -> io::Result<Connection> {
         let remote = connection.info().remote;
         let connection = plaintext::require_tls(connection).await?;
-        let mut config = self.reloader.current();
+        let mut config = Arc::clone(&self.loaded.borrow().value);
         if self.is_http1 {
             // The copy is cheap, because it shares the certificates and keys.
             Arc::make_mut(&mut config).alpn_protocols = vec![b"http/1.1".to_vec()];

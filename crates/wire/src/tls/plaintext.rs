@@ -20,9 +20,8 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// Returns the connection if it starts with a TLS handshake. Otherwise sends an error response and closes it.
 pub(super) async fn require_tls(mut connection: Connection) -> io::Result<Connection> {
-    let first = connection.read_u8().await?;
+    let first = connection.peek().await?;
     if first == HANDSHAKE {
-        connection.unread(first);
         return Ok(connection);
     }
     let answer = if first == PREFACE { go_away() } else { bad_request() };

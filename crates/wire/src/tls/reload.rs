@@ -2,15 +2,13 @@
 
 use super::TlsError;
 use super::files::{Contents, read};
-use parking_lot::{Mutex, RwLock};
 use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// How often the files are checked for changes. They are small, and a certificate is replaced long before it expires.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-
-type BuildFn<T> = Box<dyn Fn(&Contents) -> Result<Loaded<T>, TlsError> + Send + Sync>;
 
 /// A configuration and the expiry time of its certificate.
 pub(super) struct Loaded<T> {
@@ -19,70 +17,50 @@ pub(super) struct Loaded<T> {
     pub(super) expiry: Option<i64>,
 }
 
-/// Holds the newest valid configuration. Files that are partly written or do not match each other are ignored.
-pub(super) struct Reloader<T> {
+/// Reads the files and builds a configuration from them. The returned receiver always has the newest valid one: a task
+/// checks the files until all clones of the receiver are dropped. It ignores files that are partly written or do not
+/// match each other.
+pub(super) fn load_and_watch<T: Send + Sync + 'static>(
     paths: Vec<PathBuf>,
-    build: BuildFn<T>,
-    loaded: RwLock<Loaded<T>>,
-    /// The contents that were last read, valid or not, so that invalid files are logged only once.
-    last_contents: Mutex<Contents>,
+    build: impl Fn(&Contents) -> Result<Loaded<T>, TlsError> + Send + 'static,
+) -> Result<watch::Receiver<Loaded<T>>, TlsError> {
+    let contents = read(&paths)?;
+    let (sender, receiver) = watch::channel(build(&contents)?);
+    tokio::spawn(watch_files(paths, contents, sender, build));
+    Ok(receiver)
 }
 
-impl<T: Send + Sync + 'static> Reloader<T> {
-    /// Reads the files and builds the first configuration. Spawns a task that checks the files periodically, until the
-    /// last reference to the reloader is dropped.
-    pub(super) fn start(
-        paths: Vec<PathBuf>,
-        build: impl Fn(&Contents) -> Result<Loaded<T>, TlsError> + Send + Sync + 'static,
-    ) -> Result<Arc<Self>, TlsError> {
-        let contents = read(&paths)?;
-        let loaded = RwLock::new(build(&contents)?);
-        let last_contents = Mutex::new(contents);
-        let reloader = Arc::new(Self { paths, build: Box::new(build), loaded, last_contents });
-        tokio::spawn(watch_files(Arc::downgrade(&reloader)));
-        Ok(reloader)
-    }
-
-    pub(super) fn current(&self) -> Arc<T> {
-        Arc::clone(&self.loaded.read().value)
-    }
-
-    pub(super) fn expiry(&self) -> Option<i64> {
-        self.loaded.read().expiry
-    }
-
-    /// Reads the files, and rebuilds the configuration if they have changed.
-    fn reload_if_changed(&self) {
-        let contents = match read(&self.paths) {
-            Ok(contents) => contents,
-            // The file is often just being replaced. If not, the old certificate stays in use until it expires.
-            Err(error) => return tracing::warn!(%error, "cannot check the certificate files for changes"),
-        };
-        let mut last_contents = self.last_contents.lock();
-        if *last_contents == contents {
-            return;
-        }
-        let loaded = (self.build)(&contents);
-        *last_contents = contents;
-        match loaded {
-            Ok(loaded) => {
-                tracing::info!(paths = ?self.paths, expiry = loaded.expiry, "reloaded the certificates");
-                *self.loaded.write() = loaded;
-            }
-            Err(error) => {
-                tracing::warn!(%error, "the new certificates cannot be used; keeping the previous ones");
-            }
-        }
-    }
-}
-
-async fn watch_files<T: Send + Sync + 'static>(weak: Weak<Reloader<T>>) {
+/// `last_contents` is what was last read, valid or not, so that invalid files are logged only once.
+async fn watch_files<T>(
+    paths: Vec<PathBuf>,
+    mut last_contents: Contents,
+    sender: watch::Sender<Loaded<T>>,
+    build: impl Fn(&Contents) -> Result<Loaded<T>, TlsError>,
+) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let Some(reloader) = weak.upgrade() else { return };
-        // A network file system can hang, so do not read on a thread that serves connections.
-        if tokio::task::spawn_blocking(move || reloader.reload_if_changed()).await.is_err() {
+        if sender.is_closed() {
             return;
+        }
+        // A network file system can hang, so do not read on a thread that serves connections.
+        let files = paths.clone();
+        let Ok(contents) = tokio::task::spawn_blocking(move || read(&files)).await else { return };
+        match contents {
+            // The file is often just being replaced. If not, the old certificate stays in use until it expires.
+            Err(error) => tracing::warn!(%error, "cannot check the certificate files for changes"),
+            Ok(contents) if contents == last_contents => {}
+            Ok(contents) => {
+                match build(&contents) {
+                    Ok(loaded) => {
+                        tracing::info!(?paths, expiry = loaded.expiry, "reloaded the certificates");
+                        sender.send_replace(loaded);
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "the new certificates cannot be used; keeping the previous ones");
+                    }
+                }
+                last_contents = contents;
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The consumers of the failover benchmark. They continue across node failures and count lost, duplicated and reordered
 //! messages. Each payload is the message's sequence number.
 
-use super::{QUIET_PERIOD, STEP_TIMEOUT};
+use super::{QUIET_PERIOD, STEP_TIMEOUT, SUBSCRIPTION};
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use quorate_bench::{Consumer, Target};
@@ -68,12 +68,10 @@ impl DeliveryTracker {
 /// Consumes from Quorate and tracks which acks are committed, to detect a delivery after a committed ack.
 pub(super) async fn consume_quorate(
     client: Client,
-    subscription: String,
     published_total: watch::Receiver<Option<u64>>,
 ) -> Result<DeliveryTracker> {
-    let mut consumer = client
-        .consume(&subscription, ConsumerOptions { credit: CREDIT, ..ConsumerOptions::default() })
-        .await?;
+    let options = ConsumerOptions { credit: CREDIT, ..ConsumerOptions::default() };
+    let mut consumer = client.consume(SUBSCRIPTION, options).await?;
     let committed = Arc::new(Mutex::new(BTreeSet::new()));
     let (mut tracker, mut after_ack, mut last_delivery) = (DeliveryTracker::default(), 0, Instant::now());
     loop {
@@ -101,7 +99,6 @@ pub(super) async fn consume_quorate(
 /// Consumes from a third-party broker. Switches to the next node when the current one fails or stops delivering.
 pub(super) async fn consume_peer<T: Target + 'static>(
     target: Arc<T>,
-    subscription: String,
     published_total: watch::Receiver<Option<u64>>,
 ) -> Result<DeliveryTracker> {
     let (mut tracker, mut last_delivery) = (DeliveryTracker::default(), Instant::now());
@@ -111,7 +108,7 @@ pub(super) async fn consume_peer<T: Target + 'static>(
         }
         // Use a long timeout: if the broker creates the consumer after the client has left, that consumer holds
         // messages that are then not delivered.
-        let Ok(Ok(mut consumer)) = timeout(STEP_TIMEOUT, target.consumer(&subscription, node, CREDIT)).await
+        let Ok(Ok(mut consumer)) = timeout(STEP_TIMEOUT, target.consumer(SUBSCRIPTION, node, CREDIT)).await
         else {
             sleep(RECONNECT_DELAY).await;
             continue;
@@ -119,7 +116,7 @@ pub(super) async fn consume_peer<T: Target + 'static>(
         let mut idle_since = Instant::now();
         while idle_since.elapsed() < IDLE_TIMEOUT {
             match timeout(QUIET_PERIOD, consumer.next()).await {
-                Ok(Some(Ok(delivery))) => {
+                Ok(Ok(Some(delivery))) => {
                     tracker.record(&delivery.payload, delivery.redelivered)?;
                     (last_delivery, idle_since) = (Instant::now(), Instant::now());
                 }

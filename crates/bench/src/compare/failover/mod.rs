@@ -9,10 +9,11 @@ mod publish;
 use crate::brokers::{Broker, Cluster, Paths};
 use crate::measure::command_line;
 use crate::results::Spread;
-use anyhow::{Context, Result};
-use consume::DeliveryTracker;
-use publish::{NewestConfirm, RetryingPublisher};
-use quorate_bench::{JetStream, Layout, Quorate, RabbitMq, RabbitMqKind, Target};
+use crate::targets::{JetStream, RabbitMq, RabbitMqKind};
+use anyhow::{Context, Error, Result};
+use consume::{consume_peer, consume_quorate};
+use publish::{NewestConfirm, PEER_CONFIRM_TIMEOUT, RetryingPublisher};
+use quorate_bench::{Layout, Quorate, Target};
 use quorate_client::{Client, ClientOptions};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -21,6 +22,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 const TOPIC: &str = "failover";
+/// The only subscription, under the name that [`Layout`] gives it.
+const SUBSCRIPTION: &str = "failover.1";
 /// The timeout for each recovery step, after which the benchmark fails.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The wait between recovery and the next fault, so that each fault hits a stable cluster. Consumers also use it as
@@ -103,52 +106,33 @@ pub(crate) async fn measure(broker: Broker, plan: Plan, paths: &Paths) -> Result
     let outcome = match broker {
         Broker::Quorate | Broker::QuorateBaseline => {
             let client = Client::connect(&addresses, ClientOptions::default()).await?;
-            let target = Arc::new(Quorate::new(vec![client.clone()]));
-            target.prepare(&layout()).await?;
-            let consume = |expected| consume::consume_quorate(client, subscription_name(), expected);
-            // Quorate's client finds the new leader and retries on its own, so it gets the long timeout.
-            run_failover(&mut cluster, plan, target, STEP_TIMEOUT, consume).await
+            run_failover(&mut cluster, plan, Quorate::new(vec![client.clone()]), Some(client)).await
         }
         Broker::JetstreamAlways | Broker::Jetstream => {
-            run_peer_failover(&mut cluster, plan, JetStream::new(addresses).with_message_ids()).await
+            run_failover(&mut cluster, plan, JetStream::new(addresses).with_message_ids(), None).await
         }
-        _ => run_peer_failover(&mut cluster, plan, RabbitMq::new(addresses, RabbitMqKind::Quorum)).await,
+        _ => run_failover(&mut cluster, plan, RabbitMq::new(addresses, RabbitMqKind::Quorum), None).await,
     };
     cluster.stop().await?;
     outcome.with_context(|| format!("failover of {}", broker.title())).map(Some)
 }
 
-fn layout() -> Layout {
-    Layout { topics: vec![TOPIC.to_owned()], subscriptions: 1 }
-}
-
-/// Returns the name of the benchmark's only subscription.
-fn subscription_name() -> String {
-    layout().all_subscriptions().next().unwrap_or_default()
-}
-
-/// Runs the benchmark against a third-party broker.
-async fn run_peer_failover<T: Target + 'static>(
+/// Injects the faults under load. `quorate_client` is `None` for a third-party broker.
+async fn run_failover(
     cluster: &mut Cluster,
     plan: Plan,
-    target: T,
+    target: impl Target + 'static,
+    quorate_client: Option<Client>,
 ) -> Result<FailoverResult> {
     let target = Arc::new(target);
-    target.prepare(&layout()).await?;
-    let consume = |expected| consume::consume_peer(Arc::clone(&target), subscription_name(), expected);
-    run_failover(cluster, plan, Arc::clone(&target), publish::PEER_CONFIRM_TIMEOUT, consume).await
-}
-
-/// `consume` creates the consumer, with a channel that receives the number of messages when publishing has finished.
-async fn run_failover<T: Target + 'static, C: Future<Output = Result<DeliveryTracker>> + Send + 'static>(
-    cluster: &mut Cluster,
-    plan: Plan,
-    target: Arc<T>,
-    confirm_timeout: Duration,
-    consume: impl FnOnce(watch::Receiver<Option<u64>>) -> C,
-) -> Result<FailoverResult> {
+    target.prepare(&Layout { topics: vec![TOPIC.to_owned()], subscriptions: 1 }).await.map_err(Error::msg)?;
+    // Tells the consumer the number of messages when publishing has finished.
     let (published_total, expected) = watch::channel(None);
-    let consumer_task = tokio::spawn(consume(expected));
+    let (consumer_task, confirm_timeout) = match quorate_client {
+        // Quorate's client finds the new leader and retries on its own, so it gets the long timeout.
+        Some(client) => (tokio::spawn(consume_quorate(client, expected)), STEP_TIMEOUT),
+        None => (tokio::spawn(consume_peer(Arc::clone(&target), expected)), PEER_CONFIRM_TIMEOUT),
+    };
     let (newest_confirm, newest) =
         watch::channel(NewestConfirm { due: Instant::now(), confirmed_at: Instant::now() });
     let (stop, stopped) = watch::channel(false);
@@ -163,7 +147,7 @@ async fn run_failover<T: Target + 'static, C: Future<Output = Result<DeliveryTra
         eprintln!("{title}, {kind} {}: confirms resume after {downtime:.0} ms", fault + 1);
         downtimes_ms[usize::from(is_pause)].push(downtime);
     }
-    cluster.wait_recovered(TOPIC, &subscription_name()).await?;
+    cluster.wait_recovered(TOPIC, SUBSCRIPTION).await?;
     stop.send_replace(true);
     let confirmed = publisher_task.await??;
     published_total.send_replace(Some(confirmed));
@@ -192,7 +176,7 @@ async fn inject_fault(
     mut newest: watch::Receiver<NewestConfirm>,
     is_pause: bool,
 ) -> Result<f64> {
-    let leader = cluster.wait_recovered(TOPIC, &subscription_name()).await?;
+    let leader = cluster.wait_recovered(TOPIC, SUBSCRIPTION).await?;
     // Connect the publisher to the leader, as Quorate's client does, so that the fault affects all brokers equally.
     if cluster.broker != Broker::Quorate {
         publish_node.send_replace(leader);

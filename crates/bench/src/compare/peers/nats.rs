@@ -1,13 +1,15 @@
 //! Starts a cluster of three NATS servers with JetStream, and finds the leader of a stream.
 
-use super::{NODES, PeerCluster, find_binary, make_directory, supervised_process, write_file};
+use super::{READY_TIMEOUT, find_binary, make_directory, supervised_process, write_file};
+use crate::brokers::{Broker, Cluster};
+use crate::targets::JetStream;
 use anyhow::{Context, Result};
 use async_nats::jetstream;
-use quorate_bench::{JetStream, Layout, Target};
+use quorate_bench::{Layout, Target};
 use quorate_processes::Ports;
 use std::path::Path;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 /// The timeout of a JetStream request. A server without a leader does not respond, so callers retry.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -15,46 +17,28 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The prefix of the server names, which is followed by the node number.
 const SERVER_NAME_PREFIX: &str = "nats";
 
-/// When a server syncs its writes to disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NatsSync {
-    /// Every two minutes.
-    Default,
-    /// Before each confirm.
-    Always,
-}
-
-/// Starts a cluster and waits until a stream with three replicas can be created.
+/// Starts the servers of a cluster and waits until a stream with three replicas can be created.
 ///
-/// Uses the binary below `root`, or the system's if `root` is `None`. All files are written to `directory`, which
-/// should be empty.
+/// Uses the binary below `root`, or the system's if `root` is `None`.
 ///
 /// # Errors
 /// [`super::NotInstalled`] if nats-server is not found, or another error if the cluster fails to start.
-pub(crate) async fn start_nats(root: Option<&Path>, directory: &Path, sync: NatsSync) -> Result<PeerCluster> {
+pub(crate) async fn start_nats(cluster: &mut Cluster, root: Option<&Path>) -> Result<()> {
     let program = find_binary("nats-server", root)?;
-    let ports = Ports::find_free(NODES)?;
-    let mut peers = PeerCluster::default();
+    let ports = cluster.allocate_ports()?;
     for (node, &node_ports) in (1..).zip(&ports) {
-        let data = directory.join(format!("nats-{node}"));
+        let data = cluster.dir.path().join(format!("nats-{node}"));
+        let (file, log) = (data.with_extension("conf"), data.with_extension("log"));
         make_directory(&data)?;
-        let file = directory.join(format!("nats-{node}.conf"));
-        write_file(&file, &configuration(node, node_ports, &ports, &data, sync))?;
-        let log = directory.join(format!("nats-{node}.log"));
+        write_file(&file, &configuration(cluster.broker, node, node_ports, &ports, &data))?;
         // nats-server is linked statically, so it runs without a chroot.
         let command_line =
             [program.as_path(), Path::new("--config"), &file].map(|part| part.display().to_string());
         let name = format!("nats-server {node}");
-        peers.processes.push(supervised_process(name, command_line.into(), Vec::new(), log));
-        peers.addresses.push(format!("127.0.0.1:{}", node_ports.client));
+        cluster.processes.push(supervised_process(name, command_line.into(), Vec::new(), log));
     }
-    let started_at = Instant::now();
-    peers.start(started_at).await?;
-    let target = JetStream::new(peers.addresses.clone());
-    while let Err(state) = check_ready(&target).await {
-        peers.sleep_until_next_check(0, started_at, state).await?;
-    }
-    Ok(peers)
+    cluster.start_listening(&cluster.addresses.clone(), READY_TIMEOUT).await?;
+    cluster.wait_until(READY_TIMEOUT, "timed out waiting for JetStream", check_ready).await
 }
 
 /// Returns the index, starting at 0, of the node that leads a topic's stream.
@@ -76,12 +60,10 @@ pub(crate) async fn leader(addresses: &[String], topic: &str) -> Result<usize> {
     timeout(REQUEST_TIMEOUT, request).await.context("JetStream did not respond")?
 }
 
-fn configuration(node: u16, node_ports: Ports, all_ports: &[Ports], data: &Path, sync: NatsSync) -> String {
+fn configuration(broker: Broker, node: u16, node_ports: Ports, all_ports: &[Ports], data: &Path) -> String {
     let routes: Vec<String> = all_ports.iter().map(|p| format!("\"nats://127.0.0.1:{}\"", p.peer)).collect();
-    let sync = match sync {
-        NatsSync::Default => "",
-        NatsSync::Always => "sync_interval: always",
-    };
+    // By default, a server syncs its writes to disk every two minutes.
+    let sync = if broker == Broker::JetstreamAlways { "sync_interval: always" } else { "" };
     format!(
         "server_name: {SERVER_NAME_PREFIX}{node}\n\
          listen: \"127.0.0.1:{client}\"\n\
@@ -93,15 +75,13 @@ fn configuration(node: u16, node_ports: Ports, all_ports: &[Ports], data: &Path,
     )
 }
 
-/// Checks that the cluster is ready by creating and deleting a replicated stream. Returns the reason if that fails.
-async fn check_ready(target: &JetStream) -> Result<(), String> {
+/// Checks that the cluster is ready by creating and deleting a replicated stream.
+async fn check_ready(cluster: &Cluster) -> Result<()> {
+    let target = JetStream::new(cluster.addresses.clone());
     let layout = Layout { topics: vec!["ready".to_owned()], subscriptions: 0 };
     let request = async {
         target.prepare(&layout).await?;
         target.remove(&layout).await
     };
-    match timeout(REQUEST_TIMEOUT, request).await {
-        Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err("JetStream did not respond".to_owned()),
-    }
+    timeout(REQUEST_TIMEOUT, request).await.context("JetStream did not respond")?
 }

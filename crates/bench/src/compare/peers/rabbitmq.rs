@@ -1,12 +1,12 @@
 //! Starts a cluster of three RabbitMQ nodes without plugins, plus epmd, the daemon through which Erlang nodes find each
 //! other. If RabbitMQ is installed in a separate root directory, all processes run in a chroot.
 
-use super::{NODES, PeerCluster, READY_TIMEOUT, find_binary, make_directory, supervised_process, write_file};
+use super::{READY_TIMEOUT, find_binary, make_directory, supervised_process, write_file};
+use crate::brokers::Cluster;
 use anyhow::{Context, Result};
 use quorate_processes::{Ports, Process, ProcessError};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use tokio::time::Instant;
 
 /// The mount point of the cluster's directory inside the chroot.
 const MOUNT_POINT: &str = "/mnt";
@@ -40,38 +40,28 @@ pub(crate) struct Installation {
     rabbitmqctl_path: PathBuf,
 }
 
-/// Starts a cluster and waits until all nodes have joined it and accept clients.
+/// Starts the nodes of a cluster and waits until all nodes have joined it and accept clients.
 ///
-/// Uses the installation below `root`, which requires root privileges, or the system's if `root` is `None`. All files
-/// are written to `directory`, which should be empty. With a root, that directory is mounted into the chroot.
+/// Uses the installation below `root`, which requires root privileges, or the system's if `root` is `None`. With a
+/// root, the cluster's directory is mounted into the chroot.
 ///
 /// # Errors
 /// [`super::NotInstalled`] if RabbitMQ is not found, or another error if the cluster fails to start.
-pub(crate) async fn start_rabbitmq(root: Option<&Path>, directory: &Path) -> Result<PeerCluster> {
+pub(crate) async fn start_rabbitmq(cluster: &mut Cluster, root: Option<&Path>) -> Result<()> {
     let server = find_binary("rabbitmq-server", root)?;
     let rabbitmqctl_path = find_binary(RABBITMQCTL, root)?;
     let epmd = find_binary("epmd", root)?;
-    let installation = Installation {
-        root: root.map(Path::to_owned),
-        directory: directory.to_owned(),
-        ports: Ports::find_free(NODES)?,
-        rabbitmqctl_path,
-    };
-    let started_at = Instant::now();
-    let (mut epmd_only, mut peers) = (PeerCluster::default(), PeerCluster::default());
-    epmd_only.processes.push(installation.epmd_process(&epmd)?);
-    epmd_only.addresses.push(format!("127.0.0.1:{}", installation.epmd_port()));
-    epmd_only.start(started_at).await?;
-    for (node, &node_ports) in (1..).zip(&installation.ports) {
-        peers.processes.push(installation.node_process(&server, node, node_ports)?);
-        peers.addresses.push(format!("127.0.0.1:{}", node_ports.client));
+    let (root, directory) = (root.map(Path::to_owned), cluster.dir.path().to_owned());
+    let installation = Installation { root, directory, ports: cluster.allocate_ports()?, rabbitmqctl_path };
+    cluster.processes.push(installation.epmd_process(&epmd)?);
+    cluster.start_listening(&[format!("127.0.0.1:{}", installation.epmd_port())], READY_TIMEOUT).await?;
+    for (index, &node_ports) in installation.ports.iter().enumerate() {
+        // Inserted before epmd, because a node's index is also the index of its process.
+        cluster.processes.insert(index, installation.node_process(&server, index + 1, node_ports)?);
     }
-    peers.processes.append(&mut epmd_only.processes);
-    peers.start(started_at).await?;
-    installation.wait_formed().await?;
-    peers.check_running()?;
-    peers.rabbitmq = Some(installation);
-    Ok(peers)
+    cluster.start_listening(&cluster.addresses.clone(), READY_TIMEOUT).await?;
+    cluster.rabbitmq.insert(installation).wait_formed().await?;
+    Ok(cluster.processes.iter_mut().try_for_each(Process::check)?)
 }
 
 impl Installation {
@@ -97,12 +87,19 @@ impl Installation {
         index.ok_or_else(|| self.not_ready_error(format!("queue {queue} has no leader: {output}")))
     }
 
-    /// Runs `rabbitmqctl` and returns its output.
+    /// Runs `rabbitmqctl` against the first node and returns its output.
     async fn run_rabbitmqctl(&self, arguments: &[&str]) -> Result<String> {
         let log = self.log(RABBITMQCTL);
         // Discard the output of the previous call.
         let _ = std::fs::remove_file(&log);
-        let mut tool = self.rabbitmqctl_process(arguments);
+        let (node, port) = (node_name(1), self.ports.last().map_or(0, |ports| ports.http).to_string());
+        let line = self.command_line(&self.rabbitmqctl_path, &[&["--node", &node], arguments].concat());
+        let variables = [
+            ("RABBITMQ_CTL_ERL_ARGS", ERLANG_FLAGS),
+            ("RABBITMQ_CTL_DIST_PORT_MIN", &port),
+            ("RABBITMQ_CTL_DIST_PORT_MAX", &port),
+        ];
+        let mut tool = self.process(RABBITMQCTL, line, &variables);
         tool.start()?;
         let succeeded = tool.wait(READY_TIMEOUT).await.is_some_and(|exit| exit.success());
         let output = std::fs::read_to_string(&log).unwrap_or_default();
@@ -144,23 +141,24 @@ impl Installation {
         self.ports.first().map_or(0, |ports| ports.http)
     }
 
-    fn environment(&self) -> Vec<(String, String)> {
-        let mut environment = vec![
-            ("HOME".to_owned(), self.visible_path("")),
-            ("LC_ALL".to_owned(), "C.UTF-8".to_owned()),
-            ("ERL_EPMD_ADDRESS".to_owned(), "127.0.0.1".to_owned()),
-            ("ERL_EPMD_PORT".to_owned(), self.epmd_port().to_string()),
+    /// Creates a process, without starting it. Its environment has `variables`, and those that all processes need.
+    fn process(&self, name: &str, command_line: Vec<String>, variables: &[(&str, &str)]) -> Process {
+        let (home, epmd_port) = (self.visible_path(""), self.epmd_port().to_string());
+        let common = [
+            ("HOME", home.as_str()),
+            ("LC_ALL", "C.UTF-8"),
+            ("ERL_EPMD_ADDRESS", "127.0.0.1"),
+            ("ERL_EPMD_PORT", &epmd_port),
             // Node names contain an IP address to avoid DNS lookups, and Erlang treats such names as long names.
-            ("RABBITMQ_USE_LONGNAME".to_owned(), "true".to_owned()),
+            ("RABBITMQ_USE_LONGNAME", "true"),
         ];
-        if self.root.is_some() {
-            environment.push(("PATH".to_owned(), "/usr/sbin:/usr/bin:/sbin:/bin".to_owned()));
-        }
-        environment
+        let chroot_path = self.root.is_some().then_some(("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"));
+        let all = common.iter().chain(&chroot_path).chain(variables);
+        let environment = all.map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        supervised_process(name.to_owned(), command_line, environment, self.log(name))
     }
 
     fn epmd_process(&self, program: &Path) -> Result<Process> {
-        make_directory(&self.directory)?;
         let cookie = self.directory.join(".erlang.cookie");
         write_file(&cookie, COOKIE)?;
         // Erlang rejects a cookie file that other users can read.
@@ -168,7 +166,7 @@ impl Installation {
             .with_context(|| format!("cannot write {}", cookie.display()))?;
         let port = self.epmd_port().to_string();
         let line = self.command_line(program, &["-port", &port, "-address", "127.0.0.1"]);
-        Ok(supervised_process("epmd".to_owned(), line, self.environment(), self.log("epmd")))
+        Ok(self.process("epmd", line, &[]))
     }
 
     /// Writes the configuration files of a node and creates its process, without starting it.
@@ -182,22 +180,19 @@ impl Installation {
         write_file(&directory.join("rabbitmq-env.conf"), "")?;
         let node_file = |file: &str| format!("{}/{file}", self.visible_path(&name));
         let variables = [
-            ("NODENAME", node_name(node)),
-            ("DIST_PORT", node_ports.peer.to_string()),
-            ("CONFIG_FILE", node_file("rabbitmq.conf")),
-            ("CONF_ENV_FILE", node_file("rabbitmq-env.conf")),
-            ("ENABLED_PLUGINS_FILE", node_file("enabled_plugins")),
-            ("MNESIA_BASE", node_file("data")),
-            ("LOG_BASE", node_file("log")),
-            ("PID_FILE", node_file("pid")),
-            ("SERVER_ADDITIONAL_ERL_ARGS", ERLANG_FLAGS.to_owned()),
+            ("RABBITMQ_NODENAME", &*node_name(node)),
+            ("RABBITMQ_DIST_PORT", &node_ports.peer.to_string()),
+            ("RABBITMQ_CONFIG_FILE", &node_file("rabbitmq.conf")),
+            ("RABBITMQ_CONF_ENV_FILE", &node_file("rabbitmq-env.conf")),
+            ("RABBITMQ_ENABLED_PLUGINS_FILE", &node_file("enabled_plugins")),
+            ("RABBITMQ_MNESIA_BASE", &node_file("data")),
+            ("RABBITMQ_LOG_BASE", &node_file("log")),
+            ("RABBITMQ_PID_FILE", &node_file("pid")),
+            ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", ERLANG_FLAGS),
+            // Makes the start script exec the broker instead of running it as a child.
+            ("RUNNING_UNDER_SYSTEMD", "true"),
         ];
-        let mut environment = self.environment();
-        environment.extend(variables.map(|(name, value)| (format!("RABBITMQ_{name}"), value)));
-        // Makes the start script exec the broker instead of running it as a child.
-        environment.push(("RUNNING_UNDER_SYSTEMD".to_owned(), "true".to_owned()));
-        let line = self.command_line(program, &[]);
-        Ok(supervised_process(name.clone(), line, environment, self.log(&name)))
+        Ok(self.process(&name, self.command_line(program, &[]), &variables))
     }
 
     fn configuration(&self, node_ports: Ports) -> String {
@@ -215,20 +210,6 @@ impl Installation {
             text.push_str(&format!("cluster_formation.classic_config.nodes.{node} = {name}\n"));
         }
         text
-    }
-
-    /// Creates a `rabbitmqctl` process that queries the first node.
-    fn rabbitmqctl_process(&self, arguments: &[&str]) -> Process {
-        let node = node_name(1);
-        let arguments = [&["--node", &node], arguments].concat();
-        let port = self.ports.last().map_or(0, |ports| ports.http).to_string();
-        let mut environment = self.environment();
-        environment.push(("RABBITMQ_CTL_ERL_ARGS".to_owned(), ERLANG_FLAGS.to_owned()));
-        for bound in ["RABBITMQ_CTL_DIST_PORT_MIN", "RABBITMQ_CTL_DIST_PORT_MAX"] {
-            environment.push((bound.to_owned(), port.clone()));
-        }
-        let line = self.command_line(&self.rabbitmqctl_path, &arguments);
-        supervised_process(RABBITMQCTL.to_owned(), line, environment, self.log(RABBITMQCTL))
     }
 }
 

@@ -5,7 +5,7 @@ use crate::access::ClusterTarget;
 use crate::clients::client_starting_at;
 use crate::failure::Failure;
 use crate::output::{Column, Output, table_of};
-use quorate_bench::{FloodStats, Load, Pace, Report, StopCondition};
+use quorate_bench::{FloodStats, Load, Pace, StopCondition};
 use quorate_client::Client;
 use quorate_types::NamespaceName;
 use serde::Serialize;
@@ -67,7 +67,7 @@ async fn overload(
     let peak = measure_load(&peak, cluster, output).await?;
     let per_second = rate_to_integer(peak.publish.messages_per_second * f64::from(OVERLOAD_FACTOR));
     output.note(format!("offering {per_second} messages per second"));
-    let flood = Load {
+    let flood_load = Load {
         topic: format!("{}-flood", requested_load(args).topic),
         producers: args.producers.saturating_mul(OVERLOAD_FACTOR),
         until: StopCondition::Elapsed(duration),
@@ -79,10 +79,32 @@ async fn overload(
     let mut memory_peaks = [MemoryByNode::new(), MemoryByNode::new()];
     let flood_report = tokio::select! {
         biased;
-        flood_report = measure_load(&flood, cluster, output) => flood_report?,
+        flood_report = measure_load(&flood_load, cluster, output) => flood_report?,
         () = track_memory(&client, Instant::now() + duration / 2, &mut memory_peaks) => return Err(Failure::Interrupted),
     };
-    Ok(report(&peak, &flood_report, &before, &memory_peaks, duration))
+
+    let seconds = duration.as_secs_f64().max(f64::MIN_POSITIVE);
+    let flood = flood_report.flood.unwrap_or_default();
+    let goodput = flood_report.publish.messages_per_second;
+    let peak_rate = peak.publish.messages_per_second;
+    let megabytes =
+        |memory: &MemoryByNode, node: &u64| memory.get(node).copied().unwrap_or_default() as f64 / 1e6;
+    let node_memory = |node: &u64| Memory {
+        node: *node,
+        before: megabytes(&before, node),
+        first_half_max: megabytes(&memory_peaks[0], node),
+        second_half_max: megabytes(&memory_peaks[1], node),
+    };
+    Ok(OverloadReport {
+        peak_messages_per_second: peak_rate,
+        offered_messages_per_second: flood.offered as f64 / seconds,
+        goodput_messages_per_second: goodput,
+        goodput_to_peak: if peak_rate > 0.0 { goodput / peak_rate } else { 0.0 },
+        seconds,
+        flood,
+        p99_ms: [peak.publish.latency_ms.p99, flood_report.publish.latency_ms.p99],
+        nodes: before.keys().map(node_memory).collect(),
+    })
 }
 
 /// Truncates a rate to an integer of at least 1.
@@ -110,37 +132,6 @@ async fn track_memory(client: &Client, halftime: Instant, peaks: &mut [MemoryByN
             let bytes_max = peaks[usize::from(Instant::now() > halftime)].entry(node).or_default();
             *bytes_max = bytes.max(*bytes_max);
         }
-    }
-}
-
-fn report(
-    peak: &Report,
-    flood_report: &Report,
-    before: &MemoryByNode,
-    memory_peaks: &[MemoryByNode; 2],
-    duration: Duration,
-) -> OverloadReport {
-    let seconds = duration.as_secs_f64().max(f64::MIN_POSITIVE);
-    let flood = flood_report.flood.unwrap_or_default();
-    let goodput = flood_report.publish.messages_per_second;
-    let peak_rate = peak.publish.messages_per_second;
-    let megabytes =
-        |memory: &MemoryByNode, node: &u64| memory.get(node).copied().unwrap_or_default() as f64 / 1e6;
-    let node_memory = |node: &u64| Memory {
-        node: *node,
-        before: megabytes(before, node),
-        first_half_max: megabytes(&memory_peaks[0], node),
-        second_half_max: megabytes(&memory_peaks[1], node),
-    };
-    OverloadReport {
-        peak_messages_per_second: peak_rate,
-        offered_messages_per_second: flood.offered as f64 / seconds,
-        goodput_messages_per_second: goodput,
-        goodput_to_peak: if peak_rate > 0.0 { goodput / peak_rate } else { 0.0 },
-        seconds,
-        flood,
-        p99_ms: [peak.publish.latency_ms.p99, flood_report.publish.latency_ms.p99],
-        nodes: before.keys().map(node_memory).collect(),
     }
 }
 

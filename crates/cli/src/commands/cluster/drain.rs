@@ -1,8 +1,7 @@
 //! `quorate cluster drain` and `undrain`. Draining moves leadership and clients off a node, so that it can be stopped
 //! safely.
 
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::Output;
 use clap::Args;
@@ -78,7 +77,7 @@ async fn connect_to(target: &Target, mut client: ClientArgs) -> Result<(Client, 
         client.nodes.truncate(1);
     }
     wait_until_reachable(client.clone()).await?;
-    let cluster = connect(&client).await?;
+    let cluster = client.connect().await?;
     let node = match target.node {
         Some(node) => node,
         None => cluster.status().await?.node,
@@ -94,7 +93,7 @@ async fn wait_until_reachable(mut client: ClientArgs) -> Result<(), Failure> {
     loop {
         let remaining = timeout.saturating_sub(started.elapsed());
         client.timeout = attempt_timeout.min(remaining);
-        match connect(&client).await {
+        match client.connect().await {
             Err(Failure::TimedOut { last, .. }) if is_certificate_error(&last) => {
                 return Err(Failure::Certificate(last));
             }

@@ -5,8 +5,7 @@ mod membership;
 mod recover;
 mod status;
 
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::Output;
 use clap::{Args, Subcommand};
@@ -34,9 +33,7 @@ pub(crate) enum ClusterCommand {
         /// Id of the new node.
         node: u64,
         #[command(flatten)]
-        wait_args: WaitArgs,
-        #[command(flatten)]
-        client: ClientArgs,
+        args: WaitArgs,
     },
     /// Move a node's replicas to other nodes, then remove it.
     ///
@@ -45,9 +42,7 @@ pub(crate) enum ClusterCommand {
         /// Id of the node to remove.
         node: u64,
         #[command(flatten)]
-        wait_args: WaitArgs,
-        #[command(flatten)]
-        client: ClientArgs,
+        args: WaitArgs,
     },
     /// Remove a lost node after its replacement has joined.
     Replace {
@@ -56,9 +51,7 @@ pub(crate) enum ClusterCommand {
         /// Id of the new node, started with `quorate serve --join`.
         new: u64,
         #[command(flatten)]
-        wait_args: WaitArgs,
-        #[command(flatten)]
-        client: ClientArgs,
+        args: WaitArgs,
     },
     /// Rebuild a cluster from one node after most disks were lost.
     Recover(recover::RecoverArgs),
@@ -73,12 +66,7 @@ pub(crate) enum ClusterCommand {
         client: ClientArgs,
     },
     /// Spread leaders and replicas evenly over the nodes.
-    Rebalance {
-        #[command(flatten)]
-        wait_args: WaitArgs,
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    Rebalance(WaitArgs),
     /// Prepare a node to be stopped.
     ///
     /// Moves leadership and clients to other nodes. Waits up to --timeout until the other nodes have a majority without
@@ -93,49 +81,51 @@ pub(crate) enum ClusterCommand {
     },
 }
 
-/// How long to wait for an operation that continues in the background.
-#[derive(Args, Clone, Copy, Debug)]
+/// The options of a subcommand that waits for a background operation of the cluster.
+#[derive(Args, Debug)]
 pub(crate) struct WaitArgs {
     /// How long to wait for completion.
     ///
     /// The operation continues in the background if the command times out.
     #[arg(long = "wait", value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
     wait: Duration,
+    #[command(flatten)]
+    client: ClientArgs,
 }
 
 pub(crate) async fn run(command: ClusterCommand, output: Output) -> Result<(), Failure> {
     match command {
         ClusterCommand::Status(client) => {
-            let status = connect(&client).await?.status().await?;
+            let status = client.connect().await?.status().await?;
             output.result(status::text(&status), &status::document(&status))?;
             status::check_problems(&status)
         }
-        ClusterCommand::Join { node, wait_args, mut client } => {
+        ClusterCommand::Join { node, args: WaitArgs { wait, mut client } } => {
             // The cluster itself may still be starting.
-            client.timeout = client.timeout.max(wait_args.wait);
-            membership::wait_until_joined(&connect(&client).await?, node, wait_args.wait).await?;
+            client.timeout = client.timeout.max(wait);
+            membership::wait_until_joined(&client.connect().await?, node, wait).await?;
             let text = format!("node {node} has joined the cluster and is ready");
             output.result(text, &json!({ "node": node }))
         }
-        ClusterCommand::Remove { node, wait_args, client } => {
-            membership::remove(&connect(&client).await?, node, wait_args.wait).await?;
+        ClusterCommand::Remove { node, args: WaitArgs { wait, client } } => {
+            membership::remove(&client.connect().await?, node, wait).await?;
             output.result(format!("removed node {node}; you can stop it now"), &json!({ "node": node }))
         }
-        ClusterCommand::Replace { lost, new, wait_args, client } => {
-            let cluster = connect(&client).await?;
-            membership::wait_until_joined(&cluster, new, wait_args.wait).await?;
-            membership::remove(&cluster, lost, wait_args.wait).await?;
+        ClusterCommand::Replace { lost, new, args: WaitArgs { wait, client } } => {
+            let cluster = client.connect().await?;
+            membership::wait_until_joined(&cluster, new, wait).await?;
+            membership::remove(&cluster, lost, wait).await?;
             let document = json!({ "removed": lost, "node": new });
             output.result(format!("replaced node {lost} with node {new}"), &document)
         }
         ClusterCommand::Recover(args) => recover::run(args, output).await,
         ClusterCommand::TransferLeader { group, to, client } => {
-            let node = connect(&client).await?.transfer_leader(group, to).await?;
+            let node = client.connect().await?.transfer_leader(group, to).await?;
             output
                 .result(format!("node {node} leads group {group}"), &json!({ "group": group, "node": node }))
         }
-        ClusterCommand::Rebalance { wait_args, client } => {
-            let moves = membership::rebalance(&connect(&client).await?, wait_args.wait).await?;
+        ClusterCommand::Rebalance(WaitArgs { wait, client }) => {
+            let moves = membership::rebalance(&client.connect().await?, wait).await?;
             output.result(membership::format_moves(&moves), &membership::moves_document(&moves))
         }
         ClusterCommand::Drain(args) => drain::drain(args, output).await,

@@ -7,9 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_client::{Client, ClientOptions, Credentials};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use ring::rand::{SecureRandom, SystemRandom};
-use std::fs::OpenOptions;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -38,16 +36,16 @@ impl AuthFiles {
             let dir = std::path::absolute(dir)?;
             let certificates = tempfile::Builder::new().prefix("certificates-").tempdir_in(&dir)?;
             for (name, pem) in issue_certificates().map_err(io::Error::other)? {
-                write_private(&certificates.path().join(name), &pem)?;
+                secrets::write_new(&certificates.path().join(name), &pem, secrets::PRIVATE)?;
             }
             let password_file = dir.join("admin-password");
             let is_password_new = !password_file.exists();
             if is_password_new {
-                write_private(&password_file, &random_password()?)?;
+                secrets::write_new(&password_file, &random_password()?, secrets::PRIVATE)?;
             }
             Ok(Self { certificates, password_file, is_password_new })
         };
-        create().map_err(|source| Failure::Directory { path: dir.to_owned(), source })
+        create().map_err(Failure::cannot_use(dir))
     }
 
     /// Returns the options that make `quorate serve` use these files.
@@ -103,11 +101,4 @@ fn random_password() -> io::Result<String> {
     let mut bytes = [0; PASSWORD_BYTES];
     SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("no random numbers are available"))?;
     Ok(format!("{}\n", URL_SAFE_NO_PAD.encode(bytes)))
-}
-
-/// Creates a file that only its owner can read.
-fn write_private(path: &Path, content: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    file.write_all(content.as_bytes())?;
-    file.sync_all()
 }

@@ -10,6 +10,7 @@ use auth::AuthFiles;
 use clap::Args;
 use quorate_processes::{ClusterSpec, LocalCluster, Ports, ProcessError};
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -139,7 +140,7 @@ async fn supervise(
     }
     processes.check()?;
     print_welcome(processes, args, auth, output)?;
-    let mut restart_times = vec![None; processes.nodes().len()];
+    let mut restart_times = BTreeMap::new();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         if let Err(exit_error) = processes.check() {
@@ -151,23 +152,21 @@ async fn supervise(
     }
 }
 
-/// Restarts a node that has exited, as a supervisor would. `restart_times` holds the time of each node's last restart.
+/// Restarts a node that has exited, as a supervisor would. `restart_times` holds the time of each node's last
+/// restart, by the name of its process.
 fn restart(
     processes: &mut LocalCluster,
     exit_error: &ProcessError,
-    restart_times: &mut [Option<Instant>],
+    restart_times: &mut BTreeMap<String, Instant>,
     output: Output,
 ) -> Result<(), Failure> {
     let ProcessError::Exited { name, exit, .. } = exit_error else { return Ok(()) };
-    let index = processes.nodes().iter().position(|n| n.command().name == *name);
-    let Some((index, last_restart)) = index.and_then(|i| Some((i, restart_times.get_mut(i)?))) else {
-        return Ok(());
-    };
-    if last_restart.is_some_and(|time| time.elapsed() < UPTIME_TO_RESTART_MIN) {
+    let Some(index) = processes.nodes().iter().position(|n| n.command().name == *name) else { return Ok(()) };
+    if restart_times.get(name).is_some_and(|time| time.elapsed() < UPTIME_TO_RESTART_MIN) {
         output.note(format!("{name} failed again and stays down\n{}", describe_process_error(exit_error)));
         return Ok(());
     }
-    *last_restart = Some(Instant::now());
+    restart_times.insert(name.clone(), Instant::now());
     processes.start(index)?;
     let pid = processes.nodes().get(index).and_then(|n| n.pid()).unwrap_or_default();
     output.note(format!("{name} exited ({exit}); restarted as process {pid}"));

@@ -1,30 +1,17 @@
-//! Parses and formats a subscription's backlog limit: the maximum number and size of its unsettled messages.
+//! The option `--when-full`, and the output of a subscription's backlog limit:
+//! the maximum number and size of its unsettled messages.
 
-use clap::ValueEnum;
+use crate::commands::choices::Choices;
 use quorate_client::syntax::format_when_full;
 use quorate_client::v1;
 use serde_json::{Value, json};
 
-/// The policy for a full backlog.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum WhenFull {
-    /// Refuse new publishes.
-    RejectPublish,
-    /// Drop the oldest messages.
-    DropOldest,
-    /// Turn the oldest messages into dead letters.
-    DeadLetterOldest,
-}
-
-impl WhenFull {
-    pub(super) fn to_proto(self) -> v1::WhenFull {
-        match self {
-            Self::RejectPublish => v1::WhenFull::RejectPublish,
-            Self::DropOldest => v1::WhenFull::DropOldest,
-            Self::DeadLetterOldest => v1::WhenFull::DeadLetterOldest,
-        }
-    }
-}
+/// The policies for a full backlog.
+pub(super) const WHEN_FULL: Choices<v1::WhenFull> = &[
+    ("reject-publish", v1::WhenFull::RejectPublish, "Refuse new publishes"),
+    ("drop-oldest", v1::WhenFull::DropOldest, "Drop the oldest messages"),
+    ("dead-letter-oldest", v1::WhenFull::DeadLetterOldest, "Turn the oldest messages into dead letters"),
+];
 
 /// Formats the limit on one line. `backlog_bytes` is the current size of the backlog.
 pub(super) fn format_limit(limit: Option<&v1::BacklogLimit>, backlog_bytes: Option<u64>) -> String {
@@ -47,14 +34,14 @@ mod tests {
 
     #[test]
     fn limit_is_formatted_as_text_and_json() {
-        let limit = |(messages_max, bytes_max), when_full: WhenFull| v1::BacklogLimit {
+        let limit = |(messages_max, bytes_max), when_full: v1::WhenFull| v1::BacklogLimit {
             messages_max,
             bytes_max,
-            when_full: when_full.to_proto().into(),
+            when_full: when_full.into(),
         };
-        let both = limit((Some(10), Some(2_000)), WhenFull::DropOldest);
+        let both = limit((Some(10), Some(2_000)), v1::WhenFull::DropOldest);
         assert_eq!(format_limit(Some(&both), Some(7)), "10 messages and 7 of 2000 bytes, then drop-oldest");
-        let one = limit((Some(10), None), WhenFull::RejectPublish);
+        let one = limit((Some(10), None), v1::WhenFull::RejectPublish);
         assert_eq!(format_limit(Some(&one), None), "10 messages, then reject-publish");
         assert_eq!(format_limit(None, None), "no limit");
         assert_eq!(document(Some(&both))["when_full"], "drop-oldest");

@@ -1,11 +1,13 @@
-//! The arguments and output of bindings. A binding routes those messages of a topic to a subscription that match a
-//! subject filter and, optionally, headers.
+//! `quorate subscription bind` and `unbind`, and the JSON output of bindings. A binding routes those messages of a topic
+//! to a subscription that match a subject filter and, optionally, headers.
 
+use crate::commands::choices::{Choices, one_of, word_for};
+use crate::failure::Failure;
 use crate::message_text::parse_header;
-use clap::{Args, ValueEnum};
-use quorate_client::{Headers, v1};
+use crate::output::Output;
+use clap::Args;
+use quorate_client::{Client, Headers, Start, v1};
 use serde_json::{Value, json};
-use std::borrow::Cow;
 
 /// The filter that matches every subject.
 pub(in crate::commands) const MATCH_ALL: &str = "#";
@@ -13,92 +15,85 @@ pub(in crate::commands) const MATCH_ALL: &str = "#";
 #[derive(Args, Debug)]
 pub(crate) struct Binding {
     /// Name of the subscription.
-    pub(super) subscription: String,
+    subscription: String,
     /// Name of the topic.
-    pub(super) topic: String,
+    topic: String,
     /// Subject filter.
     #[arg(default_value = MATCH_ALL)]
-    pub(super) filter: String,
+    filter: String,
     /// Also require this header; may be repeated up to 16 times.
     ///
     /// Header filters add latency, because the leader has to read each message.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
     /// Whether all headers must match, or any of them.
-    #[arg(long = "match", value_enum, default_value_t = Rule::All, requires = "headers")]
-    rule: Rule,
+    #[arg(long = "match", default_value = "all", value_parser = one_of(RULES), requires = "headers")]
+    rule: v1::MatchRule,
 }
 
-/// Whether a message must have all or any of the binding's headers.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(super) enum Rule {
-    /// All headers must match.
-    All,
-    /// At least one header must match.
-    Any,
-}
+const RULES: Choices<v1::MatchRule> = &[
+    ("all", v1::MatchRule::All, "All headers must match"),
+    ("any", v1::MatchRule::Any, "At least one header must match"),
+];
 
 impl Binding {
-    pub(super) fn headers(&self) -> Option<Headers> {
+    pub(super) async fn add(&self, client: &Client, start: Start, output: Output) -> Result<(), Failure> {
+        let Self { subscription, topic, filter, .. } = self;
+        match self.headers() {
+            None => client.bind_from(topic, subscription, filter, start).await?,
+            Some(headers) => client.bind_headers(topic, subscription, (filter, &headers), start).await?,
+        }
+        self.report("added", output)
+    }
+
+    pub(super) async fn remove(&self, client: &Client, output: Output) -> Result<(), Failure> {
+        let Self { subscription, topic, filter, .. } = self;
+        match self.headers() {
+            None => client.unbind(topic, subscription, filter).await?,
+            Some(headers) => client.unbind_headers(topic, subscription, (filter, &headers)).await?,
+        }
+        self.report("removed", output)
+    }
+
+    fn headers(&self) -> Option<Headers> {
         let pairs = self.headers.clone();
         (!pairs.is_empty()).then(|| match self.rule {
-            Rule::All => Headers::all(pairs),
-            Rule::Any => Headers::any(pairs),
+            v1::MatchRule::Any => Headers::any(pairs),
+            _ => Headers::all(pairs),
         })
     }
 
-    /// Formats the subject filter and the required headers.
-    pub(super) fn text(&self) -> String {
-        let headers: Vec<String> =
-            self.headers.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        match headers.as_slice() {
-            [] => self.filter.clone(),
-            _ => format!("{} with {} of {}", self.filter, rule_name(self.rule), headers.join(" ")),
+    /// Prints the binding. `verb` is "added" or "removed".
+    fn report(&self, verb: &str, output: Output) -> Result<(), Failure> {
+        let Self { subscription, topic, filter, headers, rule } = self;
+        let mut text = format!("{verb} binding {topic} {filter}");
+        if !headers.is_empty() {
+            let pairs: Vec<String> = headers.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            text += &format!(" with {} of {}", word_for(RULES, *rule), pairs.join(" "));
         }
-    }
-
-    pub(super) fn document(&self) -> Value {
-        let headers = self.headers.iter().map(|(name, value)| (name.as_str(), Cow::from(value)));
-        document((&self.topic, &self.subscription, &self.filter), self.rule, headers)
+        let document = document((topic, subscription, filter), *rule, headers);
+        output.result(format!("{text} -> {subscription}"), &document)
     }
 }
 
-fn rule_name(rule: Rule) -> &'static str {
-    match rule {
-        Rule::All => "all",
-        Rule::Any => "any",
-    }
-}
-
-fn document<'a>(
-    (topic, subscription, filter): (&str, &str, &str),
-    rule: Rule,
-    headers: impl Iterator<Item = (&'a str, Cow<'a, str>)>,
-) -> Value {
-    let headers: Vec<Value> = headers.map(|(name, value)| json!({ "name": name, "value": value })).collect();
-    let mut document = json!({ "topic": topic, "subscription": subscription, "filter": filter });
-    if !headers.is_empty() {
-        document["headers"] = json!({ "match": rule_name(rule), "headers": headers });
-    }
-    document
-}
-
-fn rule_of(binding: &v1::Binding) -> Rule {
-    match binding.headers.as_ref().map(v1::HeaderMatch::rule) {
-        Some(v1::MatchRule::Any) => Rule::Any,
-        Some(v1::MatchRule::All | v1::MatchRule::Unspecified) | None => Rule::All,
-    }
-}
-
-fn headers_of(binding: &v1::Binding) -> impl Iterator<Item = &v1::Header> {
-    binding.headers.iter().flat_map(|header_match| &header_match.headers)
-}
-
-/// Returns the bindings as a JSON array.
+/// Returns the bindings of a topic or subscription as a JSON array.
 pub(in crate::commands) fn bindings_document(bindings: &[v1::Binding]) -> Value {
+    let pair = |h: &v1::Header| (h.name.clone(), String::from_utf8_lossy(&h.value).into_owned());
     let to_document = |b: &v1::Binding| {
-        let headers = headers_of(b).map(|h| (h.name.as_str(), String::from_utf8_lossy(&h.value)));
-        document((&b.topic, &b.subscription, &b.filter), rule_of(b), headers)
+        let required = b.headers.clone().unwrap_or_default();
+        let headers: Vec<_> = required.headers.iter().map(pair).collect();
+        document((&b.topic, &b.subscription, &b.filter), required.rule(), &headers)
     };
     bindings.iter().map(to_document).collect()
+}
+
+fn document(names: (&str, &str, &str), rule: v1::MatchRule, headers: &[(String, String)]) -> Value {
+    let (topic, subscription, filter) = names;
+    let mut document = json!({ "topic": topic, "subscription": subscription, "filter": filter });
+    if !headers.is_empty() {
+        let headers: Value =
+            headers.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
+        document["headers"] = json!({ "match": word_for(RULES, rule), "headers": headers });
+    }
+    document
 }

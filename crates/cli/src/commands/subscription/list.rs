@@ -1,77 +1,53 @@
 //! `quorate subscription list`: its filters, and the loop over the pages of the result.
 
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::commands::choices::{Choices, one_of};
+use crate::counters::unsettled;
 use crate::failure::Failure;
 use crate::output::Output;
-use clap::{Args, ValueEnum};
+use clap::Args;
+use quorate_client::Client;
 use quorate_client::v1::{self, SubscriptionOrder, SubscriptionState};
 use std::num::NonZeroU32;
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
     /// Order of the list.
-    #[arg(long, value_name = "ORDER", default_value = "name")]
-    sort: Order,
+    #[arg(long, value_name = "ORDER", default_value = "name", value_parser = one_of(ORDERS))]
+    sort: SubscriptionOrder,
     /// List only subscriptions in this state.
-    #[arg(long)]
-    state: Option<State>,
+    #[arg(long, value_parser = one_of(STATES))]
+    state: Option<SubscriptionState>,
     /// List only subscriptions whose name contains this text.
     #[arg(long, value_name = "TEXT")]
     contains: Option<String>,
     /// List at most this many subscriptions.
     #[arg(long, value_name = "COUNT")]
     limit: Option<NonZeroU32>,
-    #[command(flatten)]
-    client: ClientArgs,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Order {
-    /// By name.
-    Name,
-    /// By the oldest ready or leased message, furthest behind first.
-    Oldest,
-    /// Most unsettled messages first.
-    Unsettled,
-}
+const ORDERS: Choices<SubscriptionOrder> = &[
+    ("name", SubscriptionOrder::Unspecified, "By name"),
+    ("oldest", SubscriptionOrder::Oldest, "By the oldest ready or leased message, furthest behind first"),
+    ("unsettled", SubscriptionOrder::Unsettled, "Most unsettled messages first"),
+];
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum State {
-    /// A ready or leased message is older than one minute.
-    Behind,
-    /// No consumer is attached.
-    NoConsumer,
-    /// Deliveries are paused.
-    Paused,
-    /// The subscription has dead letters.
-    DeadLetters,
-}
+const STATES: Choices<SubscriptionState> = &[
+    ("behind", SubscriptionState::Behind, "A ready or leased message is older than one minute"),
+    ("no-consumer", SubscriptionState::NoConsumer, "No consumer is attached"),
+    ("paused", SubscriptionState::Paused, "Deliveries are paused"),
+    ("dead-letters", SubscriptionState::DeadLetters, "The subscription has dead letters"),
+];
 
-pub(super) async fn run(args: ListArgs, output: Output) -> Result<(), Failure> {
-    let client = connect(&args.client).await?;
-    let order = match args.sort {
-        Order::Name => SubscriptionOrder::Unspecified,
-        Order::Oldest => SubscriptionOrder::Oldest,
-        Order::Unsettled => SubscriptionOrder::Unsettled,
-    };
-    let state = match args.state {
-        None => SubscriptionState::Unspecified,
-        Some(State::Behind) => SubscriptionState::Behind,
-        Some(State::NoConsumer) => SubscriptionState::NoConsumer,
-        Some(State::Paused) => SubscriptionState::Paused,
-        Some(State::DeadLetters) => SubscriptionState::DeadLetters,
-    };
-    let limit = args.limit.map_or(u32::MAX, NonZeroU32::get);
+pub(super) async fn run(client: &Client, args: ListArgs, output: Output) -> Result<(), Failure> {
     let request = v1::ListSubscriptionsRequest {
-        order: order.into(),
-        state: state.into(),
+        order: args.sort.into(),
+        state: args.state.unwrap_or(SubscriptionState::Unspecified).into(),
         name_contains: args.contains.unwrap_or_default(),
-        limit,
+        limit: args.limit.map_or(u32::MAX, NonZeroU32::get),
         ..Default::default()
     };
     let subscriptions = fetch(request, |request| client.list_subscriptions(request)).await?;
-    super::show::list(&subscriptions, output)
+    output.list(&subscriptions, super::show::COLUMNS, super::show::document)
 }
 
 /// Returns the first `request.limit` subscriptions in the requested order. `list` fetches one page.
@@ -113,10 +89,7 @@ fn rank(subscription: &v1::Subscription, order: SubscriptionOrder) -> u64 {
         SubscriptionOrder::Oldest => {
             subscription.oldest_due_ms.filter(|_| !subscription.holds_dead_letters).unwrap_or(u64::MAX)
         }
-        SubscriptionOrder::Unsettled => {
-            let counters = subscription.counters.unwrap_or_default();
-            u64::MAX - (counters.ready + counters.leased + counters.delayed)
-        }
+        SubscriptionOrder::Unsettled => u64::MAX - unsettled(&subscription.counters.unwrap_or_default()),
     }
 }
 

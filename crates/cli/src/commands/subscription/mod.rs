@@ -1,6 +1,8 @@
 //! `quorate subscription`: the arguments of its subcommands, and the implementation of the simple ones.
+//!
+//! A *dead letter* is a message that a subscription no longer delivers, for example because it was rejected.
 
-pub(super) mod backlog;
+mod backlog;
 pub(super) mod binding;
 mod consumer_clients;
 mod list;
@@ -8,14 +10,14 @@ mod seek;
 mod settings;
 mod show;
 
+use super::choices::{Choices, one_of};
 use super::inspect::{self, PeekArgs};
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::counters::counters_of;
 use crate::failure::Failure;
 use crate::output::{Output, counted};
 use binding::{Binding, MATCH_ALL};
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use quorate_client::syntax::{parse_seek_target, parse_start};
 use quorate_client::{Client, SeekTo, Start, SubscriptionSettings, v1};
 use serde_json::json;
@@ -50,35 +52,16 @@ Examples:
   quorate subscription peek packing --state dead        dead letters; see `quorate redrive`";
 
 #[derive(Debug, Subcommand)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum SubscriptionCommand {
     /// Create a subscription, and optionally bind it to a topic.
-    Create {
-        /// Name of the subscription.
-        subscription: String,
-        /// Topic to bind the subscription to.
-        topic: Option<String>,
-        /// Subject filter of the binding.
-        #[arg(default_value = MATCH_ALL)]
-        filter: String,
-        #[command(flatten)]
-        settings: InitialSettings,
-        /// First message to receive: latest, earliest, offset:N or time:T.
-        ///
-        /// `earliest` is the oldest retained message. T is in RFC 3339, or milliseconds since 1970.
-        #[arg(long, value_name = "WHERE", default_value = "latest", value_parser = parse_start)]
-        start: Start,
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    Create(CreateArgs),
     /// List the subscriptions of the namespace.
     List(list::ListArgs),
     /// Show a subscription's settings, bindings, consumers and counters.
     Describe {
         /// Name of the subscription.
         subscription: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Change the given settings of a subscription, and keep all others.
     Configure(ConfigureArgs),
@@ -89,8 +72,6 @@ pub(crate) enum SubscriptionCommand {
         /// Also delete the subscription's dead letters.
         #[arg(long)]
         yes: bool,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Route a topic's matching messages to a subscription.
     Bind {
@@ -102,16 +83,9 @@ pub(crate) enum SubscriptionCommand {
         /// binding to a topic can start in the past.
         #[arg(long, value_name = "WHERE", default_value = "latest", value_parser = parse_start)]
         start: Start,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Remove a binding; messages that were already routed stay.
-    Unbind {
-        #[command(flatten)]
-        binding: Binding,
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    Unbind(Binding),
     /// Stop delivering the messages of a subscription.
     ///
     /// Consumers stay attached and can settle the messages that they hold. New messages wait in the subscription. Times
@@ -119,15 +93,11 @@ pub(crate) enum SubscriptionCommand {
     Pause {
         /// Name of the subscription.
         subscription: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Deliver the messages of a paused subscription again.
     Resume {
         /// Name of the subscription.
         subscription: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Delete the waiting messages of a subscription.
     ///
@@ -142,8 +112,6 @@ pub(crate) enum SubscriptionCommand {
         /// namespace has several shards.
         #[arg(long, value_name = "N")]
         before_position: Option<u64>,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Move a subscription to another position in its topics.
     ///
@@ -158,8 +126,6 @@ pub(crate) enum SubscriptionCommand {
         /// 3339, or milliseconds since 1970.
         #[arg(value_name = "WHERE", value_parser = parse_seek_target)]
         to: SeekTo,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Save a subscription's position for a later `seek`.
     ///
@@ -169,8 +135,6 @@ pub(crate) enum SubscriptionCommand {
         subscription: String,
         /// Name of the mark.
         mark: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Delete a mark.
     Unmark {
@@ -178,111 +142,80 @@ pub(crate) enum SubscriptionCommand {
         subscription: String,
         /// Name of the mark.
         mark: String,
-        #[command(flatten)]
-        client: ClientArgs,
     },
     /// Show a subscription's unsettled messages without consuming them.
     Peek(PeekArgs),
 }
 
-/// The settings of a new subscription. Some cannot be changed later.
 #[derive(Args, Debug)]
-pub(crate) struct InitialSettings {
+pub(crate) struct CreateArgs {
+    /// Name of the subscription.
+    subscription: String,
+    /// Topic to bind the subscription to.
+    topic: Option<String>,
+    /// Subject filter of the binding.
+    #[arg(default_value = MATCH_ALL)]
+    filter: String,
     #[command(flatten)]
-    changeable: Settings,
+    settings: Settings,
     /// Deliver messages with a higher priority first.
     #[arg(long)]
     priorities: bool,
     /// How messages are divided among consumers.
-    #[arg(long, value_enum, default_value_t = Kind::Shared)]
-    kind: Kind,
+    #[arg(long, default_value = "shared", value_parser = one_of(KINDS))]
+    kind: v1::SubscriptionKind,
+    /// First message to receive: latest, earliest, offset:N or time:T.
+    ///
+    /// `earliest` is the oldest retained message. T is in RFC 3339, or milliseconds since 1970.
+    #[arg(long, value_name = "WHERE", default_value = "latest", value_parser = parse_start)]
+    start: Start,
 }
 
-impl InitialSettings {
-    fn config(self) -> v1::SubscriptionConfig {
-        v1::SubscriptionConfig {
-            priorities: self.priorities,
-            kind: self.kind.to_proto().into(),
-            ..SubscriptionSettings::from(self.changeable).into()
-        }
+/// The ways in which a subscription divides messages among its consumers.
+const KINDS: Choices<v1::SubscriptionKind> = &[
+    ("shared", v1::SubscriptionKind::Shared, "Each message goes to any one consumer"),
+    ("exclusive", v1::SubscriptionKind::Exclusive, "Only one consumer may attach"),
+    ("failover", v1::SubscriptionKind::Failover, "One consumer receives all messages; the others stand by"),
+    ("key-shared", v1::SubscriptionKind::KeyShared, "Messages with the same key go to the same consumer"),
+];
+
+pub(crate) async fn run(
+    command: SubscriptionCommand,
+    args: ClientArgs,
+    output: Output,
+) -> Result<(), Failure> {
+    // Wrong usage is reported even if no node is reachable.
+    if matches!(&command, SubscriptionCommand::Configure(change) if change.is_empty()) {
+        return Err(super::configure::nothing_to_change("subscription"));
     }
-}
-
-/// How a subscription distributes messages to its consumers.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Kind {
-    /// Each message goes to any one consumer.
-    Shared,
-    /// Only one consumer may attach.
-    Exclusive,
-    /// One consumer receives all messages; the others stand by.
-    Failover,
-    /// Messages with the same key go to the same consumer.
-    KeyShared,
-}
-
-impl Kind {
-    fn to_proto(self) -> v1::SubscriptionKind {
-        match self {
-            Self::Shared => v1::SubscriptionKind::Shared,
-            Self::Exclusive => v1::SubscriptionKind::Exclusive,
-            Self::Failover => v1::SubscriptionKind::Failover,
-            Self::KeyShared => v1::SubscriptionKind::KeyShared,
-        }
-    }
-}
-
-pub(crate) async fn run(command: SubscriptionCommand, output: Output) -> Result<(), Failure> {
+    let client = args.connect().await?;
     match command {
-        SubscriptionCommand::Create { subscription: name, topic, filter, settings, start, client } => {
-            let client = connect(&client).await?;
-            let bound = topic.as_deref().map(|topic| (topic, filter.as_str()));
-            client.create_subscription_from(&name, settings.config(), bound.as_slice(), start).await?;
-            report_created(&name, bound, output)
+        SubscriptionCommand::Create(new) => create(&client, new, output).await,
+        SubscriptionCommand::List(query) => list::run(&client, query, output).await,
+        SubscriptionCommand::Describe { subscription } => {
+            show::describe(&client, &subscription, output).await
         }
-        SubscriptionCommand::List(args) => list::run(args, output).await,
-        SubscriptionCommand::Describe { subscription, client } => {
-            show::describe(&connect(&client).await?, &subscription, output).await
-        }
-        SubscriptionCommand::Delete { subscription: name, yes, client } => {
-            let client = connect(&client).await?;
+        SubscriptionCommand::Delete { subscription: name, yes } => {
             if !yes {
                 check_dead_letters(&client, &name).await?;
             }
             client.delete_subscription(&name).await?;
             output.result(format!("deleted subscription {name}"), &json!({ "subscription": name }))
         }
-        SubscriptionCommand::Bind { binding, start, client } => {
-            let (Binding { subscription, topic, filter, .. }, client) = (&binding, connect(&client).await?);
-            match binding.headers() {
-                None => client.bind_from(topic, subscription, filter, start).await?,
-                Some(headers) => client.bind_headers(topic, subscription, (filter, &headers), start).await?,
-            }
-            let text = format!("added binding {topic} {} -> {subscription}", binding.text());
-            output.result(text, &binding.document())
-        }
-        SubscriptionCommand::Unbind { binding, client } => {
-            let (Binding { subscription, topic, filter, .. }, client) = (&binding, connect(&client).await?);
-            match binding.headers() {
-                None => client.unbind(topic, subscription, filter).await?,
-                Some(headers) => client.unbind_headers(topic, subscription, (filter, &headers)).await?,
-            }
-            let text = format!("removed binding {topic} {} -> {subscription}", binding.text());
-            output.result(text, &binding.document())
-        }
-        SubscriptionCommand::Pause { subscription: name, client } => {
-            connect(&client).await?.pause_subscription(&name).await?;
+        SubscriptionCommand::Bind { binding, start } => binding.add(&client, start, output).await,
+        SubscriptionCommand::Unbind(binding) => binding.remove(&client, output).await,
+        SubscriptionCommand::Pause { subscription: name } => {
+            client.pause_subscription(&name).await?;
             let text =
                 format!("paused subscription {name}; resume it with `quorate subscription resume {name}`");
             output.result(text, &json!({ "subscription": name, "paused": true }))
         }
-        SubscriptionCommand::Resume { subscription: name, client } => {
-            connect(&client).await?.resume_subscription(&name).await?;
+        SubscriptionCommand::Resume { subscription: name } => {
+            client.resume_subscription(&name).await?;
             let document = json!({ "subscription": name, "paused": false });
             output.result(format!("resumed subscription {name}"), &document)
         }
-        SubscriptionCommand::Purge { subscription: name, before_position, client } => {
-            let client = connect(&client).await?;
+        SubscriptionCommand::Purge { subscription: name, before_position } => {
             let messages = match before_position {
                 None => client.purge_subscription(&name).await?,
                 Some(position) => client.purge_subscription_before(&name, position).await?,
@@ -290,23 +223,23 @@ pub(crate) async fn run(command: SubscriptionCommand, output: Output) -> Result<
             let text = format!("purged {} from {name}", counted(messages, "message"));
             output.result(text, &json!({ "subscription": name, "purged": messages }))
         }
-        SubscriptionCommand::Seek { subscription: name, to, client } => {
-            seek::run(&connect(&client).await?, &name, to, client.timeout, output).await
+        SubscriptionCommand::Seek { subscription: name, to } => {
+            seek::run(&client, &name, to, args.timeout, output).await
         }
-        SubscriptionCommand::Mark { subscription: name, mark, client } => {
-            connect(&client).await?.mark_subscription(&name, &mark).await?;
+        SubscriptionCommand::Mark { subscription: name, mark } => {
+            client.mark_subscription(&name, &mark).await?;
             let text = format!(
                 "saved mark {mark}; return to it with `quorate subscription seek {name} mark:{mark}`"
             );
             output.result(text, &json!({ "subscription": name, "mark": mark }))
         }
-        SubscriptionCommand::Unmark { subscription: name, mark, client } => {
-            connect(&client).await?.delete_mark(&name, &mark).await?;
+        SubscriptionCommand::Unmark { subscription: name, mark } => {
+            client.delete_mark(&name, &mark).await?;
             let text = format!("deleted mark {mark} of subscription {name}");
             output.result(text, &json!({ "subscription": name, "mark": mark }))
         }
-        SubscriptionCommand::Configure(args) => settings::configure(args, output).await,
-        SubscriptionCommand::Peek(args) => inspect::peek(args, output).await,
+        SubscriptionCommand::Configure(change) => settings::configure(&client, change, output).await,
+        SubscriptionCommand::Peek(query) => inspect::peek(&client, query, output).await,
     }
 }
 
@@ -321,7 +254,12 @@ async fn check_dead_letters(client: &Client, name: &str) -> Result<(), Failure> 
     )))
 }
 
-fn report_created(name: &str, bound: Option<(&str, &str)>, output: Output) -> Result<(), Failure> {
+async fn create(client: &Client, args: CreateArgs, output: Output) -> Result<(), Failure> {
+    let CreateArgs { subscription: name, topic, filter, settings, priorities, kind, start } = args;
+    let settings = SubscriptionSettings::from(settings);
+    let config = v1::SubscriptionConfig { priorities, kind: kind.into(), ..settings.into() };
+    let bound = topic.as_deref().map(|topic| (topic, filter.as_str()));
+    client.create_subscription_from(&name, config, bound.as_slice(), start).await?;
     let suffix = match bound {
         Some((topic, filter)) => format!(" and receives {filter} from {topic}"),
         None => format!("; to receive messages, run `quorate subscription bind {name} TOPIC`"),

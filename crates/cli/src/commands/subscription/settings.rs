@@ -1,11 +1,8 @@
-//! The settings of a subscription, and `quorate subscription configure`.
+//! The options that `quorate subscription create` and `configure` share, and the implementation of `configure`.
 
-use super::backlog::WhenFull;
-use crate::args::ClientArgs;
-use crate::clients::connect;
-use crate::commands::configure::{
-    Confirmation, OrNone, nothing_to_change, or_none, set_if_given, suggest_yes,
-};
+use super::backlog::WHEN_FULL;
+use crate::commands::choices::one_of;
+use crate::commands::configure::{Confirmation, OrNone, or_none, set_if_given, suggest_yes};
 use crate::failure::Failure;
 use crate::output::Output;
 use clap::Args;
@@ -16,7 +13,7 @@ use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
 /// The settings that can be changed after creation.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default, PartialEq)]
 pub(super) struct Settings {
     /// Redeliver a message that is not settled in time [initially: 30m].
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
@@ -51,8 +48,8 @@ pub(super) struct Settings {
     #[arg(long, value_name = "SIZE", value_parser = or_none(syntax::parse_size))]
     backlog_bytes_max: Option<OrNone<u64>>,
     /// Action when the backlog reaches its limit [initially: reject-publish].
-    #[arg(long, value_enum)]
-    when_full: Option<WhenFull>,
+    #[arg(long, value_parser = one_of(WHEN_FULL))]
+    when_full: Option<v1::WhenFull>,
 }
 
 impl From<Settings> for SubscriptionSettings {
@@ -74,7 +71,7 @@ impl From<Settings> for SubscriptionSettings {
             settings.backlog_messages_max(value.map(NonZeroU64::get));
         }
         set_if_given(&mut settings, args.backlog_bytes_max.map(OrNone::get), Self::backlog_bytes_max);
-        set_if_given(&mut settings, args.when_full.map(WhenFull::to_proto), Self::when_full);
+        set_if_given(&mut settings, args.when_full, Self::when_full);
         settings
     }
 }
@@ -95,23 +92,21 @@ pub(crate) struct ConfigureArgs {
     topic: Option<String>,
     #[command(flatten)]
     confirmation: Confirmation,
-    #[command(flatten)]
-    client: ClientArgs,
 }
 
-pub(super) async fn configure(args: ConfigureArgs, output: Output) -> Result<(), Failure> {
-    let ConfigureArgs { subscription, settings, filter, topic, confirmation, client } = args;
-    let settings = SubscriptionSettings::from(settings);
-    if settings == SubscriptionSettings::default() && topic.is_none() {
-        return Err(nothing_to_change("subscription"));
+impl ConfigureArgs {
+    /// Returns true if no option asks for a change.
+    pub(super) fn is_empty(&self) -> bool {
+        self.settings == Settings::default() && self.topic.is_none()
     }
-    let client = connect(&client).await?;
-    let deleted = client
-        .configure_subscription(&subscription, &settings, confirmation.mode())
-        .await
-        .map_err(suggest_yes)?;
+}
+
+pub(super) async fn configure(client: &Client, args: ConfigureArgs, output: Output) -> Result<(), Failure> {
+    let ConfigureArgs { subscription, settings, filter, topic, confirmation } = args;
+    let deleted = client.configure_subscription(&subscription, &settings.into(), confirmation.mode()).await;
+    let deleted = deleted.map_err(suggest_yes)?;
     if let Some(topic) = topic {
-        replace_filters(&client, &topic, &subscription, &filter).await?;
+        replace_filters(client, &topic, &subscription, &filter).await?;
     }
     confirmation.report(("subscription", &subscription), deleted, output)
 }

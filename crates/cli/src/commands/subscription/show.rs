@@ -1,18 +1,14 @@
 //! `quorate subscription list` and `describe`: format subscriptions as text and JSON.
 
-use super::backlog;
 use super::binding::bindings_document;
 use super::consumer_clients::ConsumerClients;
-use crate::commands::time;
+use super::{KINDS, backlog};
+use crate::commands::{choices::word_for, time};
 use crate::failure::Failure;
 use crate::output::{Column, Output};
 use quorate_client::syntax;
 use quorate_client::{Client, v1};
 use serde_json::{Value, json};
-
-pub(super) fn list(subscriptions: &[v1::Subscription], output: Output) -> Result<(), Failure> {
-    output.list(subscriptions, COLUMNS, document)
-}
 
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let description = client.describe_subscription(name).await?;
@@ -26,7 +22,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     if let Some(pause) = &subscription.pause {
         line("paused", pause_text(pause));
     }
-    line("kind", kind_name(&subscription).to_owned());
+    line("kind", word_for(KINDS, config.kind()).to_owned());
     line("consumers", subscription.consumers.to_string());
     line("lease timeout", syntax::format_duration_ms(config.lease_timeout_ms));
     line("unsettled", unsettled_text(&subscription));
@@ -129,15 +125,6 @@ fn shard_text(shard: &v1::SubscriptionShard) -> String {
     )
 }
 
-fn kind_name(subscription: &v1::Subscription) -> &'static str {
-    match subscription.config.as_ref().map(v1::SubscriptionConfig::kind).unwrap_or_default() {
-        v1::SubscriptionKind::Exclusive => "exclusive",
-        v1::SubscriptionKind::Failover => "failover",
-        v1::SubscriptionKind::KeyShared => "key-shared",
-        v1::SubscriptionKind::Shared | v1::SubscriptionKind::Unspecified => "shared",
-    }
-}
-
 fn backfill_document(backfill: &v1::Backfill) -> Value {
     json!({ "topic": backfill.topic, "shard": backfill.shard, "offset": backfill.offset, "next_offset": backfill.next_offset })
 }
@@ -176,7 +163,7 @@ fn named_counters(counters: &v1::SubscriptionCounters) -> [(&'static str, u64); 
     ]
 }
 
-const COLUMNS: &[Column<v1::Subscription>] = &[
+pub(super) const COLUMNS: &[Column<v1::Subscription>] = &[
     ("SUBSCRIPTION", |subscription| subscription.name.clone()),
     ("READY", |subscription| subscription.counters.unwrap_or_default().ready.to_string()),
     ("LEASED", |subscription| subscription.counters.unwrap_or_default().leased.to_string()),
@@ -191,12 +178,12 @@ const COLUMNS: &[Column<v1::Subscription>] = &[
     }),
 ];
 
-fn document(subscription: &v1::Subscription) -> Value {
+pub(super) fn document(subscription: &v1::Subscription) -> Value {
     let config = subscription.config.clone().unwrap_or_default();
     let mut document = json!({
         "subscription": subscription.name,
         "consumers": subscription.consumers,
-        "kind": kind_name(subscription),
+        "kind": word_for(KINDS, config.kind()),
         "lease_timeout_ms": config.lease_timeout_ms,
         "max_attempts": config.max_attempts,
         "backoff": config.backoff.as_ref().map(|backoff| syntax::format_backoff(Some(backoff))),

@@ -3,8 +3,7 @@
 mod rates;
 mod screen;
 
-use crate::args::ClientArgs;
-use crate::clients::connect;
+use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::signals::Signals;
@@ -47,7 +46,7 @@ pub(crate) async fn run(args: TopArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn show_updates(args: &TopArgs, output: Output) -> Result<(), Failure> {
-    let client = connect(&args.client).await?;
+    let client = args.client.connect().await?;
     let mut screen = Screen::new(output, args.once);
     let mut previous: Vec<NodeStats> = client.stats(ROWS_REQUESTED).await?;
     loop {

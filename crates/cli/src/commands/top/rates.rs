@@ -174,16 +174,10 @@ fn node_row(before: Option<&NodeStats>, current: &NodeStats) -> NodeRow {
 
 /// Returns each group's statistics from its leader. If two nodes claim to lead, the one with the higher term wins.
 fn leader_stats(nodes: &[NodeStats]) -> BTreeMap<u64, (&NodeStats, &v1::GroupStats)> {
-    let mut leaders: BTreeMap<u64, (&NodeStats, &v1::GroupStats)> = BTreeMap::new();
-    for node in nodes {
-        for group in node.groups.iter().filter(|group| group.role() == Role::Leader) {
-            let leader = leaders.entry(group.group).or_insert((node, group));
-            if group.term > leader.1.term {
-                *leader = (node, group);
-            }
-        }
-    }
-    leaders
+    let replicas = nodes.iter().flat_map(|node| node.groups.iter().map(move |group| (node, group)));
+    let mut leaders: Vec<_> = replicas.filter(|(_, group)| group.role() == Role::Leader).collect();
+    leaders.sort_by_key(|(_, group)| group.term);
+    leaders.into_iter().map(|(node, group)| (group.group, (node, group))).collect()
 }
 
 /// Returns a row for each group. `interval_seconds` is the time between the two samples.

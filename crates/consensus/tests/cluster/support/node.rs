@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use quorate_consensus::{ConsensusOptions, EffectSink, Group, GroupEvent, Registry, StartError};
 use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
 use quorate_types::Voter;
-use quorate_wire::{ServerOptions, server};
+use quorate_wire::{PEER_STREAMS_MAX, server};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -16,7 +16,7 @@ use tokio::runtime::{Builder, Runtime};
 pub struct Events(Arc<Mutex<Vec<GroupEvent>>>);
 
 impl EffectSink for Events {
-    fn emit(&self, event: GroupEvent) {
+    fn emit(&self, _group: quorate_types::GroupId, event: GroupEvent) {
         self.0.lock().push(event);
     }
 }
@@ -77,7 +77,7 @@ impl TestNode {
             let storage = Storage::open(disk, store, StorageOptions::default()).await.unwrap();
             let connect = Arc::new(hub.clone());
             let registry = Registry::new(me, CLUSTER, storage.clone(), connect, options, Arc::new(sink));
-            let router = server(&ServerOptions::peer()).add_service(registry.service());
+            let router = server(PEER_STREAMS_MAX).add_service(registry.service());
             tokio::spawn(router.serve_with_incoming(hub.listen(&address)));
             match registry.start_group(GROUP, initial_voters.clone()).await {
                 Ok(_) => {}

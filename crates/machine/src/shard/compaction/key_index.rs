@@ -9,7 +9,7 @@ use crate::message::options::{KeyHash, MessageOptions};
 use crate::op::publishes::Runs;
 use crate::op_error::{Limit, OpError};
 use crate::rows::RowKey;
-use crate::rows::key_index::OFFSETS_PER_PAGE;
+use crate::rows::topic::OFFSETS_PER_PAGE;
 use crate::shard::topic::{Block, Topic};
 use crate::shard::{Context, NumberedRuns, Routing, Shard, TopicRouting};
 use quorate_types::{Limits, Millis, TopicId, simulation};
@@ -120,7 +120,7 @@ impl Topic {
 
     /// Updates the key index for messages that were stored from `first_offset` on. A topic that is no longer compacted
     /// adds no keys, but still removes superseded entries until its index is empty.
-    pub(crate) fn index_keys(&mut self, first_offset: u64, runs: Runs<'_>, ctx: &mut Context<'_>) {
+    pub(crate) fn index_keys(&mut self, first_offset: u64, runs: Runs<'_>, ctx: &mut Context) {
         if !self.is_compacted() && self.key_index.is_empty() {
             return;
         }
@@ -158,9 +158,9 @@ impl Topic {
 
     /// Updates the counts after the message at `offset` became (`delta` is 1) or stopped being (-1) the newest of its
     /// key.
-    fn change_newest_count(&mut self, offset: u64, delta: i32, ctx: &mut Context<'_>) {
+    fn change_newest_count(&mut self, offset: u64, delta: i32, ctx: &mut Context) {
         ctx.touch(RowKey::KeyIndex(self.id, offset / OFFSETS_PER_PAGE));
-        let Some(first) = self.block_at(offset).map(|(first, _)| first) else { return };
+        let first = self.block_start(offset);
         let Some(block) = self.blocks.get_mut(&first) else { return };
         self.newest_bytes -= block.newest_bytes();
         block.newest_count = block.newest_count.saturating_add_signed(delta);
@@ -177,7 +177,7 @@ impl Topic {
 
     /// Records that the message at `since` supersedes the one at `offset`. Not needed if both are in one block, because
     /// they are then removed together.
-    fn record_superseded(&mut self, offset: u64, since: u64, ctx: &mut Context<'_>) {
+    fn record_superseded(&mut self, offset: u64, since: u64, ctx: &mut Context) {
         let first = |offset| self.block_at(offset).map(|(first, _)| first);
         if let Some(block) = first(offset).filter(|block| first(since) != Some(*block)) {
             self.mark_block_superseded(block, Some(since), ctx);
@@ -185,7 +185,7 @@ impl Topic {
     }
 
     /// If `since` is set, records that the block has had superseded messages since that offset.
-    pub(crate) fn mark_block_superseded(&mut self, first: u64, since: Option<u64>, ctx: &mut Context<'_>) {
+    pub(crate) fn mark_block_superseded(&mut self, first: u64, since: Option<u64>, ctx: &mut Context) {
         if since.is_some_and(|since| self.superseded.insert(first, since)) {
             ctx.touch(RowKey::Superseded(self.id, first));
         }
@@ -243,7 +243,7 @@ impl Topic {
 impl Shard {
     /// Removes expired tombstones that no longer delete anything, within the entry's budget. Removes all keys of a
     /// topic that is no longer compacted.
-    pub(crate) fn expire_keys(&mut self, id: TopicId, ctx: &mut Context<'_>) {
+    pub(crate) fn expire_keys(&mut self, id: TopicId, ctx: &mut Context) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         while let Some((offset, expiry)) = topic.next_expiring_key()
             && expiry <= ctx.now

@@ -5,7 +5,7 @@
 //! block, which replaces them on every replica. The replaced blocks are its *parts*. Offsets, timestamps and delivery
 //! state do not change.
 
-use crate::op::MergeSource;
+use crate::op::{MergeSource, MergedBlock};
 use crate::rows::RowKey;
 use crate::shard::query::view::BlockSlice;
 use crate::shard::topic::timestamps::Timestamps;
@@ -19,19 +19,21 @@ const PART_MESSAGES_MAX: u32 = 64;
 const PART_BYTES_MAX: u32 = 4 << 10;
 /// Size limits of a merged block. Finding one message decodes all earlier timestamps, and one unsettled message retains
 /// the whole block.
-const MESSAGES_MAX: u32 = 512;
-const BYTES_MAX: u32 = 256 << 10;
-/// This many blocks are always enough to merge if they fill half of a merged block. Equals `MESSAGES_MAX /
-/// PART_MESSAGES_MAX`.
+const MESSAGES_MAX: u64 = 512;
+const BYTES_MAX: u64 = 256 << 10;
+/// The minimum number of blocks in a group that fills half of a merged block. Equals
+/// `MESSAGES_MAX / PART_MESSAGES_MAX`.
 const FULL_PARTS_MIN: usize = 8;
 
 /// Adjacent small blocks of a topic that are worth merging.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SmallBlocks {
     /// The blocks' topic.
     pub topic: TopicId,
     /// First offset of the first block.
     pub first: u64,
+    /// Number of messages in all blocks.
+    pub count: u64,
     /// The blocks, in order.
     pub parts: Vec<MergeSource>,
     /// Locations of the messages, in order.
@@ -58,16 +60,10 @@ impl Block {
 }
 
 impl Topic {
-    /// Replaces the blocks `parts`, which start at offset `first`, by one block. Its fragment (the encoded messages)
-    /// has `bytes` bytes and starts at byte `fragment` of this entry's payloads. Returns `false` and changes nothing if
-    /// the blocks have changed since the leader read them.
-    pub(crate) fn merge_blocks(
-        &mut self,
-        first: u64,
-        parts: &[MergeSource],
-        (fragment, bytes): (u32, u32),
-        ctx: &mut Context<'_>,
-    ) -> bool {
+    /// Replaces the parts of `merge` by one block, whose encoded messages start at byte `fragment` of this entry's
+    /// payloads. Returns `false` and changes nothing if the parts have changed since the leader read them.
+    pub(crate) fn merge_blocks(&mut self, merge: &MergedBlock, fragment: u32, ctx: &mut Context) -> bool {
+        let &MergedBlock { first, ref parts, fragment_bytes: bytes, .. } = merge;
         let Some(mut merged) = self.merged_block(first, parts) else { return false };
         let has_room = crate::block::fragment_bytes(merged.count as usize, 0) <= bytes as usize;
         if !has_room || self.is_deleting() {
@@ -76,7 +72,6 @@ impl Topic {
         let (mut offset, mut superseded_since) = (first, None);
         for part in parts {
             superseded_since = self.superseded.since(offset).into_iter().chain(superseded_since).min();
-            self.settled_blocks.remove(&offset);
             self.remove(offset, ctx);
             offset += u64::from(part.count);
         }
@@ -112,28 +107,19 @@ impl Topic {
     }
 }
 
-/// Adjacent small blocks collected so far by a search.
-#[derive(Default)]
-struct MergeGroup {
-    first: u64,
-    end: u64,
-    bytes: u32,
-    parts: Vec<MergeSource>,
-}
-
-impl MergeGroup {
+impl SmallBlocks {
     fn has_room_for(&self, first: u64, block: &Block) -> bool {
-        let count = self.end - self.first + u64::from(block.count);
-        let bytes = self.bytes.saturating_add(block.bytes);
-        first == self.end && count <= u64::from(MESSAGES_MAX) && bytes <= BYTES_MAX
+        first == self.first + self.count
+            && self.count + u64::from(block.count) <= MESSAGES_MAX
+            && self.bytes + u64::from(block.bytes) <= BYTES_MAX
     }
 
-    fn add(&mut self, first: u64, block: &Block) {
+    fn add(&mut self, topic: TopicId, first: u64, block: &Block) {
         if self.parts.is_empty() {
-            (self.first, self.end) = (first, first);
+            (self.topic, self.first) = (topic, first);
         }
-        self.end += u64::from(block.count);
-        self.bytes += block.bytes;
+        self.count += u64::from(block.count);
+        self.bytes += u64::from(block.bytes);
         self.parts.push(MergeSource { index: block.index, count: block.count });
     }
 }
@@ -159,7 +145,7 @@ impl Shard {
         let mut groups = Vec::new();
         for (id, topic) in self.topics.range(from.map_or(TopicId::new(0), |(topic, _)| topic)..) {
             let from = from.filter(|(topic, _)| topic == id).map_or(0, |(_, first)| first);
-            let mut group = MergeGroup::default();
+            let mut group = SmallBlocks::default();
             for (first, block) in topic.blocks.range(from..) {
                 if visits_left == 0 {
                     // The next search revisits an unfinished group from its start.
@@ -169,23 +155,23 @@ impl Shard {
                 visits_left -= 1;
                 let is_mergeable = block.is_mergeable();
                 if !is_mergeable || !group.has_room_for(*first, block) {
-                    groups.extend(self.finish_merge_group(*id, std::mem::take(&mut group), parts_min));
+                    groups.extend(self.finish_merge_group(std::mem::take(&mut group), parts_min));
                 }
                 if is_mergeable {
-                    group.add(*first, block);
+                    group.add(*id, *first, block);
                 }
             }
-            groups.extend(self.finish_merge_group(*id, group, parts_min));
+            groups.extend(self.finish_merge_group(group, parts_min));
         }
         (groups, None)
     }
 
-    fn finish_merge_group(&self, topic: TopicId, group: MergeGroup, parts_min: usize) -> Option<SmallBlocks> {
-        let MergeGroup { first, end, bytes, parts } = group;
-        let is_full = end - first >= u64::from(MESSAGES_MAX / 2) || bytes >= BYTES_MAX / 2;
+    /// Adds the locations of its messages to a group. Returns `None` if the group is too small to be worth merging.
+    fn finish_merge_group(&self, group: SmallBlocks, parts_min: usize) -> Option<SmallBlocks> {
+        let is_full = group.count >= MESSAGES_MAX / 2 || group.bytes >= BYTES_MAX / 2;
         let parts_min = if is_full { parts_min.min(FULL_PARTS_MIN) } else { parts_min };
-        let has_enough = parts.len() >= parts_min.max(2);
-        let slices = || self.locate(topic, first, end - first);
-        has_enough.then(|| SmallBlocks { topic, first, parts, slices: slices(), bytes: u64::from(bytes) })
+        let has_enough = group.parts.len() >= parts_min.max(2);
+        has_enough
+            .then(|| SmallBlocks { slices: self.locate(group.topic, group.first, group.count), ..group })
     }
 }

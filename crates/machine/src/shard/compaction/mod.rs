@@ -18,7 +18,8 @@ use super::query::view::BlockSlice;
 use super::sets::wrapping_after;
 use super::topic::origin::Origin;
 use super::topic::{Block, Topic};
-use super::{Context, MessageRange, Shard, union};
+use super::{Context, MessageRange, Shard, are_ordered_within, union};
+use crate::block::fragment_bytes;
 use crate::op::{RetainedRun, RunRef};
 use crate::rows::RowKey;
 use quorate_types::{Millis, TopicId, simulation};
@@ -63,21 +64,23 @@ pub struct CompactableBlock {
 }
 
 impl CompactionIndex {
-    fn wasted_bytes_in(&self, index: u64) -> u64 {
-        self.key_only.get(&index).map_or(0, |key_only| key_only.bytes.saturating_sub(key_only.needed_bytes))
+    fn unmark_sparse(&mut self, index: u64) {
+        if self.sparse.remove(&index)
+            && let Some(key_only) = self.key_only.get(&index)
+        {
+            self.wasted_bytes -= key_only.bytes - key_only.needed_bytes;
+        }
     }
 
-    /// Updates the record of a block. `sizes` has the block's needed bytes and the size of its log entry, or is
-    /// `None` if the block is no longer key-only.
-    fn update_block(&mut self, index: u64, block: (TopicId, u64), sizes: Option<(u64, u64)>) {
-        if self.sparse.remove(&index) {
-            self.wasted_bytes -= self.wasted_bytes_in(index);
-        }
+    /// Updates the record of a block in log entry `index`. `block` is `None` if it is not key-only or no longer exists.
+    fn update_block(&mut self, index: u64, id: (TopicId, u64), block: Option<&Block>) {
+        self.unmark_sparse(index);
         let key_only = self.key_only.entry(index).or_default();
-        key_only.needed_bytes -= key_only.blocks.remove(&block).unwrap_or(0);
-        if let Some((needed, bytes)) = sizes {
-            key_only.blocks.insert(block, needed);
-            (key_only.needed_bytes, key_only.bytes) = (key_only.needed_bytes + needed, bytes);
+        key_only.needed_bytes -= key_only.blocks.remove(&id).unwrap_or(0);
+        if let Some(block) = block {
+            key_only.blocks.insert(id, block.newest_bytes());
+            key_only.needed_bytes += block.newest_bytes();
+            key_only.bytes = block.entry_bytes.into();
         }
         if key_only.blocks.is_empty() {
             self.key_only.remove(&index);
@@ -86,14 +89,12 @@ impl CompactionIndex {
 
     /// Decides whether a log entry is worth compacting. `blocks` is the number of blocks of all topics in that entry.
     fn update_sparse(&mut self, index: u64, blocks: u32) {
+        self.unmark_sparse(index);
         let Some(key_only) = self.key_only.get(&index) else { return };
         let all_key_only = key_only.blocks.len() as u64 == u64::from(blocks);
-        let is_sparse = all_key_only && key_only.needed_bytes.saturating_mul(2) < key_only.bytes;
-        let waste = self.wasted_bytes_in(index);
-        if is_sparse && self.sparse.insert(index) {
-            self.wasted_bytes += waste;
-        } else if !is_sparse && self.sparse.remove(&index) {
-            self.wasted_bytes -= waste;
+        if all_key_only && key_only.needed_bytes.saturating_mul(2) < key_only.bytes {
+            self.sparse.insert(index);
+            self.wasted_bytes += key_only.bytes - key_only.needed_bytes;
         }
     }
 }
@@ -115,7 +116,7 @@ impl Topic {
         (first, index): (u64, u64),
         (runs, unsettled): (&[RetainedRun], &[MessageRange]),
         byte_position: u32,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> u32 {
         let current = self.blocks.get(&first).filter(|block| block.index == index && !self.is_deleting());
         let Some(block) = current.filter(|block| !self.must_retain_all(first, block, ctx.now)) else {
@@ -143,16 +144,20 @@ impl Topic {
         part_count
     }
 
-    /// Builds a block for each run that has needed messages, by first offset. `None` if the runs do not cover all
-    /// needed messages.
+    /// Builds a block for each run that has needed messages, by first offset. `None` if the runs are malformed
+    /// or do not cover all needed messages.
     fn build_parts(
         &self,
         (first, block): (u64, &Block),
         (runs, unsettled): (&[RetainedRun], &[MessageRange]),
         mut byte_position: u32,
-        ctx: &Context<'_>,
+        ctx: &Context,
     ) -> Option<BTreeMap<u64, Block>> {
-        if !runs_fit_block(runs, (first, block.count)) {
+        let ranges = runs.iter().map(|run| (run.offset, u64::from(run.count)));
+        let has_room =
+            |run: &RetainedRun| fragment_bytes(run.count as usize, 0) <= run.fragment_bytes as usize;
+        if !are_ordered_within(ranges, (first, first + u64::from(block.count))) || !runs.iter().all(has_room)
+        {
             return None;
         }
         let mut parts = BTreeMap::new();
@@ -186,18 +191,6 @@ impl Topic {
         let newest_count: u32 = parts.values().map(|part| part.newest_count).sum();
         ((unsettled_count, newest_count) == (block.unsettled, block.newest_count)).then_some(parts)
     }
-}
-
-/// Whether the runs are in order, do not overlap, lie in the block, and have fragments that can hold them.
-fn runs_fit_block(runs: &[RetainedRun], (first, count): (u64, u32)) -> bool {
-    let (mut next_offset, end) = (first, first + u64::from(count));
-    runs.iter().all(|run| {
-        let is_in_order = run.offset >= next_offset;
-        let Some(run_end) = run.offset.checked_add(u64::from(run.count)) else { return false };
-        next_offset = run_end;
-        let has_room = crate::block::fragment_bytes(run.count as usize, 0) <= run.fragment_bytes as usize;
-        is_in_order && run.count > 0 && run_end <= end && has_room
-    })
 }
 
 impl Shard {
@@ -266,12 +259,11 @@ impl Shard {
 
     /// Updates the compaction index for blocks that became or stopped being key-only, and for `entries`, which gained
     /// or lost a block.
-    pub(super) fn update_compaction_index(&mut self, mut entries: BTreeSet<u64>, ctx: &mut Context<'_>) {
+    pub(super) fn update_compaction_index(&mut self, mut entries: BTreeSet<u64>, ctx: &mut Context) {
         for (topic, first, index) in std::mem::take(&mut ctx.compaction_updates) {
             let block = self.topics.get(&topic).and_then(|topic| topic.blocks.get(&first));
-            let sizes = block.filter(|block| block.index == index && block.is_key_only());
-            let sizes = sizes.map(|block| (block.newest_bytes(), u64::from(block.entry_bytes)));
-            self.compaction.update_block(index, (topic, first), sizes);
+            let key_only = block.filter(|block| block.index == index && block.is_key_only());
+            self.compaction.update_block(index, (topic, first), key_only);
             entries.insert(index);
         }
         if self.compaction.key_only.is_empty() {
@@ -287,8 +279,7 @@ impl Shard {
         let mut rebuilt = CompactionIndex::default();
         for topic in self.topics.values().filter(|topic| !topic.key_index.is_empty()) {
             for (first, block) in topic.blocks.iter().filter(|(_, block)| block.is_key_only()) {
-                let sizes = (block.newest_bytes(), u64::from(block.entry_bytes));
-                rebuilt.update_block(block.index, (topic.id, *first), Some(sizes));
+                rebuilt.update_block(block.index, (topic.id, *first), Some(block));
             }
         }
         let entries: Vec<u64> = rebuilt.key_only.keys().copied().collect();

@@ -51,17 +51,6 @@ pub(crate) struct Consumer {
 }
 
 impl Consumer {
-    pub(crate) fn new(
-        id: ConsumerId,
-        node: NodeId,
-        subscription: SubscriptionId,
-        credit: u32,
-        (priority, attach_order): (i32, u64),
-        identity: Option<ConsumerIdentity>,
-    ) -> Self {
-        Self { id, node, subscription, credit, priority, attach_order, identity, ..Self::default() }
-    }
-
     /// Number of additional messages that the consumer may be granted.
     pub(crate) fn available_credit(&self) -> u64 {
         if self.holding == Holding::Isolated && self.outstanding > 0 {

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 impl Shard {
     /// Leases ready messages within the entry's grant budget. If the budget runs out, a tick continues.
-    pub(crate) fn grant(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    pub(crate) fn grant(&mut self, id: SubscriptionId, ctx: &mut Context) {
         self.grant_in_passes(id, ctx);
         if ctx.grant_budget.is_exhausted()
             && let Some(subscription) = self.subscriptions.get_mut(&id)
@@ -28,7 +28,7 @@ impl Shard {
     }
 
     /// If an earlier entry deferred grants, marks the subscription as changed, so that this entry grants at its end.
-    pub(crate) fn continue_grants(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    pub(crate) fn continue_grants(&mut self, id: SubscriptionId, ctx: &mut Context) {
         if let Some(subscription) = self.subscriptions.get_mut(&id)
             && subscription.has_deferred_grants
             && ctx.spend()
@@ -40,7 +40,7 @@ impl Shard {
 
     /// Leases ready messages to consumers with credit, in order of position. Each round-robin pass divides the ready
     /// messages evenly, so that one consumer does not receive a whole burst and none starves.
-    fn grant_in_passes(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    fn grant_in_passes(&mut self, id: SubscriptionId, ctx: &mut Context) {
         // Found once, because no consumer becomes idle during a grant.
         let mut idle = None;
         while let Some(subscription) = self.subscriptions.get(&id) {
@@ -65,7 +65,7 @@ impl Shard {
         &mut self,
         id: SubscriptionId,
         idle: &mut Option<std::vec::IntoIter<ConsumerId>>,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> bool {
         let Some(subscription) = self.subscriptions.get(&id) else { return false };
         let front = subscription.front().filter(|front| subscription.must_isolate(*front));
@@ -114,7 +114,7 @@ impl Shard {
 
     /// Grants the next consumer its even share of the ready messages. `turns` is the number of turns left in this pass.
     /// Returns whether the pass can continue.
-    fn grant_share(&mut self, id: SubscriptionId, turns: u64, ctx: &mut Context<'_>) -> bool {
+    fn grant_share(&mut self, id: SubscriptionId, turns: u64, ctx: &mut Context) -> bool {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
         let consumer_id = match subscription.config.kind.has_single_active_consumer() {
             true => grantable_active_consumer(subscription, &self.consumers),
@@ -150,7 +150,7 @@ impl Shard {
 
     /// Removes a consumer and requeues all its leases. Only the first `written` messages ever granted to it count as
     /// delivery attempts.
-    pub(crate) fn detach(&mut self, id: ConsumerId, written: u64, ctx: &mut Context<'_>) {
+    pub(crate) fn detach(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) {
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
         ctx.touch(consumer.row_key());
         ctx.cancel_deliveries(id);
@@ -175,6 +175,22 @@ impl Shard {
         self.consumers.remove(&id);
     }
 
+    /// Removes all consumers, because a backup contains none, and makes their leased messages ready. Each message keeps its
+    /// attempt count, even if that was its last attempt. Does not grant, dead-letter or schedule anything.
+    pub(crate) fn detach_all_consumers(&mut self, ctx: &mut Context) {
+        for subscription in self.subscriptions.values_mut() {
+            subscription.last_served = None;
+            while let Some(&position) = subscription.leases.keys().next()
+                && let Some(LeasePart { lease, .. }) = subscription.take_lease(position, ctx)
+            {
+                subscription.counters.redelivered += lease.count;
+                subscription.put_ready(position, lease.to_ready(lease.attempt), ctx);
+            }
+        }
+        self.consumers.clear();
+        self.ending_sessions.clear();
+    }
+
     /// Ends a whole lease and requeues its messages. All of them count as delivery attempts, because they may have been
     /// sent.
     pub(crate) fn end_lease(
@@ -182,7 +198,7 @@ impl Shard {
         id: SubscriptionId,
         position: u64,
         reason: LeaseEndReason,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         let Some(part) = subscription.take_lease(position, ctx) else { return };
@@ -226,7 +242,7 @@ pub(crate) fn lease_run(
     subscription: &mut Subscription,
     consumer: &mut Consumer,
     (position, max): (u64, u64),
-    ctx: &mut Context<'_>,
+    ctx: &mut Context,
 ) -> u64 {
     if !ctx.grant_budget.spend() {
         return 0;

@@ -9,7 +9,7 @@ use quorate_types::{ConsumerId, SubscriptionId};
 impl Shard {
     /// Leases ready messages to the consumers that have credit and are eligible for them. Higher priorities are served
     /// first; consumers with equal priority take turns, one run at a time.
-    pub(crate) fn grant_by_key(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    pub(crate) fn grant_by_key(&mut self, id: SubscriptionId, ctx: &mut Context) {
         while let Some(subscription) = self.subscriptions.get(&id) {
             let ready_before = subscription.counters.ready;
             for mut same_priority in subscription.with_credit.priority_groups(subscription.last_served) {
@@ -36,7 +36,7 @@ impl Shard {
         id: SubscriptionId,
         consumer_id: ConsumerId,
         consumer_count: u64,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> bool {
         loop {
             let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };

@@ -36,7 +36,7 @@ impl Shard {
         lease: &Lease,
         sent_count: u64,
         reason: LeaseEndReason,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         let sent_count = sent_count.min(lease.count);
         let (failed, unsent) = (lease.part(0, sent_count), lease.part(sent_count, lease.count - sent_count));
@@ -88,7 +88,7 @@ impl Shard {
 
     /// When a message is requeued, revokes and requeues later messages with the same key, to preserve per-key order.
     /// Their holder finds out when its settlement is reported as stale.
-    pub(crate) fn revoke_out_of_order_leases(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    pub(crate) fn revoke_out_of_order_leases(&mut self, id: SubscriptionId, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         if !subscription.config.kind.has_sticky_keys() {
             return;
@@ -104,7 +104,7 @@ impl Shard {
     }
 
     /// Makes messages ready whose delay has ended, within the entry's budget.
-    pub(crate) fn end_delays(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    pub(crate) fn end_delays(&mut self, id: SubscriptionId, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         while let Some(position) = first_due(&subscription.indexes.delay_times, ctx.now)
             && ctx.spend()

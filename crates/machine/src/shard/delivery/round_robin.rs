@@ -83,11 +83,11 @@ impl RoundRobin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_types::{NodeId, SessionId, SubscriptionId};
+    use quorate_types::SessionId;
 
     fn consumer(number: u64, priority: i32) -> Consumer {
         let id = ConsumerId { session: SessionId::new(1), number };
-        Consumer::new(id, NodeId::new(1), SubscriptionId::new(1), 1, (priority, number), None)
+        Consumer { id, credit: 1, priority, attach_order: number, ..Consumer::default() }
     }
 
     #[test]

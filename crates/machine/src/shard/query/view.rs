@@ -1,4 +1,7 @@
 //! Read-only queries on a shard, and the point-in-time views of topics, subscriptions and consumers that they return.
+//!
+//! A topic numbers its messages by *offset*, and a subscription by *position*. A *block* is consecutive messages of a topic in
+//! one log entry, and a *run* is consecutive messages that are leased together. *Log time* is the timestamp of the latest entry.
 
 use crate::config::{SubscriptionConfig, TopicConfig};
 use crate::message::counters::MessageCounters;
@@ -217,8 +220,7 @@ impl Shard {
 
     /// Looks up a subscription by name.
     pub fn subscription(&self, name: &SubscriptionName) -> Option<SubscriptionView> {
-        let id = self.subscription_names.get(name)?;
-        self.subscriptions.get(id).map(|s| self.view_subscription(s))
+        self.find_subscription(name.as_str()).map(|s| self.view_subscription(s))
     }
 
     /// All subscriptions, ordered by name.
@@ -275,8 +277,7 @@ impl Shard {
     /// The consumers that are attached to a subscription: ordered by rank if only one is active at a time, otherwise by
     /// ID.
     pub fn consumers_of_subscription(&self, name: &SubscriptionName) -> Vec<ConsumerView> {
-        let id = self.subscription_names.get(name);
-        let Some(subscription) = id.and_then(|id| self.subscriptions.get(id)) else { return Vec::new() };
+        let Some(subscription) = self.find_subscription(name.as_str()) else { return Vec::new() };
         let consumers = subscription.consumers.iter().filter_map(|id| self.consumers.get(id));
         let mut consumers: Vec<&Consumer> = consumers.collect();
         if subscription.config.kind.has_single_active_consumer() {

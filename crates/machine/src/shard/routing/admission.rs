@@ -16,7 +16,7 @@ use quorate_types::{ConsumerId, SubscriptionId, simulation};
 use std::collections::BTreeMap;
 
 /// The projected effect of an operation on the subscriptions that can refuse publishes.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct BacklogProjection(BTreeMap<SubscriptionId, BacklogDelta>);
 
 /// Projected changes of one subscription, as pairs of messages and bytes. Backlog bytes are counted only if they are
@@ -37,12 +37,11 @@ impl Shard {
     pub(crate) fn check_backlogs<'a>(
         &self,
         publishes: impl IntoIterator<Item = (&'a PublishView<'a>, &'a Routing)>,
-        projection: &BacklogProjection,
+        mut projection: BacklogProjection,
     ) -> Result<(), OpError> {
-        if self.backlog_limits.rejecting == 0 {
+        if self.config_counts.rejecting == 0 {
             return Ok(());
         }
-        let mut projection = projection.clone();
         for (publish, routing) in publishes {
             self.check_dead_letter_limits(routing)?;
             let count = u32::try_from(publish.count()).unwrap_or(u32::MAX);
@@ -62,7 +61,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Refuses a publish that reaches a subscription whose dead letters would otherwise grow beyond their limit without bound.
+    /// Refuses a publish that reaches a subscription whose dead letters are at their limit. Otherwise they could keep
+    /// growing.
     fn check_dead_letter_limits(&self, routing: &Routing) -> Result<(), OpError> {
         let routes = routing.topics.iter().flat_map(|reached| &reached.routes);
         let full = routes
@@ -74,18 +74,18 @@ impl Shard {
 
     /// Projects which messages a settlement removes from its subscription, and where its dead letters go. The consumer
     /// must hold the leases.
-    /// Subtracts as many routing steps (units of work) from `steps_left` as applying the settlement will.
+    ///
+    /// Subtracts from `steps_left` the routing steps (units of work) that applying the settlement will take.
     pub(crate) fn project_settlement(
         &self,
         consumer: ConsumerId,
-        id: SubscriptionId,
         settlement: &Settlement,
         projection: &mut BacklogProjection,
         steps_left: &mut u64,
-        ctx: &Context<'_>,
+        ctx: &Context,
     ) {
-        let subscription = self.subscriptions.get(&id).filter(|_| self.backlog_limits.rejecting > 0);
-        let Some(subscription) = subscription else { return };
+        let Some(id) = self.consumers.get(&consumer).map(|consumer| consumer.subscription) else { return };
+        let Some(subscription) = self.subscriptions.get(&id) else { return };
         for position in self.candidate_leases(consumer, settlement.first, settlement.last) {
             let Some(lease) = subscription.leases.get(&position) else { continue };
             let begin = settlement.first.max(position);
@@ -122,7 +122,7 @@ impl Shard {
         reason: DeathReason,
         projection: &mut BacklogProjection,
         steps_left: &mut u64,
-        ctx: &Context<'_>,
+        ctx: &Context,
     ) -> u64 {
         let Some(subscription) = self.subscriptions.get(&id) else { return 0 };
         let mut stored = 0;

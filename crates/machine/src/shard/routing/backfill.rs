@@ -84,19 +84,23 @@ impl Topic {
         let mut subscriptions = self.bindings.keys().filter(|_| !self.is_deleting());
         subscriptions.find(|id| self.selects_by_headers(**id) && !self.backfills.contains_key(id)).copied()
     }
+}
 
-    /// The next step of a subscription's backfill, or `None` if it has no backfill or waits for new messages.
-    /// `needs_options` is set if the subscription depends on message options, such as key or priority.
-    fn next_backfill_step(&self, subscription: SubscriptionId, needs_options: bool) -> Option<BackfillStep> {
-        let cursor = self.backfills.get(&subscription)?.cursor;
-        let bindings = self.bindings.get(&subscription)?;
-        let Some((first, block)) = self.blocks_in(cursor, self.next_offset).next() else {
-            let is_parked = cursor == self.next_offset && self.selects_by_headers(subscription);
+impl Shard {
+    /// The next step of a backfill, or `None` if it does not exist or waits for new messages.
+    fn next_backfill_step(&self, (topic, subscription): BackfillId) -> Option<BackfillStep> {
+        // Set if the subscription depends on message options, such as key or priority.
+        let needs_options = self.subscriptions.get(&subscription)?.config.routes_by_options();
+        let topic = self.topics.get(&topic)?;
+        let cursor = topic.backfills.get(&subscription)?.cursor;
+        let bindings = topic.bindings.get(&subscription)?;
+        let Some((first, block)) = topic.blocks_in(cursor, topic.next_offset).next() else {
+            let is_parked = cursor == topic.next_offset && topic.selects_by_headers(subscription);
             return (!is_parked).then_some(BackfillStep::End);
         };
         // Stop where the next selector starts: it does not apply to earlier messages.
         let next_start = bindings.values().map(|b| b.from).filter(|from| *from > cursor).min();
-        let end = next_start.unwrap_or(self.next_offset).min(self.next_offset);
+        let end = next_start.unwrap_or(topic.next_offset).min(topic.next_offset);
         let mut active =
             bindings.iter().filter(|(_, b)| b.from <= cursor).map(|(selector, _)| selector).peekable();
         Some(if first > cursor {
@@ -108,15 +112,8 @@ impl Topic {
         } else if block.has_timed_messages {
             BackfillStep::NeedsPayloadScan(end.min(first + u64::from(block.count)))
         } else {
-            BackfillStep::All(cursor, self.next_offset)
+            BackfillStep::All(cursor, topic.next_offset)
         })
-    }
-}
-
-impl Shard {
-    fn next_backfill_step(&self, (topic, subscription): BackfillId) -> Option<BackfillStep> {
-        let needs_options = self.subscriptions.get(&subscription)?.config.routes_by_options();
-        self.topics.get(&topic)?.next_backfill_step(subscription, needs_options)
     }
 
     /// Returns up to `max` scans for the leader. Starts with the first after `after` and wraps around, so that no
@@ -145,12 +142,8 @@ impl Shard {
 
     /// Starts a backfill for selectors that were bound from offset `from`. If one is already running, invalidates its
     /// scans in flight.
-    pub(crate) fn start_backfill(
-        &mut self,
-        (topic, subscription): BackfillId,
-        from: u64,
-        ctx: &mut Context<'_>,
-    ) {
+    pub(crate) fn start_backfill(&mut self, pair: BackfillId, from: u64, ctx: &mut Context) {
+        let (topic, subscription) = pair;
         let Some(state) = self.topics.get_mut(&topic) else { return };
         let version = self.last_binding;
         let never_ends = state.selects_by_headers(subscription);
@@ -169,17 +162,13 @@ impl Shard {
         ctx.touch(RowKey::Backfill(topic, subscription));
         // The cursor now holds blocks that retention would have removed.
         ctx.changed_topics.insert(topic);
-        self.resume_backfill((topic, subscription), ctx);
+        self.resume_backfill(pair, ctx);
     }
 
     /// Restarts the backfill after a seek to `from`. All bindings select from that offset on, including bindings that
     /// started later.
-    pub(crate) fn restart_backfill(
-        &mut self,
-        (topic, subscription): BackfillId,
-        from: u64,
-        ctx: &mut Context<'_>,
-    ) {
+    pub(crate) fn restart_backfill(&mut self, pair: BackfillId, from: u64, ctx: &mut Context) {
+        let (topic, subscription) = pair;
         let Some(state) = self.topics.get_mut(&topic) else { return };
         let bindings = state.bindings.get_mut(&subscription).into_iter().flat_map(BTreeMap::values_mut);
         for binding in bindings.filter(|binding| binding.from != from) {
@@ -188,12 +177,12 @@ impl Shard {
             ctx.touch(RowKey::Binding(topic, subscription, binding.number));
         }
         self.last_binding += 1;
-        self.end_backfill((topic, subscription), ctx);
-        self.start_backfill((topic, subscription), from, ctx);
+        self.end_backfill(pair, ctx);
+        self.start_backfill(pair, from, ctx);
     }
 
     /// Updates the backfill after one selector was unbound while others remain.
-    pub(crate) fn update_backfill(&mut self, pair: BackfillId, ctx: &mut Context<'_>) {
+    pub(crate) fn update_backfill(&mut self, pair: BackfillId, ctx: &mut Context) {
         let needs_backfill =
             |topic: &Topic| topic.backfills.contains_key(&pair.1) || topic.selects_by_headers(pair.1);
         if self.topics.get(&pair.0).is_some_and(needs_backfill) {
@@ -204,13 +193,13 @@ impl Shard {
 
     /// Advances the backfill as far as the entry's budget and the filters allow. Ticks or the leader's scans do the
     /// rest.
-    pub(crate) fn resume_backfill(&mut self, pair: BackfillId, ctx: &mut Context<'_>) {
+    pub(crate) fn resume_backfill(&mut self, pair: BackfillId, ctx: &mut Context) {
         self.run_task(TimerTask::Backfill(pair.0, pair.1), ctx);
         self.schedule(TimerTask::Backfill(pair.0, pair.1));
     }
 
     /// Advances the cursor until the budget is exhausted, the leader has to scan, or the end is reached.
-    pub(crate) fn advance_backfill(&mut self, pair: BackfillId, ctx: &mut Context<'_>) {
+    pub(crate) fn advance_backfill(&mut self, pair: BackfillId, ctx: &mut Context) {
         while let Some(step) = self.next_backfill_step(pair) {
             match step {
                 BackfillStep::NeedsPayloadScan(_) => return,
@@ -237,12 +226,8 @@ impl Shard {
         }
     }
 
-    pub(crate) fn move_backfill_cursor(
-        &mut self,
-        (topic, subscription): BackfillId,
-        to: u64,
-        ctx: &mut Context<'_>,
-    ) {
+    pub(crate) fn move_backfill_cursor(&mut self, pair: BackfillId, to: u64, ctx: &mut Context) {
+        let (topic, subscription) = pair;
         if let Some(backfill) = self.topics.get_mut(&topic).and_then(|t| t.backfills.get_mut(&subscription)) {
             backfill.cursor = to;
             ctx.touch(RowKey::Backfill(topic, subscription));
@@ -259,8 +244,8 @@ impl Shard {
         waiting.into_iter().for_each(|task| self.schedule(task));
     }
 
-    /// Ends the backfill, or parks the cursor at the end of the topic if the subscription selects by headers.
-    fn end_or_park_backfill(&mut self, pair: BackfillId, ctx: &mut Context<'_>) {
+    /// Ends the backfill. If the subscription selects by headers, the cursor waits at the end of the topic instead.
+    fn end_or_park_backfill(&mut self, pair: BackfillId, ctx: &mut Context) {
         match self.topics.get(&pair.0).filter(|topic| topic.selects_by_headers(pair.1)) {
             Some(topic) => self.move_backfill_cursor(pair, topic.next_offset, ctx),
             None => self.end_backfill(pair, ctx),
@@ -268,7 +253,7 @@ impl Shard {
     }
 
     /// Ends a completed or cancelled backfill. From now on publishes route directly by the bindings.
-    pub(crate) fn end_backfill(&mut self, pair: BackfillId, ctx: &mut Context<'_>) {
+    pub(crate) fn end_backfill(&mut self, pair: BackfillId, ctx: &mut Context) {
         let Some(topic) = self.topics.get_mut(&pair.0) else { return };
         if topic.backfills.remove(&pair.1).is_some() {
             ctx.touch(RowKey::Backfill(pair.0, pair.1));
@@ -284,7 +269,7 @@ impl Shard {
         (topic, subscription): BackfillId,
         (from, end): (u64, u64),
         options: Option<&MessageOptions>,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> u64 {
         let mut offset = from;
         while offset < end {

@@ -33,7 +33,7 @@ impl Shard {
         runs: Runs<'_>,
         block: Block,
         routing: &Routing,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Appended {
         let Some((first, others)) = routing.topics.split_first() else { return Appended::default() };
         let Some(state) = self.topics.get(&first.topic) else { return Appended::default() };
@@ -64,7 +64,7 @@ impl Shard {
         runs: &NumberedRuns<'_>,
         block: &Block,
         retained: &mut Vec<MessageRange>,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         let mut routes: Vec<Route> = routes.clone();
         routes.sort_unstable_by_key(|(_, (start, _))| *start);
@@ -218,11 +218,6 @@ impl Shard {
         self.check_forwarding(from, to, limits)
     }
 
-    /// Finds a topic that uses `name` as its alternate topic.
-    pub(crate) fn topic_using_alternate(&self, name: &TopicName) -> Option<&TopicName> {
-        self.live_topics().find(|t| t.config.alternate_topic.as_ref() == Some(name)).map(|t| &t.name)
-    }
-
     /// Finds a topic whose alternate topic does not exist, which violates an invariant.
     pub(crate) fn missing_alternate(&self) -> Option<TopicId> {
         let lacks_alternate = |topic: &&Topic| {
@@ -242,7 +237,7 @@ impl Shard {
     }
 
     /// Removes all topic-to-topic bindings from and to a deleted topic.
-    pub(crate) fn unbind_topics(&mut self, id: TopicId, ctx: &mut Context<'_>) {
+    pub(crate) fn unbind_topics(&mut self, id: TopicId, ctx: &mut Context) {
         for topic in self.topics.values_mut() {
             let targets = topic.topic_bindings.keys().copied().filter(|to| topic.id == id || *to == id);
             for to in targets.collect::<Vec<_>>() {

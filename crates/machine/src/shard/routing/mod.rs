@@ -17,7 +17,7 @@ pub(super) mod subject_index;
 use super::{Shard, Topic};
 use crate::op::publishes::{RunView, Runs};
 use quorate_types::{SubscriptionId, TopicId, simulation};
-use range_set::{MessageRange, difference, union, union_by_owner};
+use range_set::{MessageRange, difference, run_starts, union, union_by_owner};
 use std::collections::BTreeMap;
 use subject_index::{SearchBuffers, Target};
 
@@ -182,14 +182,14 @@ impl Shard {
         let needs_options = |id| self.subscriptions.get(id).is_some_and(|s| s.config.routes_by_options());
         let is_plain = runs.into_iter().all(|run| run.options.is_default());
         let has_timing = !is_plain && runs.into_iter().any(|run| run.options.has_timing());
-        let mut ends: Option<Vec<u64>> = None;
+        let mut starts: Option<Vec<u64>> = None;
         for TopicRouting { received, routes, .. } in topics {
             let mut pieces = received.len() as u64;
             for (id, (start, count)) in routes {
                 pieces += if !is_plain && (has_timing || needs_options(id)) {
-                    let ends = ends.get_or_insert_with(|| run_ends(runs));
-                    let run_index = |number: u64| ends.partition_point(|end| *end <= number);
-                    (run_index(start + count - 1) - run_index(*start) + 1) as u64
+                    let starts = starts.get_or_insert_with(|| run_starts(runs));
+                    let runs_up_to = |number: u64| starts.partition_point(|start| *start <= number);
+                    (runs_up_to(start + count - 1) - runs_up_to(*start) + 1) as u64
                 } else {
                     1
                 };
@@ -243,15 +243,6 @@ fn take_steps(steps_left: &mut u64, steps: u64) -> Option<()> {
     let is_enough = steps <= *steps_left;
     *steps_left = steps_left.saturating_sub(steps);
     is_enough.then_some(())
-}
-
-/// The number of the first message after each run.
-fn run_ends(runs: Runs<'_>) -> Vec<u64> {
-    let ends = runs.counts().scan(0, |end, count| {
-        *end += u64::from(count);
-        Some(*end)
-    });
-    ends.collect()
 }
 
 /// Groups consecutive messages that have the same subject.

@@ -1,8 +1,10 @@
-//! Set operations on ranges of the messages of a publish. Messages are numbered from 0 within their publish.
+//! Set operations on ranges of messages, such as the messages of a publish that go to one subscription.
+//!
+//! The messages of a publish are numbered from 0. Compaction and backfills use offsets in a topic as the numbers.
 
 use crate::op::publishes::{RunView, Runs};
 
-/// Consecutive messages of a publish: the number of the first, and their count.
+/// Consecutive messages: the number of the first, and their count.
 pub(crate) type MessageRange = (u64, u64);
 
 /// Sorts ranges by owner, and joins adjacent or overlapping ranges of the same owner.
@@ -57,7 +59,19 @@ pub(crate) fn difference(left: &[MessageRange], right: &[MessageRange]) -> Vec<M
     intersection(left, &gaps.collect::<Vec<_>>())
 }
 
-/// The elements that start within the given range. `all` must be sorted by start.
+/// Whether the ranges are non-empty, ascending, non-overlapping, and within `from..to`.
+pub(crate) fn are_ordered_within(ranges: impl Iterator<Item = MessageRange>, (from, to): (u64, u64)) -> bool {
+    let mut previous_end = from;
+    for (start, count) in ranges {
+        match start.checked_add(count) {
+            Some(end) if start >= previous_end && count > 0 && end <= to => previous_end = end,
+            _ => return false,
+        }
+    }
+    true
+}
+
+/// The elements that start within the given range. `elements` must be sorted by start.
 pub(crate) fn starting_within<T>(
     elements: &[T],
     start_of: impl Fn(&T) -> u64,
@@ -65,6 +79,16 @@ pub(crate) fn starting_within<T>(
 ) -> &[T] {
     let count_before = |end: u64| elements.partition_point(|element| start_of(element) < end);
     &elements[count_before(start)..count_before(start + count)]
+}
+
+/// The number of the first message of each run.
+pub(super) fn run_starts(runs: Runs<'_>) -> Vec<u64> {
+    let starts = runs.counts().scan(0, |next_start, count| {
+        let start = *next_start;
+        *next_start += u64::from(count);
+        Some(start)
+    });
+    starts.collect()
 }
 
 /// The runs of a publish (consecutive messages with the same subject and options), indexed by message number.
@@ -76,12 +100,7 @@ pub(crate) struct NumberedRuns<'a> {
 
 impl<'a> NumberedRuns<'a> {
     pub(crate) fn new(runs: Runs<'a>) -> Self {
-        let starts = runs.counts().scan(0, |next_start, count| {
-            let start = *next_start;
-            *next_start += u64::from(count);
-            Some(start)
-        });
-        Self { starts: starts.collect(), runs: runs.collect() }
+        Self { starts: run_starts(runs), runs: runs.collect() }
     }
 
     /// The runs that overlap a range, clipped to it, each with the number of its first message.
@@ -138,6 +157,14 @@ mod tests {
         assert_eq!(inside((0, 3)), [0, 2, 2]);
         assert_eq!(inside((3, 6)), [5]);
         assert_eq!(inside((10, 5)), []);
+    }
+
+    #[test]
+    fn ranges_must_be_ordered_and_within_the_bounds() {
+        let of = |ranges: &[MessageRange]| are_ordered_within(ranges.iter().copied(), (10, 20));
+        assert!(of(&[]) && of(&[(10, 10)]) && of(&[(10, 1), (11, 3), (19, 1)]));
+        assert!(!of(&[(9, 1)]) && !of(&[(10, 11)]) && !of(&[(10, 0)]));
+        assert!(!of(&[(12, 3), (14, 1)]) && !of(&[(12, 1), (11, 1)]) && !of(&[(u64::MAX, 2)]));
     }
 
     fn numbers(ranges: &[MessageRange]) -> BTreeSet<u64> {

@@ -9,36 +9,12 @@
 //! dead-letter topic at most once. A subscription that overflows again in the same entry sends messages there only
 //! within a budget. Messages that these rules exclude stay in the subscription as dead letters.
 
-use crate::config::SubscriptionConfig;
 use crate::config::backlog::WhenFull;
 use crate::message::finished::Outcome;
 use crate::message::provenance::DeathReason;
 use crate::shard::topic::Block;
 use crate::shard::{Context, ReadyRun, RemovedRun, Shard, Subscription, Topic};
 use quorate_types::{SubscriptionId, simulation};
-
-/// Number of subscriptions with each kind of limit. Publishes skip the corresponding work if a count is zero.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BacklogLimitCounts {
-    /// Subscriptions that can cause a publish to be refused.
-    pub(crate) rejecting: u32,
-    /// Subscriptions that count backlog bytes.
-    pub(crate) tracking_bytes: u32,
-}
-
-impl BacklogLimitCounts {
-    pub(crate) fn add(&mut self, config: &SubscriptionConfig) {
-        self.rejecting +=
-            u32::from(config.backlog.rejects_publishes() || config.rejects_at_dead_letter_limit());
-        self.tracking_bytes += u32::from(config.backlog.tracks_bytes());
-    }
-
-    pub(crate) fn remove(&mut self, config: &SubscriptionConfig) {
-        let is_rejecting = config.backlog.rejects_publishes() || config.rejects_at_dead_letter_limit();
-        self.rejecting = self.rejecting.saturating_sub(u32::from(is_rejecting));
-        self.tracking_bytes = self.tracking_bytes.saturating_sub(u32::from(config.backlog.tracks_bytes()));
-    }
-}
 
 impl Subscription {
     /// Number of unsettled messages.
@@ -74,7 +50,7 @@ impl Shard {
         &mut self,
         (id, position): (SubscriptionId, u64),
         count: u64,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Option<RemovedRun> {
         let subscription = self.subscriptions.get_mut(&id)?;
         ctx.touch_subscription(id);
@@ -89,12 +65,7 @@ impl Shard {
 
     /// Evicts the oldest messages until the backlog is within its limit, or the entry's eviction budget is exhausted.
     /// `is_repeat` is set if this function already ran for the subscription in this entry.
-    pub(crate) fn enforce_backlog_limit(
-        &mut self,
-        id: SubscriptionId,
-        is_repeat: bool,
-        ctx: &mut Context<'_>,
-    ) {
+    pub(crate) fn enforce_backlog_limit(&mut self, id: SubscriptionId, is_repeat: bool, ctx: &mut Context) {
         let Some(end) = self.subscriptions.get(&id).map(|s| s.next_position) else { return };
         while let Some(subscription) = self.subscriptions.get_mut(&id) {
             let Some(excess) = subscription.excess() else { return };

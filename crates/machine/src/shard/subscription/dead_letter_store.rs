@@ -3,12 +3,15 @@
 //! Dead letters have their own *numbers*, in the order in which they were dead-lettered, instead of queue positions.
 //! Features that use positions therefore ignore them: purges, marks, key order, the backlog limit and the age
 //! of the oldest message.
+//!
+//! They are stored in *runs* of consecutive messages. Dropping them uses the log entry's limited *budget* of work, and later
+//! entries continue where it ran out.
 
 use crate::config::DeadLetterLimits;
 use crate::message::finished::Outcome;
 use crate::message::provenance::DeathReason;
 use crate::rows::RowKey;
-use crate::rows::dead_letters::NUMBERS_PER_PAGE;
+use crate::rows::subscription::NUMBERS_PER_PAGE;
 use crate::shard::{Context, ReadyRun, RemovedRun, Shard, Subscription};
 use quorate_types::{Millis, SubscriptionId, SubscriptionName, TopicId};
 use serde::{Deserialize, Serialize};
@@ -47,10 +50,11 @@ impl DeadRun {
     }
 }
 
-/// The dead letters of one subscription.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The dead letters of one subscription. The subscription's row stores only `next_number`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DeadLetters {
     /// Runs by the number of their first message.
+    #[serde(skip)]
     runs: BTreeMap<u64, DeadRun>,
     /// The number of the next dead letter. Numbers are never reused.
     pub(crate) next_number: u64,
@@ -58,23 +62,21 @@ pub(crate) struct DeadLetters {
     ///
     /// Runs can overlap, because a subscription that is bound again from an earlier offset may hold a message twice. The
     /// size class (the logarithm of the run's length) limits how far before an offset a run that contains it can start.
+    #[serde(skip)]
     by_offset: BTreeSet<(TopicId, u32, u64, u64)>,
     /// Total bytes of all runs. Rebuilt on load.
+    #[serde(skip)]
     bytes: u64,
 }
 
 impl DeadLetters {
-    pub(crate) fn with_next_number(next_number: u64) -> Self {
-        Self { next_number, ..Self::default() }
-    }
-
     pub(crate) fn runs(&self) -> impl Iterator<Item = (u64, &DeadRun)> {
         self.runs.iter().map(|(number, dead_run)| (*number, dead_run))
     }
 
     /// The runs whose first number is in `first..=last`.
-    pub(crate) fn starting_in(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, &DeadRun)> {
-        self.runs.range(first..=last).map(|(number, dead_run)| (*number, dead_run))
+    pub(crate) fn starting_in(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, DeadRun)> {
+        self.runs.range(first..=last).map(|(number, dead_run)| (*number, *dead_run))
     }
 
     /// The first run that overlaps the numbers `first..=last`, clipped to that range, with the number of its first
@@ -178,7 +180,7 @@ impl Subscription {
         messages.min(u64::try_from(fitting).unwrap_or(u64::MAX))
     }
 
-    fn push_dead_letters(&mut self, mut dead_run: DeadRun, ctx: &mut Context<'_>) {
+    fn push_dead_letters(&mut self, mut dead_run: DeadRun, ctx: &mut Context) {
         let mut first = self.dead_letters.next_number;
         self.dead_letters.next_number += dead_run.run.count;
         self.counters.dead += dead_run.run.count;
@@ -196,7 +198,7 @@ impl Subscription {
     }
 
     /// Removes `count` dead letters starting at number `first`. They must all belong to one run.
-    fn take_dead_letters(&mut self, first: u64, count: u64, ctx: &mut Context<'_>) -> Option<DeadRun> {
+    fn take_dead_letters(&mut self, first: u64, count: u64, ctx: &mut Context) -> Option<DeadRun> {
         let number = *self.dead_letters.runs.range(..=first).next_back()?.0;
         let dead_run = self.dead_letters.remove(number)?;
         let (skipped, end) = (first - number, first - number + count);
@@ -230,7 +232,7 @@ impl Shard {
         id: SubscriptionId,
         removed: &RemovedRun,
         reason: DeathReason,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         let Some(topic) = self.topics.get(&removed.topic) else { return };
@@ -249,7 +251,7 @@ impl Shard {
         id: SubscriptionId,
         (number, count): (u64, u64),
         outcome: impl FnOnce(DeathReason) -> Outcome,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> u64 {
         let last = number.saturating_add(count.saturating_sub(1));
         let dead_letters = self.subscriptions.get(&id).and_then(|s| s.dead_letters.next_in(number, last));
@@ -267,7 +269,7 @@ impl Shard {
     }
 
     /// Drops expired dead letters, within the entry's budget.
-    pub(crate) fn expire_dead_letters(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    pub(crate) fn expire_dead_letters(&mut self, id: SubscriptionId, ctx: &mut Context) {
         while let Some(Subscription { dead_letters, config, .. }) = self.subscriptions.get(&id)
             && dead_letters.next_expiry(&config.dead_letters).is_some_and(|at| at <= ctx.now)
             && let Some((&number, oldest)) = dead_letters.runs.first_key_value()
@@ -286,7 +288,7 @@ impl Shard {
         &mut self,
         id: SubscriptionId,
         topic: TopicId,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> bool {
         while let Some(subscription) = self.subscriptions.get(&id) {
             let Some(dead) = subscription.dead_letters.next_from_topic(topic, (0, u64::MAX)) else { break };
@@ -303,7 +305,7 @@ impl Shard {
         &mut self,
         id: SubscriptionId,
         (topic, from, end): (TopicId, u64, u64),
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         while let Some(subscription) = self.subscriptions.get_mut(&id)
             && let Some((number, count)) = subscription.dead_letters.next_from_topic(topic, (from, end))
@@ -319,7 +321,7 @@ impl Shard {
         &mut self,
         id: SubscriptionId,
         (number, count): (u64, u64),
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         let Some(dead_run) = subscription.take_dead_letters(number, count, ctx) else { return };

@@ -1,34 +1,13 @@
-//! Tracks which topics are dead-letter topics, so that a query does not have to search all subscriptions for them.
+//! Queries about dead-letter topics and their subscriptions. Statistics use them to tell dead letters that wait for an
+//! operator from an ordinary backlog.
 
-use crate::config::SubscriptionConfig;
 use crate::shard::{Shard, Subscription, Topic};
 use quorate_types::{TopicId, TopicName};
-use std::collections::BTreeMap;
-
-/// The dead-letter topics of a shard, each with the number of subscriptions that use it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DeadLetterTopics(BTreeMap<TopicName, u32>);
-
-impl DeadLetterTopics {
-    pub(crate) fn add(&mut self, config: &SubscriptionConfig) {
-        if let Some(topic) = &config.dead_letter_topic {
-            *self.0.entry(topic.clone()).or_default() += 1;
-        }
-    }
-
-    pub(crate) fn remove(&mut self, config: &SubscriptionConfig) {
-        let Some(topic) = &config.dead_letter_topic else { return };
-        match self.0.get_mut(topic) {
-            Some(users) if *users > 1 => *users -= 1,
-            _ => _ = self.0.remove(topic),
-        }
-    }
-}
 
 impl Shard {
     /// Names of the topics that are the dead-letter topic of a subscription, in ascending order.
     pub fn dead_letter_topic_names(&self) -> impl Iterator<Item = &TopicName> {
-        self.dead_letter_topics.0.keys()
+        self.config_counts.dead_letter_topics.keys()
     }
 
     /// Whether the subscription is where dead letters end up: it is bound to dead-letter topics only, has no dead-letter
@@ -36,7 +15,7 @@ impl Shard {
     ///
     /// The bindings alone are not enough, because in a retry loop the topic of the workers is a dead-letter topic too.
     pub(crate) fn holds_dead_letters(&self, subscription: &Subscription) -> bool {
-        let names = &self.dead_letter_topics.0;
+        let names = &self.config_counts.dead_letter_topics;
         let is_dead_letter_topic =
             |id: &TopicId| self.topic_name(*id).is_some_and(|name| names.contains_key(name));
         !names.is_empty()
@@ -59,7 +38,8 @@ impl Shard {
     /// Number of messages that are retained in dead-letter topics without a subscription. No subscription counts them.
     /// A topic whose oldest message is not a dead letter is skipped, because it also carries ordinary messages.
     pub fn unsubscribed_dead_letters(&self) -> u64 {
-        let topics = self.dead_letter_topics.0.keys().filter_map(|name| self.find_topic(name.as_str()));
+        let topics =
+            self.config_counts.dead_letter_topics.keys().filter_map(|name| self.find_topic(name.as_str()));
         let starts_with_dead_letter =
             |topic: &Topic| topic.blocks.values().next().is_some_and(|block| block.death().is_some());
         let counted = topics.filter(|topic| topic.bindings.is_empty() && starts_with_dead_letter(topic));

@@ -1,5 +1,8 @@
 //! Dead-lettering: moves failed, expired or evicted messages to the subscription's dead-letter topic, or retains them
 //! in the subscription. The dead-letter topic refers to the original payloads; nothing is copied.
+//!
+//! A *block* is a topic's record of where consecutive messages are stored in the log. A *position* is the number of a message
+//! in its subscription.
 
 use crate::message::finished::Outcome;
 use crate::message::options::MessageOptions;
@@ -25,7 +28,7 @@ impl Shard {
         (id, position): (SubscriptionId, u64),
         removed: impl Into<RemovedRun>,
         reason: DeathReason,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         let removed = removed.into();
         let Some(subscription) = self.subscriptions.get(&id) else { return };
@@ -70,7 +73,7 @@ impl Shard {
         (id, position): (SubscriptionId, u64),
         removed: &RemovedRun,
         reason: DeathReason,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         let Some(subscription) = self.subscriptions.get(&id) else { return };
         if !subscription.retains_dead_letters() {
@@ -96,12 +99,7 @@ impl Shard {
     }
 
     /// Requeues failed messages at their positions, to be redelivered after the longest backoff.
-    fn retry_later(
-        &mut self,
-        (id, position): (SubscriptionId, u64),
-        removed: RemovedRun,
-        ctx: &mut Context<'_>,
-    ) {
+    fn retry_later(&mut self, (id, position): (SubscriptionId, u64), removed: RemovedRun, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         if subscription.config.kind.has_sticky_keys() {
             subscription.indexes.keys.record_requeue(removed.label.key, position);

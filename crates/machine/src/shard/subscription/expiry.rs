@@ -1,4 +1,6 @@
 //! Message TTLs: ready and delayed messages expire. A message does not expire while it is leased.
+//!
+//! Each log entry may do only a limited amount of work (its *budget*). The leader proposes *ticks* to do the rest.
 
 use crate::message::finished::Outcome;
 use crate::message::provenance::DeathReason;
@@ -8,7 +10,7 @@ use quorate_types::{SubscriptionId, simulation};
 
 impl Shard {
     /// Removes expired messages within the entry's budget. Ticks remove the rest.
-    pub(crate) fn expire_messages(&mut self, id: SubscriptionId, ctx: &mut Context<'_>) {
+    pub(crate) fn expire_messages(&mut self, id: SubscriptionId, ctx: &mut Context) {
         while let Some(subscription) = self.subscriptions.get_mut(&id) {
             let Some(position) = first_due(&subscription.indexes.expiry_times, ctx.now) else { return };
             if simulation::bug_enabled("deliver expired messages") {

@@ -1,5 +1,8 @@
 //! Finishing messages: the single path by which messages leave a subscription permanently, whether they were acked,
 //! expired, dead-lettered, dropped or purged.
+//!
+//! A topic stores its messages in *blocks*, and each block counts its unsettled messages. *Releasing* messages lowers that count,
+//! so that the block can be removed.
 
 use crate::message::finished::{FinishedRun, Outcome};
 use crate::message::options::Label;
@@ -55,7 +58,7 @@ impl Shard {
         id: SubscriptionId,
         removed: impl Into<RemovedRun>,
         outcome: Outcome,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         self.finish_messages_within(id, removed.into(), outcome, u32::MAX, ctx);
     }
@@ -68,7 +71,7 @@ impl Shard {
         removed: RemovedRun,
         outcome: Outcome,
         blocks_max: u32,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> (u64, u32) {
         let is_seeking = |s: &Subscription| {
             s.leases_revoked && !s.deleting && s.retains_dead_letters() && !s.topics.contains(&removed.topic)
@@ -89,7 +92,7 @@ impl Shard {
         id: SubscriptionId,
         removed: RemovedRun,
         blocks_max: u32,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> (u64, u32) {
         let (mut finished, mut blocks) = (0, 0);
         while finished < removed.count && blocks < blocks_max {
@@ -114,7 +117,7 @@ impl Shard {
         (id, removed): (SubscriptionId, RemovedRun),
         outcome: Outcome,
         blocks_max: u32,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> (u64, u32) {
         // Count the bytes first: releasing the messages may remove their blocks.
         if let Some(subscription) = self.subscriptions.get_mut(&id).filter(|s| s.tracks_bytes())
@@ -133,7 +136,7 @@ impl Shard {
         (id, removed): (SubscriptionId, RemovedRun),
         outcome: Outcome,
         blocks_max: u32,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> (u64, u32) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return (0, 0) };
         let RemovedRun { topic, offset, count, attempts, consumer, .. } = removed;

@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 /// A saved offset for each topic of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    /// Number of the mark's row: the lowest that was free.
+    /// Number of the mark's row: the lowest that was free. Stored in the key of the row.
+    #[serde(skip)]
     pub(crate) number: u64,
     /// Log time at which the mark was created.
     pub(crate) at: Millis,
@@ -64,7 +65,7 @@ impl Shard {
     pub(crate) fn oldest_offsets(
         &self,
         subscription: &Subscription,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Vec<(TopicId, u64)> {
         let topics = self.bound_topics(subscription);
         // The oldest offset so far, and whether it is final.

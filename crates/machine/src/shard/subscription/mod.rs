@@ -10,12 +10,11 @@
 
 pub(super) mod backlog;
 pub(super) mod dead_letter_store;
-pub(super) mod dead_letter_topics;
+mod dead_letter_topics;
 mod dead_lettering;
 mod expiry;
 pub(super) mod finish;
 pub(super) mod mark;
-pub(super) mod pause;
 pub(super) mod queue;
 pub(super) mod run;
 
@@ -29,67 +28,94 @@ use crate::message::counters::MessageCounters;
 use crate::message::options::{KeyHash, Label};
 use crate::op::ConsumerToken;
 use crate::rows::RowKey;
-use crate::rows::message_page::POSITIONS_PER_PAGE;
+use crate::rows::subscription::{POSITIONS_PER_PAGE, stored_counters};
 use dead_letter_store::DeadLetters;
 use mark::Mark;
-use pause::Pause;
 use queue::RunIndexes;
-use quorate_types::simulation;
-use quorate_types::{ConsumerId, MarkName, Millis, SubscriptionId, SubscriptionName, TopicId, TopicName};
+use quorate_types::{
+    ConsumerId, MarkName, Millis, SubscriptionId, SubscriptionName, TopicId, TopicName, UserName, simulation,
+};
 use run::{DelayedRun, Lease, QueuedRun, ReadyRun};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A subscription: its settings, its queue of messages, its dead letters and its consumers.
-#[derive(Clone, Debug, PartialEq, Eq)]
+///
+/// Its row stores the fields by position, so their order must not change. Skipped fields are derived or have other rows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Subscription {
+    /// Stored in the key of the row.
+    #[serde(skip)]
     pub(crate) id: SubscriptionId,
     pub(crate) name: SubscriptionName,
     pub(crate) config: SubscriptionConfig,
+    #[serde(with = "stored_counters")]
     pub(crate) counters: MessageCounters,
     /// Bytes of all unsettled messages if the backlog has a byte limit, otherwise 0.
     pub(crate) backlog_bytes: u64,
     pub(crate) next_position: u64,
     /// The subscription was deleted, but still has messages to drop.
     pub(crate) deleting: bool,
-    /// Set while the subscription is paused. A paused subscription grants no leases.
-    pub(crate) pause: Option<Pause>,
     /// A purge is in progress for positions below this one; 0 if there is no purge.
     pub(crate) purge_below: u64,
     /// A seek moved the subscription, so the purge also removes leased messages. No lease is granted until the purge
     /// ends, so this one flag makes all remaining leases stale at once.
     pub(crate) leases_revoked: bool,
-    /// An entry used up its grant budget while messages were ready, so the next tick must grant again.
-    pub(crate) has_deferred_grants: bool,
     /// The value of `next_position` when the subscription last started a backfill or redrove dead letters. Below this
     /// position, a later position may have an earlier offset.
     pub(crate) last_rewind_position: u64,
+    /// Dead letters retained in the subscription. They are not part of the queue.
+    pub(crate) dead_letters: DeadLetters,
     /// The consumer that received the most recent grant.
     pub(crate) last_served: Option<ConsumerId>,
     /// Number of consumers that have ever attached.
     pub(crate) attach_count: u64,
+    /// Set while the subscription is paused. A paused subscription grants no leases.
+    pub(crate) pause: Option<Pause>,
+    /// An entry used up its grant budget while messages were ready, so the next tick must grant again.
+    pub(crate) has_deferred_grants: bool,
     /// Ready runs, by first position. Only the methods in `queue.rs` may change the three maps of runs.
+    #[serde(skip)]
     pub(crate) ready: BTreeMap<u64, ReadyRun>,
     /// Leases, by first position.
+    #[serde(skip)]
     pub(crate) leases: BTreeMap<u64, Lease>,
     /// Delayed runs, by first position.
+    #[serde(skip)]
     pub(crate) delayed: BTreeMap<u64, DelayedRun>,
     /// Indexes of the runs. Derived.
+    #[serde(skip)]
     pub(crate) indexes: RunIndexes,
-    /// Dead letters retained in the subscription. They are not part of the queue.
-    pub(crate) dead_letters: DeadLetters,
     /// Attached consumers whose session has not ended. Derived.
+    #[serde(skip)]
     pub(crate) consumers: BTreeSet<ConsumerId>,
     /// Consumers by identity token, including consumers of ended sessions that still hold leases. Derived.
+    #[serde(skip)]
     pub(crate) identities: BTreeMap<ConsumerToken, ConsumerId>,
     /// Attached consumers that have credit left. Derived.
+    #[serde(skip)]
     pub(crate) with_credit: RoundRobin,
     /// All attached consumers by rank, if only one is active at a time. The first is the active one. Derived.
+    #[serde(skip)]
     pub(crate) standby_order: BTreeSet<Rank>,
+    /// Each mark is stored in a row of its own.
+    #[serde(skip)]
     pub(crate) marks: BTreeMap<MarkName, Mark>,
     /// Topics that are bound to the subscription. Derived.
+    #[serde(skip)]
     pub(crate) topics: BTreeSet<TopicId>,
     /// Total number of bindings from all topics. Derived.
+    #[serde(skip)]
     pub(crate) binding_count: u32,
+}
+
+/// Records who paused a subscription, and when.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pause {
+    /// The user who paused the subscription; `None` if authentication is disabled.
+    pub user: Option<UserName>,
+    /// The log time at which the subscription was paused.
+    pub at: Millis,
 }
 
 impl Subscription {
@@ -133,7 +159,7 @@ impl Subscription {
     /// Whether grants must wait because the subscription is paused, is being deleted or purged, or has expired
     /// messages to remove.
     pub(super) fn grants_are_blocked(&self, now: Millis) -> bool {
-        self.pause.is_some()
+        (self.pause.is_some() && !simulation::bug_enabled("a paused subscription delivers"))
             || self.deleting
             || self.purge_below > 0
             || first_due(&self.indexes.expiry_times, now).is_some()
@@ -179,7 +205,7 @@ impl Subscription {
 
     /// Appends new messages to the queue; they are delayed until `due`. Their label must come from
     /// [`Self::relevant_label`].
-    pub(crate) fn enqueue(&mut self, run: ReadyRun, due: Millis, ctx: &mut Context<'_>) {
+    pub(crate) fn enqueue(&mut self, run: ReadyRun, due: Millis, ctx: &mut Context) {
         let position = self.next_position;
         self.next_position += run.count;
         self.counters.routed += run.count;
@@ -201,5 +227,41 @@ impl Subscription {
             priority: if self.config.priorities { priority } else { 0 },
             ..label
         }
+    }
+}
+
+/// Counts how many subscriptions of a shard use certain settings, so that publishes and queries need not search all
+/// subscriptions. Deleted subscriptions do not count.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ConfigCounts {
+    /// Subscriptions that can cause a publish to be refused.
+    pub(crate) rejecting: u32,
+    /// Subscriptions that count backlog bytes.
+    pub(crate) tracking_bytes: u32,
+    /// The dead-letter topics, each with the number of subscriptions that use it.
+    dead_letter_topics: BTreeMap<TopicName, u32>,
+}
+
+impl ConfigCounts {
+    pub(crate) fn add(&mut self, config: &SubscriptionConfig) {
+        self.change(config, 1);
+    }
+
+    pub(crate) fn remove(&mut self, config: &SubscriptionConfig) {
+        self.change(config, -1);
+    }
+
+    fn change(&mut self, config: &SubscriptionConfig, delta: i32) {
+        if config.backlog.rejects_publishes() || config.rejects_at_dead_letter_limit() {
+            self.rejecting = self.rejecting.saturating_add_signed(delta);
+        }
+        if config.backlog.tracks_bytes() {
+            self.tracking_bytes = self.tracking_bytes.saturating_add_signed(delta);
+        }
+        let Some(topic) = &config.dead_letter_topic else { return };
+        match self.dead_letter_topics.get(topic).unwrap_or(&0).saturating_add_signed(delta) {
+            0 => self.dead_letter_topics.remove(topic),
+            users => self.dead_letter_topics.insert(topic.clone(), users),
+        };
     }
 }

@@ -3,6 +3,9 @@
 //! Every run enters the queue through [`Subscription::insert`] and leaves it through `finish_removal`. Both call
 //! `account_for`, which keeps the counters and all indexes in step with the runs. Only [`Subscription::put_ready`]
 //! changes a run in place: it extends the run at its end, which affects no index.
+//!
+//! A *run* is consecutive messages in the same state, and a *position* is the number of a message in the subscription. A
+//! run's *label* holds its key, priority and expiry time.
 
 use super::Subscription;
 use super::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
@@ -44,13 +47,13 @@ pub(crate) struct LeasePart {
 
 impl Subscription {
     /// Adds a run and marks its row as changed. [`Self::put_ready`] also merges ready runs.
-    pub(crate) fn put(&mut self, position: u64, queued: QueuedRun, ctx: &mut Context<'_>) {
+    pub(crate) fn put(&mut self, position: u64, queued: QueuedRun, ctx: &mut Context) {
         self.insert(position, queued);
         ctx.touch(self.page_key(position));
     }
 
     /// Adds ready messages at their positions, and merges them with adjacent runs where possible.
-    pub(crate) fn put_ready(&mut self, position: u64, mut run: ReadyRun, ctx: &mut Context<'_>) {
+    pub(crate) fn put_ready(&mut self, position: u64, mut run: ReadyRun, ctx: &mut Context) {
         let next_start = position + run.count;
         if let Some(next) = self.ready.get(&next_start).copied()
             && run.is_continued_by(&next)
@@ -125,7 +128,7 @@ impl Subscription {
         position: u64,
         whole: QueuedRun,
         (skipped, end): (u64, u64),
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         self.account_for(position, whole, false);
         ctx.touch(self.page_key(position));
@@ -142,7 +145,7 @@ impl Subscription {
         &mut self,
         position: u64,
         (skipped, count): (u64, u64),
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Option<ReadyRun> {
         let ready = self.ready.remove(&position).map(QueuedRun::Ready);
         let whole = ready.or_else(|| self.delayed.remove(&position).map(QueuedRun::Delayed))?;
@@ -152,7 +155,7 @@ impl Subscription {
     }
 
     /// Removes `count` messages starting at `position`. They must all belong to one ready or delayed run.
-    pub(crate) fn take_unleased(&mut self, (position, count): (u64, u64), ctx: &mut Context<'_>) {
+    pub(crate) fn take_unleased(&mut self, (position, count): (u64, u64), ctx: &mut Context) {
         let ready = self.ready.range(..=position).next_back().map(|(start, _)| *start);
         let delayed = self.delayed.range(..=position).next_back().map(|(start, _)| *start);
         if let Some(start) = ready.max(delayed) {
@@ -161,7 +164,7 @@ impl Subscription {
     }
 
     /// Removes the whole lease at `position`.
-    pub(crate) fn take_lease(&mut self, position: u64, ctx: &mut Context<'_>) -> Option<LeasePart> {
+    pub(crate) fn take_lease(&mut self, position: u64, ctx: &mut Context) -> Option<LeasePart> {
         self.take_lease_part(position, (0, u64::MAX), ctx)
     }
 
@@ -170,7 +173,7 @@ impl Subscription {
         &mut self,
         position: u64,
         (first, last): (u64, u64),
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> Option<LeasePart> {
         let Entry::Occupied(entry) = self.leases.entry(position) else { return None };
         let lease_end = position + entry.get().count;

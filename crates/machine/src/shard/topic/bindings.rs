@@ -1,5 +1,7 @@
-//! Adding and removing a topic's bindings. All changes go through this module, which keeps the subject index
-//! consistent. A binding's [`Selector`] is its subject filter plus an optional condition on headers.
+//! Adding and removing a topic's *bindings*, which send matching messages to a subscription or to another topic.
+//!
+//! All changes go through this module, so that the topic's index of subject filters stays consistent with the bindings.
+//! A binding's [`Selector`] is its subject filter plus an optional condition on headers.
 
 use crate::shard::routing::subject_index::Target;
 use crate::shard::{Binding, Topic};

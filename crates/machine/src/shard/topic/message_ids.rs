@@ -7,7 +7,7 @@
 use crate::message::options::KeyHash;
 use crate::op::applied::Appended;
 use crate::rows::RowKey;
-use crate::rows::message_ids::{IDS_PER_PAGE, Page};
+use crate::rows::topic::{IDS_PER_PAGE, IdPage};
 use crate::shard::{Context, Shard, timers::TimerTask};
 use quorate_types::{LogId, Millis, TopicId, simulation};
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ pub(crate) struct MessageIds {
     next_number: u64,
     /// IDs with lower numbers no longer match, regardless of the window.
     valid_from: u64,
-    /// The highest number of each ID. Derived.
+    /// The highest number of each ID. Rebuilt on load.
     by_id: BTreeMap<KeyHash, u64>,
 }
 
@@ -149,7 +149,7 @@ impl MessageIds {
 
     /// Loads a page. Pages must be loaded in order. Returns `false` if the records do not belong to this page or do not
     /// continue the previous one.
-    pub(crate) fn load(&mut self, page: u64, Page { first, ids }: Page) -> bool {
+    pub(crate) fn load(&mut self, page: u64, IdPage { first, ids }: IdPage) -> bool {
         let last = first.checked_add(ids.len() as u64).and_then(|end| end.checked_sub(1));
         let in_page = |number: u64| number / IDS_PER_PAGE == page;
         // This page must start where the loaded records end.
@@ -193,7 +193,7 @@ impl Shard {
         topic: TopicId,
         id: KeyHash,
         appended: &Appended,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) {
         let Some(state) = self.topics.get_mut(&topic) else { return };
         let Some(window) = state.config.message_id_window else { return };
@@ -214,7 +214,7 @@ impl Shard {
     }
 
     /// Removes expired message IDs, within the entry's budget.
-    pub(crate) fn expire_message_ids(&mut self, id: TopicId, ctx: &mut Context<'_>) {
+    pub(crate) fn expire_message_ids(&mut self, id: TopicId, ctx: &mut Context) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         let window = topic.config.message_id_window;
         while topic.message_ids.next_expiry(window).is_some_and(|at| at <= ctx.now) && ctx.spend() {
@@ -281,11 +281,11 @@ mod tests {
 
     #[test]
     fn non_contiguous_pages_are_refused() {
-        let page = |first, all: &[(u64, u64)]| Page {
+        let page = |first, all: &[(u64, u64)]| IdPage {
             first,
             ids: all.iter().map(|(id, stored)| record(*id, *stored)).collect(),
         };
-        let load = |parts: Vec<(u64, Page)>, next| {
+        let load = |parts: Vec<(u64, IdPage)>, next| {
             let mut ids = MessageIds::with_numbers((next, 0));
             parts.into_iter().all(|(number, page)| ids.load(number, page)) && ids.is_complete()
         };

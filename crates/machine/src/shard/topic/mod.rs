@@ -67,24 +67,22 @@ pub(crate) struct Block {
 
 impl Block {
     /// Creates a block in the current entry. `fragment` is the byte position of its first fragment.
-    pub(crate) fn new(fragment: u32, count: u32, bytes: u32, ctx: &Context<'_>) -> Self {
+    pub(crate) fn new(fragment: u32, count: u32, bytes: u32, ctx: &Context) -> Self {
         let (index, timestamp, entry_bytes) = (ctx.id.index, ctx.now, ctx.block_bytes);
         Self { index, fragment, count, bytes, timestamp, entry_bytes, ..Self::default() }
     }
 
-    /// Splits the offsets `begin..end` of the block by timestamp. `first` is the block's first offset.
+    /// Splits the block's messages in `begin..end` by timestamp. `first` is the block's first offset.
     fn pieces(&self, first: u64, (begin, end): (u64, u64)) -> impl Iterator<Item = Piece<'_>> {
-        let piece = move |begin: u64, end: u64, timestamp| {
-            (begin < end).then(|| Piece { first, block: self, begin, count: end - begin, timestamp })
-        };
-        let whole_block = self.timestamps.is_none().then(|| piece(begin, end, self.timestamp)).flatten();
+        let whole_block = self.timestamps.is_none().then_some((self.count, self.timestamp));
         let timestamps = self.timestamps.iter().flat_map(|timestamps| timestamps.iter());
-        let parts = timestamps.scan(first, move |next_offset, (count, timestamp)| {
-            let from = *next_offset;
-            *next_offset += u64::from(count);
-            Some(piece(begin.max(from), end.min(*next_offset), timestamp))
-        });
-        whole_block.into_iter().chain(parts.flatten())
+        let mut next_offset = first;
+        whole_block.into_iter().chain(timestamps).filter_map(move |(count, timestamp)| {
+            let begin = begin.max(next_offset);
+            next_offset += u64::from(count);
+            let end = end.min(next_offset);
+            (begin < end).then(|| Piece { first, block: self, begin, count: end - begin, timestamp })
+        })
     }
 
     /// Whether `next` directly follows this block in the same log entry and can be joined with it.
@@ -275,7 +273,7 @@ impl Topic {
     }
 
     /// First offset of the block that contains `offset`, or `offset` itself if no block contains it.
-    pub(super) fn block_start(&self, offset: u64) -> u64 {
+    pub(crate) fn block_start(&self, offset: u64) -> u64 {
         self.block_at(offset).map_or(offset, |(first, _)| first)
     }
 
@@ -286,7 +284,7 @@ impl Topic {
         offset: u64,
         count: u64,
         blocks_max: u32,
-        ctx: &mut Context<'_>,
+        ctx: &mut Context,
     ) -> (u64, u32) {
         let end = offset.saturating_add(count);
         let (mut released, mut visited) = (count, 0);
@@ -320,24 +318,23 @@ impl Topic {
 
     /// Bytes of the `count` messages starting at `offset`, counting at most `blocks_max` blocks.
     pub(crate) fn bytes_in_range(&self, offset: u64, count: u64, blocks_max: u32) -> u64 {
-        let end = offset.saturating_add(count);
-        let blocks = self.blocks_in(offset, end).take(blocks_max as usize);
-        let share = |(first, block): (u64, &Block)| {
-            let begin = offset.max(first);
-            block.byte_share(begin - first, end.saturating_sub(begin))
-        };
-        blocks.map(share).sum()
+        let parts = self.split_by_block(offset, count).take(blocks_max as usize);
+        parts.map(|(block, skipped, count)| block.byte_share(skipped, count)).sum()
     }
 
-    /// Records that `count` messages of a block were routed to a subscription again. `byte_accounted`: that
+    /// Splits the retained messages among the `count` starting at `offset` by block. Each item is a block, the number
+    /// of its messages before the range, and the number of its messages in the range.
+    pub(crate) fn split_by_block(&self, offset: u64, count: u64) -> impl Iterator<Item = (&Block, u64, u64)> {
+        let end = offset.saturating_add(count);
+        self.blocks_in(offset, end).map(move |(first, block)| {
+            let begin = offset.max(first);
+            (block, begin - first, end.min(first + u64::from(block.count)) - begin)
+        })
+    }
+
+    /// Records that `count` stored messages of a block were routed to a subscription. `byte_accounted` is set if that
     /// subscription counts backlog bytes.
-    pub(crate) fn add_unsettled(
-        &mut self,
-        first: u64,
-        count: u64,
-        byte_accounted: bool,
-        ctx: &mut Context<'_>,
-    ) {
+    pub(crate) fn add_unsettled(&mut self, first: u64, count: u64, byte_accounted: bool, ctx: &mut Context) {
         let Some(block) = self.blocks.get_mut(&first) else { return };
         block.unsettled += count;
         block.byte_accounted |= byte_accounted;
@@ -348,24 +345,9 @@ impl Topic {
         ctx.touch(RowKey::Block(self.id, first));
     }
 
-    /// Records that another subscription now has these retained messages too. `byte_accounted`: that subscription
-    /// counts backlog bytes.
-    pub(crate) fn add_unsettled_range(
-        &mut self,
-        (offset, count): (u64, u64),
-        byte_accounted: bool,
-        ctx: &mut Context<'_>,
-    ) {
-        let end = offset.saturating_add(count);
-        let overlap = |first: u64, block: &Block| end.min(first + u64::from(block.count)) - offset.max(first);
-        let blocks: Vec<_> =
-            self.blocks_in(offset, end).map(|(first, b)| (first, overlap(first, b))).collect();
-        blocks.into_iter().for_each(|(first, count)| self.add_unsettled(first, count, byte_accounted, ctx));
-    }
-
     /// Records that a subscription counts the bytes of these messages, so that their blocks are no longer extended or
     /// merged.
-    pub(crate) fn mark_byte_accounted(&mut self, (offset, count): (u64, u64), ctx: &mut Context<'_>) {
+    pub(crate) fn mark_byte_accounted(&mut self, (offset, count): (u64, u64), ctx: &mut Context) {
         let end = offset.saturating_add(count);
         for (first, block) in self.blocks.range_mut(self.block_start(offset)..end) {
             if !block.byte_accounted {
@@ -376,13 +358,12 @@ impl Topic {
     }
 
     /// Removes settled blocks that retention no longer covers, oldest first, within the entry's budget.
-    pub(crate) fn prune(&mut self, ctx: &mut Context<'_>) {
+    pub(crate) fn prune(&mut self, ctx: &mut Context) {
         let backfill_from = self.lowest_backfill_cursor();
         while let Some((first, due)) = self.next_prunable(backfill_from)
             && due <= ctx.now
             && ctx.spend()
         {
-            self.settled_blocks.remove(&first);
             self.remove(first, ctx);
         }
     }
@@ -419,8 +400,10 @@ impl Topic {
         (!block.is_needed_by_backfill(first, backfill_from)).then_some((first, due))
     }
 
-    pub(super) fn remove(&mut self, first: u64, ctx: &mut Context<'_>) {
+    /// Removes a block and updates the derived fields.
+    pub(super) fn remove(&mut self, first: u64, ctx: &mut Context) {
         let Some(block) = self.blocks.remove(&first) else { return };
+        self.settled_blocks.remove(&first);
         if block.newest_count > 0 {
             self.newest_bytes -= block.newest_bytes();
             ctx.compaction_updates.insert((self.id, first, block.index));
@@ -447,9 +430,7 @@ impl Topic {
 
     /// The retained messages in `offset..end`, split by block and timestamp.
     pub(super) fn pieces(&self, offset: u64, end: u64) -> impl Iterator<Item = Piece<'_>> {
-        self.blocks_in(offset, end).flat_map(move |(first, block)| {
-            block.pieces(first, (offset.max(first), end.min(first + u64::from(block.count))))
-        })
+        self.blocks_in(offset, end).flat_map(move |(first, block)| block.pieces(first, (offset, end)))
     }
 
     /// Log time at which the message at `offset` was stored. `None` if it is not retained.

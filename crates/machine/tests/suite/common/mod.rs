@@ -204,7 +204,7 @@ fn build_merge(driver: &Driver, parts_min: usize, pad: bool) -> Option<Step> {
     assert_eq!(end, None);
     let mut fragments = BytesMut::new();
     let mut blocks = Vec::new();
-    for SmallBlocks { topic, first, parts, slices, bytes } in groups {
+    for SmallBlocks { topic, first, parts, slices, bytes, .. } in groups {
         let read = |slice: &BlockSlice| {
             let (_, batch) = &driver.log[usize::try_from(slice.index).unwrap()];
             block::bodies(&batch.block, slice.fragment, slice.slot, slice.count).unwrap()

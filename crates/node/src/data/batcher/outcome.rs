@@ -5,7 +5,7 @@
 
 use quorate_machine::RenderedReply;
 use quorate_types::Refusal;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 /// The leader's response to one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,30 +32,22 @@ pub(crate) struct LinkResponse {
 
 /// Where to send the outcome of an operation.
 #[derive(Debug)]
-pub(crate) enum ReplyTo {
-    /// A single caller.
-    Caller(oneshot::Sender<Outcome>),
-    /// One operation of a link. The channel can be unbounded, because the link's owner limits its operations in flight.
-    Link {
-        /// The ID of the link.
-        link: u64,
-        /// The ID of the operation within the link.
-        id: u64,
-        /// The channel for all responses of the link.
-        answers: mpsc::UnboundedSender<LinkResponse>,
-        /// The operation's share of the link's window, if the receiving side enforces a window.
-        window_permit: Option<OwnedSemaphorePermit>,
-    },
+pub(crate) struct ReplyTo {
+    /// The ID of the link.
+    pub(crate) link: u64,
+    /// The ID of the operation within the link.
+    pub(crate) id: u64,
+    /// The channel for all responses of the link. It can be unbounded, because the link's owner limits its operations
+    /// in flight.
+    pub(crate) answers: mpsc::UnboundedSender<LinkResponse>,
+    /// The operation's share of the link's window, if the receiving side enforces a window.
+    pub(crate) window_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl ReplyTo {
     /// Sends the outcome. Does nothing if the receiver is gone.
     pub(crate) fn send(self, outcome: Outcome) {
-        match self {
-            Self::Caller(caller) => drop(caller.send(outcome)),
-            Self::Link { link, id, answers, window_permit } => {
-                drop(answers.send(LinkResponse { link, id, outcome, window_permit }))
-            }
-        }
+        let Self { link, id, answers, window_permit } = self;
+        drop(answers.send(LinkResponse { link, id, outcome, window_permit }));
     }
 }

@@ -88,6 +88,7 @@ impl Batcher {
         proposer: Arc<dyn Proposer>,
         options: BatcherOptions,
         metrics: DataMetrics,
+        traces: Traces,
         stop: CancellationToken,
     ) -> Self {
         let (tx, rx) = mpsc::channel(options.ops_max);
@@ -102,12 +103,7 @@ impl Batcher {
         };
         tokio::spawn(task.run(stop));
         let budget = Arc::new(Semaphore::new(options.bytes_max));
-        Self { tx, budget, budget_bytes: options.bytes_max, proposer, traces: Traces::default() }
-    }
-
-    /// Enables tracing of the messages that pass through this batcher.
-    pub(crate) fn with_traces(self, traces: Traces) -> Self {
-        Self { traces, ..self }
+        Self { tx, budget, budget_bytes: options.bytes_max, proposer, traces }
     }
 
     fn start_spans(&self, submission: &Submission) -> Spans {

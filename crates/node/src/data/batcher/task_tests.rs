@@ -84,9 +84,9 @@ impl Fixture {
             estimates: AtomicU64::new(0),
             refuse: Mutex::new(None),
         });
-        let metrics = DataMetrics::new(&mut prometheus_client::registry::Registry::default());
+        let metrics = DataMetrics::default();
         let stop = CancellationToken::new();
-        let batcher = Batcher::spawn(proposer.clone(), options, metrics, stop.clone());
+        let batcher = Batcher::spawn(proposer.clone(), options, metrics, Traces::default(), stop.clone());
         let (answers_tx, answers) = mpsc::unbounded_channel();
         Self { batcher, proposer, entries, answers_tx, answers, stop }
     }
@@ -97,7 +97,7 @@ impl Fixture {
     }
 
     fn submitting(&self, id: u64, op: Op, fragment: Rope) -> impl Future<Output = ()> + use<> {
-        let reply = ReplyTo::Link { link: 0, id, answers: self.answers_tx.clone(), window_permit: None };
+        let reply = ReplyTo { link: 0, id, answers: self.answers_tx.clone(), window_permit: None };
         let batcher = self.batcher.clone();
         async move {
             let envelope = Envelope { origin: Origin::Leader, op };

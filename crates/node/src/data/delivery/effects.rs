@@ -35,17 +35,17 @@ impl EffectRouter {
 }
 
 impl EffectSink for EffectRouter {
-    fn emit(&self, event: GroupEvent) {
+    fn emit(&self, group: GroupId, event: GroupEvent) {
         let has_system_changed = match &event {
             GroupEvent::Effects { effects, .. } => {
                 effects.iter().any(|e| matches!(e, Effect::PlacementChanged))
             }
-            GroupEvent::CaughtUp { group } | GroupEvent::Installed { group, .. } => *group == GroupId::SYSTEM,
+            GroupEvent::CaughtUp | GroupEvent::Installed => group == GroupId::SYSTEM,
         };
         if has_system_changed {
             self.placement.send_modify(|n| *n += 1);
         }
-        let delivery = self.deliveries.lock().get(&event.group()).cloned();
+        let delivery = self.deliveries.lock().get(&group).cloned();
         if let Some(delivery) = delivery {
             delivery.handle_event(event);
         }

@@ -27,11 +27,6 @@ pub(crate) struct MessageRun {
 }
 
 impl MessageRun {
-    /// Offset of the first message.
-    pub(crate) fn first(&self) -> u64 {
-        self.first
-    }
-
     /// Offset after the last message.
     pub(crate) fn end(&self) -> u64 {
         self.first + self.run.messages.len() as u64

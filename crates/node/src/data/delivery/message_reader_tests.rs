@@ -52,7 +52,7 @@ impl MessageSource for Fake {
 }
 
 fn offsets(result: &ReadResult) -> Vec<u64> {
-    result.runs.iter().flat_map(|p| p.first()..p.end()).collect()
+    result.runs.iter().flat_map(|p| p.first..p.end()).collect()
 }
 
 #[tokio::test]
@@ -111,6 +111,6 @@ async fn rewritten_block_is_located_again() {
     let after = Fake::default().entry(9, 10).entry(5, 14);
     let replica = Arc::new(Moving { before, after, moved: AtomicUsize::default() });
     let mut result = MessageReader::new(replica).read(TopicId::new(1), 10, 8, 1 << 20).await.unwrap();
-    result.runs.sort_unstable_by_key(MessageRun::first);
+    result.runs.sort_unstable_by_key(|run| run.first);
     assert_eq!(offsets(&result), (10..18).collect::<Vec<_>>());
 }

@@ -6,7 +6,7 @@ use crate::data::forwarder::test_support::{FakeLink, Fixture as ForwarderFixture
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_machine::{Deliver, LeaseRun};
-use quorate_types::{GroupId, LogId, SessionId, TopicId};
+use quorate_types::{LogId, SessionId, TopicId};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::timeout;
 
@@ -101,11 +101,7 @@ fn run(granted_before: u64, count: u64) -> LeaseRun {
 
 fn granted(node: NodeId, number: u64, runs: Vec<LeaseRun>) -> GroupEvent {
     let deliver = Deliver { node, consumer: consumer(number), runs };
-    GroupEvent::Effects {
-        group: GroupId::new(1),
-        at: LogId::default(),
-        effects: vec![Effect::Deliver(deliver)],
-    }
+    GroupEvent::Effects { at: LogId::default(), effects: vec![Effect::Deliver(deliver)] }
 }
 
 async fn closed(channel: ConsumerChannel) -> Refusal {
@@ -138,7 +134,7 @@ async fn missed_effect_is_recovered_from_replicated_leases() {
 async fn a_consumer_without_a_connection_is_detached() {
     let mut fixture = Fixture::new().await;
     *fixture.replica.consumers.lock() = vec![consumer(9)];
-    fixture.delivery.handle_event(GroupEvent::Installed { group: GroupId::new(1), at: LogId::default() });
+    fixture.delivery.handle_event(GroupEvent::Installed);
     let request = fixture.link.request().await;
     assert_eq!(request.envelope.op, Op::Detach { consumer: consumer(9), written: 0 });
 }

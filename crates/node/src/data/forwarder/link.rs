@@ -1,4 +1,6 @@
-//! A link is an ordered channel to a group's leader: either this node's own batcher, or a stream to another node.
+//! A *link* is an ordered channel to a group's leader. The *forwarder* sends this node's operations over it, and they
+//! arrive in the leader's *batcher*, which collects them into log entries. If this node leads, the link goes to its
+//! own batcher. Otherwise it is a gRPC stream to the leader.
 
 use crate::data::batcher::{Batcher, LinkResponse, Outcome, ReplyTo, Submission};
 use quorate_consensus::Leadership;
@@ -74,7 +76,7 @@ impl Link {
         let (requests, mut receiver) = mpsc::channel(in_flight_ops_max + 1);
         let task = async move {
             while let Some(Request { id, envelope, fragment }) = receiver.recv().await {
-                let reply = ReplyTo::Link { link, id, answers: events.answers.clone(), window_permit: None };
+                let reply = ReplyTo { link, id, answers: events.answers.clone(), window_permit: None };
                 batcher.submit(Submission { envelope, fragment, reply }).await;
             }
         };

@@ -8,6 +8,7 @@ use super::test_support::TEST_TIMEOUT;
 use crate::cluster::identity::BootCounter;
 use crate::data::batcher::{Batcher, BatcherOptions, Proposed, Proposer};
 use crate::observe::metrics::DataMetrics;
+use crate::observe::traces::Traces;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -105,7 +106,7 @@ fn forwarder(node: u64, batcher: &Batcher, stop: &CancellationToken) -> Forwarde
 }
 
 fn metrics() -> DataMetrics {
-    DataMetrics::new(&mut prometheus_client::registry::Registry::default())
+    DataMetrics::default()
 }
 
 fn message() -> Operation {
@@ -151,7 +152,7 @@ async fn overload_causes_no_duplicate_writes_or_starvation() {
     let leader = Arc::new(SlowLeader { machine: Mutex::new(Machine::new(GROUP)), written: Mutex::default() });
     let options =
         BatcherOptions { bytes_max: BATCHER_BYTES, entry_bytes_max: 8 << 10, ..BatcherOptions::default() };
-    let batcher = Batcher::spawn(leader.clone(), options, metrics(), stop.clone());
+    let batcher = Batcher::spawn(leader.clone(), options, metrics(), Traces::default(), stop.clone());
     let one = tokio::spawn(publish(forwarder(1, &batcher, &stop)));
     let other = tokio::spawn(publish(forwarder(2, &batcher, &stop)));
     let one = timeout(TEST_TIMEOUT, one).await.unwrap().unwrap();

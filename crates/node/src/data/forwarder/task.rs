@@ -261,7 +261,7 @@ impl Task {
         let doublings = self.failures.min(BACKOFF_DOUBLINGS_MAX);
         let wait: Duration = self.parts.options.backoff * 2_u32.pow(doublings);
         self.failures = self.failures.saturating_add(1);
-        self.parts.metrics.forward_retried();
+        self.parts.metrics.forward_retries.inc();
         tracing::debug!(group = %self.parts.group, %refusal, ?wait, "resending unanswered operations");
         self.drop_link();
         self.wait_until = Some(Instant::now() + wait);

@@ -113,7 +113,7 @@ impl Fixture {
             routes: routes.clone(),
             node_budget: Arc::clone(&node_budget),
             options: ForwarderOptions { ops_max: 16, ..ForwarderOptions::default() },
-            metrics: DataMetrics::new(&mut prometheus_client::registry::Registry::default()),
+            metrics: DataMetrics::default(),
         };
         let forwarder = Forwarder::spawn(parts, stop.clone());
         Self { forwarder, routes, links, stop, node_budget }

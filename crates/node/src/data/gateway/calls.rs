@@ -8,7 +8,7 @@ use crate::data::batcher::{Outcome, ReplyTo, Submission};
 use crate::data::forwarder::{Numbering, Operation};
 use quorate_machine::{Answer, Envelope, Op, Origin};
 use quorate_types::{GroupId, Reason, Refusal, Rope};
-use tokio::sync::oneshot;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 impl Gateway {
@@ -93,13 +93,13 @@ impl Gateway {
         fragment: Rope,
     ) -> Result<Answer, Refusal> {
         let local_group = self.local_group(group)?;
-        let (reply, outcome) = oneshot::channel();
+        let (answers, mut responses) = mpsc::unbounded_channel();
+        let reply = ReplyTo { link: 0, id: 0, answers, window_permit: None };
         let envelope = Envelope { origin: Origin::Leader, op };
-        local_group.batcher.submit(Submission { envelope, fragment, reply: ReplyTo::Caller(reply) }).await;
-        match outcome.await {
-            Ok(Outcome::Replied(reply)) => reply,
-            Ok(Outcome::Retry(refusal)) => Err(refusal),
-            Err(_) => Err(group_stopping(group)),
+        local_group.batcher.submit(Submission { envelope, fragment, reply }).await;
+        match responses.recv().await.ok_or_else(|| group_stopping(group))?.outcome {
+            Outcome::Replied(reply) => reply,
+            Outcome::Retry(refusal) => Err(refusal),
         }
     }
 }

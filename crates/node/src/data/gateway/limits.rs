@@ -1,13 +1,14 @@
-//! The limits that the gateway and the services apply to client requests.
+//! The limits on client requests. They are applied by the gRPC services and by the *gateway*, through which the
+//! services submit operations to the Raft groups.
 
 use crate::config::Config;
 use quorate_types::Limits;
 use std::time::Duration;
 
 /// Maximum encoded size of one publish. It equals the size limit of an entry, so that no publish stalls replication.
-const PUBLISH_BYTES_MAX: usize = 4 << 20;
+pub(crate) const PUBLISH_BYTES_MAX: usize = 4 << 20;
 /// The credit, in messages, of a consumer that does not specify one.
-const CREDIT_DEFAULT: u32 = 1_000;
+pub(crate) const CREDIT_DEFAULT: u32 = 1_000;
 
 /// Limits and defaults for client requests.
 #[derive(Clone, Debug)]
@@ -18,10 +19,6 @@ pub(crate) struct GatewayLimits {
     pub(crate) connection_bytes_max: usize,
     /// Maximum bytes of unanswered operations on this node.
     pub(crate) node_bytes_max: usize,
-    /// Maximum encoded bytes of one publish.
-    pub(crate) publish_bytes_max: usize,
-    /// The credit of a consumer that does not specify one.
-    pub(crate) credit_default: u32,
     /// The state machine's limits. Where possible, the services check them before an operation is proposed.
     pub(crate) machine: Limits,
     /// Whether a publish creates its topic if the topic does not exist.
@@ -35,8 +32,6 @@ impl GatewayLimits {
             operation_timeout: config.operation_timeout,
             connection_bytes_max: config.connection_bytes_max,
             node_bytes_max: config.node_bytes_max,
-            publish_bytes_max: PUBLISH_BYTES_MAX,
-            credit_default: CREDIT_DEFAULT,
             machine: Limits::default(),
             auto_create_topics: config.auto_create_topics,
         }

@@ -1,4 +1,5 @@
-//! The data plane of one group on this node: its batcher, forwarder and delivery.
+//! Starts and holds the three tasks that serve one Raft group on this node: the forwarder, the batcher and the
+//! delivery. Together they are the group's *data plane*.
 
 use super::GatewayParts;
 use crate::data::batcher::{Batcher, BatcherOptions, GroupProposer};
@@ -37,9 +38,8 @@ impl LocalGroup {
         let me = parts.me;
         let proposer =
             Arc::new(GroupProposer { group: group.clone(), clock: parts.leader_clock.clone(), me: me.node });
-        let batcher =
-            Batcher::spawn(proposer, BatcherOptions::default(), parts.metrics.clone(), stop.clone())
-                .with_traces(parts.traces.clone());
+        let (metrics, traces) = (parts.metrics.clone(), parts.traces.clone());
+        let batcher = Batcher::spawn(proposer, BatcherOptions::default(), metrics, traces, stop.clone());
         let routes = GroupRoutes {
             group: group.clone(),
             batcher: batcher.clone(),

@@ -11,6 +11,6 @@ mod remote;
 mod sessions;
 
 pub(crate) use handle::{Gateway, GatewayParts};
-pub(crate) use limits::GatewayLimits;
+pub(crate) use limits::{CREDIT_DEFAULT, GatewayLimits, PUBLISH_BYTES_MAX};
 pub(crate) use local_group::LocalGroup;
 pub(crate) use names::{NamespaceShards, ShardLocation};

@@ -3,7 +3,7 @@
 
 use super::Gateway;
 use super::calls::group_stopping;
-use quorate_consensus::{Group, WaitError};
+use quorate_consensus::Group;
 use quorate_types::{GroupId, Reason, Refusal, Voter, simulation};
 use quorate_wire::peer;
 use std::time::Duration;
@@ -21,12 +21,12 @@ impl Gateway {
         let replica = self.local_group(group)?.group;
         let caught_up = async {
             let index = self.read_index(&replica).await;
-            replica.wait_applied(index, deadline).await
+            replica.wait_applied(index).await
         };
         match timeout_at(deadline, caught_up).await {
             Ok(Ok(())) => Ok(replica),
-            Ok(Err(WaitError::Stopped { .. })) => Err(group_stopping(group)),
-            Ok(Err(WaitError::Deadline { .. })) | Err(_) => {
+            Ok(Err(_stopped)) => Err(group_stopping(group)),
+            Err(_elapsed) => {
                 let text =
                     format!("no majority of group {group} answered in time: this node's state may be stale");
                 Err(Refusal::new(Reason::NoQuorum, text))

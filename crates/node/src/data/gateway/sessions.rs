@@ -1,4 +1,4 @@
-//! The gateway's own session with each group, and the check that a client uses only client sessions.
+//! Checks that a client uses only sessions that clients have opened, and never a node's own session with a group.
 //!
 //! A *session* is a numbered sequence of operations, which lets the state machine recognise retries.
 
@@ -8,21 +8,6 @@ use quorate_types::{GroupId, Reason, Refusal, SessionId};
 use tokio::time::Instant;
 
 impl Gateway {
-    /// Returns the gateway's session with a group, or `None` while no session is open.
-    pub(crate) fn session(&self, group: GroupId) -> Option<SessionId> {
-        let local_group = self.local_group(group).ok()?;
-        let session = local_group.forwarder.session();
-        *session.borrow()
-    }
-
-    /// Reports that the group's leader does not know `lost_session`. Opens a new session, unless that has happened
-    /// already.
-    pub(crate) fn renew_session(&self, group: GroupId, lost_session: SessionId) {
-        if let Ok(local_group) = self.local_group(group) {
-            local_group.forwarder.renew(lost_session);
-        }
-    }
-
     /// Records that a client opened a session through this node. The local replica may apply the opening later.
     pub(crate) fn record_client_session(&self, group: GroupId, session: SessionId) {
         // If the group has no local replica, the node that has one checks the session.

@@ -1,6 +1,6 @@
-//! The counters and histograms that the data plane updates as it handles requests.
+//! The counters, gauges and histograms that the *data plane* (the code that handles connections, publishes and
+//! deliveries) updates as it works.
 
-use super::Connections;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -25,23 +25,34 @@ pub(crate) struct DataMetrics {
     /// The sum of `publish_refused` over all reasons.
     publishes_refused: Counter,
     requests_refused: Family<ReasonLabel, Counter>,
-    publish_duplicates: Counter,
+    pub(crate) publish_duplicates: Counter,
     entries: Counter,
     histograms: Histograms,
-    forward_retries: Counter,
+    pub(crate) forward_retries: Counter,
     consumers: Gauge,
-    delivered_messages: Counter,
-    settle_requests: Counter,
-    read_messages: Counter,
+    pub(crate) delivered_messages: Counter,
+    pub(crate) settle_requests: Counter,
+    pub(crate) read_messages: Counter,
     settled_messages: Counter,
     settle_stale: Counter,
     settle_refused: Counter,
-    replies_dropped: Counter,
-    spans_dropped: Counter,
+    pub(crate) replies_dropped: Counter,
+    pub(crate) spans_dropped: Counter,
     /// The connections of the client port.
     pub(crate) client_connections: Connections,
     /// The connections of the peer port.
     pub(crate) peer_connections: Connections,
+}
+
+/// The connections of one port. Clones share the values.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Connections {
+    pub(crate) open: Gauge,
+    pub(crate) accepted: Counter,
+    /// Number of times a client was refused at the connection limit.
+    pub(crate) refused: Counter,
+    /// Number of connections closed to make room for others.
+    pub(crate) evicted: Counter,
 }
 
 #[derive(Clone, Debug)]
@@ -68,14 +79,8 @@ impl Default for Histograms {
 const STALE_PER_RANGE_MAX: u64 = 10_000;
 
 impl DataMetrics {
-    /// Creates the metrics and registers them in `registry`.
-    pub(crate) fn new(registry: &mut Registry) -> Self {
-        let metrics = Self::default();
-        metrics.clone().register(registry);
-        metrics
-    }
-
-    fn register(self, registry: &mut Registry) {
+    /// Adds these metrics to `registry`, with their names and descriptions.
+    pub(super) fn register(self, registry: &mut Registry) {
         let help = "Messages confirmed to publishers connected to this node";
         registry.register("quorate_published_messages", help, self.published_messages);
         let help = "Encoded bytes of messages confirmed by this node";
@@ -170,10 +175,6 @@ impl DataMetrics {
         }
     }
 
-    pub(crate) fn publish_duplicate(&self) {
-        self.publish_duplicates.inc();
-    }
-
     pub(crate) fn entry_proposed(&self, operations: usize, bytes: usize) {
         self.entries.inc();
         // Both values are far below 2^52, so the conversion to f64 is exact.
@@ -181,34 +182,10 @@ impl DataMetrics {
         self.histograms.entry_bytes.observe(bytes as f64);
     }
 
-    pub(crate) fn forward_retried(&self) {
-        self.forward_retries.inc();
-    }
-
     /// Counts a connected consumer until the guard is dropped.
     pub(crate) fn consumer(&self) -> ConsumerGuard {
         self.consumers.inc();
         ConsumerGuard(self.consumers.clone())
-    }
-
-    pub(crate) fn delivered(&self, messages: u64) {
-        self.delivered_messages.inc_by(messages);
-    }
-
-    pub(crate) fn settle_requested(&self) {
-        self.settle_requests.inc();
-    }
-
-    pub(crate) fn spans_dropped(&self, count: u64) {
-        self.spans_dropped.inc_by(count);
-    }
-
-    pub(crate) fn reply_dropped(&self) {
-        self.replies_dropped.inc();
-    }
-
-    pub(crate) fn read(&self, messages: u64) {
-        self.read_messages.inc_by(messages);
     }
 }
 

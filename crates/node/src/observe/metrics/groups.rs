@@ -1,4 +1,4 @@
-//! Per-group metrics, for each Raft group with a replica on this node.
+//! Writes the metrics of each Raft group that has a replica on this node to the `/metrics` page.
 
 use super::page::{Label, Page};
 use crate::observe::stats::GroupStats;

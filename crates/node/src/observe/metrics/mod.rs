@@ -2,51 +2,51 @@
 //!
 //! Metric names are stable. A test checks that docs/reference/metrics.md lists each of them with its type and labels.
 
-mod certificates;
-mod connections;
 mod data;
 mod groups;
 mod node;
 mod page;
 mod topics_and_subscriptions;
 
+pub(crate) use data::{Connections, DataMetrics};
+
 use crate::observe::stats::NodeStats;
-use certificates::Certificates;
-pub(crate) use certificates::Expiry;
-pub(crate) use connections::Connections;
-pub(crate) use data::DataMetrics;
-use page::StatsCollector;
-use prometheus_client::encoding::text::{encode_eof, encode_registry};
+use page::Page;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry;
 use std::fmt;
 
-/// The metrics that are updated while the node runs. All others are read at each scrape.
-pub(crate) struct Metrics {
-    registry: Registry,
-    /// Handles for the data plane.
-    pub(crate) data: DataMetrics,
+/// The values that are read again for each request of the page.
+#[derive(Debug, Default)]
+pub(crate) struct Scrape {
+    /// The name of each TLS port, and the expiry of its certificate in seconds since 1970.
+    pub(crate) certificates: Vec<(&'static str, i64)>,
+    /// `None` while the node is not serving yet.
+    pub(crate) stats: Option<NodeStats>,
 }
 
-impl Metrics {
-    /// Creates the metrics. `certificates` has the expiry of each TLS port's certificate.
-    pub(crate) fn new(certificates: Vec<(&'static str, Expiry)>) -> Self {
-        let mut registry = Registry::default();
-        let data = DataMetrics::new(&mut registry);
-        registry.register_collector(Box::new(Certificates(certificates)));
-        Self { registry, data }
+impl Scrape {
+    /// Renders the page as OpenMetrics text: first `data`, then these values.
+    pub(crate) fn render(self, data: &DataMetrics) -> Result<String, fmt::Error> {
+        let (mut registry, mut page) = (Registry::default(), String::new());
+        data.clone().register(&mut registry);
+        registry.register_collector(Box::new(self));
+        text::encode(&mut page, &registry)?;
+        Ok(page)
     }
+}
 
-    /// Renders the page as OpenMetrics text. `stats` is `None` while the node is not serving yet.
-    pub(crate) fn render(&self, stats: Option<NodeStats>) -> Result<String, fmt::Error> {
-        let mut text = String::new();
-        encode_registry(&mut text, &self.registry)?;
-        if let Some(stats) = stats {
-            let mut stats_registry = Registry::default();
-            stats_registry.register_collector(Box::new(StatsCollector(stats)));
-            encode_registry(&mut text, &stats_registry)?;
-        }
-        encode_eof(&mut text)?;
-        Ok(text)
+impl Collector for Scrape {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut page = Page(encoder);
+        let help = "Expiry of the port's TLS certificate, in seconds since 1970";
+        let expiries = self.certificates.iter().map(|(port, expiry)| ([("port", *port)], *expiry));
+        page.gauges("quorate_tls_certificate_expiry_seconds", help, expiries)?;
+        let Some(stats) = &self.stats else { return Ok(()) };
+        node::write(&mut page, stats)?;
+        groups::write(&mut page, &stats.groups)?;
+        topics_and_subscriptions::write(&mut page, &stats.groups)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Node-wide metrics: identity, memory, disk and log.
+//! Writes the metrics of the node as a whole to the `/metrics` page: identity, memory, disk and log.
 
 use super::page::{Label, Page};
 use crate::observe::stats::NodeStats;

@@ -1,8 +1,5 @@
 //! Helpers that write gauges, counters and histograms to the metrics page.
 
-use super::{groups, node, topics_and_subscriptions};
-use crate::observe::stats::NodeStats;
-use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, EncodeLabelSet, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use std::borrow::Cow;
@@ -63,18 +60,5 @@ impl Page<'_> {
         let count = buckets.iter().map(|(_, count)| count).sum();
         let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Histogram)?;
         metric.encode_histogram::<NoLabelSet>(sum, count, buckets, None)
-    }
-}
-
-/// Encodes [`NodeStats`] as metrics.
-#[derive(Debug)]
-pub(super) struct StatsCollector(pub(super) NodeStats);
-
-impl Collector for StatsCollector {
-    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = Page(encoder);
-        node::write(&mut page, &self.0)?;
-        groups::write(&mut page, &self.0.groups)?;
-        topics_and_subscriptions::write(&mut page, &self.0.groups)
     }
 }

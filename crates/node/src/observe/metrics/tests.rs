@@ -83,11 +83,11 @@ fn full() -> NodeStats {
 }
 
 fn page() -> String {
-    let metrics = Metrics::new(vec![("client", Box::new(|| Some(1)))]);
+    let metrics = DataMetrics::default();
     // A labelled counter has samples only after it was incremented.
-    metrics.data.publish_refused(Reason::DiskLow);
-    metrics.data.request_refused(Reason::TopicNotFound);
-    metrics.render(Some(full())).unwrap()
+    metrics.publish_refused(Reason::DiskLow);
+    metrics.request_refused(Reason::TopicNotFound);
+    Scrape { certificates: vec![("client", 1)], stats: Some(full()) }.render(&metrics).unwrap()
 }
 
 /// The type and label names of each metric, keyed by the name of its samples.
@@ -138,7 +138,8 @@ fn metrics_match_their_documentation() {
 fn metric_without_samples_is_still_described() {
     let mut empty = full();
     empty.groups.clear();
-    let page = Metrics::new(Vec::new()).render(Some(empty)).unwrap();
+    let page =
+        Scrape { certificates: Vec::new(), stats: Some(empty) }.render(&DataMetrics::default()).unwrap();
     assert!(page.contains("# TYPE quorate_subscription_messages gauge\n"), "{page}");
     assert!(page.ends_with("# EOF\n"));
 }
@@ -162,11 +163,11 @@ fn stats_are_rendered_with_their_values() {
 
 #[test]
 fn settled_and_stale_messages_are_counted() {
-    let metrics = Metrics::new(Vec::new());
+    let metrics = DataMetrics::default();
     let results = vec![v1::SettleResult { settled: 3, stale: 1 }, v1::SettleResult { settled: 2, stale: 0 }];
-    metrics.data.settled(&v1::Settled { id: 1, results, error: None });
-    metrics.data.settled(&v1::Settled { id: 2, results: Vec::new(), error: Some(v1::Error::default()) });
-    let page = metrics.render(None).unwrap();
+    metrics.settled(&v1::Settled { id: 1, results, error: None });
+    metrics.settled(&v1::Settled { id: 2, results: Vec::new(), error: Some(v1::Error::default()) });
+    let page = Scrape::default().render(&metrics).unwrap();
     for line in [
         "quorate_settled_messages_total 5",
         "quorate_settle_stale_messages_total 1",

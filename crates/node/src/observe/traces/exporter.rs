@@ -8,8 +8,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::trace_service_client::Trac
 use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, any_value::Value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
-use quorate_types::NodeId;
-use quorate_wire::{AddressError, ChannelOptions, Connect};
+use quorate_types::{ClusterId, NodeId};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -30,22 +29,16 @@ pub(super) struct Exporter {
 }
 
 impl Exporter {
-    pub(super) fn new(
-        collector: &str,
-        connect: &dyn Connect,
-        (node, cluster): (NodeId, &str),
-        metrics: DataMetrics,
-    ) -> Result<Self, AddressError> {
+    pub(super) fn new(channel: Channel, node: NodeId, cluster: ClusterId, metrics: DataMetrics) -> Self {
         let text = |value: String| Value::StringValue(value);
         let attributes = vec![
             attribute("service.name", text("quorate".to_owned())),
             attribute("service.version", text(env!("CARGO_PKG_VERSION").to_owned())),
-            attribute("service.namespace", text(cluster.to_owned())),
+            attribute("service.namespace", text(cluster.to_string())),
             attribute("service.instance.id", text(node.to_string())),
         ];
-        let channel = connect.channel(collector, &ChannelOptions::client())?;
         let resource = Resource { attributes, ..Resource::default() };
-        Ok(Self { client: TraceServiceClient::new(channel), resource, metrics })
+        Self { client: TraceServiceClient::new(channel), resource, metrics }
     }
 
     /// Exports spans until the node stops, including the spans that are queued at that time.
@@ -86,7 +79,7 @@ impl Exporter {
             Ok(Err(status)) => status.to_string(),
             Err(_) => "the request timed out".to_owned(),
         };
-        self.metrics.spans_dropped(count);
+        self.metrics.spans_dropped.inc_by(count);
         tracing::debug!(
             spans = count,
             why,

@@ -15,13 +15,14 @@
 mod exporter;
 mod span;
 
-use crate::config::TraceConfig;
+use crate::config::Config;
+use crate::environment::Environment;
 use crate::observe::metrics::DataMetrics;
 use bytes::Bytes;
 use exporter::Exporter;
 use opentelemetry_proto::tonic::trace::v1 as otlp;
-use quorate_types::{Clock, Entropy, NodeId, Rope, TraceParent};
-use quorate_wire::{AddressError, Connect, headers};
+use quorate_types::{Clock, ClusterId, Entropy, NodeId, Rope, TraceParent};
+use quorate_wire::{ChannelOptions, headers};
 pub(crate) use span::{Kind, Span, Spans};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -48,39 +49,34 @@ struct Inner {
     metrics: DataMetrics,
 }
 
-/// The external resources that tracing uses.
-pub(crate) struct TraceEnvironment {
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) entropy: Arc<dyn Entropy>,
-    pub(crate) collector: Arc<dyn Connect>,
-}
-
 impl Traces {
     /// Starts tracing if a collector is configured. When `stop` is cancelled, the exporter sends the queued spans and
     /// exits.
-    ///
-    /// # Errors
-    /// If the collector's address is malformed.
     pub(crate) fn start(
-        config: &TraceConfig,
-        (node, cluster): (NodeId, &str),
-        environment: TraceEnvironment,
+        config: &Config,
+        cluster: ClusterId,
+        environment: &Environment,
         metrics: DataMetrics,
         stop: CancellationToken,
-    ) -> Result<Self, AddressError> {
-        let Some(collector) = &config.collector else { return Ok(Self::default()) };
+    ) -> Self {
+        let Some(collector) = &config.trace.collector else { return Self::default() };
+        let channel = match environment.collector.channel(collector, &ChannelOptions::client()) {
+            Ok(channel) => channel,
+            Err(error) => {
+                tracing::error!(%error, "cannot start the trace exporter: tracing is off");
+                return Self::default();
+            }
+        };
         let (export_queue, receiver) = mpsc::channel(QUEUED_SPANS_MAX);
-        let exporter = Exporter::new(collector, &*environment.collector, (node, cluster), metrics.clone())?;
-        tokio::spawn(exporter.run(receiver, stop));
-        let inner = Inner {
-            node,
-            sample_threshold: sample_threshold(config.per_million),
-            clock: environment.clock,
-            entropy: environment.entropy,
+        tokio::spawn(Exporter::new(channel, config.node, cluster, metrics.clone()).run(receiver, stop));
+        Self(Some(Arc::new(Inner {
+            node: config.node,
+            sample_threshold: sample_threshold(config.trace.per_million),
+            clock: Arc::clone(&environment.clock),
+            entropy: Arc::clone(&environment.entropy),
             export_queue,
             metrics,
-        };
-        Ok(Self(Some(Arc::new(inner))))
+        })))
     }
 
     /// Returns whether tracing is off.
@@ -147,7 +143,7 @@ impl Inner {
 
     fn enqueue(&self, span: otlp::Span) {
         if self.export_queue.try_send(span).is_err() {
-            self.metrics.spans_dropped(1);
+            self.metrics.spans_dropped.inc_by(1);
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Tests of sampling, and of the spans that are exported.
 
 use super::*;
-use crate::observe::metrics::Metrics;
 use prost::Message as _;
 use quorate_types::Millis;
 use quorate_wire::v1;
@@ -28,7 +27,7 @@ fn traces(per_million: u32) -> (Traces, mpsc::Receiver<otlp::Span>) {
         clock: Arc::new(Fixed),
         entropy: Arc::new(Fixed),
         export_queue,
-        metrics: Metrics::new(Vec::new()).data,
+        metrics: DataMetrics::default(),
     };
     (Traces(Some(Arc::new(inner))), finished)
 }

@@ -2,8 +2,7 @@
 //!
 //! A topic lives on its *home shard*, which is derived from its name, unless it is *spread* by key over all shards.
 
-use crate::data::gateway::{NamespaceShards, ShardLocation};
-use crate::rpc::admin::AdminService;
+use crate::data::gateway::{Gateway, NamespaceShards, ShardLocation};
 use crate::rpc::admin::operations::{ChangeContext, ShardChange};
 use crate::rpc::session;
 use futures::future::try_join_all;
@@ -12,140 +11,139 @@ use quorate_types::{Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{Scope, change_shards, v1};
 
-impl AdminService {
-    pub(crate) async fn create_subscription(
-        &self,
-        request: &v1::CreateSubscriptionRequest,
-    ) -> Result<v1::CreateSubscriptionResponse, Refusal> {
-        let (count, max) = (request.bindings.len(), self.gateway.limits().machine.bindings_max);
-        if count > max as usize {
-            let name = &request.subscription;
-            let text = format!("subscription {name} would have {count} bindings; the limit is {max}");
-            return Err(Refusal::new(Reason::LimitReached, text));
+pub(crate) async fn create_subscription(
+    gateway: &Gateway,
+    request: &v1::CreateSubscriptionRequest,
+) -> Result<v1::CreateSubscriptionResponse, Refusal> {
+    let (count, max) = (request.bindings.len(), gateway.limits().machine.bindings_max);
+    if count > max as usize {
+        let name = &request.subscription;
+        let text = format!("subscription {name} would have {count} bindings; the limit is {max}");
+        return Err(Refusal::new(Reason::LimitReached, text));
+    }
+    change(gateway, request).await
+}
+
+/// Applies a change to the shard that the request names, or to all affected shards if it names none.
+pub(crate) async fn change<Q: ShardChange>(gateway: &Gateway, request: &Q) -> Result<Q::Response, Refusal> {
+    change_as(gateway, request, None).await
+}
+
+/// Like [`change`], for a change that records the user who made it.
+pub(crate) async fn change_as<Q: ShardChange>(
+    gateway: &Gateway,
+    request: &Q,
+    user: Option<UserName>,
+) -> Result<Q::Response, Refusal> {
+    let context = &ChangeContext { create_topics: gateway.limits().auto_create_topics, user };
+    // Validate the request before contacting any shard.
+    request.operations(context)?;
+    let namespace = gateway.shards(request.namespace()).await?;
+    let result = change_in(gateway, &namespace, request, context).await;
+    if !result.as_ref().is_err_and(|refusal| refusal.reason == Reason::NamespaceNotFound) {
+        return result;
+    }
+    // The namespace was deleted. It may have been recreated since, with other shards than the ones that this node
+    // knew.
+    let current = gateway.current_shards(request.namespace()).await?;
+    if current == namespace { result } else { change_in(gateway, &current, request, context).await }
+}
+
+async fn change_in<Q: ShardChange>(
+    gateway: &Gateway,
+    namespace: &NamespaceShards,
+    request: &Q,
+    context: &ChangeContext,
+) -> Result<Q::Response, Refusal> {
+    let is_sharded = namespace.shards().is_sharded();
+    let single_shard = match request.shard() {
+        None if is_sharded => None,
+        shard => Some(namespace.given_or_only(shard)?),
+    };
+    if single_shard.is_none() && request.number().is_some() {
+        let text =
+            "sequence numbers are counted per shard: name a shard, and use a separate session for each shard";
+        return Err(Refusal::new(Reason::WrongShard, text));
+    }
+    if let Scope::DeleteTopic(topic) = request.scope()
+        && is_sharded
+    {
+        check_unused(gateway, namespace, topic).await?;
+    }
+    if let Some(location) = single_shard {
+        return change_shard(gateway, location, request, context).await;
+    }
+    let is_spread = |topic: String| async move { query_spread(gateway, namespace, &topic).await };
+    let change_one = |shard, request: Q| async move {
+        change_shard(gateway, namespace.by_number(shard)?, &request, context).await
+    };
+    change_shards(request, namespace.shards(), is_spread, change_one).await
+}
+
+async fn change_shard<Q: ShardChange>(
+    gateway: &Gateway,
+    location: ShardLocation,
+    request: &Q,
+    context: &ChangeContext,
+) -> Result<Q::Response, Refusal> {
+    if let Scope::CreateTopic { name, spread: false } = request.scope()
+        && !location.place.is_home_of(name)
+    {
+        let text = format!("shard {} is not the home shard of topic {name}", location.place.shard);
+        return Err(Refusal::new(Reason::WrongShard, text));
+    }
+    let mut answer = Answer::Done;
+    for (index, op) in (0..).zip(request.operations(context)?) {
+        if let Op::Cancel { topic, offset } = &op {
+            check_backfills_passed(gateway, location, topic, *offset).await?;
         }
-        self.change(request).await
-    }
-
-    /// Applies a change to the shard that the request names, or to all affected shards if it names none.
-    pub(crate) async fn change<Q: ShardChange>(&self, request: &Q) -> Result<Q::Response, Refusal> {
-        self.change_as(request, None).await
-    }
-
-    /// Like [`Self::change`], for a change that records the user who made it.
-    pub(crate) async fn change_as<Q: ShardChange>(
-        &self,
-        request: &Q,
-        user: Option<UserName>,
-    ) -> Result<Q::Response, Refusal> {
-        let context = &ChangeContext { create_topics: self.create_topics, user };
-        // Validate the request before contacting any shard.
-        request.operations(context)?;
-        let namespace = self.gateway.shards(request.namespace()).await?;
-        let result = self.change_in(&namespace, request, context).await;
-        if !result.as_ref().is_err_and(|refusal| refusal.reason == Reason::NamespaceNotFound) {
-            return result;
-        }
-        // The namespace was deleted. It may have been recreated since, with other shards than the ones that this node
-        // knew.
-        let current = self.gateway.current_shards(request.namespace()).await?;
-        if current == namespace { result } else { self.change_in(&current, request, context).await }
-    }
-
-    async fn change_in<Q: ShardChange>(
-        &self,
-        namespace: &NamespaceShards,
-        request: &Q,
-        context: &ChangeContext,
-    ) -> Result<Q::Response, Refusal> {
-        let is_sharded = namespace.shards().is_sharded();
-        let single_shard = match request.shard() {
-            None if is_sharded => None,
-            shard => Some(namespace.given_or_only(shard)?),
+        let origin = match request.number() {
+            None => Origin::Leader,
+            Some(v1::RequestId { session, sequence }) => Origin::Session {
+                session: session::from_client(location.group, session)?,
+                sequence: sequence.saturating_add(index),
+            },
         };
-        if single_shard.is_none() && request.number().is_some() {
-            let text = "sequence numbers are counted per shard: name a shard, and use a separate session for each shard";
-            return Err(Refusal::new(Reason::WrongShard, text));
-        }
-        if let Scope::DeleteTopic(topic) = request.scope()
-            && is_sharded
-        {
-            self.check_unused(namespace, topic).await?;
-        }
-        if let Some(location) = single_shard {
-            return self.change_shard(location, request, context).await;
-        }
-        let is_spread = |topic: String| async move { self.is_spread(namespace, &topic).await };
-        let change_shard = |shard, request: Q| async move {
-            self.change_shard(namespace.by_number(shard)?, &request, context).await
-        };
-        change_shards(request, namespace.shards(), is_spread, change_shard).await
+        let envelope = Envelope { origin, op };
+        answer = gateway.call_with_origin(location.group, envelope, gateway.deadline()).await?;
     }
+    Q::response(&answer)
+}
 
-    async fn change_shard<Q: ShardChange>(
-        &self,
-        location: ShardLocation,
-        request: &Q,
-        context: &ChangeContext,
-    ) -> Result<Q::Response, Refusal> {
-        if let Scope::CreateTopic { name, spread: false } = request.scope()
-            && !location.place.is_home_of(name)
-        {
-            let text = format!("shard {} is not the home shard of topic {name}", location.place.shard);
-            return Err(Refusal::new(Reason::WrongShard, text));
-        }
-        let mut answer = Answer::Done;
-        for (index, op) in (0..).zip(request.operations(context)?) {
-            if let Op::Cancel { topic, offset } = &op {
-                self.check_backfills_passed(location, topic, *offset).await?;
-            }
-            let origin = match request.number() {
-                None => Origin::Leader,
-                Some(v1::RequestId { session, sequence }) => Origin::Session {
-                    session: session::from_client(location.group, session)?,
-                    sequence: sequence.saturating_add(index),
-                },
-            };
-            let envelope = Envelope { origin, op };
-            answer = self.gateway.call_with_origin(location.group, envelope, self.gateway.deadline()).await?;
-        }
-        Q::response(&answer)
+/// Whether a topic is spread over all shards. `None` if the topic does not exist on its home shard. Queries the
+/// home shard instead of a cache, because a change must not miss a shard.
+pub(crate) async fn query_spread(
+    gateway: &Gateway,
+    namespace: &NamespaceShards,
+    topic: &str,
+) -> Result<Option<bool>, Refusal> {
+    let home = namespace.by_number(namespace.shards().home_shard(topic))?.group;
+    Ok(gateway.query(home, Target::Topic(topic.to_owned()), gateway.deadline()).await?.spread)
+}
+
+/// Refuses to delete a topic while it is in use on any shard.
+async fn check_unused(gateway: &Gateway, namespace: &NamespaceShards, topic: &str) -> Result<(), Refusal> {
+    let deadline = gateway.deadline();
+    let queries = namespace
+        .all()
+        .map(|location| gateway.query(location.group, Target::Topic(topic.to_owned()), deadline));
+    match try_join_all(queries).await?.into_iter().find_map(|response| response.in_use_reason) {
+        Some(text) => Err(Refusal::new(Reason::TopicInUse, text)),
+        None => Ok(()),
     }
+}
 
-    /// Whether a topic is spread over all shards. `None` if the topic does not exist on its home shard. Queries the
-    /// home shard instead of a cache, because a change must not miss a shard.
-    pub(crate) async fn is_spread(
-        &self,
-        namespace: &NamespaceShards,
-        topic: &str,
-    ) -> Result<Option<bool>, Refusal> {
-        let home = namespace.by_number(namespace.shards().home_shard(topic))?.group;
-        Ok(self.gateway.query(home, Target::Topic(topic.to_owned()), self.gateway.deadline()).await?.spread)
-    }
-
-    /// Refuses to delete a topic while it is in use on any shard.
-    async fn check_unused(&self, namespace: &NamespaceShards, topic: &str) -> Result<(), Refusal> {
-        let deadline = self.gateway.deadline();
-        let queries = namespace
-            .all()
-            .map(|location| self.gateway.query(location.group, Target::Topic(topic.to_owned()), deadline));
-        match try_join_all(queries).await?.into_iter().find_map(|response| response.in_use_reason) {
-            Some(text) => Err(Refusal::new(Reason::TopicInUse, text)),
-            None => Ok(()),
-        }
-    }
-
-    /// Refuses to cancel a message that a subscription's backfill (the routing of older messages to a new binding) has
-    /// not reached yet, because that subscription would still receive the message later.
-    async fn check_backfills_passed(
-        &self,
-        location: ShardLocation,
-        topic: &TopicName,
-        offset: u64,
-    ) -> Result<(), Refusal> {
-        let target = Target::Message(StoredMessage { topic: topic.to_string(), offset });
-        match self.gateway.query(location.group, target, self.gateway.deadline()).await?.not_ready_reason {
-            Some(text) => Err(Refusal::new(Reason::NotReady, text)),
-            None => Ok(()),
-        }
+/// Refuses to cancel a message that a subscription's backfill (the routing of older messages to a new binding) has
+/// not reached yet, because that subscription would still receive the message later.
+async fn check_backfills_passed(
+    gateway: &Gateway,
+    location: ShardLocation,
+    topic: &TopicName,
+    offset: u64,
+) -> Result<(), Refusal> {
+    let target = Target::Message(StoredMessage { topic: topic.to_string(), offset });
+    match gateway.query(location.group, target, gateway.deadline()).await?.not_ready_reason {
+        Some(text) => Err(Refusal::new(Reason::NotReady, text)),
+        None => Ok(()),
     }
 }

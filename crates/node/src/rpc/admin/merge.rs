@@ -99,14 +99,13 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
     if parts.len() < 2 {
         return parts.into_iter().next().map(|(_, only)| only).unwrap_or_default();
     }
-    // One shard with an ordinary topic or an ordinary first message is enough to make the backlog a real one.
+    // The backlog counts as dead letters only if it does so on every shard.
     let holds_dead_letters = parts.iter().all(|(_, part)| part.holds_dead_letters);
     let mut merged = v1::Subscription { holds_dead_letters, ..Default::default() };
-    let (mut counters, mut dead_letters) =
-        (v1::SubscriptionCounters::default(), v1::DeadLetterStats::default());
+
     for (location, part) in parts {
         let shard_counters = part.counters.unwrap_or_default();
-        counters = add_counters(&counters, &shard_counters);
+        add_counters(merged.counters.get_or_insert_default(), &shard_counters);
         merged.backlog_bytes =
             merged.backlog_bytes.into_iter().chain(part.backlog_bytes).reduce(u64::saturating_add);
         merged.consumers = merged.consumers.max(part.consumers);
@@ -120,6 +119,7 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
             }
         }
         let dead = part.dead_letters.unwrap_or_default();
+        let dead_letters = merged.dead_letters.get_or_insert_default();
         dead_letters.bytes += dead.bytes;
         dead_letters.full |= dead.full;
         dead_letters.oldest_expires_at_ms =
@@ -138,25 +138,21 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
     }
     merged.first_bindings.sort_by(|a, b| (&a.topic, &a.filter).cmp(&(&b.topic, &b.filter)));
     merged.first_bindings.truncate(FIRST_BINDINGS_MAX);
-    merged.counters = Some(counters);
-    merged.dead_letters = Some(dead_letters);
     merged
 }
 
-fn add_counters(a: &v1::SubscriptionCounters, b: &v1::SubscriptionCounters) -> v1::SubscriptionCounters {
-    v1::SubscriptionCounters {
-        routed: a.routed + b.routed,
-        ready: a.ready + b.ready,
-        leased: a.leased + b.leased,
-        delayed: a.delayed + b.delayed,
-        acked: a.acked + b.acked,
-        expired: a.expired + b.expired,
-        dead_lettered: a.dead_lettered + b.dead_lettered,
-        dropped: a.dropped + b.dropped,
-        purged: a.purged + b.purged,
-        redelivered: a.redelivered + b.redelivered,
-        dead: a.dead + b.dead,
-    }
+fn add_counters(sum: &mut v1::SubscriptionCounters, part: &v1::SubscriptionCounters) {
+    sum.routed += part.routed;
+    sum.ready += part.ready;
+    sum.leased += part.leased;
+    sum.delayed += part.delayed;
+    sum.acked += part.acked;
+    sum.expired += part.expired;
+    sum.dead_lettered += part.dead_lettered;
+    sum.dropped += part.dropped;
+    sum.purged += part.purged;
+    sum.redelivered += part.redelivered;
+    sum.dead += part.dead;
 }
 
 /// Merges the shards' descriptions of a subscription with its bindings, consumers and marks, given in shard order.

@@ -4,7 +4,7 @@ use quorate_machine::{
     BacklogLimit, Backoff, DeadLetterLimits, SeekTo, Start, SubscriptionConfig, SubscriptionKind,
     TopicConfig, WhenFull,
 };
-use quorate_types::{HeaderMatch, MatchRule, Millis, Refusal, Selector};
+use quorate_types::{HeaderMatch, MatchRule, Millis, Refusal, Selector, TopicName};
 use quorate_wire as wire;
 use quorate_wire::v1::{self, backoff::Kind};
 use std::time::Duration;
@@ -15,16 +15,20 @@ use std::time::Duration;
 /// `INVALID_ARGUMENT` if the name of the alternate topic is invalid.
 pub(crate) fn parse_topic_config(config: Option<v1::TopicConfig>) -> Result<TopicConfig, Refusal> {
     let config = config.unwrap_or_default();
-    let alternate = Some(&config.alternate_topic).filter(|name| !name.is_empty());
     Ok(TopicConfig {
         retention_age: config.retention_ms.map(Duration::from_millis),
         retention_bytes: config.retention_bytes,
         ttl: config.ttl_ms.map(Duration::from_millis),
-        alternate_topic: alternate.map(|name| wire::topic(name)).transpose()?,
+        alternate_topic: optional_topic(&config.alternate_topic)?,
         message_id_window: config.message_id_window_ms.map(Duration::from_millis),
         compacted: config.compacted,
         spread_by_key: config.spread_by_key,
     })
+}
+
+/// Parses the name of a topic. An empty name means no topic.
+fn optional_topic(name: &str) -> Result<Option<TopicName>, Refusal> {
+    (!name.is_empty()).then(|| wire::topic(name)).transpose()
 }
 
 /// Parses the subject filter and header conditions of a binding.
@@ -57,7 +61,6 @@ pub(crate) fn parse_subscription_config(
     config: Option<v1::SubscriptionConfig>,
 ) -> Result<SubscriptionConfig, Refusal> {
     let (config, default) = (config.unwrap_or_default(), SubscriptionConfig::default());
-    let dead_letters = Some(&config.dead_letter_topic).filter(|name| !name.is_empty());
     Ok(SubscriptionConfig {
         kind: parse_kind(config.kind)?,
         lease_timeout: match config.lease_timeout_ms {
@@ -66,7 +69,7 @@ pub(crate) fn parse_subscription_config(
         },
         max_attempts: config.max_attempts,
         backoff: config.backoff.and_then(|backoff| backoff.kind).map_or(default.backoff, parse_backoff),
-        dead_letter_topic: dead_letters.map(|name| wire::topic(name)).transpose()?,
+        dead_letter_topic: optional_topic(&config.dead_letter_topic)?,
         dead_letters: config.dead_letters.map_or(default.dead_letters, parse_dead_letter_limits),
         dead_letter_expired: config.dead_letter_expired,
         backlog: config.backlog.map(parse_backlog_limit).transpose()?.unwrap_or_default(),
@@ -88,13 +91,7 @@ fn parse_backlog_limit(limit: v1::BacklogLimit) -> Result<BacklogLimit, Refusal>
         Ok(v1::WhenFull::Unspecified | v1::WhenFull::RejectPublish) => WhenFull::RejectPublish,
         Ok(v1::WhenFull::DropOldest) => WhenFull::DropOldest,
         Ok(v1::WhenFull::DeadLetterOldest) => WhenFull::DeadLetterOldest,
-        Err(_) => {
-            let text = format!(
-                "unknown policy {} for a full backlog: choose one that this version supports",
-                limit.when_full
-            );
-            return Err(Refusal::invalid(text));
-        }
+        Err(_) => return Err(unknown(&format!("policy {} for a full backlog", limit.when_full))),
     };
     Ok(BacklogLimit { messages_max: limit.messages_max, bytes_max: limit.bytes_max, when_full })
 }
@@ -105,11 +102,13 @@ fn parse_kind(kind: i32) -> Result<SubscriptionKind, Refusal> {
         Ok(v1::SubscriptionKind::Exclusive) => Ok(SubscriptionKind::Exclusive),
         Ok(v1::SubscriptionKind::Failover) => Ok(SubscriptionKind::Failover),
         Ok(v1::SubscriptionKind::KeyShared) => Ok(SubscriptionKind::KeyShared),
-        Err(_) => {
-            let text = format!("unknown subscription kind {kind}: choose one that this version supports");
-            Err(Refusal::invalid(text))
-        }
+        Err(_) => Err(unknown(&format!("subscription kind {kind}"))),
     }
+}
+
+/// The refusal for an enum value that this version does not know.
+fn unknown(value: &str) -> Refusal {
+    Refusal::invalid(format!("unknown {value}: choose one that this version supports"))
 }
 
 fn parse_backoff(kind: Kind) -> Backoff {

@@ -2,14 +2,14 @@
 //! are merged. The lists of topics and subscriptions are in [`super::listing`].
 
 use crate::auth::AsNode;
-use crate::data::gateway::ShardLocation;
-use crate::rpc::admin::AdminService;
+use crate::data::gateway::{Gateway, ShardLocation};
+use crate::rpc::admin::changes::query_spread;
 use crate::rpc::admin::convert::{producer_to_proto, subscription_details, topic_details};
 use crate::rpc::admin::merge::{self, page};
 use crate::rpc::{RpcResult, remote_result};
 use futures::future::join_all;
 use quorate_machine::{Machine, OpError, Shard};
-use quorate_types::{GroupId, Reason, Refusal, TopicName};
+use quorate_types::{Reason, Refusal, TopicName};
 use quorate_wire::v1::admin_client::AdminClient;
 use quorate_wire::{self as wire, PEER_BYTES_MAX, v1};
 use tonic::service::interceptor::InterceptedService;
@@ -18,166 +18,159 @@ use tonic::transport::Channel;
 /// The response of a shard, or its refusal.
 type ShardResult<R> = Result<(ShardLocation, R), Refusal>;
 
-impl AdminService {
-    pub(crate) async fn fetch_topic(
-        &self,
-        request: &v1::DescribeTopicRequest,
-    ) -> Result<v1::DescribeTopicResponse, Refusal> {
-        let name = wire::topic(&request.topic)?;
-        let local = |location: ShardLocation, machine: &Machine| {
-            let shard = shard_of(location, machine)?;
-            let view = shard.topic(&name).ok_or_else(|| OpError::TopicNotFound(name.to_string()))?;
-            Ok(topic_details(location.group, &view))
-        };
-        let remote = |mut admin: RemoteAdmin, shard| async move {
-            admin.describe_topic(v1::DescribeTopicRequest { shard, ..request.clone() }).await
-        };
-        let shards = self.shards_of_topic(&request.namespace, request.shard, &name).await?;
-        let responses = self.query_shards(shards, request.shard, local, remote).await;
-        let shard_responses = skip_not_found(responses, Reason::TopicNotFound)?;
-        // The bindings are the same on all shards. Take them from the home shard, which is first.
-        let (mut merged, mut parts) = (None, Vec::new());
-        for (location, mut part) in shard_responses {
-            parts.push((location, part.topic.take().unwrap_or_default()));
-            merged.get_or_insert(part);
-        }
-        Ok(v1::DescribeTopicResponse { topic: Some(merge::topic(parts)), ..merged.unwrap_or_default() })
+pub(crate) async fn fetch_topic(
+    gateway: &Gateway,
+    request: &v1::DescribeTopicRequest,
+) -> Result<v1::DescribeTopicResponse, Refusal> {
+    let name = wire::topic(&request.topic)?;
+    let local = |location: ShardLocation, machine: &Machine| {
+        let shard = shard_of(location, machine)?;
+        let view = shard.topic(&name).ok_or_else(|| OpError::TopicNotFound(name.to_string()))?;
+        Ok(topic_details(location.group, &view))
+    };
+    let remote = |mut admin: RemoteAdmin, shard| async move {
+        admin.describe_topic(v1::DescribeTopicRequest { shard, ..request.clone() }).await
+    };
+    let shards = shards_of_topic(gateway, &request.namespace, request.shard, &name).await?;
+    let responses = query_shards(gateway, shards, request.shard, local, remote).await;
+    let shard_responses = skip_not_found(responses, Reason::TopicNotFound)?;
+    // The bindings are the same on all shards. Take them from the home shard, which is first.
+    let (mut merged, mut parts) = (None, Vec::new());
+    for (location, mut part) in shard_responses {
+        parts.push((location, part.topic.take().unwrap_or_default()));
+        merged.get_or_insert(part);
     }
+    Ok(v1::DescribeTopicResponse { topic: Some(merge::topic(parts)), ..merged.unwrap_or_default() })
+}
 
-    pub(crate) async fn fetch_subscription(
-        &self,
-        request: &v1::DescribeSubscriptionRequest,
-    ) -> Result<v1::DescribeSubscriptionResponse, Refusal> {
-        let name = wire::subscription(&request.subscription)?;
-        let local = |location: ShardLocation, machine: &Machine| {
-            let shard = shard_of(location, machine)?;
-            let view =
-                shard.subscription(&name).ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))?;
-            Ok(subscription_details(location, &view, &shard.consumers_of_subscription(&name)))
-        };
-        let remote = |mut admin: RemoteAdmin, shard| async move {
-            admin.describe_subscription(v1::DescribeSubscriptionRequest { shard, ..request.clone() }).await
-        };
-        let shards = self.shards(&request.namespace, request.shard).await?;
-        let responses = self.query_shards(shards, request.shard, local, remote).await;
-        // After an interrupted change, a subscription may exist on only some of the shards.
-        Ok(merge::subscription_details(skip_not_found(responses, Reason::SubscriptionNotFound)?))
-    }
+pub(crate) async fn fetch_subscription(
+    gateway: &Gateway,
+    request: &v1::DescribeSubscriptionRequest,
+) -> Result<v1::DescribeSubscriptionResponse, Refusal> {
+    let name = wire::subscription(&request.subscription)?;
+    let local = |location: ShardLocation, machine: &Machine| {
+        let shard = shard_of(location, machine)?;
+        let view = shard.subscription(&name).ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))?;
+        Ok(subscription_details(location, &view, &shard.consumers_of_subscription(&name)))
+    };
+    let remote = |mut admin: RemoteAdmin, shard| async move {
+        admin.describe_subscription(v1::DescribeSubscriptionRequest { shard, ..request.clone() }).await
+    };
+    let shards = shards(gateway, &request.namespace, request.shard).await?;
+    let responses = query_shards(gateway, shards, request.shard, local, remote).await;
+    // After an interrupted change, a subscription may exist on only some of the shards.
+    Ok(merge::subscription_details(skip_not_found(responses, Reason::SubscriptionNotFound)?))
+}
 
-    pub(crate) async fn fetch_producers(
-        &self,
-        request: &v1::ListProducersRequest,
-    ) -> Result<v1::ListProducersResponse, Refusal> {
-        let local = |location, machine: &Machine| {
-            let messages = machine.producers().map(|producer| producer_to_proto(location, &producer));
-            let (producers, has_more) =
-                page(messages, |producer| &producer.name, &request.after, request.limit);
-            Ok(v1::ListProducersResponse { producers, has_more })
-        };
-        let remote = |mut admin: RemoteAdmin, shard| async move {
-            admin.list_producers(v1::ListProducersRequest { shard, ..request.clone() }).await
-        };
-        let shards = self.shards(&request.namespace, request.shard).await?;
-        let pages = self.query_shards(shards, request.shard, local, remote).await;
-        let (parts, has_more) =
-            merge_pages(pages, |p| (p.producers, p.has_more), |p| &p.name, request.limit)?;
-        let producers = parts.into_iter().flatten().map(|(_, producer)| producer).collect();
+pub(crate) async fn fetch_producers(
+    gateway: &Gateway,
+    request: &v1::ListProducersRequest,
+) -> Result<v1::ListProducersResponse, Refusal> {
+    let local = |location, machine: &Machine| {
+        let messages = machine.producers().map(|producer| producer_to_proto(location, &producer));
+        let (producers, has_more) = page(messages, |producer| &producer.name, &request.after, request.limit);
         Ok(v1::ListProducersResponse { producers, has_more })
+    };
+    let remote = |mut admin: RemoteAdmin, shard| async move {
+        admin.list_producers(v1::ListProducersRequest { shard, ..request.clone() }).await
+    };
+    let shards = shards(gateway, &request.namespace, request.shard).await?;
+    let mut pages = Vec::new();
+    for response in query_shards(gateway, shards, request.shard, local, remote).await {
+        let (_, page) = response?;
+        pages.push((page.producers, page.has_more));
     }
+    let (by_name, has_more) = merge::pages(pages, |producer| producer.name.clone(), request.limit);
+    let producers = by_name.into_iter().flatten().collect();
+    Ok(v1::ListProducersResponse { producers, has_more })
+}
 
-    pub(crate) async fn fetch_producer(
-        &self,
-        request: &v1::DescribeProducerRequest,
-    ) -> Result<v1::DescribeProducerResponse, Refusal> {
-        let name = wire::producer(&request.producer)?;
-        let local = |location, machine: &Machine| {
-            let view = machine.producer(&name).ok_or_else(|| OpError::ProducerNotFound(name.clone()))?;
-            Ok(v1::DescribeProducerResponse { producer: Some(producer_to_proto(location, &view)) })
+pub(crate) async fn fetch_producer(
+    gateway: &Gateway,
+    request: &v1::DescribeProducerRequest,
+) -> Result<v1::DescribeProducerResponse, Refusal> {
+    let name = wire::producer(&request.producer)?;
+    let local = |location, machine: &Machine| {
+        let view = machine.producer(&name).ok_or_else(|| OpError::ProducerNotFound(name.clone()))?;
+        Ok(v1::DescribeProducerResponse { producer: Some(producer_to_proto(location, &view)) })
+    };
+    let remote = |mut admin: RemoteAdmin, shard| async move {
+        admin.describe_producer(v1::DescribeProducerRequest { shard, ..request.clone() }).await
+    };
+    let shards = shards(gateway, &request.namespace, request.shard).await?;
+    let responses = query_shards(gateway, shards, request.shard, local, remote).await;
+    let shard_responses = skip_not_found(responses, Reason::ProducerNotFound)?;
+    if let [(one, _), (other, _), ..] = &shard_responses[..] {
+        let (one, other) = (one.place.shard, other.place.shard);
+        let text = format!("producer {name} exists on both shard {one} and shard {other}: name a shard");
+        return Err(Refusal::new(Reason::WrongShard, text));
+    }
+    Ok(shard_responses.into_iter().next().map(|(_, response)| response).unwrap_or_default())
+}
+
+/// The shard that a request names, or all shards of the namespace.
+pub(super) async fn shards(
+    gateway: &Gateway,
+    namespace: &str,
+    named_shard: Option<u32>,
+) -> Result<Vec<ShardLocation>, Refusal> {
+    let namespace_shards = gateway.shards(namespace).await?;
+    match named_shard {
+        Some(shard) => Ok(vec![namespace_shards.by_number(shard)?]),
+        None => Ok(namespace_shards.all().collect()),
+    }
+}
+
+/// The shard that a request names, or all shards that have the topic. The topic's home shard, which is derived from
+/// its name, comes first.
+async fn shards_of_topic(
+    gateway: &Gateway,
+    namespace: &str,
+    named_shard: Option<u32>,
+    topic: &TopicName,
+) -> Result<Vec<ShardLocation>, Refusal> {
+    let namespace_shards = gateway.shards(namespace).await?;
+    if named_shard.is_some() || !namespace_shards.shards().is_sharded() {
+        return Ok(vec![namespace_shards.given_or_only(named_shard)?]);
+    }
+    let mut shards = namespace_shards.home_first(topic);
+    if query_spread(gateway, &namespace_shards, topic.as_str()).await? != Some(true) {
+        shards.truncate(1);
+    }
+    Ok(shards)
+}
+
+/// Queries the shards concurrently and returns their responses in the order of `shards`. Each response reflects
+/// every change that was confirmed before the call.
+///
+/// `local` reads a replica on this node. `remote` sends the request, with the shard number set, to a node that has
+/// a replica. A request that already names a shard (`named_shard`) is never forwarded: nodes that disagree about
+/// the shard's placement would forward it to each other forever.
+async fn query_shards<R, F: Future<Output = RpcResult<R>>>(
+    gateway: &Gateway,
+    shards: Vec<ShardLocation>,
+    named_shard: Option<u32>,
+    local: impl Fn(ShardLocation, &Machine) -> Result<R, Refusal>,
+    remote: impl Fn(RemoteAdmin, Option<u32>) -> F,
+) -> Vec<ShardResult<R>> {
+    let deadline = gateway.deadline();
+    let (local, remote) = (&local, &remote);
+    let responses = shards.into_iter().map(|location| async move {
+        let node = named_shard.is_none().then(|| gateway.node_with_replicas(&[location.group])).flatten();
+        let response = match node {
+            None => {
+                let replica = gateway.current_replica(location.group, deadline).await?;
+                replica.read(|machine| local(location, machine))?
+            }
+            Some(node) => {
+                let admin = AdminClient::with_interceptor(gateway.channel(&node.peer_address)?, AsNode);
+                let admin = admin.max_decoding_message_size(PEER_BYTES_MAX);
+                remote_result(remote(admin, Some(location.place.shard)).await)?
+            }
         };
-        let remote = |mut admin: RemoteAdmin, shard| async move {
-            admin.describe_producer(v1::DescribeProducerRequest { shard, ..request.clone() }).await
-        };
-        let shards = self.shards(&request.namespace, request.shard).await?;
-        let responses = self.query_shards(shards, request.shard, local, remote).await;
-        let shard_responses = skip_not_found(responses, Reason::ProducerNotFound)?;
-        if let [(one, _), (other, _), ..] = &shard_responses[..] {
-            let (one, other) = (one.place.shard, other.place.shard);
-            let text = format!("producer {name} exists on both shard {one} and shard {other}: name a shard");
-            return Err(Refusal::new(Reason::WrongShard, text));
-        }
-        Ok(shard_responses.into_iter().next().map(|(_, response)| response).unwrap_or_default())
-    }
-
-    /// The shard that a request names, or all shards of the namespace.
-    pub(super) async fn shards(
-        &self,
-        namespace: &str,
-        named_shard: Option<u32>,
-    ) -> Result<Vec<ShardLocation>, Refusal> {
-        let namespace_shards = self.gateway.shards(namespace).await?;
-        match named_shard {
-            Some(shard) => Ok(vec![namespace_shards.by_number(shard)?]),
-            None => Ok(namespace_shards.all().collect()),
-        }
-    }
-
-    /// The shard that a request names, or all shards that have the topic. The topic's home shard, which is derived from
-    /// its name, comes first.
-    async fn shards_of_topic(
-        &self,
-        namespace: &str,
-        named_shard: Option<u32>,
-        topic: &TopicName,
-    ) -> Result<Vec<ShardLocation>, Refusal> {
-        let namespace_shards = self.gateway.shards(namespace).await?;
-        if named_shard.is_some() || !namespace_shards.shards().is_sharded() {
-            return Ok(vec![namespace_shards.given_or_only(named_shard)?]);
-        }
-        let mut shards = namespace_shards.home_first(topic);
-        if self.is_spread(&namespace_shards, topic.as_str()).await? != Some(true) {
-            shards.truncate(1);
-        }
-        Ok(shards)
-    }
-
-    /// Queries the shards concurrently and returns their responses in the order of `shards`. Each response reflects
-    /// every change that was confirmed before the call.
-    ///
-    /// `local` reads a replica on this node. `remote` sends the request, with the shard number set, to a node that has
-    /// a replica. A request that already names a shard (`named_shard`) is never forwarded: nodes that disagree about
-    /// the shard's placement would forward it to each other forever.
-    async fn query_shards<R, F>(
-        &self,
-        shards: Vec<ShardLocation>,
-        named_shard: Option<u32>,
-        local: impl Fn(ShardLocation, &Machine) -> Result<R, Refusal>,
-        remote: impl Fn(RemoteAdmin, Option<u32>) -> F,
-    ) -> Vec<ShardResult<R>>
-    where
-        F: Future<Output = RpcResult<R>>,
-    {
-        let deadline = self.gateway.deadline();
-        let (local, remote) = (&local, &remote);
-        let responses = shards.into_iter().map(|location| async move {
-            let node = if named_shard.is_none() { self.remote_client_for(location.group)? } else { None };
-            let response = match node {
-                None => {
-                    let replica = self.gateway.current_replica(location.group, deadline).await?;
-                    replica.read(|machine| local(location, machine))?
-                }
-                Some(node) => remote_result(remote(node, Some(location.place.shard)).await)?,
-            };
-            Ok((location, response))
-        });
-        join_all(responses).await
-    }
-
-    /// A client for a node that has a replica of the group. `None` if this node has one.
-    fn remote_client_for(&self, group: GroupId) -> Result<Option<RemoteAdmin>, Refusal> {
-        let Some(node) = self.gateway.node_with_replicas(&[group]) else { return Ok(None) };
-        let channel = self.gateway.channel(&node.peer_address)?;
-        Ok(Some(AdminClient::with_interceptor(channel, AsNode).max_decoding_message_size(PEER_BYTES_MAX)))
-    }
+        Ok((location, response))
+    });
+    join_all(responses).await
 }
 
 /// A client for the admin service of another node.
@@ -186,26 +179,6 @@ type RemoteAdmin = AdminClient<InterceptedService<Channel, AsNode>>;
 fn shard_of(location: ShardLocation, machine: &Machine) -> Result<&Shard, Refusal> {
     let no_shard = || Refusal::invalid(format!("group {} has no topics", location.group));
     machine.shard().ok_or_else(no_shard)
-}
-
-/// The items that have one name, each with its shard.
-type ItemsOfName<T> = Vec<(ShardLocation, T)>;
-
-/// Merges the shards' pages of a listing with [`merge::pages`]. `split` returns the items of a response and whether
-/// more follow.
-fn merge_pages<R, T>(
-    responses: Vec<ShardResult<R>>,
-    split: impl Fn(R) -> (Vec<T>, bool),
-    name: impl Fn(&T) -> &str,
-    limit: u32,
-) -> Result<(Vec<ItemsOfName<T>>, bool), Refusal> {
-    let mut pages = Vec::new();
-    for response in responses {
-        let (location, response) = response?;
-        let (items, has_more) = split(response);
-        pages.push((items.into_iter().map(|item| (location, item)).collect(), has_more));
-    }
-    Ok(merge::pages(pages, |(_, item): &(ShardLocation, T)| name(item).to_owned(), limit))
 }
 
 /// Drops the shards that refused with the reason `not_found`.

@@ -4,7 +4,7 @@
 //! a trailer with a hash of the content.
 
 pub(super) mod parts;
-mod restore;
+pub(super) mod restore;
 
 use crate::data::delivery::lost_message;
 use crate::data::gateway::Gateway;
@@ -23,42 +23,36 @@ const BATCH_ENTRIES_MAX: usize = 256;
 /// No further entry is read for a batch once its payloads reach this size.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Serves `quorate.v1.Backup`, from the replicas on the gateway's node.
-pub(crate) struct BackupService {
-    pub(super) gateway: Gateway,
-}
-
-impl BackupService {
-    pub(super) async fn export(
-        &self,
-        request: &v1::ExportShardRequest,
-    ) -> Result<Responses<v1::BackupPart>, Refusal> {
-        let location = self.gateway.shard(&request.namespace, Some(request.shard)).await?;
-        let local_group = self.gateway.serving_group(location.group)?;
-        if !request.from_replica {
-            self.gateway.current_replica(location.group, self.gateway.deadline()).await?;
-        }
-        let frozen = local_group.group.freeze().await.map_err(storage_failed)?;
-        let machine = frozen.machine().map_err(storage_failed)?;
-        let shard_backup = machine.into_backup().ok_or_else(|| {
-            Refusal::new(Reason::NotReady, "the shard is not open yet, or is being restored: try again")
-        })?;
-        tracing::info!(group = %location.group, at = %shard_backup.log_id, content = %shard_backup.hash, "started a backup");
-        let backup = BackupStream {
-            gateway: self.gateway.clone(),
-            group: local_group.group,
-            _frozen: frozen,
-            parts: once(header_part(&shard_backup)).chain(rows_parts(shard_backup.rows)).collect(),
-            entries: shard_backup.entries.into(),
-            trailing_parts: rows_parts(shard_backup.trailing_rows)
-                .chain([trailer_part(shard_backup.hash)])
-                .collect(),
-        };
-        Ok(Box::pin(try_unfold(backup, |mut backup| async move {
-            let part = backup.next().await.map_err(|refusal| backup.gateway.status(&refusal))?;
-            Ok(part.map(|part| (v1::BackupPart { part: Some(part) }, backup)))
-        })))
+/// Streams the backup of a shard from its replica on this node.
+pub(super) async fn export(
+    gateway: &Gateway,
+    request: &v1::ExportShardRequest,
+) -> Result<Responses<v1::BackupPart>, Refusal> {
+    let location = gateway.shard(&request.namespace, Some(request.shard)).await?;
+    let local_group = gateway.serving_group(location.group)?;
+    if !request.from_replica {
+        gateway.current_replica(location.group, gateway.deadline()).await?;
     }
+    let frozen = local_group.group.freeze().await.map_err(storage_failed)?;
+    let machine = frozen.machine().map_err(storage_failed)?;
+    let shard_backup = machine.into_backup().ok_or_else(|| {
+        Refusal::new(Reason::NotReady, "the shard is not open yet, or is being restored: try again")
+    })?;
+    tracing::info!(group = %location.group, at = %shard_backup.log_id, content = %shard_backup.hash, "started a backup");
+    let backup = BackupStream {
+        gateway: gateway.clone(),
+        group: local_group.group,
+        _frozen: frozen,
+        parts: once(header_part(&shard_backup)).chain(rows_parts(shard_backup.rows)).collect(),
+        entries: shard_backup.entries.into(),
+        trailing_parts: rows_parts(shard_backup.trailing_rows)
+            .chain([trailer_part(shard_backup.hash)])
+            .collect(),
+    };
+    Ok(Box::pin(try_unfold(backup, |mut backup| async move {
+        let part = backup.next().await.map_err(|refusal| backup.gateway.status(&refusal))?;
+        Ok(part.map(|part| (v1::BackupPart { part: Some(part) }, backup)))
+    })))
 }
 
 /// The state of a backup that is being streamed to a client.

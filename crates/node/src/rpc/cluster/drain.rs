@@ -6,17 +6,23 @@
 //! checkpoints. Its process can then be stopped. The node serves clients again when the drain is undone or expires, or
 //! after a restart.
 
-use super::reports::{Reporter, Reports};
+use super::ClusterService;
+use super::reports::{Reports, collect_reports};
 use crate::data::gateway::Gateway;
-use crate::leader::Handover;
-use quorate_consensus::{Group, Registry};
+use crate::rpc::remote_result;
+use quorate_consensus::Group;
 use quorate_machine::Op;
 use quorate_types::{GroupId, NodeId, Reason, Refusal, simulation};
+use quorate_wire::v1;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+/// Default timeout of a drain. Long enough for elections, a checkpoint and another node that is just restarting.
+const DRAIN_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
+/// Default time after which a drain expires. Long enough for a slow restart.
+const DRAIN_DURATION_DEFAULT: Duration = Duration::from_secs(600);
 /// How often to check whether all groups have a majority without this node.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to wait for a leadership transfer before trying another node.
@@ -28,16 +34,34 @@ const RETRY_GRACE: Duration = Duration::from_secs(4);
 /// A replica that lacks no more entries than this counts as caught up.
 const CAUGHT_UP_LAG_MAX: u64 = 1_000;
 
-/// Drains this node. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct Drain {
-    pub(crate) gateway: Gateway,
-    pub(crate) registry: Registry,
-    pub(crate) handover: Handover,
-    pub(crate) reporter: Reporter,
-}
+impl ClusterService {
+    pub(crate) async fn drain(&self, request: &v1::DrainRequest) -> Result<v1::DrainResponse, Refusal> {
+        let me = self.local.me();
+        if ![0, me.get()].contains(&request.node) {
+            return remote_result(self.client_for(NodeId::new(request.node))?.drain(*request).await);
+        }
+        let ms_or_default = |ms, default| if ms == 0 { default } else { Duration::from_millis(ms) };
+        let timeout = ms_or_default(request.timeout_ms, DRAIN_TIMEOUT_DEFAULT);
+        let duration = ms_or_default(request.duration_ms, DRAIN_DURATION_DEFAULT);
+        let (this, caller_gone) = (self.clone(), CancellationToken::new());
+        let _cancel_on_drop = caller_gone.clone().drop_guard();
+        // Spawned, so that a drain is finished or undone even if the caller disconnects.
+        let drained =
+            tokio::spawn(async move { this.drain_self(timeout, duration, &caller_gone).await }).await;
+        let handed_over =
+            drained.map_err(|_| Refusal::new(Reason::Unavailable, "the node is stopping"))??;
+        Ok(v1::DrainResponse { node: me.get(), handed_over })
+    }
 
-impl Drain {
+    pub(crate) async fn undrain(&self, request: &v1::UndrainRequest) -> Result<v1::UndrainResponse, Refusal> {
+        let me = self.local.me();
+        let node = Some(request.node).filter(|node| *node != 0).map_or(me, NodeId::new);
+        // Any node can end the drain of an unreachable node. If that node is running, it notices and resumes serving.
+        let result =
+            if node == me { self.undo_drain().await } else { end_drain(&self.local.gateway, node).await };
+        result.map(|()| v1::UndrainResponse {})
+    }
+
     /// Drains this node and returns the number of groups whose leadership it transferred. `timeout` limits how long
     /// this takes. The drain expires after `duration`.
     ///
@@ -47,7 +71,7 @@ impl Drain {
     /// # Errors
     /// `DRAIN_BUSY` while another node is drained, or `QUORUM_AT_RISK` if a group would lose its majority. In both
     /// cases the node continues to serve.
-    pub(crate) async fn start(
+    async fn drain_self(
         &self,
         timeout: Duration,
         duration: Duration,
@@ -55,9 +79,9 @@ impl Drain {
     ) -> Result<u32, Refusal> {
         let deadline = Instant::now() + timeout;
         self.check_other_voters()?;
-        let wait = &self.reporter.status.drain_wait;
+        let wait = &self.local.drain_wait;
         wait.set(Some(deadline));
-        let mut drain = pin!(self.drain(deadline, duration, caller_gone));
+        let mut drain = pin!(self.begin_and_leave(deadline, duration, caller_gone));
         let result = caller_gone.run_until_cancelled(&mut drain).await;
         let may_retry =
             result.as_ref().is_none_or(|result| result.as_ref().is_err_and(Refusal::is_retryable));
@@ -68,18 +92,19 @@ impl Drain {
         }
     }
 
-    async fn drain(
+    /// Records the drain in group 0, then leaves the groups. Undoes the drain if that fails.
+    async fn begin_and_leave(
         &self,
         deadline: Instant,
         duration: Duration,
         caller_gone: &CancellationToken,
     ) -> Result<u32, Refusal> {
-        let begin = Op::BeginDrain { node: self.handover.me, duration };
-        self.gateway.call_as_node(GroupId::SYSTEM, begin, deadline).await?;
+        let begin = Op::BeginDrain { node: self.local.me(), duration };
+        self.local.gateway.call_as_node(GroupId::SYSTEM, begin, deadline).await?;
         simulation::reached("a node took the drain slot");
         let result = self.leave_groups(deadline, caller_gone).await;
         if result.is_err() {
-            self.undo().await?;
+            self.undo_drain().await?;
         }
         result
     }
@@ -88,20 +113,20 @@ impl Drain {
     ///
     /// # Errors
     /// Retryable, if group 0 does not answer. The drain then ends when it expires.
-    pub(crate) async fn undo(&self) -> Result<(), Refusal> {
-        self.gateway.resume();
-        end_drain(&self.gateway, self.handover.me).await
+    async fn undo_drain(&self) -> Result<(), Refusal> {
+        self.local.gateway.resume();
+        end_drain(&self.local.gateway, self.local.me()).await
     }
 
     /// # Errors
     /// `QUORUM_AT_RISK` if this node is the only voter of a group.
     fn check_other_voters(&self) -> Result<(), Refusal> {
-        let me = self.handover.me;
+        let me = self.local.me();
         let is_only_voter = |group: &Group| {
             let voters = group.members().voting_nodes();
             voters.contains(&me) && voters.iter().all(|node| *node == me)
         };
-        let Some(group) = self.registry.groups().into_iter().find(is_only_voter) else { return Ok(()) };
+        let Some(group) = self.local.registry.groups().into_iter().find(is_only_voter) else { return Ok(()) };
         let text = format!(
             "node {me} is the only voter of group {}, which would become unavailable. Stop the node without draining it, or add two more nodes first",
             group.id()
@@ -110,7 +135,7 @@ impl Drain {
     }
 
     async fn leave_groups(&self, deadline: Instant, caller_gone: &CancellationToken) -> Result<u32, Refusal> {
-        self.gateway.current_replica(GroupId::SYSTEM, deadline).await?;
+        self.local.gateway.current_replica(GroupId::SYSTEM, deadline).await?;
         while let Some(refusal) = self.quorum_at_risk().await {
             if caller_gone.is_cancelled() || Instant::now() + QUORUM_CHECK_INTERVAL >= deadline {
                 return Err(refusal);
@@ -118,14 +143,14 @@ impl Drain {
             sleep(QUORUM_CHECK_INTERVAL).await;
         }
         let mut handed_over = 0;
-        for group in self.registry.groups() {
+        for group in self.local.registry.groups() {
             if group.leadership().borrow().is_leader {
                 self.hand_over(&group, deadline).await?;
                 handed_over += 1;
             }
         }
-        self.gateway.pause(deadline).await;
-        for group in self.registry.groups() {
+        self.local.gateway.pause(deadline).await;
+        for group in self.local.registry.groups() {
             let failed =
                 |error| Refusal::new(Reason::StorageFailed, format!("group {}: {error}", group.id()));
             group.checkpoint().await.map_err(failed)?;
@@ -138,7 +163,7 @@ impl Drain {
     async fn hand_over(&self, group: &Group, deadline: Instant) -> Result<(), Refusal> {
         while group.leadership().borrow().is_leader {
             if Instant::now() >= deadline {
-                let (id, me) = (group.id(), self.handover.me);
+                let (id, me) = (group.id(), self.local.me());
                 let text = format!("no node took over group {id} in time: node {me} is still its leader");
                 return Err(Refusal::new(Reason::QuorumAtRisk, text));
             }
@@ -153,14 +178,14 @@ impl Drain {
 
     /// Why a group would have no majority without this node. `None` if all groups would have one.
     async fn quorum_at_risk(&self) -> Option<Refusal> {
-        let reports = self.reporter.reports().await;
-        self.registry.groups().iter().find_map(|group| self.group_at_risk(group, &reports))
+        let reports = collect_reports(&self.local).await;
+        self.local.registry.groups().iter().find_map(|group| self.group_at_risk(group, &reports))
     }
 
     fn group_at_risk(&self, group: &Group, reports: &Reports) -> Option<Refusal> {
-        let (id, members, me) = (group.id(), group.members(), self.handover.me);
+        let (id, members, me) = (group.id(), group.members(), self.local.me());
         let refusal = |text| Some(Refusal::new(Reason::QuorumAtRisk, text));
-        if !members.voters.contains(&self.gateway.me()) {
+        if !members.voters.contains(&self.local.gateway.me()) {
             return None;
         }
         if members.is_changing {

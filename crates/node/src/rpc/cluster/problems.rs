@@ -151,12 +151,12 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
     }
     if group.time_ahead_ms > TIME_AHEAD_MS_MAX {
         let ahead = format_duration(group.time_ahead_ms);
-        let gone = format_duration(group.time_ahead_ms.saturating_mul(SLOWDOWN_DIVISOR.into()));
+        let corrected_in = format_duration(group.time_ahead_ms.saturating_mul(SLOWDOWN_DIVISOR.into()));
         let text = format!(
             "the time of {name} is {ahead} ahead of the clocks, because the clocks of most nodes were ahead for a while"
         );
         let advice = format!(
-            "synchronise the clocks of all nodes with NTP. The group's time corrects itself within {gone}; until then, scheduled messages are delivered {ahead} early, and delays and timeouts last an eighth longer"
+            "synchronise the clocks of all nodes with NTP. The group's time corrects itself within {corrected_in}; until then, scheduled messages are delivered {ahead} early, and delays and timeouts last an eighth longer"
         );
         problems.push(problem(Severity::Warning, "TIME_AHEAD", text, advice));
     }

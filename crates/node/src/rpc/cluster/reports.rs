@@ -1,11 +1,9 @@
 //! Collects a report from every node about its health and its replicas.
 
-use super::stats::stats_to_proto;
 use crate::cluster::formation::record_to_proto;
-use crate::rpc::millis;
 use crate::rpc::node_status::NodeStatus;
+use crate::rpc::{RpcResult, millis, remote_result};
 use futures::future::join_all;
-use prost::Message as _;
 use quorate_consensus::Role;
 use quorate_machine::{Machine, NodeRecord};
 use quorate_types::{GroupId, NodeId, Reason};
@@ -15,81 +13,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
 
 /// A node that takes longer to answer counts as unreachable.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Requests reports and statistics from the nodes. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct Reporter {
-    /// This node.
-    pub(crate) me: NodeRecord,
-    pub(crate) status: NodeStatus,
+/// Requests the reports of all nodes concurrently.
+pub(crate) async fn collect_reports(local: &NodeStatus) -> Reports {
+    let records = local.state.read(|system| system.nodes()).unwrap_or_default();
+    let pending = records.iter().map(|record| async move {
+        if record.node == local.me() {
+            return Ok(report(local));
+        }
+        let request = |link| peer::ReportRequest { link, group: None };
+        call_peer(local, record, |mut peer, link| async move { peer.report(request(link)).await }).await
+    });
+    let mut reports = Reports::default();
+    for (record, report) in records.iter().zip(join_all(pending).await) {
+        if matches!(report, Err(Some(Reason::WrongIncarnation))) {
+            reports.data_lost.insert(record.node);
+        }
+        reports.by_node.insert(record.node, report.ok());
+    }
+    reports
 }
 
-impl Reporter {
-    /// Requests the reports of all nodes concurrently.
-    pub(crate) async fn reports(&self) -> Reports {
-        let records = self.status.state.read(|s| s.nodes()).unwrap_or_default();
-        let pending = records.iter().map(|record| async move { (record.node, self.report_of(record).await) });
-        let mut reports = Reports::default();
-        for (node, report) in join_all(pending).await {
-            if report.as_ref().is_err_and(|reason| *reason == Some(Reason::WrongIncarnation)) {
-                reports.data_lost.insert(node);
-            }
-            reports.by_node.insert(node, report.ok());
-        }
-        reports
-    }
-
-    /// Requests the statistics of all nodes concurrently. Each node reports up to `limit` topics and `limit`
-    /// subscriptions.
-    pub(crate) async fn stats(&self, limit: u32) -> v1::StatsResponse {
-        let records = self.status.state.read(|s| s.nodes()).unwrap_or_default();
-        let pending = records.iter().map(|record| async move {
-            if record.node == self.me.node {
-                return stats_to_proto(&self.status, limit);
-            }
-            let pending = self.call_peer(record, |mut peer, link| async move {
-                peer.stats(peer::StatsRequest { link: Some(link), limit }).await
-            });
-            let stats = pending.await.ok().and_then(|response| v1::NodeStats::decode(response.stats).ok());
-            stats.unwrap_or(v1::NodeStats { node: record.node.get(), ..Default::default() })
-        });
-        v1::StatsResponse { nodes: join_all(pending).await }
-    }
-
-    /// # Errors
-    /// The reason if the node refused, or `None` if it did not answer in time.
-    async fn report_of(&self, record: &NodeRecord) -> Result<peer::ReportResponse, Option<Reason>> {
-        if record.node == self.me.node {
-            return Ok(report(&self.status, &self.me));
-        }
-        let pending = self.call_peer(record, |mut peer, link| async move {
-            peer.report(peer::ReportRequest { link: Some(link), group: None }).await
-        });
-        pending.await
-    }
-
-    /// Calls another node, with a timeout.
-    ///
-    /// # Errors
-    /// The reason if the node refused, or `None` if it did not answer in time.
-    pub(super) async fn call_peer<R, F>(
-        &self,
-        record: &NodeRecord,
-        call: impl FnOnce(PeersClient<Channel>, peer::Link) -> F,
-    ) -> Result<R, Option<Reason>>
-    where
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let gateway = &self.status.gateway;
-        let client = gateway.peer(&record.peer_address).map_err(|refusal| Some(refusal.reason))?;
-        let pending = timeout(REPORT_TIMEOUT, call(client, gateway.link(record.voter()))).await;
-        let answer = pending.map_err(|_| None)?;
-        answer.map(Response::into_inner).map_err(|status| Some(quorate_wire::refusal_of(&status).reason))
-    }
+/// Calls another node, with a timeout. `call` receives a client and the request's *link*, which names sender and receiver.
+///
+/// # Errors
+/// The reason if the node refused, or `None` if it did not answer in time.
+pub(super) async fn call_peer<R, F: Future<Output = RpcResult<R>>>(
+    local: &NodeStatus,
+    record: &NodeRecord,
+    call: impl FnOnce(PeersClient<Channel>, Option<peer::Link>) -> F,
+) -> Result<R, Option<Reason>> {
+    let client = local.gateway.peer(&record.peer_address).map_err(|refusal| Some(refusal.reason))?;
+    let answer = timeout(REPORT_TIMEOUT, call(client, Some(local.gateway.link(record.voter())))).await;
+    remote_result(answer.map_err(|_| None)?).map_err(|refusal| Some(refusal.reason))
 }
 
 /// The reports of all nodes.
@@ -137,7 +96,7 @@ impl Reports {
 const FULL_SUBSCRIPTIONS_LISTED_MAX: usize = 10;
 
 /// This node's report.
-pub(crate) fn report(status: &NodeStatus, me: &NodeRecord) -> peer::ReportResponse {
+pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
     let pressure = status.gateway.pressure();
     let (shortage, memory) = (pressure.own(), pressure.memory());
     let replicas = status.registry.groups().into_iter().map(|group| {
@@ -158,7 +117,7 @@ pub(crate) fn report(status: &NodeStatus, me: &NodeRecord) -> peer::ReportRespon
         }
     });
     peer::ReportResponse {
-        self_: Some(record_to_proto(me)),
+        self_: Some(record_to_proto(&status.record)),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         boot: 0,
         uptime_ms: millis(status.uptime()),

@@ -1,14 +1,36 @@
-//! Collects this node's answer to `Cluster.Stats`. It reads only local replicas, and sends no Raft message.
+//! `Cluster.Stats`: collects the statistics of all nodes. Each node reads only its own replicas, and sends no Raft message.
 
-use super::reports::role;
+use super::ClusterService;
+use super::reports::{call_peer, role};
 use crate::observe::stats::{GroupStats, REPORTED_MAX};
 use crate::rpc::admin::convert::pause_to_proto;
 use crate::rpc::millis;
 use crate::rpc::node_status::NodeStatus;
+use futures::future::join_all;
+use prost::Message as _;
 use quorate_machine::{Shard, SubscriptionStats, SubscriptionSummary, TopicStats};
-use quorate_types::{GroupId, Millis};
-use quorate_wire::v1;
+use quorate_types::{GroupId, Millis, Refusal};
+use quorate_wire::{peer, v1};
 use std::cmp::Reverse;
+
+impl ClusterService {
+    /// Requests the statistics of all nodes concurrently.
+    pub(crate) async fn stats(&self, request: &v1::StatsRequest) -> Result<v1::StatsResponse, Refusal> {
+        let (local, limit) = (&self.local, request.limit);
+        let records = local.state.read(|system| system.nodes()).unwrap_or_default();
+        let pending = records.iter().map(|record| async move {
+            if record.node == local.me() {
+                return stats_to_proto(local, limit);
+            }
+            let pending = call_peer(local, record, |mut peer, link| async move {
+                peer.stats(peer::StatsRequest { link, limit }).await
+            });
+            let stats = pending.await.ok().and_then(|response| v1::NodeStats::decode(response.stats).ok());
+            stats.unwrap_or(v1::NodeStats { node: record.node.get(), ..Default::default() })
+        });
+        Ok(v1::StatsResponse { nodes: join_all(pending).await })
+    }
+}
 
 /// This node's statistics, with at most `limit` topics and as many subscriptions.
 pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {

@@ -1,6 +1,6 @@
 //! Builds the cluster status from the state of the system group (group 0) and the reports of all nodes.
 
-use super::reports::Reports;
+use super::reports::{Reports, collect_reports};
 use super::{ClusterService, problems};
 use crate::rpc::millis;
 use quorate_machine::{NodeRecord, System};
@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 impl ClusterService {
     /// The status, with the problems that need attention.
     pub(crate) async fn status(&self, _: &v1::StatusRequest) -> Result<v1::StatusResponse, Refusal> {
-        let reports = self.reporter.reports().await;
-        let mut status = self.state.read(|system| self.build_status(system, &reports)).unwrap_or_default();
-        status.cluster_id = self.gateway.cluster().to_string();
-        status.node = self.me.get();
-        status.problems = problems::problems(&status, self.reporter.status.wall_clock());
+        let reports = collect_reports(&self.local).await;
+        let mut status =
+            self.local.state.read(|system| self.build_status(system, &reports)).unwrap_or_default();
+        status.cluster_id = self.local.gateway.cluster().to_string();
+        status.node = self.local.me().get();
+        status.problems = problems::problems(&status, self.local.wall_clock());
         Ok(status)
     }
 
@@ -24,7 +25,7 @@ impl ClusterService {
         let namespaces = system.namespaces().into_iter();
         let names: BTreeMap<_, _> = namespaces.map(|n| (n.id, n.name.to_string())).collect();
         let all_nodes: Vec<NodeId> = records.iter().map(|record| record.node).collect();
-        let voters = self.registry.group(GroupId::SYSTEM).map(|group| group.members().voting_nodes());
+        let voters = self.local.registry.group(GroupId::SYSTEM).map(|group| group.members().voting_nodes());
         let target_voters = system.system_voters(&voters.unwrap_or_default());
         let mut groups =
             vec![group_to_proto(GroupId::SYSTEM, String::new(), &all_nodes, &target_voters, reports)];
@@ -50,8 +51,7 @@ impl ClusterService {
     fn node_to_proto(&self, system: &System, record: &NodeRecord, reports: &Reports) -> v1::Node {
         let report = reports.get(record.node).cloned().unwrap_or_default();
         let drain = system.drain().filter(|drain| drain.node == record.node);
-        let remaining_ms =
-            drain.map(|drain| drain.until.get().saturating_sub(self.reporter.status.wall_clock().get()));
+        let remaining_ms = drain.map(|drain| drain.until.get().saturating_sub(self.local.wall_clock().get()));
         let silence = self.handover.liveness.last_heartbeat_at(record.node).map(|at| at.elapsed());
         v1::Node {
             id: record.node.get(),

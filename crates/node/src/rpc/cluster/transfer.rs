@@ -1,7 +1,7 @@
 //! Leadership transfers that an operator requests, and the plan for rebalancing leaders and replicas.
 
 use super::ClusterService;
-use super::reports::Reports;
+use super::reports::{Reports, collect_reports};
 use crate::leader::balancing::preferred_leader;
 use quorate_machine::System;
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
@@ -20,15 +20,15 @@ impl ClusterService {
     /// `INVALID_ARGUMENT` for an unknown group; `NO_QUORUM` if it has no leader.
     pub(super) async fn leader_of(&self, group: GroupId) -> Result<NodeId, Refusal> {
         let group_exists =
-            group == GroupId::SYSTEM || self.state.read(|s| s.voters_of(group).is_some()) == Some(true);
+            group == GroupId::SYSTEM || self.local.state.read(|s| s.voters_of(group).is_some()) == Some(true);
         if !group_exists {
             let text = format!("group {group} does not exist: `quorate cluster status` lists the groups");
             return Err(Refusal::invalid(text));
         }
-        if self.registry.group(group).is_some_and(|group| group.leadership().borrow().is_leader) {
-            return Ok(self.me);
+        if self.local.registry.group(group).is_some_and(|group| group.leadership().borrow().is_leader) {
+            return Ok(self.local.me());
         }
-        let leader = self.reporter.reports().await.leader(group);
+        let leader = collect_reports(&self.local).await.leader(group);
         leader.ok_or_else(|| {
             Refusal::new(Reason::NoQuorum, format!("group {group} currently has no leader: try again"))
         })
@@ -41,8 +41,9 @@ impl ClusterService {
     /// `INVALID_ARGUMENT` for a node that does not vote in the group; `NOT_LEADER` if this node does not lead it;
     /// `NO_QUORUM` if no node took over in time.
     pub(super) async fn transfer(&self, group: GroupId, to: Option<NodeId>) -> Result<NodeId, Refusal> {
-        let me = self.me;
-        let led_group = self.registry.group(group).filter(|group| group.leadership().borrow().is_leader);
+        let me = self.local.me();
+        let led_group =
+            self.local.registry.group(group).filter(|group| group.leadership().borrow().is_leader);
         let Some(led_group) = led_group else {
             let text = format!("node {me} no longer leads group {group}: try again");
             return Err(Refusal::new(Reason::NotLeader, text));

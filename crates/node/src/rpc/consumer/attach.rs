@@ -7,7 +7,7 @@ use super::permit::Permit;
 use crate::auth::CachedCaller;
 use crate::data::delivery::{ConsumerChannel, MessageReader};
 use crate::data::forwarder::{Numbering, Operation, wait_for_answer};
-use crate::data::gateway::{Gateway, LocalGroup};
+use crate::data::gateway::{CREDIT_DEFAULT, Gateway, LocalGroup};
 use crate::data::quotas::{self, OpenStream};
 use crate::net::ConsumerDetails;
 use quorate_machine::{ConsumerIdentity, ConsumerToken, Op};
@@ -54,10 +54,23 @@ pub(super) async fn serve(
     if let Err(refusal) = permit.check() {
         return outbox.end(gateway.status(&refusal));
     }
-    match attach(&gateway, &request, user.as_deref(), remote).await {
-        Ok(attached) => run(gateway, attached, requests, outbox, permit).await,
-        Err(refusal) => outbox.end(gateway.status(&refusal)),
-    }
+    let attached = match attach(&gateway, &request, user, remote).await {
+        Ok(attached) => attached,
+        Err(refusal) => return outbox.end(gateway.status(&refusal)),
+    };
+    let Attached { local_group, channel, reader, details, credit, open_stream } = attached;
+    let consumer = details.id;
+    let _listed = outbox.admission.details().list_consumer(details);
+    let _count = gateway.metrics().consumer();
+    let first = v1::Attached { consumer: consumer.to_string(), node: gateway.me().node.get(), credit };
+    outbox.send(Response::Attached(first)).await;
+    let shard = (gateway.clone(), local_group.clone());
+    let mut connection =
+        Connection::new(shard, (channel, reader), (consumer, permit), outbox, request.messages_max);
+    let end = connection.serve(requests).await;
+    let written = connection.finish(end.err().map(|refusal| gateway.status(&refusal)));
+    local_group.delivery.record_disconnect(consumer, written);
+    drop(open_stream);
 }
 
 /// A consumer whose attach has been committed by the shard.
@@ -67,7 +80,6 @@ struct Attached {
     reader: MessageReader,
     details: ConsumerDetails,
     credit: u32,
-    messages_max: u64,
     /// Counts the stream against the quotas of its namespace and user.
     open_stream: OpenStream,
 }
@@ -75,7 +87,7 @@ struct Attached {
 async fn attach(
     gateway: &Gateway,
     request: &v1::Attach,
-    user: Option<&str>,
+    user: Option<String>,
     remote: SocketAddr,
 ) -> Result<Attached, Refusal> {
     let deadline = gateway.deadline();
@@ -88,7 +100,7 @@ async fn attach(
     let location = gateway.shard(&request.namespace, request.shard).await?;
     let (group, namespace) = (location.group, wire::namespace(&request.namespace)?);
     let local_group = gateway.serving_group(group)?;
-    let open_stream = gateway.quotas().open_stream(quotas::quota_keys(&namespace, user))?;
+    let open_stream = gateway.quotas().open_stream(quotas::quota_keys(&namespace, user.as_deref()))?;
     wait_deliverable(gateway, &local_group, deadline).await?;
     let number = gateway.next_consumer_number();
     // Register before submitting the attach, because the first leases can arrive before the answer.
@@ -98,41 +110,24 @@ async fn attach(
     let priority = request.priority;
     let op = Op::Attach { consumer, subscription: subscription.clone(), credit, priority, identity };
     let operation = Operation { numbering: Numbering::Gateway, op, fragment: Rope::new() };
-    let answer = match local_group.forwarder.submit(operation) {
-        Ok(answer) => wait_for_answer(answer, deadline, group).await,
-        Err(refusal) => {
-            local_group.delivery.forget(number);
-            return Err(refusal);
-        }
-    };
-    match answer.reply {
-        Ok(_) => {
-            let consumer = ConsumerId { session: answer.session, number };
-            local_group.delivery.record_attach(consumer);
-            let messages_max = request.messages_max;
-            let details = ConsumerDetails {
-                id: consumer,
-                namespace,
-                subscription,
-                shard: location.place.shard,
-                group,
-                user: user.map(str::to_owned),
-                remote,
-                last_ack: Arc::clone(&channel.last_ack),
-            };
-            Ok(Attached { local_group, channel, reader, details, credit, messages_max, open_stream })
-        }
-        Err(refusal) if refusal.is_retryable() => {
+    let pending =
+        local_group.forwarder.submit(operation).inspect_err(|_| local_group.delivery.forget(number))?;
+    let answer = wait_for_answer(pending, deadline, group).await;
+    if let Err(refusal) = answer.reply {
+        if refusal.is_retryable() {
             // The attach may still be committed. When this node next compares the shard's consumers with its own
             // connections, it finds this consumer without a connection and detaches it.
             local_group.delivery.record_abandoned_attach(number);
-            Err(refusal)
-        }
-        Err(refusal) => {
+        } else {
             local_group.delivery.forget(number);
-            Err(refusal)
         }
+        return Err(refusal);
     }
+    let id = ConsumerId { session: answer.session, number };
+    local_group.delivery.record_attach(id);
+    let (shard, last_ack) = (location.place.shard, Arc::clone(&channel.last_ack));
+    let details = ConsumerDetails { id, namespace, subscription, shard, group, user, remote, last_ack };
+    Ok(Attached { local_group, channel, reader, details, credit, open_stream })
 }
 
 /// Validates a requested credit. 0 selects the default.
@@ -142,7 +137,7 @@ async fn attach(
 pub(super) fn validate_credit(given: u32, gateway: &Gateway) -> Result<u32, Refusal> {
     let max = gateway.limits().machine.credit_max;
     match given {
-        0 => Ok(gateway.limits().credit_default),
+        0 => Ok(CREDIT_DEFAULT),
         given if given <= max => Ok(given),
         given => Err(Refusal::invalid(format!("the credit is {given}; it must be 1 to {max}"))),
     }
@@ -195,33 +190,6 @@ async fn wait_deliverable(
             "this node has not caught up with the shard's leader: attach to another node, or try again";
         Refusal::new(Reason::Unavailable, text)
     })
-}
-
-async fn run(
-    gateway: Gateway,
-    attached: Attached,
-    requests: Streaming<v1::ConsumeRequest>,
-    outbox: Outbox,
-    permit: Permit,
-) {
-    let Attached { local_group, channel, reader, details, credit, messages_max, open_stream } = attached;
-    let consumer = details.id;
-    let _listed = outbox.admission.details().list_consumer(details);
-    let _count = gateway.metrics().consumer();
-    let node = gateway.me().node.get();
-    let first = v1::Attached { consumer: consumer.to_string(), node, credit };
-    outbox.send(Response::Attached(first)).await;
-    let mut connection = Connection::new(
-        (gateway.clone(), local_group.clone()),
-        (channel, reader),
-        (consumer, permit),
-        outbox,
-        messages_max,
-    );
-    let end = connection.serve(requests).await;
-    let written = connection.finish(end.map(|refusal| gateway.status(&refusal)));
-    local_group.delivery.record_disconnect(consumer, written);
-    drop(open_stream);
 }
 
 #[cfg(test)]

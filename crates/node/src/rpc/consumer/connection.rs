@@ -89,9 +89,6 @@ enum Flow {
     Resuming,
 }
 
-/// The refusal that ended a connection, or `None` if it ended normally.
-type EndReason = Option<Refusal>;
-
 impl Connection {
     pub(super) fn new(
         (gateway, local_group): (Gateway, LocalGroup),
@@ -125,8 +122,11 @@ impl Connection {
         }
     }
 
-    /// Serves the stream until it ends, and returns the reason.
-    pub(super) async fn serve(&mut self, mut requests: Streaming<v1::ConsumeRequest>) -> EndReason {
+    /// Serves the stream until it ends.
+    ///
+    /// # Errors
+    /// The refusal with which this node ends the stream.
+    pub(super) async fn serve(&mut self, mut requests: Streaming<v1::ConsumeRequest>) -> Result<(), Refusal> {
         loop {
             if self.remaining == 0 || self.flow == Flow::Stopped {
                 self.zero_credit();
@@ -135,7 +135,7 @@ impl Connection {
                 && self.answers.is_empty()
                 && (self.is_input_closed || self.is_finished())
             {
-                return None;
+                return Ok(());
             }
             let may_read = !self.is_input_closed
                 && self.pending_credit.is_none()
@@ -147,16 +147,12 @@ impl Connection {
                 biased;
                 closed = &mut self.closed => {
                     let group_stopping = || Refusal::new(Reason::Unavailable, "the group is stopping on this node: attach again");
-                    return Some(closed.unwrap_or_else(|_| group_stopping()));
+                    return Err(closed.unwrap_or_else(|_| group_stopping()));
                 }
-                () = self.outbox.tx.closed() => return None,
-                () = self.permit.changed() => if let Err(refusal) = self.permit.check() {
-                    return Some(refusal);
-                },
+                () = self.outbox.tx.closed() => return Ok(()),
+                () = self.permit.changed() => self.permit.check()?,
                 answer = async { self.pending_credit.as_mut()?.await.ok() }, if self.pending_credit.is_some() => {
-                    if let Err(refusal) = self.credit_changed(answer) {
-                        return Some(refusal);
-                    }
+                    self.credit_changed(answer)?;
                 }
                 Some(settled) = self.settles.next(), if !self.settles.is_empty() => {
                     self.settling.1 -= self.settling.0.pop_front().unwrap_or_default();
@@ -165,23 +161,18 @@ impl Connection {
                 }
                 // Before the output: `Stop` must take effect even if the client reads as fast as the node sends.
                 request = requests.message(), if may_read => match request {
-                    Ok(Some(v1::ConsumeRequest { request: Some(request) })) => if let Err(refusal) = self.request(request) {
-                        return Some(refusal);
-                    },
-                    Ok(Some(_)) => return Some(Refusal::invalid("the request is empty")),
+                    Ok(Some(v1::ConsumeRequest { request: Some(request) })) => self.request(request)?,
+                    Ok(Some(_)) => return Err(Refusal::invalid("the request is empty")),
                     Ok(None) => self.is_input_closed = true,
                     // Only this node's own refusals have a reason. Any other error means that the client has disconnected.
-                    Err(status) => return status.metadata().contains_key(REASON_KEY).then(|| refusal_of(&status)),
+                    Err(status) if status.metadata().contains_key(REASON_KEY) => return Err(refusal_of(&status)),
+                    Err(_) => return Ok(()),
                 },
                 slot = self.outbox.tx.clone().reserve_owned(), if has_output => {
-                    let Ok(slot) = slot else { return None };
-                    match self.next_response().await {
-                        Ok(Some(outgoing)) => {
-                            self.queued_messages = self.queued_messages.max(outgoing.written);
-                            drop(slot.send(outgoing));
-                        }
-                        Ok(None) => {}
-                        Err(refusal) => return Some(refusal),
+                    let Ok(slot) = slot else { return Ok(()) };
+                    if let Some(outgoing) = self.next_response().await? {
+                        self.queued_messages = self.queued_messages.max(outgoing.written);
+                        drop(slot.send(outgoing));
                     }
                 }
                 Some(run) = self.granted.recv(), if self.runs.is_empty() => self.take_runs(run),
@@ -242,9 +233,9 @@ impl Connection {
             let count = run.count.min(messages_max - messages);
             let read = self.reader.read(run.topic, run.offset, count, RESPONSE_BYTES_MAX - bytes).await?;
             for message_run in read.runs {
-                let first_position = run.position + (message_run.first() - run.offset);
+                let first_position = run.position + (message_run.first - run.offset);
                 self.traced.deliver(&self.gateway, first_position, &message_run);
-                messages += message_run.end() - message_run.first();
+                messages += message_run.end() - message_run.first;
                 bytes += message_run.bytes;
                 let (attempt, run) = (run.attempt, Some(message_run.run));
                 deliveries.push(v1::Delivery { first_position, attempt, run });
@@ -267,7 +258,7 @@ impl Connection {
             return Ok(None);
         }
         self.remaining -= messages;
-        self.gateway.metrics().delivered(messages);
+        self.gateway.metrics().delivered_messages.inc_by(messages);
         let lease_timeout_ms =
             self.local_group.delivery.replica().lease_timeout(self.consumer).map_or(0, millis);
         let response = Response::Deliveries(v1::Deliveries { deliveries, lease_timeout_ms });
@@ -363,7 +354,7 @@ impl Connection {
     }
 
     fn settle(&mut self, id: u64, requested: &[v1::Settlement]) {
-        self.gateway.metrics().settle_requested();
+        self.gateway.metrics().settle_requests.inc();
         if requested.iter().any(|settlement| settlement.verdict() == v1::Verdict::Ack) {
             self.last_ack.record();
         }

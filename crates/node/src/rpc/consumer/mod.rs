@@ -19,20 +19,13 @@ use quorate_wire::v1;
 use std::sync::Arc;
 use tonic::{Request, Response, Streaming};
 
-/// Serves `quorate.v1.Consumer`.
-pub(crate) struct ConsumerService {
-    pub(super) gateway: Gateway,
-}
-
-impl ConsumerService {
-    pub(super) fn consume(
-        &self,
-        request: Request<Streaming<v1::ConsumeRequest>>,
-    ) -> RpcResult<Responses<v1::ConsumeResponse>> {
-        let (caller, admission) = (caller(&request), admission(&request)?);
-        let (outbox, responses) = outbox::outbox(Arc::clone(&admission));
-        let serve = attach::serve(self.gateway.clone(), request.into_inner(), outbox, caller);
-        spawn_for_client(admission, serve);
-        Ok(Response::new(responses))
-    }
+pub(super) fn consume(
+    gateway: &Gateway,
+    request: Request<Streaming<v1::ConsumeRequest>>,
+) -> RpcResult<Responses<v1::ConsumeResponse>> {
+    let (caller, admission) = (caller(&request), admission(&request)?);
+    let (outbox, responses) = outbox::outbox(Arc::clone(&admission));
+    let serve = attach::serve(gateway.clone(), request.into_inner(), outbox, caller);
+    spawn_for_client(admission, serve);
+    Ok(Response::new(responses))
 }

@@ -1,4 +1,4 @@
-//! Messages that are leased to a consumer but have not been sent to it yet.
+//! Extends the leases of messages that are leased to a consumer but not sent yet, because the client has stopped deliveries.
 
 use quorate_machine::{LeaseRun, Settlement, Verdict};
 

@@ -2,15 +2,15 @@
 
 use super::{AuditEvent, caller, check, guard, guarded};
 use crate::auth::Requirement::Global;
-use crate::rpc::access::grant_to_proto;
-use crate::rpc::{AccessService, RpcResult};
+use crate::rpc::RpcResult;
+use crate::rpc::access::{AccessService, grant_to_proto};
 use quorate_types::Permission::Administer;
 use quorate_wire::status_of;
 use quorate_wire::v1::{self, access_server::Access};
 use tonic::{Request, Response};
 
 guarded! {
-    Access for AccessService; {
+    Access using access; {
         async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> RpcResult<v1::WhoAmIResponse> {
             let caller = caller(&request)?;
             let user = caller.user().unwrap_or_default().to_owned();
@@ -26,13 +26,13 @@ guarded! {
             // A user who logged in with a password may change that password, but nothing else about the account.
             let own = caller.logged_in_with_password_of(&m.user) && m.roles.is_none() && !m.remove_password;
             let checked = check(&caller, (!own).then_some(Global(Administer)));
-            self.0.gateway.respond(guard(checked, act, Box::pin(self.0.update_user(m))).await)
+            self.gateway.respond(guard(checked, act, Box::pin(self.access.update_user(m))).await)
         }
     }
-    create_user(CreateUserRequest) -> CreateUserResponse: |m| [Global(Administer)], Some(m.user.clone()) => create_user;
-    delete_user(DeleteUserRequest) -> DeleteUserResponse: |m| [Global(Administer)], Some(m.user.clone()) => delete_user;
-    list_users(ListUsersRequest) -> ListUsersResponse: |_m| [Global(Administer)], None => list_users;
-    put_role(PutRoleRequest) -> PutRoleResponse: |m| [Global(Administer)], m.role.as_ref().map(|role| role.name.clone()) => put_role;
-    delete_role(DeleteRoleRequest) -> DeleteRoleResponse: |m| [Global(Administer)], Some(m.role.clone()) => delete_role;
-    list_roles(ListRolesRequest) -> ListRolesResponse: |_m| [Global(Administer)], None => list_roles;
+    create_user(CreateUserRequest) -> CreateUserResponse: |m| [Global(Administer)], Some(m.user.clone()) => AccessService::create_user;
+    delete_user(DeleteUserRequest) -> DeleteUserResponse: |m| [Global(Administer)], Some(m.user.clone()) => AccessService::delete_user;
+    list_users(ListUsersRequest) -> ListUsersResponse: |_m| [Global(Administer)], None => AccessService::list_users;
+    put_role(PutRoleRequest) -> PutRoleResponse: |m| [Global(Administer)], m.role.as_ref().map(|role| role.name.clone()) => AccessService::put_role;
+    delete_role(DeleteRoleRequest) -> DeleteRoleResponse: |m| [Global(Administer)], Some(m.role.clone()) => AccessService::delete_role;
+    list_roles(ListRolesRequest) -> ListRolesResponse: |_m| [Global(Administer)], None => AccessService::list_roles;
 }

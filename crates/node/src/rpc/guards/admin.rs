@@ -3,7 +3,7 @@
 use super::guarded;
 use crate::auth::Requirement::{self, AnyInNamespace, AnyOnName, OnAllNames, OnName};
 use crate::auth::namespace_or_default;
-use crate::rpc::AdminService;
+use crate::rpc::admin::{changes, listing, namespaces, queries};
 use quorate_types::Permission::{Administer, Configure, Consume, Publish};
 use quorate_types::UserName;
 use quorate_wire::v1::{self, admin_server::Admin};
@@ -82,38 +82,38 @@ fn audit_name(namespace: &str, name: &str) -> Option<String> {
 }
 
 guarded! {
-    Admin for AdminService; {}
-    create_namespace(CreateNamespaceRequest) -> CreateNamespaceResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone()) => create_and_open_namespace;
-    delete_namespace(DeleteNamespaceRequest) -> DeleteNamespaceResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone()) => close_and_delete_namespace;
+    Admin using gateway; {}
+    create_namespace(CreateNamespaceRequest) -> CreateNamespaceResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone()) => namespaces::create_and_open_namespace;
+    delete_namespace(DeleteNamespaceRequest) -> DeleteNamespaceResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone()) => namespaces::close_and_delete_namespace;
     // Lists only names, which every authenticated caller may see.
-    list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse: |_m| [], None => fetch_namespaces;
-    describe_namespace(DescribeNamespaceRequest) -> DescribeNamespaceResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_namespace;
-    create_topic(CreateTopicRequest) -> CreateTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref()), audit_name(&m.namespace, &m.topic) => change;
-    configure_topic(ConfigureTopicRequest) -> ConfigureTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref()), audit_name(&m.namespace, &m.topic) => change;
-    delete_topic(DeleteTopicRequest) -> DeleteTopicResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => change;
-    describe_topic(DescribeTopicRequest) -> DescribeTopicResponse: |m| [AnyOnName(&m.namespace, &m.topic)], None => fetch_topic;
-    list_topics(ListTopicsRequest) -> ListTopicsResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_topics with super::caller;
-    create_subscription(CreateSubscriptionRequest) -> CreateSubscriptionResponse: |m| subscription(m), audit_name(&m.namespace, &m.subscription) => create_subscription;
-    configure_subscription(ConfigureSubscriptionRequest) -> ConfigureSubscriptionResponse: |m| configure_subscription(m), audit_name(&m.namespace, &m.subscription) => change;
-    delete_subscription(DeleteSubscriptionRequest) -> DeleteSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
-    describe_subscription(DescribeSubscriptionRequest) -> DescribeSubscriptionResponse: |m| [AnyOnName(&m.namespace, &m.subscription)], None => fetch_subscription;
-    list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_subscriptions with super::caller;
-    purge_subscription(PurgeSubscriptionRequest) -> PurgeSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
-    pause_subscription(PauseSubscriptionRequest) -> PauseSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change_as with user_name;
-    resume_subscription(ResumeSubscriptionRequest) -> ResumeSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
-    redrive_dead_letters(RedriveDeadLettersRequest) -> RedriveDeadLettersResponse: |m| [redrive(m)], audit_name(&m.namespace, &m.subscription) => change;
-    discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
-    cancel_scheduled(CancelScheduledRequest) -> CancelScheduledResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => change;
-    seek_subscription(SeekSubscriptionRequest) -> SeekSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
-    mark_subscription(MarkSubscriptionRequest) -> MarkSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
-    delete_mark(DeleteMarkRequest) -> DeleteMarkResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => change;
-    list_producers(ListProducersRequest) -> ListProducersResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_producers;
-    describe_producer(DescribeProducerRequest) -> DescribeProducerResponse: |m| [AnyInNamespace(&m.namespace)], None => fetch_producer;
-    delete_producer(DeleteProducerRequest) -> DeleteProducerResponse: |m| [OnName(Configure, &m.namespace, &m.producer)], audit_name(&m.namespace, &m.producer) => change;
-    bind(BindRequest) -> BindResponse: |m| bind(m), audit_name(&m.namespace, binding_names(m.binding.as_ref()).1) => change;
-    unbind(UnbindRequest) -> UnbindResponse: |m| [OnName(Configure, &m.namespace, binding_names(m.binding.as_ref()).1)], audit_name(&m.namespace, binding_names(m.binding.as_ref()).1) => change;
-    bind_topic(BindTopicRequest) -> BindTopicResponse: |m| bind_topic(m), audit_name(&m.namespace, topic_binding_names(m.binding.as_ref()).0) => change;
-    unbind_topic(UnbindTopicRequest) -> UnbindTopicResponse: |m| [OnName(Configure, &m.namespace, topic_binding_names(m.binding.as_ref()).0)], audit_name(&m.namespace, topic_binding_names(m.binding.as_ref()).0) => change;
+    list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse: |_m| [], None => namespaces::fetch_namespaces;
+    describe_namespace(DescribeNamespaceRequest) -> DescribeNamespaceResponse: |m| [AnyInNamespace(&m.namespace)], None => namespaces::fetch_namespace;
+    create_topic(CreateTopicRequest) -> CreateTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref()), audit_name(&m.namespace, &m.topic) => changes::change;
+    configure_topic(ConfigureTopicRequest) -> ConfigureTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref()), audit_name(&m.namespace, &m.topic) => changes::change;
+    delete_topic(DeleteTopicRequest) -> DeleteTopicResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => changes::change;
+    describe_topic(DescribeTopicRequest) -> DescribeTopicResponse: |m| [AnyOnName(&m.namespace, &m.topic)], None => queries::fetch_topic;
+    list_topics(ListTopicsRequest) -> ListTopicsResponse: |m| [AnyInNamespace(&m.namespace)], None => listing::fetch_topics with super::caller;
+    create_subscription(CreateSubscriptionRequest) -> CreateSubscriptionResponse: |m| subscription(m), audit_name(&m.namespace, &m.subscription) => changes::create_subscription;
+    configure_subscription(ConfigureSubscriptionRequest) -> ConfigureSubscriptionResponse: |m| configure_subscription(m), audit_name(&m.namespace, &m.subscription) => changes::change;
+    delete_subscription(DeleteSubscriptionRequest) -> DeleteSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
+    describe_subscription(DescribeSubscriptionRequest) -> DescribeSubscriptionResponse: |m| [AnyOnName(&m.namespace, &m.subscription)], None => queries::fetch_subscription;
+    list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse: |m| [AnyInNamespace(&m.namespace)], None => listing::fetch_subscriptions with super::caller;
+    purge_subscription(PurgeSubscriptionRequest) -> PurgeSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
+    pause_subscription(PauseSubscriptionRequest) -> PauseSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change_as with user_name;
+    resume_subscription(ResumeSubscriptionRequest) -> ResumeSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
+    redrive_dead_letters(RedriveDeadLettersRequest) -> RedriveDeadLettersResponse: |m| [redrive(m)], audit_name(&m.namespace, &m.subscription) => changes::change;
+    discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
+    cancel_scheduled(CancelScheduledRequest) -> CancelScheduledResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => changes::change;
+    seek_subscription(SeekSubscriptionRequest) -> SeekSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
+    mark_subscription(MarkSubscriptionRequest) -> MarkSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
+    delete_mark(DeleteMarkRequest) -> DeleteMarkResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
+    list_producers(ListProducersRequest) -> ListProducersResponse: |m| [AnyInNamespace(&m.namespace)], None => queries::fetch_producers;
+    describe_producer(DescribeProducerRequest) -> DescribeProducerResponse: |m| [AnyInNamespace(&m.namespace)], None => queries::fetch_producer;
+    delete_producer(DeleteProducerRequest) -> DeleteProducerResponse: |m| [OnName(Configure, &m.namespace, &m.producer)], audit_name(&m.namespace, &m.producer) => changes::change;
+    bind(BindRequest) -> BindResponse: |m| bind(m), audit_name(&m.namespace, binding_names(m.binding.as_ref()).1) => changes::change;
+    unbind(UnbindRequest) -> UnbindResponse: |m| [OnName(Configure, &m.namespace, binding_names(m.binding.as_ref()).1)], audit_name(&m.namespace, binding_names(m.binding.as_ref()).1) => changes::change;
+    bind_topic(BindTopicRequest) -> BindTopicResponse: |m| bind_topic(m), audit_name(&m.namespace, topic_binding_names(m.binding.as_ref()).0) => changes::change;
+    unbind_topic(UnbindTopicRequest) -> UnbindTopicResponse: |m| [OnName(Configure, &m.namespace, topic_binding_names(m.binding.as_ref()).0)], audit_name(&m.namespace, topic_binding_names(m.binding.as_ref()).0) => changes::change;
 }
 
 #[cfg(test)]

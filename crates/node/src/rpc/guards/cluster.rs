@@ -2,23 +2,23 @@
 
 use super::guarded;
 use crate::auth::Requirement::{self, EitherOnName, Global};
-use crate::rpc::ClusterService;
+use crate::rpc::cluster::ClusterService;
 use quorate_types::Permission::{Administer, Configure, Consume};
 use quorate_wire::v1::{self, cluster_server::Cluster};
 
 guarded! {
-    Cluster for ClusterService; {}
+    Cluster using cluster; {}
     // Clients call this to learn the layout of the cluster.
-    status(StatusRequest) -> StatusResponse: |_m| [], None => status;
+    status(StatusRequest) -> StatusResponse: |_m| [], None => ClusterService::status;
     // The statistics name the topics and subscriptions of all namespaces.
-    stats(StatsRequest) -> StatsResponse: |_m| [Global(Administer)], None => stats;
-    transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse: |m| [Global(Administer)], Some(format!("group {}", m.group)) => transfer_leader;
-    rebalance(RebalanceRequest) -> RebalanceResponse: |_m| [Global(Administer)], Some(String::new()) => rebalance;
-    drain(DrainRequest) -> DrainResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => drain;
-    undrain(UndrainRequest) -> UndrainResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => undrain;
-    remove_node(RemoveNodeRequest) -> RemoveNodeResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => remove_node;
-    list_connections(ListConnectionsRequest) -> ListConnectionsResponse: |m| [to_list_connections(m)], None => list_connections;
-    close_connection(CloseConnectionRequest) -> CloseConnectionResponse: |m| [Global(Administer)], Some(m.id.clone()) => close_connection;
+    stats(StatsRequest) -> StatsResponse: |_m| [Global(Administer)], None => ClusterService::stats;
+    transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse: |m| [Global(Administer)], Some(format!("group {}", m.group)) => ClusterService::transfer_leader;
+    rebalance(RebalanceRequest) -> RebalanceResponse: |_m| [Global(Administer)], Some(String::new()) => ClusterService::rebalance;
+    drain(DrainRequest) -> DrainResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => ClusterService::drain;
+    undrain(UndrainRequest) -> UndrainResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => ClusterService::undrain;
+    remove_node(RemoveNodeRequest) -> RemoveNodeResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => ClusterService::remove_node;
+    list_connections(ListConnectionsRequest) -> ListConnectionsResponse: |m| [to_list_connections(m)], None => ClusterService::list_connections;
+    close_connection(CloseConnectionRequest) -> CloseConnectionResponse: |m| [Global(Administer)], Some(m.id.clone()) => ClusterService::close_connection;
 }
 
 /// A list for one subscription shows the users and addresses of its consumers, which a publisher must not see. The full

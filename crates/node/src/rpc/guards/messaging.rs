@@ -4,9 +4,9 @@ use super::stream::while_permitted;
 use super::{caller, guarded};
 use crate::auth::Caller;
 use crate::auth::Requirement::{AnyInNamespace, OnName, OnSomeName};
-use crate::rpc::publisher::sessions::owner;
-use crate::rpc::{ConsumerService, PublisherService, ReaderService, RequestsService};
-use crate::rpc::{Responses, RpcResult, admission};
+use crate::rpc::publisher::sessions::{self, owner};
+use crate::rpc::reader::{self, inspect};
+use crate::rpc::{Responses, RpcResult, admission, consumer, publisher, requests};
 use quorate_types::Permission::{Consume, Publish};
 use quorate_wire::v1::{
     self, consumer_server::Consumer, publisher_server::Publisher, reader_server::Reader,
@@ -15,72 +15,73 @@ use quorate_wire::v1::{
 use tonic::{Request, Streaming};
 
 guarded! {
-    Publisher for PublisherService; {
+    Publisher using gateway; {
         type PublishStreamStream = Responses<v1::PublishResponse>;
 
-        // The service checks each topic and subscription that the request names.
+        // The handler checks each topic and subscription that the request names.
         async fn publish(&self, request: Request<v1::PublishRequest>) -> RpcResult<v1::PublishResponse> {
             caller(&request)?;
-            Box::pin(self.0.publish(request)).await
+            Box::pin(publisher::publish(&self.gateway, request)).await
         }
 
-        // The service checks each request of the stream.
+        // The handler checks each request of the stream.
         async fn publish_stream(&self, request: Request<Streaming<v1::PublishRequest>>) -> RpcResult<Self::PublishStreamStream> {
             caller(&request)?;
-            self.0.publish_stream(request)
+            publisher::publish_stream(&self.gateway, request)
         }
     }
     // Any permission is enough, because admin changes use sessions too.
-    open_session(OpenSessionRequest) -> OpenSessionResponse: |m| [AnyInNamespace(&m.namespace)], None => open_session with owner;
-    open_producer(OpenProducerRequest) -> OpenProducerResponse: |m| [OnSomeName(Publish, &m.namespace)], None => open_producer with owner;
-    close_session(CloseSessionRequest) -> CloseSessionResponse: |m| [AnyInNamespace(&m.namespace)], None => close_session;
+    open_session(OpenSessionRequest) -> OpenSessionResponse: |m| [AnyInNamespace(&m.namespace)], None => sessions::open_session with owner;
+    open_producer(OpenProducerRequest) -> OpenProducerResponse: |m| [OnSomeName(Publish, &m.namespace)], None => sessions::open_producer with owner;
+    close_session(CloseSessionRequest) -> CloseSessionResponse: |m| [AnyInNamespace(&m.namespace)], None => sessions::close_session;
 }
 
 #[tonic::async_trait]
-impl Consumer for super::Guarded<ConsumerService> {
+impl Consumer for super::Guarded {
     type ConsumeStream = Responses<v1::ConsumeResponse>;
 
-    // The service checks the subscription that the first request names.
+    // The handler checks the subscription that the first request names.
     async fn consume(
         &self,
         request: Request<Streaming<v1::ConsumeRequest>>,
     ) -> RpcResult<Self::ConsumeStream> {
         caller(&request)?;
-        self.0.consume(request)
+        consumer::consume(&self.gateway, request)
     }
 }
 
 guarded! {
-    Reader for ReaderService; {
+    Reader using gateway; {
         type ReadStream = Responses<v1::ReadResponse>;
 
         async fn read(&self, request: Request<v1::ReadRequest>) -> RpcResult<Self::ReadStream> {
             let caller = caller(&request)?;
             let (namespace, topic) = (request.get_ref().namespace.clone(), request.get_ref().topic.clone());
             let permitted = move |caller: &Caller| caller.check(OnName(Consume, &namespace, &topic));
-            permitted(&caller).map_err(|refusal| self.0.gateway.status(&refusal))?;
-            let messages = Box::pin(self.0.read(request.get_ref(), admission(&request)?)).await;
-            self.0.gateway.respond(messages.map(|messages| while_permitted(messages, caller, permitted)))
+            permitted(&caller).map_err(|refusal| self.gateway.status(&refusal))?;
+            let messages = Box::pin(reader::read(&self.gateway, request.get_ref(), admission(&request)?)).await;
+            self.gateway.respond(messages.map(|messages| while_permitted(messages, caller, permitted)))
         }
     }
-    peek(PeekRequest) -> PeekResponse: |m| [OnName(Consume, &m.namespace, &m.subscription)], None => peek with admission;
-    trace(TraceRequest) -> TraceResponse: |m| [OnName(Consume, &m.namespace, &m.topic)], None => trace with admission;
+    peek(PeekRequest) -> PeekResponse: |m| [OnName(Consume, &m.namespace, &m.subscription)], None => inspect::peek with admission;
+    trace(TraceRequest) -> TraceResponse: |m| [OnName(Consume, &m.namespace, &m.topic)], None => inspect::trace with admission;
 }
 
 #[tonic::async_trait]
-impl Requests for super::Guarded<RequestsService> {
+impl Requests for super::Guarded {
     type OpenInboxStream = Responses<v1::OpenInboxResponse>;
 
     async fn open_inbox(&self, request: Request<v1::OpenInboxRequest>) -> RpcResult<Self::OpenInboxStream> {
         let caller = caller(&request)?;
         let is_logged_in = |caller: &Caller| caller.with_cache().check_authenticated();
-        let replies = self.0.open_inbox(request.get_ref());
-        self.0.gateway.respond(replies.map(|replies| while_permitted(replies, caller, is_logged_in)))
+        let replies = requests::open_inbox(&self.gateway, &self.inboxes, request.get_ref());
+        self.gateway.respond(replies.map(|replies| while_permitted(replies, caller, is_logged_in)))
     }
 
     // The address of an inbox cannot be guessed, so knowing it is the permission.
     async fn reply(&self, request: Request<v1::ReplyRequest>) -> RpcResult<v1::ReplyResponse> {
         caller(&request)?;
-        self.0.gateway.respond(self.0.reply(request.into_inner()).await.map(|()| v1::ReplyResponse {}))
+        let replied = requests::reply(&self.cluster.local, &self.inboxes, request.into_inner()).await;
+        self.gateway.respond(replied.map(|()| v1::ReplyResponse {}))
     }
 }

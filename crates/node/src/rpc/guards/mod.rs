@@ -12,13 +12,21 @@ mod quotas;
 mod stream;
 
 use crate::auth::{Caller, LogLimit, Requirement};
+use crate::data::{gateway::Gateway, inboxes::Inboxes};
+use crate::rpc::{access::AccessService, cluster::ClusterService};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::{ConnectionInfo, status_of};
 use std::sync::LazyLock;
 use tonic::{Request, Status};
 
-/// Implements the gRPC trait of a service. Each method checks the caller's permissions before it calls the service.
-pub(crate) struct Guarded<S>(pub(super) S);
+/// Implements the gRPC traits of all public services. Each method checks the caller's permissions, and then calls its
+/// handler with the components that the handler needs.
+pub(crate) struct Guarded {
+    pub(crate) gateway: Gateway,
+    pub(crate) inboxes: Inboxes,
+    pub(crate) access: AccessService,
+    pub(crate) cluster: ClusterService,
+}
 
 /// The caller of a request.
 ///
@@ -100,30 +108,31 @@ async fn guard<T>(
     result
 }
 
-/// Implements a service trait for [`Guarded`]. The braces hold handwritten items. Each entry after them has the form
+/// Implements a service trait for [`Guarded`]. `Trait using field;` names the trait, and the field of [`Guarded`] that
+/// its handlers receive. The braces hold handwritten items. Each entry after them has the form
 /// `method(Request) -> Response: |message| needs, on => handler;`.
 ///
 /// - `needs` lists the required permissions.
 /// - `on` is the object for the audit log, or `None` if the call is not logged.
-/// - `handler` is the method of the service that receives the message. `handler with f` also passes `f(&request)?`.
+/// - `handler` is the function that receives the field and the message. `handler with f` also passes `f(&request)?`.
 ///
-/// The `gateway` of the service counts the refusals.
+/// The gateway counts the refusals.
 macro_rules! guarded {
     (
-        $trait:ident for $service:ty; { $($more:tt)* }
+        $trait:ident using $field:ident; { $($more:tt)* }
         $($method:ident($request:ident) -> $response:ident:
-            |$message:ident| $needs:expr, $on:expr => $handler:ident $(with $extract:path)?;)*
+            |$message:ident| $needs:expr, $on:expr => $($handler:ident)::+ $(with $extract:path)?;)*
     ) => {
         #[tonic::async_trait]
-        impl $trait for super::Guarded<$service> {
+        impl $trait for super::Guarded {
             $($more)*
             $(async fn $method(&self, request: tonic::Request<v1::$request>) -> $crate::rpc::RpcResult<v1::$response> {
                 let ($message, caller) = (request.get_ref(), super::caller(&request)?);
                 let act = super::AuditEvent::of(stringify!($method), $on, &caller, &request);
                 let checked = super::check(&caller, $needs);
                 // Boxed, because the futures would nest too deeply for the compiler to compute their size.
-                let call = Box::pin(self.0.$handler($message $(, $extract(&request)?)?));
-                self.0.gateway.respond(super::guard(checked, act, call).await)
+                let call = Box::pin($($handler)::+(&self.$field, $message $(, $extract(&request)?)?));
+                self.gateway.respond(super::guard(checked, act, call).await)
             })*
         }
     };

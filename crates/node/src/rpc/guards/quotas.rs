@@ -2,7 +2,7 @@
 
 use super::guarded;
 use crate::auth::Requirement::Global;
-use crate::rpc::QuotasService;
+use crate::rpc::quotas;
 use quorate_types::Permission::Administer;
 use quorate_wire::v1::{self, quota::Scope, quotas_server::Quotas};
 
@@ -16,8 +16,8 @@ fn quota_owner(quota: Option<&v1::Quota>) -> String {
 }
 
 guarded! {
-    Quotas for QuotasService; {}
-    put(PutQuotaRequest) -> PutQuotaResponse: |m| [Global(Administer)], Some(quota_owner(m.quota.as_ref())) => put;
-    delete(DeleteQuotaRequest) -> DeleteQuotaResponse: |m| [Global(Administer)], Some(quota_owner(m.quota.as_ref())) => delete;
-    list(ListQuotasRequest) -> ListQuotasResponse: |_m| [Global(Administer)], None => list;
+    Quotas using gateway; {}
+    put(PutQuotaRequest) -> PutQuotaResponse: |m| [Global(Administer)], Some(quota_owner(m.quota.as_ref())) => quotas::put;
+    delete(DeleteQuotaRequest) -> DeleteQuotaResponse: |m| [Global(Administer)], Some(quota_owner(m.quota.as_ref())) => quotas::delete;
+    list(ListQuotasRequest) -> ListQuotasResponse: |_m| [Global(Administer)], None => quotas::list;
 }

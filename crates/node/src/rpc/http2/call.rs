@@ -71,7 +71,6 @@ async fn send_body(
     mut stream: SendStream<Chunk>,
     admission: &Arc<Admission>,
 ) -> Result<(), h2::Error> {
-    let chunk = |bytes: Bytes| Chunk { _charge: admission.charge(bytes.len()), bytes };
     let mut encode_buffer = admission.charge(0);
     loop {
         let next = poll_fn(|cx| match stream.poll_reset(cx)? {
@@ -85,13 +84,13 @@ async fn send_body(
                 stream.send_reset(h2::Reason::INTERNAL_ERROR);
                 return Ok(());
             }
-            None => return stream.send_data(chunk(Bytes::new()), true),
+            None => return stream.send_data(Chunk::new(Bytes::new(), admission), true),
         };
         match frame.into_data() {
             Ok(bytes) if bytes.is_empty() => {}
             Ok(bytes) => {
                 encode_buffer.raise_to(bytes.len() / ENCODE_BUFFER_DIVISOR);
-                let chunk = chunk(bytes);
+                let chunk = Chunk::new(bytes, admission);
                 wait_for_window(&mut stream).await?;
                 stream.send_data(chunk, false)?;
             }
@@ -109,10 +108,16 @@ async fn wait_for_window(stream: &mut SendStream<Chunk>) -> Result<(), h2::Error
     Ok(())
 }
 
-/// A part of a response. It counts against the memory limit until `h2` has written it to the socket.
-pub(super) struct Chunk {
+/// A part of a response. It counts against the memory limit until it is written to the socket.
+pub(in crate::rpc) struct Chunk {
     bytes: Bytes,
     _charge: Charge,
+}
+
+impl Chunk {
+    pub(in crate::rpc) fn new(bytes: Bytes, admission: &Arc<Admission>) -> Self {
+        Self { _charge: admission.charge(bytes.len()), bytes }
+    }
 }
 
 impl Buf for Chunk {

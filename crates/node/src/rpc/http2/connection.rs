@@ -10,7 +10,10 @@ use futures::FutureExt;
 use h2::server::SendResponse;
 use h2::{Ping, PingPong, RecvStream};
 use quorate_types::{Reason, Refusal};
-use quorate_wire::{Connection, ConnectionInfo, ServerOptions, status_of};
+use quorate_wire::{
+    CONCURRENT_STREAMS_MAX, CONNECTION_WINDOW_BYTES, Connection, ConnectionInfo, KEEP_ALIVE_INTERVAL,
+    KEEP_ALIVE_TIMEOUT, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES, status_of,
+};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -93,21 +96,21 @@ struct Client {
 
 impl Client {
     async fn serve(&self, connection: Connection) -> Result<(), h2::Error> {
-        let options =
-            if self.server.is_for_proxies { ServerOptions::peer() } else { ServerOptions::default() };
+        let streams_max = if self.server.is_for_proxies { PEER_STREAMS_MAX } else { CONCURRENT_STREAMS_MAX };
         // Cancelled when an anonymous connection has used up its allowance.
         let exhausted = CancellationToken::new();
         let gate = Gate::new(connection, Arc::clone(&self.admission), exhausted.clone());
         let mut http2 = h2::server::Builder::new()
-            .max_concurrent_streams(options.concurrent_streams_max)
+            .max_concurrent_streams(streams_max)
             .max_frame_size(FRAME_BYTES_MAX)
             .max_header_list_size(HEADER_BYTES_MAX)
-            .initial_window_size(options.stream_window_bytes)
-            .initial_connection_window_size(options.connection_window_bytes)
+            .initial_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .handshake::<_, Chunk>(gate)
             .await?;
-        let mut unresponsive = pin!(keep_alive(http2.ping_pong(), &self.admission, &options));
-        let mut closing = pin!(self.closing(&exhausted).fuse());
+        let mut unresponsive = pin!(keep_alive(http2.ping_pong(), &self.admission));
+        // Completes when the client should send no new calls on this connection.
+        let mut closing = pin!(self.server.stop.run_until_cancelled(exhausted.cancelled()).fuse());
         let mut lingered = pin!(self.lingered(&exhausted));
         let mut anonymous_calls = 0;
         loop {
@@ -117,7 +120,7 @@ impl Client {
                     Some(call) => call?,
                     None => return Ok(()),
                 },
-                () = &mut closing => {
+                _ = &mut closing => {
                     http2.graceful_shutdown();
                     continue;
                 }
@@ -132,15 +135,6 @@ impl Client {
                     http2.graceful_shutdown();
                 }
             }
-        }
-    }
-
-    /// Completes when the client should send no new calls on this connection.
-    async fn closing(&self, exhausted: &CancellationToken) {
-        tokio::select! {
-            biased;
-            () = self.server.stop.cancelled() => {}
-            () = exhausted.cancelled() => {}
         }
     }
 
@@ -199,10 +193,10 @@ impl Client {
 }
 
 /// Pings a quiet client. Completes when the client has sent nothing in response.
-async fn keep_alive(mut pings: Option<PingPong>, admission: &Admission, options: &ServerOptions) {
+async fn keep_alive(mut pings: Option<PingPong>, admission: &Admission) {
     loop {
         let last_read = admission.last_read();
-        sleep_until(last_read + options.keep_alive_interval).await;
+        sleep_until(last_read + KEEP_ALIVE_INTERVAL).await;
         if admission.last_read() != last_read {
             continue;
         }
@@ -211,7 +205,7 @@ async fn keep_alive(mut pings: Option<PingPong>, admission: &Admission, options:
             drop(poll_fn(|cx| pings.poll_pong(cx)).now_or_never());
             drop(pings.send_ping(Ping::opaque()));
         }
-        sleep(options.keep_alive_timeout).await;
+        sleep(KEEP_ALIVE_TIMEOUT).await;
         if admission.last_read() == last_read {
             return;
         }

@@ -10,4 +10,5 @@ mod request_body;
 #[cfg(test)]
 mod tests;
 
+pub(super) use call::Chunk;
 pub(super) use connection::ClientServer;

@@ -20,10 +20,22 @@ use tonic::{Status, Streaming};
 const IN_FLIGHT_MAX: usize = 16_384;
 
 /// Serves one stream of a peer's gateway. An invalid request ends the response stream with a status.
-pub(crate) fn forward(local: NodeStatus, requests: Streaming<ForwardRequest>) -> Responses<ForwardResponse> {
+pub(crate) fn forward(
+    local: Arc<NodeStatus>,
+    requests: Streaming<ForwardRequest>,
+) -> Responses<ForwardResponse> {
     let (answers, answer_rx) = mpsc::unbounded_channel();
     let (end_tx, end_rx) = mpsc::channel(1);
-    tokio::spawn(receive_operations(local, requests, answers, end_tx));
+    tokio::spawn(async move {
+        let received = tokio::select! {
+            biased;
+            () = answers.closed() => Ok(()),
+            received = receive_operations(&local, requests, &answers) => received,
+        };
+        if let Err(refusal) = received {
+            drop(end_tx.try_send(status_of(&refusal)));
+        }
+    });
     Box::pin(futures::stream::unfold((answer_rx, end_rx), next_response))
 }
 
@@ -54,48 +66,36 @@ async fn next_response(
     }
 }
 
-/// Reads and queues operations until the stream ends.
+/// Reads and queues operations until the peer ends the stream.
+///
+/// # Errors
+/// A request is invalid, or this node is stopping.
 async fn receive_operations(
-    local: NodeStatus,
+    local: &NodeStatus,
     mut requests: Streaming<ForwardRequest>,
-    answers: mpsc::UnboundedSender<LinkResponse>,
-    end_tx: mpsc::Sender<Status>,
-) {
+    answers: &mpsc::UnboundedSender<LinkResponse>,
+) -> Result<(), Refusal> {
     let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let (queue, queue_rx) = mpsc::channel(IN_FLIGHT_MAX);
     tokio::spawn(submit(queue_rx, answers.clone()));
     let mut is_first = true;
-    loop {
-        let permit = tokio::select! {
-            biased;
-            () = answers.closed() => return,
-            permit = Arc::clone(&permits).acquire_owned() => permit,
-        };
-        let Ok(permit) = permit else { return };
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         let request = tokio::select! {
             biased;
-            () = answers.closed() => return,
-            () = local.gateway.stopping().cancelled() => {
-                let refusal = Refusal::new(Reason::Unavailable, "the node is stopping");
-                drop(end_tx.try_send(status_of(&refusal)));
-                return;
-            }
-            request = requests.message() => match request {
-                Ok(Some(request)) => request,
-                // The peer has closed the stream and no longer waits for the answers.
-                Ok(None) | Err(_) => return,
-            },
+            () = local.gateway.stopping().cancelled() => return Err(Refusal::new(Reason::Unavailable, "the node is stopping")),
+            request = requests.message() => request,
         };
-        let reply =
-            ReplyTo::Link { link: 0, id: request.id, answers: answers.clone(), window_permit: Some(permit) };
+        // Otherwise the peer has closed the stream and no longer waits for the answers.
+        let Ok(Some(request)) = request else { break };
         // Only the first request of a stream has a link, which names the sender and the intended receiver.
-        let checked = if is_first { check_link(&local, request.link.as_ref()).map(drop) } else { Ok(()) };
-        is_first = false;
-        if let Err(refusal) = checked.and_then(|()| accept(&local.gateway, &queue, request, reply)) {
-            drop(end_tx.try_send(status_of(&refusal)));
-            return;
+        if std::mem::take(&mut is_first) {
+            check_link(local, request.link.as_ref())?;
         }
+        let reply =
+            ReplyTo { link: 0, id: request.id, answers: answers.clone(), window_permit: Some(permit) };
+        accept(&local.gateway, &queue, request, reply)?;
     }
+    Ok(())
 }
 
 /// Submits a stream's operations to their batchers, in order. While a batcher is full, operations wait in this queue

@@ -38,7 +38,7 @@ pub(crate) struct PeersService {
 /// The components that serve peer calls once this node belongs to a cluster.
 pub(crate) struct Serving {
     pub(crate) inboxes: Inboxes,
-    pub(crate) status: NodeStatus,
+    pub(crate) status: Arc<NodeStatus>,
 }
 
 impl PeersService {
@@ -148,7 +148,7 @@ impl Peers for PeersService {
         &self,
         request: Request<Streaming<peer::ForwardRequest>>,
     ) -> RpcResult<Self::ForwardStream> {
-        Ok(Response::new(forward(self.serving()?.status.clone(), request.into_inner())))
+        Ok(Response::new(forward(Arc::clone(&self.serving()?.status), request.into_inner())))
     }
 
     async fn heartbeat(
@@ -251,7 +251,7 @@ impl Peers for PeersService {
 
     async fn report(&self, request: Request<peer::ReportRequest>) -> RpcResult<peer::ReportResponse> {
         let (local, _) = self.admit(request.into_inner().link.as_ref())?;
-        Ok(Response::new(report(local, &self.me)))
+        Ok(Response::new(report(local)))
     }
 }
 

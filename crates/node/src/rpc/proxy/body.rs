@@ -3,7 +3,7 @@
 
 use crate::net::Charge;
 use bytes::{Bytes, BytesMut};
-use http_body::{Body as HttpBody, Frame, SizeHint};
+use http_body::{Body as HttpBody, Frame};
 use quorate_wire::{CLIENT_BYTES_MAX, ChannelOptions};
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -40,31 +40,24 @@ impl PeekableBody {
     /// Reads until the first message is complete, and returns its length.
     async fn read_first_message(&mut self, bytes: &mut BytesMut) -> Option<usize> {
         loop {
-            match message_length(bytes)? {
-                Some(length) if bytes.len() >= PREFIX_BYTES + length => return Some(length),
-                _ => {}
-            }
-            match poll_fn(|cx| Pin::new(&mut self.rest).poll_frame(cx)).await?.map(Frame::into_data) {
-                Ok(Ok(data)) => bytes.extend_from_slice(&data),
-                Ok(Err(frame)) => {
-                    self.final_frame = Some(Ok(frame));
+            if let Some(&[is_compressed, length @ ..]) = bytes.first_chunk::<PREFIX_BYTES>() {
+                let length = u32::from_be_bytes(length) as usize;
+                if is_compressed != 0 || length > CLIENT_BYTES_MAX {
                     return None;
                 }
-                Err(status) => {
-                    self.final_frame = Some(Err(status));
+                if bytes.len() >= PREFIX_BYTES + length {
+                    return Some(length);
+                }
+            }
+            match poll_fn(|cx| Pin::new(&mut self.rest).poll_frame(cx)).await? {
+                Ok(frame) if frame.is_data() => bytes.extend_from_slice(frame.data_ref()?),
+                trailers_or_error => {
+                    self.final_frame = Some(trailers_or_error);
                     return None;
                 }
             }
         }
     }
-}
-
-/// The length of the message that starts with `bytes`. `Some(None)` if the prefix is incomplete. `None` if the message
-/// is compressed or too large.
-fn message_length(bytes: &[u8]) -> Option<Option<usize>> {
-    let Some(&[flag, length @ ..]) = bytes.first_chunk::<PREFIX_BYTES>() else { return Some(None) };
-    let length = u32::from_be_bytes(length) as usize;
-    (flag == 0 && length <= CLIENT_BYTES_MAX).then_some(Some(length))
 }
 
 impl HttpBody for PeekableBody {
@@ -89,14 +82,6 @@ impl HttpBody for PeekableBody {
 
     fn is_end_stream(&self) -> bool {
         self.peeked.is_empty() && self.final_frame.is_none() && self.rest.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        if self.peeked.is_empty() && self.final_frame.is_none() {
-            self.rest.size_hint()
-        } else {
-            SizeHint::default()
-        }
     }
 }
 

@@ -111,34 +111,21 @@ where
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let mut inner = self.inner.clone();
-        match self.proxy.get().filter(|proxy| !proxy.has_all_groups.load(Ordering::Relaxed)) {
-            None => Box::pin(inner.call(request)),
-            Some(proxy) => {
-                let proxy = Arc::clone(proxy);
-                Box::pin(async move {
-                    let (request, remote) = choose_node(&proxy, request).await;
-                    match remote {
-                        None => inner.call(request).await,
-                        Some(remote) => Ok(forward(&proxy, &remote, request).await),
-                    }
-                })
+        let proxy = self.proxy.get().filter(|proxy| !proxy.has_all_groups.load(Ordering::Relaxed));
+        let Some(proxy) = proxy.cloned() else { return Box::pin(inner.call(request)) };
+        let Some(parse) = target::parser_for(request.uri().path()) else {
+            return Box::pin(inner.call(request));
+        };
+        Box::pin(async move {
+            let mut request = request.map(PeekableBody::new);
+            let target = request.body_mut().first_message().await.and_then(|message| parse(&message));
+            let groups = target.and_then(|target| target.groups(&proxy.state));
+            match groups.and_then(|groups| proxy.gateway.node_with_replicas(&groups)) {
+                None => inner.call(request.map(Body::new)).await,
+                Some(remote) => Ok(forward(&proxy, &remote, request.map(Body::new)).await),
             }
-        }
+        })
     }
-}
-
-/// Peeks at the request and returns it together with the node that should serve it. `None` means this node.
-async fn choose_node(
-    proxy: &Proxy,
-    request: http::Request<Body>,
-) -> (http::Request<Body>, Option<NodeRecord>) {
-    let Some(parse) = target::parser_for(request.uri().path()) else { return (request, None) };
-    let (head, body) = request.into_parts();
-    let mut body = PeekableBody::new(body);
-    let call_target = body.first_message().await.and_then(|message| parse(&message));
-    let remote = call_target
-        .and_then(|call_target| proxy.gateway.node_with_replicas(&call_target.groups(&proxy.state)?));
-    (http::Request::from_parts(head, Body::new(body)), remote)
 }
 
 /// Forwards the request to another node and returns its response.

@@ -1,11 +1,11 @@
 //! Finds the namespace and shard that a call targets, by decoding a few fields of its first message.
 
 use crate::cluster::state::ClusterState;
-use crate::rpc::group_of;
+use crate::rpc::session::group_of;
 use prost::Message;
-use quorate_types::{GroupId, NamespaceName};
+use quorate_types::GroupId;
 use quorate_wire::raw_messages::PublishHead;
-use quorate_wire::v1;
+use quorate_wire::{self as wire, v1};
 
 /// The namespace that a call targets, and the shard or session if the call names one.
 #[derive(Debug, PartialEq, Eq)]
@@ -88,8 +88,7 @@ impl Target {
     /// The groups that the call may need. `None` if the target is unknown, in which case this node serves the call and
     /// reports the error.
     pub(super) fn groups(&self, state: &ClusterState) -> Option<Vec<GroupId>> {
-        let name = if self.namespace.is_empty() { NamespaceName::DEFAULT } else { &self.namespace };
-        let name = NamespaceName::parse(name).ok()?;
+        let name = wire::namespace(&self.namespace).ok()?;
         let groups = state.read(|system| system.namespace(&name))??.groups;
         if self.session != 0 {
             return Some(vec![group_of(self.session)]).filter(|of| groups.contains(&of[0]));

@@ -83,44 +83,37 @@ impl Pipeline {
     }
 }
 
-/// Serves `quorate.v1.Publisher`.
-pub(crate) struct PublisherService {
-    pub(super) gateway: Gateway,
+pub(super) async fn publish(
+    gateway: &Gateway,
+    request: Request<v1::PublishRequest>,
+) -> RpcResult<v1::PublishResponse> {
+    let arrived = Instant::now();
+    let mut pipeline = Pipeline::new(gateway.clone(), Call::Unary, caller(&request));
+    let request = request.into_inner();
+    let info = RequestInfo::of(&request);
+    let authorized = pipeline.authorize(&request, &info).await;
+    let denied = authorized.map_err(|(refusal, retry_after)| match retry_after {
+        None => gateway.status(&refusal),
+        Some(wait) => {
+            gateway.metrics().publish_refused(refusal.reason);
+            wire::with_retry_after(gateway.status(&refusal), wait)
+        }
+    })?;
+    let spans = request::start_spans(gateway.traces(), &request);
+    let submitted = pipeline.publish(request, &info, &denied).await;
+    let pending = Pending { submitted, arrived, deadline: gateway.deadline(), spans };
+    let outcomes = pending.outcomes(gateway.metrics()).await;
+    match &outcomes.first {
+        Err(refusal) if outcomes.is_single() => Err(gateway.status(refusal)),
+        _ => Ok(Response::new(outcomes.response(0))),
+    }
 }
 
-impl PublisherService {
-    pub(super) async fn publish(
-        &self,
-        request: Request<v1::PublishRequest>,
-    ) -> RpcResult<v1::PublishResponse> {
-        let arrived = Instant::now();
-        let mut pipeline = Pipeline::new(self.gateway.clone(), Call::Unary, caller(&request));
-        let request = request.into_inner();
-        let info = RequestInfo::of(&request);
-        let authorized = pipeline.authorize(&request, &info).await;
-        let denied = authorized.map_err(|(refusal, retry_after)| match retry_after {
-            None => self.gateway.status(&refusal),
-            Some(wait) => {
-                self.gateway.metrics().publish_refused(refusal.reason);
-                wire::with_retry_after(self.gateway.status(&refusal), wait)
-            }
-        })?;
-        let spans = request::start_spans(self.gateway.traces(), &request);
-        let submitted = pipeline.publish(request, &info, &denied).await;
-        let pending = Pending { submitted, arrived, deadline: self.gateway.deadline(), spans };
-        let outcomes = pending.outcomes(self.gateway.metrics()).await;
-        match &outcomes.first {
-            Err(refusal) if outcomes.is_single() => Err(self.gateway.status(refusal)),
-            _ => Ok(Response::new(outcomes.response(0))),
-        }
-    }
-
-    pub(super) fn publish_stream(
-        &self,
-        request: Request<Streaming<v1::PublishRequest>>,
-    ) -> RpcResult<Responses<v1::PublishResponse>> {
-        let (caller, admission) = (caller(&request), admission(&request)?);
-        let responses = stream::serve(self.gateway.clone(), request.into_inner(), caller, admission);
-        Ok(Response::new(Box::pin(responses)))
-    }
+pub(super) fn publish_stream(
+    gateway: &Gateway,
+    request: Request<Streaming<v1::PublishRequest>>,
+) -> RpcResult<Responses<v1::PublishResponse>> {
+    let (caller, admission) = (caller(&request), admission(&request)?);
+    let responses = stream::serve(gateway.clone(), request.into_inner(), caller, admission);
+    Ok(Response::new(Box::pin(responses)))
 }

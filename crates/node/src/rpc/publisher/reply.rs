@@ -133,7 +133,9 @@ impl Outcomes {
         let mut messages = 0;
         for outcome in std::iter::once(&self.first).chain(&self.more) {
             match outcome {
-                Ok(receipt) if receipt.duplicate => metrics.publish_duplicate(),
+                Ok(receipt) if receipt.duplicate => {
+                    metrics.publish_duplicates.inc();
+                }
                 Ok(receipt) => messages += u64::from(receipt.count),
                 Err(refusal) => metrics.publish_refused(refusal.reason),
             }

@@ -1,9 +1,8 @@
 //! Opens and closes sessions and producers. A client gives its publishes sequence numbers within a session, so that a
 //! retry is not stored twice. A producer is a named session that survives restarts of the client.
 
-use super::PublisherService;
 use super::route::shard_of_session;
-use crate::data::gateway::ShardLocation;
+use crate::data::gateway::{Gateway, ShardLocation};
 use crate::rpc::{caller, not_from_client, session, unexpected_answer};
 use quorate_machine::{Answer, KeyHash, Op, ProducerInstance};
 use quorate_types::{GroupId, Refusal, SessionId};
@@ -21,72 +20,69 @@ const PRODUCER_TIMEOUT_MS: RangeInclusive<u64> = 60_000..=31_536_000_000;
 /// Default timeout of a producer: 7 days.
 const PRODUCER_TIMEOUT_MS_DEFAULT: u64 = 604_800_000;
 
-impl PublisherService {
-    pub(crate) async fn open_session(
-        &self,
-        request: &v1::OpenSessionRequest,
-        owner: KeyHash,
-    ) -> Result<v1::OpenSessionResponse, Refusal> {
-        let timeout_ms =
-            timeout_or_default(request.timeout_ms, &SESSION_TIMEOUT_MS, SESSION_TIMEOUT_MS_DEFAULT)?;
-        let group = self.shard(&request.namespace, request.shard, &request.topic).await?.group;
-        let op = Op::OpenSession { owner, timeout: Duration::from_millis(timeout_ms) };
-        let answer = self.gateway.call(group, op, self.gateway.deadline()).await?;
-        let Answer::SessionOpened { session } = answer else { return Err(unexpected_answer(&answer)) };
-        let (session, leader) = self.register_session(group, session);
-        Ok(v1::OpenSessionResponse { session, timeout_ms, leader })
-    }
+pub(crate) async fn open_session(
+    gateway: &Gateway,
+    request: &v1::OpenSessionRequest,
+    owner: KeyHash,
+) -> Result<v1::OpenSessionResponse, Refusal> {
+    let timeout_ms = timeout_or_default(request.timeout_ms, &SESSION_TIMEOUT_MS, SESSION_TIMEOUT_MS_DEFAULT)?;
+    let group = shard(gateway, &request.namespace, request.shard, &request.topic).await?.group;
+    let op = Op::OpenSession { owner, timeout: Duration::from_millis(timeout_ms) };
+    let answer = gateway.call(group, op, gateway.deadline()).await?;
+    let Answer::SessionOpened { session } = answer else { return Err(unexpected_answer(&answer)) };
+    let (session, leader) = register_session(gateway, group, session);
+    Ok(v1::OpenSessionResponse { session, timeout_ms, leader })
+}
 
-    pub(crate) async fn open_producer(
-        &self,
-        request: &v1::OpenProducerRequest,
-        owner: KeyHash,
-    ) -> Result<v1::OpenProducerResponse, Refusal> {
-        let timeout_ms =
-            timeout_or_default(request.timeout_ms, &PRODUCER_TIMEOUT_MS, PRODUCER_TIMEOUT_MS_DEFAULT)?;
-        let producer = wire::producer(&request.producer)?;
-        let instance = producer_instance(&request.instance)?;
-        let group = self.shard(&request.namespace, request.shard, &request.topic).await?.group;
-        let op = Op::OpenProducer { producer, instance, timeout: Duration::from_millis(timeout_ms), owner };
-        let answer = self.gateway.call(group, op, self.gateway.deadline()).await?;
-        let Answer::ProducerOpened { session, epoch, last_sequence } = answer else {
-            return Err(unexpected_answer(&answer));
-        };
-        let (session, leader) = self.register_session(group, session);
-        Ok(v1::OpenProducerResponse { session, epoch, last_sequence, timeout_ms, leader })
-    }
+pub(crate) async fn open_producer(
+    gateway: &Gateway,
+    request: &v1::OpenProducerRequest,
+    owner: KeyHash,
+) -> Result<v1::OpenProducerResponse, Refusal> {
+    let timeout_ms =
+        timeout_or_default(request.timeout_ms, &PRODUCER_TIMEOUT_MS, PRODUCER_TIMEOUT_MS_DEFAULT)?;
+    let producer = wire::producer(&request.producer)?;
+    let instance = producer_instance(&request.instance)?;
+    let group = shard(gateway, &request.namespace, request.shard, &request.topic).await?.group;
+    let op = Op::OpenProducer { producer, instance, timeout: Duration::from_millis(timeout_ms), owner };
+    let answer = gateway.call(group, op, gateway.deadline()).await?;
+    let Answer::ProducerOpened { session, epoch, last_sequence } = answer else {
+        return Err(unexpected_answer(&answer));
+    };
+    let (session, leader) = register_session(gateway, group, session);
+    Ok(v1::OpenProducerResponse { session, epoch, last_sequence, timeout_ms, leader })
+}
 
-    /// Remembers a new session. Returns its id for the client, and the address of the shard's leader, which is empty if unknown.
-    fn register_session(&self, group: GroupId, session: SessionId) -> (u64, String) {
-        self.gateway.record_client_session(group, session);
-        let leader = self.gateway.leader_client_address(group).unwrap_or_default();
-        (session::for_client(group, session), leader)
-    }
+/// Remembers a new session. Returns its id for the client, and the address of the shard's leader, which is empty if unknown.
+fn register_session(gateway: &Gateway, group: GroupId, session: SessionId) -> (u64, String) {
+    gateway.record_client_session(group, session);
+    let leader = gateway.leader_client_address(group).unwrap_or_default();
+    (session::for_client(group, session), leader)
+}
 
-    pub(crate) async fn close_session(
-        &self,
-        request: &v1::CloseSessionRequest,
-    ) -> Result<v1::CloseSessionResponse, Refusal> {
-        let namespace_shards = self.gateway.shards(&request.namespace).await?;
-        let group = shard_of_session(&namespace_shards, request.session)?.group;
-        let op = Op::CloseSession { session: session::from_client(group, request.session)? };
-        self.gateway.call(group, op, self.gateway.deadline()).await?;
-        Ok(v1::CloseSessionResponse {})
-    }
+pub(crate) async fn close_session(
+    gateway: &Gateway,
+    request: &v1::CloseSessionRequest,
+) -> Result<v1::CloseSessionResponse, Refusal> {
+    let namespace_shards = gateway.shards(&request.namespace).await?;
+    let group = shard_of_session(&namespace_shards, request.session)?.group;
+    let op = Op::CloseSession { session: session::from_client(group, request.session)? };
+    gateway.call(group, op, gateway.deadline()).await?;
+    Ok(v1::CloseSessionResponse {})
+}
 
-    /// The shard that a session is opened with.
-    async fn shard(
-        &self,
-        namespace: &str,
-        shard: Option<u32>,
-        topic: &str,
-    ) -> Result<ShardLocation, Refusal> {
-        let namespace_shards = self.gateway.shards(namespace).await?;
-        if topic.is_empty() || !namespace_shards.shards().is_sharded() {
-            return namespace_shards.given_or_only(shard);
-        }
-        self.gateway.shard_of_topic(&namespace_shards, shard, &wire::topic(topic)?).await
+/// The shard that a session is opened with.
+async fn shard(
+    gateway: &Gateway,
+    namespace: &str,
+    shard: Option<u32>,
+    topic: &str,
+) -> Result<ShardLocation, Refusal> {
+    let namespace_shards = gateway.shards(namespace).await?;
+    if topic.is_empty() || !namespace_shards.shards().is_sharded() {
+        return namespace_shards.given_or_only(shard);
     }
+    gateway.shard_of_topic(&namespace_shards, shard, &wire::topic(topic)?).await
 }
 
 /// The owner of the session that a request opens: the user, or the client's IP address if authentication is off.

@@ -1,4 +1,4 @@
-//! Step 4 of a publish: queues the operation for the leader of the shard.
+//! The last of the four steps of a publish: checks the client's session, and queues the encoded operation for the leader of the shard.
 
 use super::Call;
 use super::encode::{Contents, Encoded, empty_publish};

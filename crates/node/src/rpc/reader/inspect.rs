@@ -3,8 +3,9 @@
 //! subscription.
 
 use crate::data::delivery::MessageReader;
+use crate::data::gateway::Gateway;
 use crate::net::Admission;
-use crate::rpc::reader::{RESPONSE_BYTES_MAX, ReaderService, beyond_end};
+use crate::rpc::reader::{RESPONSE_BYTES_MAX, beyond_end, find_topic, replica};
 use quorate_machine::{
     FinishedRun, Machine, OpError, Outcome, PeekPage, PeekStates, PeekedRun, PeekedState, Shard, TopicView,
     TraceRoute,
@@ -17,85 +18,83 @@ use std::sync::Arc;
 const PEEK_MAX: u32 = 1_000;
 const PEEK_DEFAULT: u32 = 100;
 
-impl ReaderService {
-    pub(crate) async fn peek(
-        &self,
-        request: &v1::PeekRequest,
-        admission: Arc<Admission>,
-    ) -> Result<v1::PeekResponse, Refusal> {
-        let name = wire::subscription(&request.subscription)?;
-        let limit = if request.limit == 0 { PEEK_DEFAULT } else { request.limit.min(PEEK_MAX) };
-        let states = parse_states(&request.states)?;
-        let location = self.gateway.shard(&request.namespace, request.shard).await?;
-        let local_group = Box::pin(self.replica(location, request.linearizable)).await?;
-        let peek_replica = || {
-            let peek = |m: &Machine| m.shard().map(|s| s.peek(&name, request.position, limit.into(), states));
-            local_group.group.read(peek).unwrap_or(Ok(PeekPage { runs: Vec::new(), next: None }))
-        };
-        let PeekPage { runs, next } = match peek_replica() {
-            Err(OpError::SubscriptionNotFound(_)) => {
-                // This replica may lag behind the one on which the client saw the subscription.
-                self.gateway.current_replica(local_group.group.id(), self.gateway.deadline()).await?;
-                peek_replica()?
-            }
-            result => result?,
-        };
-        let mut reader = MessageReader::new(local_group.delivery.replica()).for_client(admission);
-        let mut response = v1::PeekResponse { runs: Vec::new(), next_position: next };
-        let mut bytes_left = RESPONSE_BYTES_MAX;
-        for peeked in runs {
-            if bytes_left == 0 {
-                response.next_position = Some(peeked.position);
-                break;
-            }
-            let read = reader.read(peeked.topic, peeked.offset, peeked.count, bytes_left).await?;
-            for message_run in read.runs {
-                bytes_left = bytes_left.saturating_sub(message_run.bytes);
-                let status = status_to_proto(&peeked, message_run.first() - peeked.offset);
-                response.runs.push(v1::PeekedRun { status: Some(status), run: Some(message_run.run) });
-            }
-            if read.end < peeked.offset + peeked.count {
-                response.next_position = Some(peeked.position + (read.end - peeked.offset));
-                break;
-            }
+pub(crate) async fn peek(
+    gateway: &Gateway,
+    request: &v1::PeekRequest,
+    admission: Arc<Admission>,
+) -> Result<v1::PeekResponse, Refusal> {
+    let name = wire::subscription(&request.subscription)?;
+    let limit = if request.limit == 0 { PEEK_DEFAULT } else { request.limit.min(PEEK_MAX) };
+    let states = parse_states(&request.states)?;
+    let location = gateway.shard(&request.namespace, request.shard).await?;
+    let local_group = Box::pin(replica(gateway, location, request.linearizable)).await?;
+    let peek_replica = || {
+        let peek = |m: &Machine| m.shard().map(|s| s.peek(&name, request.position, limit.into(), states));
+        local_group.group.read(peek).unwrap_or(Ok(PeekPage { runs: Vec::new(), next: None }))
+    };
+    let PeekPage { runs, next } = match peek_replica() {
+        Err(OpError::SubscriptionNotFound(_)) => {
+            // This replica may lag behind the one on which the client saw the subscription.
+            gateway.current_replica(local_group.group.id(), gateway.deadline()).await?;
+            peek_replica()?
         }
-        Ok(response)
+        result => result?,
+    };
+    let mut reader = MessageReader::new(local_group.delivery.replica()).for_client(admission);
+    let mut response = v1::PeekResponse { runs: Vec::new(), next_position: next };
+    let mut bytes_left = RESPONSE_BYTES_MAX;
+    for peeked in runs {
+        if bytes_left == 0 {
+            response.next_position = Some(peeked.position);
+            break;
+        }
+        let read = reader.read(peeked.topic, peeked.offset, peeked.count, bytes_left).await?;
+        for message_run in read.runs {
+            bytes_left = bytes_left.saturating_sub(message_run.bytes);
+            let status = status_to_proto(&peeked, message_run.first - peeked.offset);
+            response.runs.push(v1::PeekedRun { status: Some(status), run: Some(message_run.run) });
+        }
+        if read.end < peeked.offset + peeked.count {
+            response.next_position = Some(peeked.position + (read.end - peeked.offset));
+            break;
+        }
     }
+    Ok(response)
+}
 
-    pub(crate) async fn trace(
-        &self,
-        request: &v1::TraceRequest,
-        admission: Arc<Admission>,
-    ) -> Result<v1::TraceResponse, Refusal> {
-        let offset = request.offset;
-        let names = (request.namespace.as_str(), request.shard, request.topic.as_str());
-        let is_ahead = |view: &TopicView| offset >= view.next_offset;
-        let (local_group, topic) = Box::pin(self.topic(names, request.linearizable, is_ahead)).await?;
-        if offset >= topic.next_offset {
-            return Err(beyond_end(offset, &topic));
-        }
-        let mut reader = MessageReader::new(local_group.delivery.replica()).for_client(admission);
-        let read = reader.read(topic.id, offset, 1, RESPONSE_BYTES_MAX).await?;
-        let run = read.runs.into_iter().next().map(|message_run| message_run.run);
-        let message = run.as_ref().and_then(|run| run.messages.first());
-        let subject = message.and_then(|m| MessageView::parse(m).ok()).map_or("", |view| view.subject);
-        let headers: Vec<(&str, &[u8])> = message.into_iter().flat_map(|m| wire::headers(m)).collect();
-        let (routes, index, since) = local_group.group.read_with_history(|machine, history| {
-            let Some(shard) = machine.shard() else { return (Vec::new(), None, history.since()) };
-            let slice = shard.locate(topic.id, offset, 1).into_iter().next();
-            let finished = history.outcomes_of(topic.id, offset);
-            let routes = shard.trace(topic.id, offset, (subject, &headers), &finished);
-            let routes: Vec<_> = routes.iter().map(|route| route_to_proto(route, shard)).collect();
-            (routes, slice.map(|slice| slice.index), history.since())
-        });
-        Ok(v1::TraceResponse {
-            group: local_group.group.id().get(),
-            index: index.filter(|_| run.is_some()).unwrap_or(0),
-            run,
-            routes,
-            history_since_ms: since.get(),
-        })
+pub(crate) async fn trace(
+    gateway: &Gateway,
+    request: &v1::TraceRequest,
+    admission: Arc<Admission>,
+) -> Result<v1::TraceResponse, Refusal> {
+    let offset = request.offset;
+    let names = (request.namespace.as_str(), request.shard, request.topic.as_str());
+    let is_ahead = |view: &TopicView| offset >= view.next_offset;
+    let (local_group, topic) = Box::pin(find_topic(gateway, names, request.linearizable, is_ahead)).await?;
+    if offset >= topic.next_offset {
+        return Err(beyond_end(offset, &topic));
     }
+    let mut reader = MessageReader::new(local_group.delivery.replica()).for_client(admission);
+    let read = reader.read(topic.id, offset, 1, RESPONSE_BYTES_MAX).await?;
+    let run = read.runs.into_iter().next().map(|message_run| message_run.run);
+    let message = run.as_ref().and_then(|run| run.messages.first());
+    let subject = message.and_then(|m| MessageView::parse(m).ok()).map_or("", |view| view.subject);
+    let headers: Vec<(&str, &[u8])> = message.into_iter().flat_map(|m| wire::headers(m)).collect();
+    let (routes, index, since) = local_group.group.read_with_history(|machine, history| {
+        let Some(shard) = machine.shard() else { return (Vec::new(), None, history.since()) };
+        let slice = shard.locate(topic.id, offset, 1).into_iter().next();
+        let finished = history.outcomes_of(topic.id, offset);
+        let routes = shard.trace(topic.id, offset, (subject, &headers), &finished);
+        let routes: Vec<_> = routes.iter().map(|route| route_to_proto(route, shard)).collect();
+        (routes, slice.map(|slice| slice.index), history.since())
+    });
+    Ok(v1::TraceResponse {
+        group: local_group.group.id().get(),
+        index: index.filter(|_| run.is_some()).unwrap_or(0),
+        run,
+        routes,
+        history_since_ms: since.get(),
+    })
 }
 
 fn parse_states(requested: &[i32]) -> Result<PeekStates, Refusal> {

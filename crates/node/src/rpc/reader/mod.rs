@@ -3,7 +3,7 @@
 //! A read proceeds in *scans*. Each scan covers a *window* of offsets and returns *runs* of consecutive messages.
 //! Deleted messages leave *gaps* in the offsets.
 
-mod inspect;
+pub(super) mod inspect;
 
 use super::Responses;
 use crate::data::delivery::{MessageReader, MessageRun};
@@ -18,7 +18,7 @@ use quorate_wire::{self as wire, MessageView};
 use std::sync::Arc;
 
 /// Limits of one response, in bytes and messages.
-pub(crate) const RESPONSE_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const RESPONSE_MESSAGES_MAX: u64 = 1_000;
 /// Maximum number of offsets that one scan covers while skipping deleted messages. The offsets after the gap may be
 /// dense again, and all messages found are collected under the replica's lock.
@@ -27,98 +27,93 @@ const WINDOW_MAX: u64 = 1 << 16;
 /// progress.
 const EMPTY_SCANS_MAX: u32 = 16;
 
-/// Serves `quorate.v1.Reader`, from the replicas on the gateway's node.
-pub(crate) struct ReaderService {
-    pub(super) gateway: Gateway,
-}
-
-impl ReaderService {
-    /// Looks up a topic on the local replica. First waits for the replica to apply all confirmed entries if
-    /// `linearizable` is set, if the topic is not found, or if `is_ahead` says that the request is ahead of the
-    /// replica.
-    pub(crate) async fn topic(
-        &self,
-        (namespace, shard, topic): (&str, Option<u32>, &str),
-        linearizable: bool,
-        is_ahead: impl Fn(&TopicView) -> bool,
-    ) -> Result<(LocalGroup, TopicView), Refusal> {
-        let topic = wire::topic(topic)?;
-        // The futures are boxed because they nest too deeply for the compiler to compute their size.
-        let shards = self.gateway.shards(namespace).await?;
-        let location = self.gateway.shard_of_topic(&shards, shard, &topic).await?;
-        let local_group = Box::pin(self.replica(location, linearizable)).await?;
-        let ShardLocation { group, place } = location;
-        let lookup = || local_group.group.read(|m| m.shard().and_then(|s| s.topic(&topic)));
-        let mut view = lookup().filter(|view| !is_ahead(view));
-        if view.is_none() {
-            // Catch up before refusing an unknown topic or offset. This replica may lag behind the one on which the
-            // client saw it.
-            self.gateway.current_replica(group, self.gateway.deadline()).await?;
-            view = lookup();
-        }
-        match view {
-            Some(view) if view.config.spread_by_key && shard.is_none() && place.shards.is_sharded() => {
-                let text = format!("topic {topic} is spread over all shards: name a shard");
-                Err(Refusal::new(Reason::WrongShard, text))
-            }
-            Some(view) => Ok((local_group, view)),
-            None if place.is_home_of(topic.as_str()) => Err(OpError::TopicNotFound(topic.to_string()).into()),
-            None => {
-                let (home, shards) = (place.shards.home_shard(topic.as_str()), place.shards.count());
-                let wrong_shard =
-                    WrongShard::Topic { topic: topic.to_string(), shard: place.shard, home, shards };
-                Err(OpError::from(wrong_shard).into())
-            }
-        }
+/// Looks up a topic on the local replica. First waits for the replica to apply all confirmed entries if
+/// `linearizable` is set, if the topic is not found, or if `is_ahead` says that the request is ahead of the
+/// replica.
+async fn find_topic(
+    gateway: &Gateway,
+    (namespace, shard, topic): (&str, Option<u32>, &str),
+    linearizable: bool,
+    is_ahead: impl Fn(&TopicView) -> bool,
+) -> Result<(LocalGroup, TopicView), Refusal> {
+    let topic = wire::topic(topic)?;
+    let shards = gateway.shards(namespace).await?;
+    let location = gateway.shard_of_topic(&shards, shard, &topic).await?;
+    // Boxed, because the futures nest too deeply for the compiler to compute their size.
+    let local_group = Box::pin(replica(gateway, location, linearizable)).await?;
+    let ShardLocation { group, place } = location;
+    let lookup = || local_group.group.read(|m| m.shard().and_then(|s| s.topic(&topic)));
+    let mut view = lookup().filter(|view| !is_ahead(view));
+    if view.is_none() {
+        // Catch up before refusing an unknown topic or offset. This replica may lag behind the one on which the
+        // client saw it.
+        gateway.current_replica(group, gateway.deadline()).await?;
+        view = lookup();
     }
-
-    /// The local replica of a shard. If `linearizable` is set, first waits for it to apply all confirmed entries.
-    pub(crate) async fn replica(
-        &self,
-        location: ShardLocation,
-        linearizable: bool,
-    ) -> Result<LocalGroup, Refusal> {
-        let local_group = self.gateway.serving_group(location.group)?;
-        if linearizable {
-            self.gateway.current_replica(location.group, self.gateway.deadline()).await?;
+    match view {
+        Some(view) if view.config.spread_by_key && shard.is_none() && place.shards.is_sharded() => {
+            let text = format!("topic {topic} is spread over all shards: name a shard");
+            Err(Refusal::new(Reason::WrongShard, text))
         }
-        Ok(local_group)
-    }
-
-    pub(super) async fn read(
-        &self,
-        request: &v1::ReadRequest,
-        admission: Arc<Admission>,
-    ) -> Result<Responses<v1::ReadResponse>, Refusal> {
-        let is_ahead = |view: &TopicView| matches!(request.from, Some(From::Offset(offset)) if offset > view.next_offset);
-        let names = (request.namespace.as_str(), request.shard, request.topic.as_str());
-        let (local_group, view) = Box::pin(self.topic(names, request.linearizable, is_ahead)).await?;
-        let cursor = ReadCursor {
-            next: start(&local_group, &view, request.from)?,
-            reader: MessageReader::new(local_group.delivery.replica()).for_client(admission),
-            gateway: self.gateway.clone(),
-            topic: view.id,
-            compacted: view.config.compacted.then(|| CompactedTopic {
-                local_group,
-                removed: removed(&view),
-                name: view.name.clone(),
-            }),
-            end: view.next_offset,
-            remaining: if request.limit == 0 { u64::MAX } else { request.limit },
-            key: request.key.clone(),
-            window: RESPONSE_MESSAGES_MAX,
-        };
-        Ok(Box::pin(try_unfold(cursor, |mut cursor| async move {
-            // tonic sends the previous response when this stream is pending, and does not poll it again until the client
-            // reads. That must happen here: during a disk read, the stream holds one of its user's few read permits.
-            tokio::task::yield_now().await;
-            let response = cursor.response().await.map_err(|refusal| cursor.gateway.status(&refusal))?;
-            Ok(response.map(|response| (response, cursor)))
-        })))
+        Some(view) => Ok((local_group, view)),
+        None if place.is_home_of(topic.as_str()) => Err(OpError::TopicNotFound(topic.to_string()).into()),
+        None => {
+            let (home, shards) = (place.shards.home_shard(topic.as_str()), place.shards.count());
+            let wrong_shard =
+                WrongShard::Topic { topic: topic.to_string(), shard: place.shard, home, shards };
+            Err(OpError::from(wrong_shard).into())
+        }
     }
 }
 
-pub(crate) fn beyond_end(offset: u64, topic: &TopicView) -> Refusal {
+/// The local replica of a shard. If `linearizable` is set, first waits for it to apply all confirmed entries.
+async fn replica(
+    gateway: &Gateway,
+    location: ShardLocation,
+    linearizable: bool,
+) -> Result<LocalGroup, Refusal> {
+    let local_group = gateway.serving_group(location.group)?;
+    if linearizable {
+        gateway.current_replica(location.group, gateway.deadline()).await?;
+    }
+    Ok(local_group)
+}
+
+/// Streams the retained messages of a topic, up to the offset that was its end when the call began.
+pub(super) async fn read(
+    gateway: &Gateway,
+    request: &v1::ReadRequest,
+    admission: Arc<Admission>,
+) -> Result<Responses<v1::ReadResponse>, Refusal> {
+    let is_ahead =
+        |view: &TopicView| matches!(request.from, Some(From::Offset(offset)) if offset > view.next_offset);
+    let names = (request.namespace.as_str(), request.shard, request.topic.as_str());
+    let (local_group, view) = Box::pin(find_topic(gateway, names, request.linearizable, is_ahead)).await?;
+    let cursor = ReadCursor {
+        next: start(&local_group, &view, request.from)?,
+        reader: MessageReader::new(local_group.delivery.replica()).for_client(admission),
+        gateway: gateway.clone(),
+        topic: view.id,
+        compacted: view.config.compacted.then(|| CompactedTopic {
+            local_group,
+            removed: removed(&view),
+            name: view.name.clone(),
+        }),
+        end: view.next_offset,
+        remaining: if request.limit == 0 { u64::MAX } else { request.limit },
+        key: request.key.clone(),
+        window: RESPONSE_MESSAGES_MAX,
+    };
+    Ok(Box::pin(try_unfold(cursor, |mut cursor| async move {
+        // tonic sends the previous response when this stream is pending, and does not poll it again until the client
+        // reads. That must happen here: during a disk read, the stream holds one of its user's few read permits.
+        tokio::task::yield_now().await;
+        let response = cursor.response().await.map_err(|refusal| cursor.gateway.status(&refusal))?;
+        Ok(response.map(|response| (response, cursor)))
+    })))
+}
+
+fn beyond_end(offset: u64, topic: &TopicView) -> Refusal {
     OpError::OffsetBeyondEnd { topic: topic.name.clone(), offset, next: topic.next_offset }.into()
 }
 
@@ -221,7 +216,7 @@ impl ReadCursor {
                 if self.remaining == 0 {
                     self.next = message_run.end();
                 }
-                self.gateway.metrics().read(take);
+                self.gateway.metrics().read_messages.inc_by(take);
                 runs.push(message_run.run);
             }
             return Ok(Some(v1::ReadResponse { runs, next_offset: self.next }));
@@ -279,7 +274,7 @@ mod tests {
         let message_run = MessageRun { first: run.first_offset, run, bytes, routed_by: None };
         let found = |key: &str| {
             let parts = filter_by_key(message_run.clone(), key.as_bytes());
-            parts.iter().map(|part| (part.first(), part.end(), part.bytes)).collect::<Vec<_>>()
+            parts.iter().map(|part| (part.first, part.end(), part.bytes)).collect::<Vec<_>>()
         };
         assert_eq!(found("b"), [(11, 13, 6), (14, 15, 3)]);
         assert_eq!(found(""), [(13, 14, 0)]);

@@ -4,14 +4,14 @@ use super::connection::WebConnection;
 use super::host::{UNKNOWN_HOST, is_known_host};
 use crate::auth::AccessControl;
 use crate::config::Config;
-use crate::net::{Admission, Charge, Port};
+use crate::net::{Admission, Port};
+use crate::rpc::http2::Chunk;
 use crate::rpc::servers::ClientServices;
 use axum::Router;
 use axum::body::Body;
 use axum::http::header::CONNECTION;
 use axum::http::{HeaderValue, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -144,29 +144,16 @@ struct ChargedBody {
     admission: Arc<Admission>,
 }
 
-struct ChargedChunk {
-    bytes: Bytes,
-    _charge: Charge,
-}
-
-impl AsRef<[u8]> for ChargedChunk {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
 impl http_body::Body for ChargedBody {
-    type Data = Bytes;
+    type Data = Chunk;
     type Error = axum::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+    ) -> Poll<Option<Result<Frame<Chunk>, axum::Error>>> {
         let Self { body, admission } = &mut *self;
-        let charged =
-            |bytes: Bytes| Bytes::from_owner(ChargedChunk { _charge: admission.charge(bytes.len()), bytes });
-        Pin::new(body).poll_frame(cx).map_ok(|frame| frame.map_data(charged))
+        Pin::new(body).poll_frame(cx).map_ok(|frame| frame.map_data(|bytes| Chunk::new(bytes, admission)))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -3,6 +3,7 @@
 //! A batch that is too large for one sled batch is first written to a separate tree as an *intent*, and then applied in
 //! parts. After a crash, the next start applies a complete intent and discards an incomplete one.
 
+use super::list_matching;
 use crate::store::pages::Pages;
 use crate::store::{Change, Pair, StoreError, broken, take_rows};
 use std::fs::{self, File};
@@ -210,15 +211,8 @@ fn collect_garbage(pages: usize) {
 /// Deletes the `snap.*.generating` files that a full disk leaves behind. sled would mistake them for snapshots and fail
 /// to open the database.
 fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(path)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        if name.starts_with("snap.") && name.ends_with(".generating") {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
+    let unfinished = list_matching(path, |name| name.starts_with("snap.") && name.ends_with(".generating"))?;
+    unfinished.iter().try_for_each(fs::remove_file)
 }
 
 /// Waits until the database's file lock is free. The previous user, an exiting sled thread or process, may still hold

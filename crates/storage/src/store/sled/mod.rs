@@ -124,14 +124,19 @@ fn aside_prefix(path: &Path) -> String {
 /// Lists the stores that were moved aside from `path`.
 fn list_aside(path: &Path) -> io::Result<Vec<PathBuf>> {
     let (Some(parent), prefix) = (path.parent(), aside_prefix(path)) else { return Ok(Vec::new()) };
-    let mut stores = Vec::new();
-    for entry in fs::read_dir(parent)? {
+    list_matching(parent, |name| name.starts_with(&prefix))
+}
+
+/// Lists the files and directories in `dir` whose names satisfy `is_match`.
+fn list_matching(dir: &Path, is_match: impl Fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with(&prefix) {
-            stores.push(entry.path());
+        if is_match(&entry.file_name().to_string_lossy()) {
+            paths.push(entry.path());
         }
     }
-    Ok(stores)
+    Ok(paths)
 }
 
 fn move_aside(path: &Path) -> io::Result<()> {

@@ -7,9 +7,9 @@ mod selection;
 pub(crate) mod shard;
 
 use super::merge::{self, PAGE_MAX};
+use super::queries::shards;
 use crate::auth::{Caller, VisibleNames};
-use crate::data::gateway::ShardLocation;
-use crate::rpc::admin::AdminService;
+use crate::data::gateway::{Gateway, ShardLocation};
 use futures::future::try_join_all;
 use quorate_consensus::Group;
 use quorate_machine::NodeRecord;
@@ -29,127 +29,117 @@ enum Source {
     Remote(NodeRecord),
 }
 
-impl AdminService {
-    pub(crate) async fn fetch_topics(
-        &self,
-        request: &v1::ListTopicsRequest,
-        caller: Caller,
-    ) -> Result<v1::ListTopicsResponse, Refusal> {
-        let visible = VisibleNames::new(caller.grants()?, &request.namespace);
-        let sources = self.sources(&request.namespace, request.shard).await?;
-        let kind =
-            if request.dead_letter_topics_only { Kind::DeadLetterTopicNames } else { Kind::TopicNames };
-        let responses = self.list_shards(&sources, query(kind, &request.name_contains, Vec::new())).await?;
-        let names = responses.into_iter().flat_map(|(_, response)| response.topic_names);
-        let names: Vec<String> = names.filter(|name| visible.contains(name)).collect();
-        let page = selection::topics(&names, request);
-        let parts = self.fetch_page(&sources, Kind::Topics, &page, |r| r.topics, |topic| &topic.name).await?;
-        let topics = parts.into_iter().map(merge::topic).collect();
-        Ok(v1::ListTopicsResponse {
-            topics,
-            has_more: page.has_more(),
-            total: page.total,
-            skipped: page.skipped,
-        })
-    }
+pub(crate) async fn fetch_topics(
+    gateway: &Gateway,
+    request: &v1::ListTopicsRequest,
+    caller: Caller,
+) -> Result<v1::ListTopicsResponse, Refusal> {
+    let visible = VisibleNames::new(caller.grants()?, &request.namespace);
+    let sources = sources(gateway, &request.namespace, request.shard).await?;
+    let kind = if request.dead_letter_topics_only { Kind::DeadLetterTopicNames } else { Kind::TopicNames };
+    let responses = list_shards(gateway, &sources, query(kind, &request.name_contains, Vec::new())).await?;
+    let names = responses.into_iter().flat_map(|(_, response)| response.topic_names);
+    let names: Vec<String> = names.filter(|name| visible.contains(name)).collect();
+    let page = selection::topics(&names, request);
+    let parts = fetch_page(gateway, &sources, Kind::Topics, &page, |r| r.topics, |topic| &topic.name).await?;
+    let topics = parts.into_iter().map(merge::topic).collect();
+    Ok(v1::ListTopicsResponse { topics, has_more: page.has_more(), total: page.total, skipped: page.skipped })
+}
 
-    pub(crate) async fn fetch_subscriptions(
-        &self,
-        request: &v1::ListSubscriptionsRequest,
-        caller: Caller,
-    ) -> Result<v1::ListSubscriptionsResponse, Refusal> {
-        let query = query(Kind::Summaries, &request.name_contains, distinct_names(&request.names)?);
-        let visible = VisibleNames::new(caller.grants()?, &request.namespace);
-        let sources = self.sources(&request.namespace, request.shard).await?;
-        let mut summaries = Vec::new();
-        for (_, response) in self.list_shards(&sources, query).await? {
-            summaries.reserve(response.summaries.len());
-            for summary in response.summaries.iter().filter(|summary| visible.contains(&summary.name)) {
-                summaries.push(shard::summary_from_proto(summary)?);
-            }
+pub(crate) async fn fetch_subscriptions(
+    gateway: &Gateway,
+    request: &v1::ListSubscriptionsRequest,
+    caller: Caller,
+) -> Result<v1::ListSubscriptionsResponse, Refusal> {
+    let query = query(Kind::Summaries, &request.name_contains, distinct_names(&request.names)?);
+    let visible = VisibleNames::new(caller.grants()?, &request.namespace);
+    let sources = sources(gateway, &request.namespace, request.shard).await?;
+    let mut summaries = Vec::new();
+    for (_, response) in list_shards(gateway, &sources, query).await? {
+        summaries.reserve(response.summaries.len());
+        for summary in response.summaries.iter().filter(|summary| visible.contains(&summary.name)) {
+            summaries.push(shard::summary_from_proto(summary)?);
         }
-        let page = selection::subscriptions(summaries, request, self.gateway.leader_clock().wall())?;
-        let parts =
-            self.fetch_page(&sources, Kind::Subscriptions, &page, |r| r.subscriptions, |s| &s.name).await?;
-        Ok(v1::ListSubscriptionsResponse {
-            subscriptions: parts.into_iter().map(merge::subscription).collect(),
-            has_more: page.has_more(),
-            total: page.total,
-            skipped: page.skipped,
-        })
     }
+    let page = selection::subscriptions(summaries, request, gateway.leader_clock().wall())?;
+    let parts =
+        fetch_page(gateway, &sources, Kind::Subscriptions, &page, |r| r.subscriptions, |s| &s.name).await?;
+    Ok(v1::ListSubscriptionsResponse {
+        subscriptions: parts.into_iter().map(merge::subscription).collect(),
+        has_more: page.has_more(),
+        total: page.total,
+        skipped: page.skipped,
+    })
+}
 
-    /// The source of the shard that a request names, or of every shard of the namespace.
-    async fn sources(
-        &self,
-        namespace: &str,
-        named_shard: Option<u32>,
-    ) -> Result<Vec<(ShardLocation, Source)>, Refusal> {
-        let deadline = self.gateway.deadline();
-        let source = |location: ShardLocation| async move {
-            let source = match self.gateway.node_with_replicas(&[location.group]) {
-                Some(node) => Source::Remote(node),
-                None => Source::Local(self.gateway.current_replica(location.group, deadline).await?),
-            };
-            Ok((location, source))
+/// The source of the shard that a request names, or of every shard of the namespace.
+async fn sources(
+    gateway: &Gateway,
+    namespace: &str,
+    named_shard: Option<u32>,
+) -> Result<Vec<(ShardLocation, Source)>, Refusal> {
+    let deadline = gateway.deadline();
+    let source = |location: ShardLocation| async move {
+        let source = match gateway.node_with_replicas(&[location.group]) {
+            Some(node) => Source::Remote(node),
+            None => Source::Local(gateway.current_replica(location.group, deadline).await?),
         };
-        try_join_all(self.shards(namespace, named_shard).await?.into_iter().map(source)).await
-    }
+        Ok((location, source))
+    };
+    try_join_all(shards(gateway, namespace, named_shard).await?.into_iter().map(source)).await
+}
 
-    /// Queries the shards concurrently, and returns their responses in the order of `sources`.
-    async fn list_shards(
-        &self,
-        sources: &[(ShardLocation, Source)],
-        query: ListQuery,
-    ) -> Result<Vec<(ShardLocation, ListResponse)>, Refusal> {
-        let mut responses = Vec::new();
-        for (location, source) in sources {
-            let query = &query;
-            responses.push(async move {
-                let response = match source {
-                    Source::Local(replica) => shard::answer(replica, query)?,
-                    Source::Remote(node) => {
-                        self.gateway.list_remote(node, location.group, query.clone()).await?
-                    }
-                };
-                Ok((*location, response))
-            });
-        }
-        try_join_all(responses).await
+/// Queries the shards concurrently, and returns their responses in the order of `sources`.
+async fn list_shards(
+    gateway: &Gateway,
+    sources: &[(ShardLocation, Source)],
+    query: ListQuery,
+) -> Result<Vec<(ShardLocation, ListResponse)>, Refusal> {
+    let mut responses = Vec::new();
+    for (location, source) in sources {
+        let query = &query;
+        responses.push(async move {
+            let response = match source {
+                Source::Local(replica) => shard::answer(replica, query)?,
+                Source::Remote(node) => gateway.list_remote(node, location.group, query.clone()).await?,
+            };
+            Ok((*location, response))
+        });
     }
+    try_join_all(responses).await
+}
 
-    /// Fetches the descriptions of the names on a page, each from all shards that have it. Skips names that were deleted
-    /// after the page was selected.
-    ///
-    /// # Errors
-    /// `NOT_READY` if that leaves an empty page before the end of the list: the client would have no name to continue after.
-    async fn fetch_page<T>(
-        &self,
-        sources: &[(ShardLocation, Source)],
-        kind: Kind,
-        page: &Page,
-        items_of: fn(ListResponse) -> Vec<T>,
-        name_of: fn(&T) -> &String,
-    ) -> Result<Vec<Vec<(ShardLocation, T)>>, Refusal> {
-        if page.names.is_empty() {
-            return Ok(Vec::new());
-        }
-        let responses = self.list_shards(sources, query(kind, "", page.names.clone())).await?;
-        let rows: BTreeMap<&String, usize> = page.names.iter().zip(0..).collect();
-        let mut parts: Vec<Vec<_>> = page.names.iter().map(|_| Vec::new()).collect();
-        for (location, response) in responses {
-            for item in items_of(response) {
-                if let Some(&row) = rows.get(name_of(&item)) {
-                    parts[row].push((location, item));
-                }
+/// Fetches the descriptions of the names on a page, each from all shards that have it. Skips names that were deleted
+/// after the page was selected.
+///
+/// # Errors
+/// `NOT_READY` if that leaves an empty page before the end of the list: the client would have no name to continue after.
+async fn fetch_page<T>(
+    gateway: &Gateway,
+    sources: &[(ShardLocation, Source)],
+    kind: Kind,
+    page: &Page,
+    items_of: fn(ListResponse) -> Vec<T>,
+    name_of: fn(&T) -> &String,
+) -> Result<Vec<Vec<(ShardLocation, T)>>, Refusal> {
+    if page.names.is_empty() {
+        return Ok(Vec::new());
+    }
+    let responses = list_shards(gateway, sources, query(kind, "", page.names.clone())).await?;
+    let rows: BTreeMap<&String, usize> = page.names.iter().zip(0..).collect();
+    let mut parts: Vec<Vec<_>> = page.names.iter().map(|_| Vec::new()).collect();
+    for (location, response) in responses {
+        for item in items_of(response) {
+            if let Some(&row) = rows.get(name_of(&item)) {
+                parts[row].push((location, item));
             }
         }
-        parts.retain(|parts| !parts.is_empty());
-        if parts.is_empty() && page.has_more() {
-            return Err(Refusal::new(Reason::NotReady, "all items of the page were just deleted: try again"));
-        }
-        Ok(parts)
     }
+    parts.retain(|parts| !parts.is_empty());
+    if parts.is_empty() && page.has_more() {
+        return Err(Refusal::new(Reason::NotReady, "all items of the page were just deleted: try again"));
+    }
+    Ok(parts)
 }
 
 fn query(kind: Kind, name_contains: &str, names: Vec<String>) -> ListQuery {

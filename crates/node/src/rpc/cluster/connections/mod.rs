@@ -9,6 +9,7 @@ mod tests;
 pub(crate) use local::LocalConnections;
 
 use super::ClusterService;
+use super::reports::call_peer;
 use crate::rpc::node_status::NodeStatus;
 use futures::future::join_all;
 use id::ConnectionId;
@@ -25,7 +26,7 @@ impl ClusterService {
         request: &v1::ListConnectionsRequest,
     ) -> Result<v1::ListConnectionsResponse, Refusal> {
         let only = Query::new(request)?.id;
-        let mut records = self.state.read(|system| system.nodes()).unwrap_or_default();
+        let mut records = self.local.state.read(|system| system.nodes()).unwrap_or_default();
         records.retain(|record| only.is_none_or(|id| id.node == record.node));
         records.sort_by_key(|record| record.node);
         let pages = join_all(records.iter().map(|record| self.connections_of(record, request))).await;
@@ -42,12 +43,12 @@ impl ClusterService {
         record: &NodeRecord,
         request: &v1::ListConnectionsRequest,
     ) -> Option<v1::ListConnectionsResponse> {
-        if record.node == self.me {
-            return list_local(&self.reporter.status, request).await.ok();
+        if record.node == self.local.me() {
+            return list_local(&self.local, request).await.ok();
         }
         let request = request.encode_to_vec().into();
-        let pending = self.reporter.call_peer(record, |mut peer, link| async move {
-            peer.list_connections(peer::ListConnectionsRequest { link: Some(link), request }).await
+        let pending = call_peer(&self.local, record, |mut peer, link| async move {
+            peer.list_connections(peer::ListConnectionsRequest { link, request }).await
         });
         v1::ListConnectionsResponse::decode(pending.await.ok()?.page).ok()
     }
@@ -57,18 +58,12 @@ impl ClusterService {
         request: &v1::CloseConnectionRequest,
     ) -> Result<v1::CloseConnectionResponse, Refusal> {
         let id: ConnectionId = request.id.parse()?;
-        if id.node == self.me {
-            return self
-                .reporter
-                .status
-                .connections
-                .close(&request.id)
-                .map(|()| v1::CloseConnectionResponse {});
+        if id.node == self.local.me() {
+            return self.local.connections.close(&request.id).map(|()| v1::CloseConnectionResponse {});
         }
-        let record = self.state.read(|system| system.node(id.node).cloned()).flatten();
-        let record = record.ok_or_else(|| id.not_found())?;
-        let pending = self.reporter.call_peer(&record, |mut peer, link| async move {
-            peer.close_connection(peer::CloseConnectionRequest { link: Some(link), id: id.to_string() }).await
+        let record = self.local.record_of(id.node).ok_or_else(|| id.not_found())?;
+        let pending = call_peer(&self.local, &record, |mut peer, link| async move {
+            peer.close_connection(peer::CloseConnectionRequest { link, id: id.to_string() }).await
         });
         match pending.await {
             Ok(_) => Ok(v1::CloseConnectionResponse {}),

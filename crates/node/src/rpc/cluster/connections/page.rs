@@ -1,9 +1,9 @@
-//! The limits of one page of connections, and the merging of the pages of all nodes.
+//! Builds one page of the list of client connections within its size limits, and merges the pages of all nodes.
 
 use quorate_types::NodeId;
 use quorate_wire::v1;
 
-/// The same as for the other lists.
+/// Maximum number of connections on a page. The lists of topics and subscriptions have the same limit.
 const CONNECTIONS_MAX: usize = 1_000;
 /// A page ends when it lists this many consumers. Each takes up to 800 bytes, so the page fits into a response of 8 MiB.
 const CONSUMERS_MAX: usize = 5_000;

@@ -2,6 +2,7 @@
 
 use super::Encoder;
 use super::request::{self, TopicPublish};
+use crate::data::gateway::PUBLISH_BYTES_MAX;
 use crate::data::message_options::publish_options;
 use bytes::Bytes;
 use quorate_machine::{PublishView, RunView, Runs, block};
@@ -24,10 +25,11 @@ impl Encoder<'_> {
             return Err(Refusal::new(Reason::LimitReached, text));
         }
         let bytes = request::all_messages(self.request).map(Bytes::len);
-        let (bytes, bytes_max) = (bytes.sum::<usize>(), self.limits.publish_bytes_max);
-        if bytes > bytes_max {
-            let text =
-                format!("the publish has {bytes} bytes; the limit is {bytes_max}: send several publishes");
+        let bytes: usize = bytes.sum();
+        if bytes > PUBLISH_BYTES_MAX {
+            let text = format!(
+                "the publish has {bytes} bytes; the limit is {PUBLISH_BYTES_MAX}: send several publishes"
+            );
             return Err(Refusal::new(Reason::MessageTooLarge, text));
         }
         Ok(())

@@ -8,8 +8,8 @@
 //!
 //! Acks are batched: one is sent after [`ACK_BATCH_MAX`] deliveries, and whenever no further delivery is waiting.
 
-use super::{pick_round_robin, topic_of};
-use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target};
+use super::topic_of;
+use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -21,9 +21,9 @@ use lapin::options::{
 use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
 use parking_lot::Mutex;
+use quorate_bench::{Consumer, DeliveredMessage, Layout, Producer, Target, pick_round_robin};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use thiserror::Error;
 use tokio::sync::Semaphore;
 
 /// The maximum number of deliveries per ack. Much smaller than a typical credit, so that batching does not stall a
@@ -35,7 +35,7 @@ const PERSISTENT: u8 = 2;
 
 /// The RabbitMQ queue type that stores the messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RabbitMqKind {
+pub(crate) enum RabbitMqKind {
     /// Queues replicated by Raft.
     Quorum,
     /// A replicated log. Consuming does not remove messages.
@@ -44,39 +44,22 @@ pub enum RabbitMqKind {
 
 /// A RabbitMQ cluster. Producers and consumers are spread over its nodes.
 #[derive(Debug)]
-pub struct RabbitMq {
+pub(crate) struct RabbitMq {
     addresses: Vec<String>,
     kind: RabbitMqKind,
     /// The stream subscriptions that already have a consumer.
     consumed_subscriptions: Mutex<BTreeSet<String>>,
 }
 
-/// An error of the RabbitMQ client.
-#[derive(Debug, Error)]
-pub enum RabbitMqError {
-    /// The list of addresses is empty.
-    #[error("no node to connect to")]
-    NoNode,
-    /// The client library or the broker reported an error.
-    #[error(transparent)]
-    Client(#[from] lapin::Error),
-    /// The broker did not store a message.
-    #[error("the broker refused a message")]
-    Refused,
-    /// A second consumer was requested for a stream subscription. Stream readers cannot share messages.
-    #[error("subscription {0} already has a consumer, and a stream supports only one")]
-    SecondReader(String),
-}
-
 impl RabbitMq {
     /// Creates a target from one address per node, such as `127.0.0.1:5672`. Producers and consumers are assigned to
     /// the addresses round-robin.
-    pub fn new(addresses: Vec<String>, kind: RabbitMqKind) -> Self {
+    pub(crate) fn new(addresses: Vec<String>, kind: RabbitMqKind) -> Self {
         Self { addresses, kind, consumed_subscriptions: Mutex::default() }
     }
 
-    async fn connect(&self, index: u32) -> Result<OpenChannel, RabbitMqError> {
-        let address = pick_round_robin(&self.addresses, index).ok_or(RabbitMqError::NoNode)?;
+    async fn connect(&self, index: u32) -> Result<OpenChannel> {
+        let address = pick_round_robin(&self.addresses, index).context("no node to connect to")?;
         // %2f: the default virtual host.
         let uri = format!("amqp://{address}/%2f");
         let connection = Connection::connect(&uri, ConnectionProperties::default()).await?;
@@ -93,23 +76,25 @@ impl RabbitMq {
     }
 
     /// Returns the queue that holds a subscription's messages. For a stream, also registers its only consumer.
-    fn queue<'a>(&self, subscription: &'a str) -> Result<&'a str, RabbitMqError> {
+    fn queue<'a>(&self, subscription: &'a str) -> Result<&'a str> {
         if self.kind == RabbitMqKind::Quorum {
             return Ok(subscription);
         }
-        if !self.consumed_subscriptions.lock().insert(subscription.to_owned()) {
-            return Err(RabbitMqError::SecondReader(subscription.to_owned()));
-        }
+        let is_first = self.consumed_subscriptions.lock().insert(subscription.to_owned());
+        ensure!(
+            is_first,
+            "subscription {subscription} already has a consumer, and a stream supports only one"
+        );
         Ok(topic_of(subscription))
     }
 }
 
 impl Target for RabbitMq {
-    type Error = RabbitMqError;
+    type Error = anyhow::Error;
     type Producer = RabbitMqProducer;
     type Consumer = RabbitMqConsumer;
 
-    async fn prepare(&self, layout: &Layout) -> Result<(), RabbitMqError> {
+    async fn prepare(&self, layout: &Layout) -> Result<()> {
         let OpenChannel { connection, channel } = self.connect(0).await?;
         let kind = match self.kind {
             RabbitMqKind::Quorum => "quorum",
@@ -132,18 +117,13 @@ impl Target for RabbitMq {
         Ok(())
     }
 
-    async fn producer(&self, index: u32, window: u32) -> Result<RabbitMqProducer, RabbitMqError> {
+    async fn producer(&self, index: u32, window: u32) -> Result<RabbitMqProducer> {
         let link = self.connect(index).await?;
         link.channel.confirm_select(ConfirmSelectOptions::default()).await?;
         Ok(RabbitMqProducer { link, window: Arc::new(Semaphore::new(window as usize)) })
     }
 
-    async fn consumer(
-        &self,
-        subscription: &str,
-        index: u32,
-        credit: u32,
-    ) -> Result<RabbitMqConsumer, RabbitMqError> {
+    async fn consumer(&self, subscription: &str, index: u32, credit: u32) -> Result<RabbitMqConsumer> {
         let queue = self.queue(subscription)?;
         let link = self.connect(index).await?;
         // AMQP's prefetch count has 16 bits.
@@ -159,7 +139,7 @@ impl Target for RabbitMq {
         Ok(RabbitMqConsumer { link, deliveries, last_tag: 0, unacked_count: 0 })
     }
 
-    async fn remove(&self, layout: &Layout) -> Result<(), RabbitMqError> {
+    async fn remove(&self, layout: &Layout) -> Result<()> {
         self.consumed_subscriptions.lock().clear();
         let OpenChannel { connection, channel } = self.connect(0).await?;
         for topic in &layout.topics {
@@ -193,21 +173,16 @@ fn field_table(key: &str, value: &str) -> FieldTable {
 }
 
 /// A connection that publishes to RabbitMQ.
-pub struct RabbitMqProducer {
+pub(crate) struct RabbitMqProducer {
     link: OpenChannel,
     window: Arc<Semaphore>,
 }
 
 impl Producer for RabbitMqProducer {
-    type Error = RabbitMqError;
-    type Confirm = BoxFuture<'static, Result<(), RabbitMqError>>;
+    type Error = anyhow::Error;
+    type Confirm = BoxFuture<'static, Result<()>>;
 
-    async fn send(
-        &mut self,
-        topic: &str,
-        subject: &str,
-        payload: Bytes,
-    ) -> Result<Self::Confirm, RabbitMqError> {
+    async fn send(&mut self, topic: &str, subject: &str, payload: Bytes) -> Result<Self::Confirm> {
         // Acquiring cannot fail, because the semaphore is never closed.
         let permit = Arc::clone(&self.window).acquire_owned().await.ok();
         let (channel, exchange, key) = (self.link.channel.clone(), topic.into(), subject.into());
@@ -218,7 +193,7 @@ impl Producer for RabbitMqProducer {
             let options = BasicPublishOptions::default();
             let confirmation =
                 channel.basic_publish(exchange, key, options, &payload, properties).await?.await?;
-            if confirmation.is_ack() { Ok(()) } else { Err(RabbitMqError::Refused) }
+            if confirmation.is_ack() { Ok(()) } else { Err(anyhow!("the broker refused a message")) }
         });
         // The first poll queues the message. lapin then waits until its I/O thread has written it, but the producer can
         // continue with the next message.
@@ -230,7 +205,7 @@ impl Producer for RabbitMqProducer {
 }
 
 /// A connection that consumes from RabbitMQ.
-pub struct RabbitMqConsumer {
+pub(crate) struct RabbitMqConsumer {
     link: OpenChannel,
     deliveries: lapin::Consumer,
     /// The tag of the last delivery.
@@ -260,9 +235,9 @@ impl RabbitMqConsumer {
 }
 
 impl Consumer for RabbitMqConsumer {
-    type Error = RabbitMqError;
+    type Error = anyhow::Error;
 
-    async fn next(&mut self) -> Option<Result<DeliveredMessage, RabbitMqError>> {
+    async fn next(&mut self) -> Result<Option<DeliveredMessage>> {
         let next = match self.deliveries.next().now_or_never() {
             Some(next) => next,
             None => {
@@ -270,7 +245,7 @@ impl Consumer for RabbitMqConsumer {
                 self.deliveries.next().await
             }
         };
-        Some(next?.map(|delivery| self.record_delivery(delivery)).map_err(RabbitMqError::Client))
+        Ok(next.transpose()?.map(|delivery| self.record_delivery(delivery)))
     }
 
     async fn close(mut self) {

@@ -15,7 +15,7 @@ use std::thread;
 
 /// The size of the log file, which is overwritten cyclically so that the disk does not fill up. The file is filled with
 /// zeros first, because a log that recycles its files also overwrites existing blocks.
-pub const FLOOR_FILE_BYTES: u64 = 256 << 20;
+pub(crate) const FLOOR_FILE_BYTES: u64 = 256 << 20;
 /// The size of a connection's read buffer.
 const READ_BYTES: usize = 1 << 20;
 /// The maximum size of one write to the leader's file.
@@ -25,26 +25,26 @@ const LEN_BYTES: usize = 4;
 
 /// The configuration of one floor process.
 #[derive(Clone, Debug, clap::Args)]
-pub struct FloorConfig {
+pub(crate) struct FloorConfig {
     /// The address to listen on.
     #[arg(long)]
-    pub listen: SocketAddr,
+    pub(crate) listen: SocketAddr,
     /// The addresses of the two followers if this process is the leader. Empty for a follower.
     #[arg(long, value_delimiter = ',')]
-    pub followers: Vec<SocketAddr>,
+    pub(crate) followers: Vec<SocketAddr>,
     /// The path of the log file.
     #[arg(long)]
-    pub file: PathBuf,
+    pub(crate) file: PathBuf,
     /// Whether the file grows instead of being overwritten. A growing file is not filled with zeros first.
     #[arg(long)]
-    pub keep: bool,
+    pub(crate) keep: bool,
 }
 
 /// Runs a floor process until it fails or is killed.
 ///
 /// # Errors
 /// Returns any I/O error of the log file or the network.
-pub fn serve(config: &FloorConfig) -> io::Result<()> {
+pub(crate) fn serve_floor(config: &FloorConfig) -> io::Result<()> {
     let log = Log::create(config)?;
     let listener = TcpListener::bind(config.listen)?;
     if config.followers.is_empty() {

@@ -6,5 +6,5 @@
 mod client;
 mod node;
 
-pub use client::{Floor, FloorError};
-pub use node::{FLOOR_FILE_BYTES, FloorConfig, serve};
+pub(crate) use client::Floor;
+pub(crate) use node::{FLOOR_FILE_BYTES, FloorConfig, serve_floor};

@@ -3,24 +3,23 @@
 //! A topic is a file-backed stream with three replicas and one subject. A subscription is a durable consumer of that
 //! stream.
 
-use super::{pick_round_robin, topic_of};
-use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target};
+use super::topic_of;
+use anyhow::{Context as _, Result, anyhow};
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, push};
 use async_nats::jetstream::context::PublishAckFuture;
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::stream::{StorageType, Stream};
 use async_nats::jetstream::{ContextBuilder, Message, stream};
-use async_nats::{Client, error::Error as NatsError, jetstream};
+use async_nats::{Client, jetstream};
 use bytes::Bytes;
 use futures::StreamExt;
 use parking_lot::Mutex;
+use quorate_bench::{Consumer, DeliveredMessage, Layout, Producer, Target, pick_round_robin};
 use std::collections::BTreeMap;
-use std::fmt::{Debug, Display};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use thiserror::Error;
 
 /// The number of replicas of each stream.
 const REPLICAS: usize = 3;
@@ -33,7 +32,7 @@ const ID_BYTES: usize = 8;
 
 /// A cluster of NATS servers. Producers and consumers are spread over its nodes.
 #[derive(Debug, Default)]
-pub struct JetStream {
+pub(crate) struct JetStream {
     addresses: Vec<String>,
     /// The total credit (maximum number of unacked deliveries) of the consumers of each subscription.
     credits: Mutex<BTreeMap<String, i64>>,
@@ -44,49 +43,25 @@ pub struct JetStream {
     leader: Mutex<Option<u32>>,
 }
 
-/// An error of the JetStream client.
-#[derive(Debug, Error)]
-pub enum JetStreamError {
-    /// The list of addresses is empty.
-    #[error("no node to connect to")]
-    NoNode,
-    /// The client library or the server reported an error.
-    #[error(transparent)]
-    Client(async_nats::Error),
-    /// An ack could not be sent, or the message is not a JetStream delivery.
-    #[error("cannot ack: {0}")]
-    Ack(#[source] async_nats::Error),
-}
-
-impl<Kind: Clone + Debug + Display + PartialEq + Send + Sync + 'static> From<NatsError<Kind>>
-    for JetStreamError
-{
-    fn from(error: NatsError<Kind>) -> Self {
-        Self::Client(Box::new(error))
-    }
-}
-
 impl JetStream {
     /// Creates a target from one address per node, such as `127.0.0.1:4222`. Producers and consumers are assigned to
     /// the addresses round-robin.
-    pub fn new(addresses: Vec<String>) -> Self {
+    pub(crate) fn new(addresses: Vec<String>) -> Self {
         Self { addresses, ..Self::default() }
     }
 
     /// Makes producers connect to the leader of the first topic's stream, which saves a network hop.
-    #[must_use]
-    pub fn publishing_to_leader(self) -> Self {
+    pub(crate) fn publishing_to_leader(self) -> Self {
         Self { connect_to_leader: true, ..self }
     }
 
     /// Uses the first bytes of each payload as the message ID, so that the stream can deduplicate retries.
-    #[must_use]
-    pub fn with_message_ids(self) -> Self {
+    pub(crate) fn with_message_ids(self) -> Self {
         Self { use_message_ids: true, ..self }
     }
 
     /// Returns the index of the node that leads a stream, or `None` if the leader is unknown.
-    async fn leader_of(&self, stream: &Stream) -> Result<Option<u32>, JetStreamError> {
+    async fn leader_of(&self, stream: &Stream) -> Result<Option<u32>> {
         let leader = stream.cached_info().cluster.as_ref().and_then(|cluster| cluster.leader.as_deref());
         for index in (0..).take(self.addresses.len()) {
             if leader == Some(self.connect(index).await?.server_info().server_name.as_str()) {
@@ -96,12 +71,12 @@ impl JetStream {
         Ok(None)
     }
 
-    async fn connect(&self, index: u32) -> Result<Client, JetStreamError> {
-        let address = pick_round_robin(&self.addresses, index).ok_or(JetStreamError::NoNode)?;
+    async fn connect(&self, index: u32) -> Result<Client> {
+        let address = pick_round_robin(&self.addresses, index).context("no node to connect to")?;
         Ok(async_nats::connect(format!("nats://{address}")).await?)
     }
 
-    async fn context(&self) -> Result<jetstream::Context, JetStreamError> {
+    async fn context(&self) -> Result<jetstream::Context> {
         Ok(ContextBuilder::new().timeout(TIMEOUT).build(self.connect(0).await?))
     }
 
@@ -115,11 +90,11 @@ impl JetStream {
 }
 
 impl Target for JetStream {
-    type Error = JetStreamError;
+    type Error = anyhow::Error;
     type Producer = JetStreamProducer;
     type Consumer = JetStreamConsumer;
 
-    async fn prepare(&self, layout: &Layout) -> Result<(), JetStreamError> {
+    async fn prepare(&self, layout: &Layout) -> Result<()> {
         let context = self.context().await?;
         for topic in &layout.topics {
             let config = stream::Config {
@@ -143,7 +118,7 @@ impl Target for JetStream {
         Ok(())
     }
 
-    async fn producer(&self, index: u32, window: u32) -> Result<JetStreamProducer, JetStreamError> {
+    async fn producer(&self, index: u32, window: u32) -> Result<JetStreamProducer> {
         let leader = *self.leader.lock();
         let context = ContextBuilder::new()
             .timeout(TIMEOUT)
@@ -154,12 +129,7 @@ impl Target for JetStream {
         Ok(JetStreamProducer { context: Arc::new(context), use_message_ids: self.use_message_ids })
     }
 
-    async fn consumer(
-        &self,
-        subscription: &str,
-        index: u32,
-        credit: u32,
-    ) -> Result<JetStreamConsumer, JetStreamError> {
+    async fn consumer(&self, subscription: &str, index: u32, credit: u32) -> Result<JetStreamConsumer> {
         let client = self.connect(index).await?;
         let context = ContextBuilder::new().timeout(TIMEOUT).build(client.clone());
         let config = durable_consumer_config(subscription, self.add_credit(subscription, credit));
@@ -168,7 +138,7 @@ impl Target for JetStream {
         Ok(JetStreamConsumer { client, messages: consumer.messages().await?, unacked: None })
     }
 
-    async fn remove(&self, layout: &Layout) -> Result<(), JetStreamError> {
+    async fn remove(&self, layout: &Layout) -> Result<()> {
         self.credits.lock().clear();
         let context = self.context().await?;
         for topic in &layout.topics {
@@ -199,20 +169,20 @@ fn durable_consumer_config(subscription: &str, max_ack_pending: i64) -> push::Co
 
 /// A connection that publishes to JetStream.
 #[derive(Debug)]
-pub struct JetStreamProducer {
+pub(crate) struct JetStreamProducer {
     context: Arc<jetstream::Context>,
     use_message_ids: bool,
 }
 
 /// Resolves once the stream's leader and a follower have the message.
-pub struct Confirm {
+pub(crate) struct Confirm {
     ack: <PublishAckFuture as IntoFuture>::IntoFuture,
     /// Keeps the connection open if the producer is dropped before this confirm resolves.
     _context: Arc<jetstream::Context>,
 }
 
 impl Future for Confirm {
-    type Output = Result<(), JetStreamError>;
+    type Output = Result<()>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         ready!(self.ack.as_mut().poll(context))?;
@@ -221,11 +191,11 @@ impl Future for Confirm {
 }
 
 impl Producer for JetStreamProducer {
-    type Error = JetStreamError;
+    type Error = anyhow::Error;
     type Confirm = Confirm;
 
     /// Publishes to the stream's only subject, which is the topic name. The subject argument is ignored.
-    async fn send(&mut self, topic: &str, _: &str, payload: Bytes) -> Result<Confirm, JetStreamError> {
+    async fn send(&mut self, topic: &str, _: &str, payload: Bytes) -> Result<Confirm> {
         let message = match self.use_message_ids {
             true => PublishMessage::build().message_id(format!("{:x?}", payload.get(..ID_BYTES))),
             false => PublishMessage::build(),
@@ -236,32 +206,27 @@ impl Producer for JetStreamProducer {
 }
 
 /// A connection that consumes from JetStream.
-pub struct JetStreamConsumer {
+pub(crate) struct JetStreamConsumer {
     client: Client,
     messages: push::Messages,
     /// A received message whose ack has not been sent yet. Storing it here makes `next` cancel safe.
     unacked: Option<Message>,
 }
 
-impl JetStreamConsumer {
-    async fn next_and_ack(&mut self) -> Result<Option<DeliveredMessage>, JetStreamError> {
+impl Consumer for JetStreamConsumer {
+    type Error = anyhow::Error;
+
+    async fn next(&mut self) -> Result<Option<DeliveredMessage>> {
+        let ack_error = |error| anyhow!("cannot ack: {error}");
         if self.unacked.is_none() {
             self.unacked = self.messages.next().await.transpose()?;
         }
         if let Some(message) = &self.unacked {
-            message.ack().await.map_err(JetStreamError::Ack)?;
+            message.ack().await.map_err(ack_error)?;
         }
         let Some(message) = self.unacked.take() else { return Ok(None) };
-        let redelivered = message.info().map_err(JetStreamError::Ack)?.delivered > 1;
+        let redelivered = message.info().map_err(ack_error)?.delivered > 1;
         Ok(Some(DeliveredMessage { payload: message.message.payload, redelivered }))
-    }
-}
-
-impl Consumer for JetStreamConsumer {
-    type Error = JetStreamError;
-
-    async fn next(&mut self) -> Option<Result<DeliveredMessage, JetStreamError>> {
-        self.next_and_ack().await.transpose()
     }
 
     async fn close(self) {

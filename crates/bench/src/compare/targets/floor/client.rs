@@ -3,57 +3,45 @@
 //! The client sends each message as a length-prefixed frame. The leader replies with the total number of messages that
 //! it has confirmed on this connection.
 
-use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::{MapErr, TryFutureExt};
 use parking_lot::Mutex;
+use quorate_bench::{Consumer, DeliveredMessage, Layout, Producer, Target};
 use std::collections::VecDeque;
-use std::io;
 use std::sync::Arc;
-use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
+const CLOSED: &str = "the floor closed the connection";
+const NO_CONSUMERS: &str = "the floor has no consumers";
+
 /// A floor cluster, identified by the address of its leader.
 #[derive(Clone, Debug)]
-pub struct Floor {
+pub(crate) struct Floor {
     address: String,
 }
 
-/// An error of the floor's client.
-#[derive(Debug, Error)]
-pub enum FloorError {
-    /// The connection failed.
-    #[error("the connection to the floor failed: {0}")]
-    Io(#[from] io::Error),
-    /// The connection was closed before all messages were confirmed.
-    #[error("the floor closed the connection")]
-    ConnectionClosed,
-    /// The load needs consumers, which the floor does not support.
-    #[error("the floor has no consumers")]
-    NoConsumers,
-}
-
 impl Floor {
-    /// Creates a target for the leader at `address`.
-    pub fn new(address: String) -> Self {
-        Self { address }
+    /// Creates a target from the addresses of the processes, of which the first is the leader.
+    pub(crate) fn new(addresses: Vec<String>) -> Self {
+        Self { address: addresses.into_iter().next().unwrap_or_default() }
     }
 }
 
 impl Target for Floor {
-    type Error = FloorError;
+    type Error = anyhow::Error;
     type Producer = FloorProducer;
     type Consumer = NoConsumer;
 
-    async fn prepare(&self, layout: &Layout) -> Result<(), FloorError> {
-        if layout.subscriptions > 0 { Err(FloorError::NoConsumers) } else { Ok(()) }
+    async fn prepare(&self, layout: &Layout) -> Result<()> {
+        if layout.subscriptions > 0 { Err(anyhow!(NO_CONSUMERS)) } else { Ok(()) }
     }
 
-    async fn producer(&self, _index: u32, window: u32) -> Result<FloorProducer, FloorError> {
-        let stream = TcpStream::connect(&self.address).await?;
+    async fn producer(&self, _index: u32, window: u32) -> Result<FloorProducer> {
+        let stream = TcpStream::connect(&self.address).await.context("the connection to the floor failed")?;
         stream.set_nodelay(true)?;
         let (input, output) = stream.into_split();
         let shared = Arc::new(Shared::default());
@@ -62,11 +50,11 @@ impl Target for Floor {
         Ok(FloorProducer { shared, window: Arc::new(Semaphore::new(window as usize)) })
     }
 
-    async fn consumer(&self, _: &str, _: u32, _: u32) -> Result<NoConsumer, FloorError> {
-        Err(FloorError::NoConsumers)
+    async fn consumer(&self, _: &str, _: u32, _: u32) -> Result<NoConsumer> {
+        bail!(NO_CONSUMERS)
     }
 
-    async fn remove(&self, _layout: &Layout) -> Result<(), FloorError> {
+    async fn remove(&self, _layout: &Layout) -> Result<()> {
         Ok(())
     }
 }
@@ -98,7 +86,7 @@ impl Shared {
 
 /// A connection to the floor.
 #[derive(Debug)]
-pub struct FloorProducer {
+pub(crate) struct FloorProducer {
     shared: Arc<Shared>,
     window: Arc<Semaphore>,
 }
@@ -111,28 +99,25 @@ impl Drop for FloorProducer {
 }
 
 impl Producer for FloorProducer {
-    type Error = FloorError;
+    type Error = anyhow::Error;
     type Confirm = Confirm;
 
-    async fn send(&mut self, _topic: &str, _subject: &str, payload: Bytes) -> Result<Confirm, FloorError> {
-        let permit =
-            Arc::clone(&self.window).acquire_owned().await.map_err(|_| FloorError::ConnectionClosed)?;
+    async fn send(&mut self, _topic: &str, _subject: &str, payload: Bytes) -> Result<Confirm> {
+        let permit = Arc::clone(&self.window).acquire_owned().await?;
         let (sender, receiver) = oneshot::channel();
         let mut queue = self.shared.queue.lock();
-        if queue.closed {
-            return Err(FloorError::ConnectionClosed);
-        }
+        ensure!(!queue.closed, CLOSED);
         queue.bytes.put_u32_le(u32::try_from(payload.len()).unwrap_or(u32::MAX));
         queue.bytes.extend_from_slice(&payload);
         queue.unconfirmed.push_back((sender, permit));
         drop(queue);
         self.shared.wake_writer.notify_one();
-        Ok(receiver.map_err(|_| FloorError::ConnectionClosed))
+        Ok(receiver.map_err(|_| anyhow!(CLOSED)))
     }
 }
 
 /// Resolves when the leader and one of its two followers have synced the message to disk.
-type Confirm = MapErr<oneshot::Receiver<()>, fn(oneshot::error::RecvError) -> FloorError>;
+type Confirm = MapErr<oneshot::Receiver<()>, fn(oneshot::error::RecvError) -> anyhow::Error>;
 
 async fn write_frames(mut output: OwnedWriteHalf, shared: Arc<Shared>) {
     loop {
@@ -175,12 +160,12 @@ async fn read_confirms(mut input: OwnedReadHalf, shared: Arc<Shared>) {
 
 /// An uninhabited type, because the floor does not support consumers.
 #[derive(Debug)]
-pub enum NoConsumer {}
+pub(crate) enum NoConsumer {}
 
 impl Consumer for NoConsumer {
-    type Error = FloorError;
+    type Error = anyhow::Error;
 
-    async fn next(&mut self) -> Option<Result<DeliveredMessage, FloorError>> {
+    async fn next(&mut self) -> Result<Option<DeliveredMessage>> {
         match *self {}
     }
 

@@ -1,12 +1,11 @@
 //! The target for Quorate, using its public Rust client.
 
-use super::pick_round_robin;
-use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target};
+use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target, pick_round_robin};
 use bytes::Bytes;
 use futures::future::{FutureExt, Map};
 use quorate_client::{
-    CallError, Client, Confirmation, ConnectError, ConsumeError, ConsumerOptions, Message, PublishError,
-    Publisher, PublisherOptions, v1,
+    CallError, Client, Confirmation, ConsumeError, ConsumerOptions, Message, PublishError, Publisher,
+    PublisherOptions, v1,
 };
 use thiserror::Error;
 
@@ -29,9 +28,6 @@ pub enum QuorateError {
     /// The list of clients is empty.
     #[error("no node to connect to")]
     NoNode,
-    /// Connecting failed.
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
     /// A topic or subscription could not be created or deleted.
     #[error(transparent)]
     Call(#[from] CallError),
@@ -71,7 +67,7 @@ impl Quorate {
 impl Target for Quorate {
     type Error = QuorateError;
     type Producer = Publisher;
-    type Consumer = QuorateConsumer;
+    type Consumer = quorate_client::Consumer;
 
     async fn prepare(&self, layout: &Layout) -> Result<(), QuorateError> {
         let client = self.client(0)?;
@@ -97,11 +93,11 @@ impl Target for Quorate {
         subscription: &str,
         index: u32,
         credit: u32,
-    ) -> Result<QuorateConsumer, QuorateError> {
+    ) -> Result<Self::Consumer, QuorateError> {
         let clients = if self.consumers.is_empty() { &self.clients } else { &self.consumers };
         let options = ConsumerOptions { credit, ..ConsumerOptions::default() };
         let client = pick_round_robin(clients, index).ok_or(QuorateError::NoNode)?;
-        Ok(QuorateConsumer(client.consume(subscription, options).await?))
+        Ok(client.consume(subscription, options).await?)
     }
 
     async fn remove(&self, layout: &Layout) -> Result<(), QuorateError> {
@@ -129,24 +125,17 @@ impl Producer for Publisher {
     }
 }
 
-/// A consumer of the Quorate client.
-#[derive(Debug)]
-pub struct QuorateConsumer(quorate_client::Consumer);
-
-impl Consumer for QuorateConsumer {
+impl Consumer for quorate_client::Consumer {
     type Error = QuorateError;
 
-    async fn next(&mut self) -> Option<Result<DeliveredMessage, QuorateError>> {
-        let delivery = match self.0.next().await? {
-            Ok(delivery) => delivery,
-            Err(error) => return Some(Err(error.into())),
-        };
+    async fn next(&mut self) -> Result<Option<DeliveredMessage>, QuorateError> {
+        let Some(delivery) = quorate_client::Consumer::next(self).await.transpose()? else { return Ok(None) };
         // The ack is sent even though its future is dropped.
         drop(delivery.ack());
-        Some(Ok(DeliveredMessage { redelivered: delivery.attempt > 1, payload: delivery.message.payload }))
+        Ok(Some(DeliveredMessage { redelivered: delivery.attempt > 1, payload: delivery.message.payload }))
     }
 
     async fn close(self) {
-        self.0.close().await;
+        quorate_client::Consumer::close(self).await;
     }
 }
