@@ -50,6 +50,7 @@ pub const PROBES: &[&str] = &[
     "operation outcome lost with its session",
     "operations resent by a gateway",
     "out-of-order lease revoked",
+    "paused subscription resumed and drained",
     "pre-vote requested",
     "producer fenced",
     "producer reopened by the same instance",

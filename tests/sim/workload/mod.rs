@@ -5,12 +5,14 @@
 mod admin;
 mod compacted;
 mod consumer;
+mod pauser;
 mod producer;
 mod publisher;
 mod reader;
 mod redriver;
 mod requester;
 mod retrier;
+mod rounds;
 mod routes;
 mod seeker;
 mod sharded;
@@ -191,6 +193,7 @@ async fn run_host(shared: Rc<Shared>, host_index: u64) -> turmoil::Result {
         tokio::task::spawn_local(seeker::run(Rc::clone(&shared)));
     } else {
         tokio::task::spawn_local(redriver::run(Rc::clone(&shared)));
+        tokio::task::spawn_local(pauser::run(Rc::clone(&shared)));
     }
     for number in (0..shared.workload.producers).filter(mine) {
         tokio::task::spawn_local(producer::run(Rc::clone(&shared), number));

@@ -1,7 +1,7 @@
 //! A client that lets a few messages of a batch fail, waits until the leader has compacted their entry, and redrives them.
 
-use super::{Phase, Shared, now};
-use crate::oracle::Violation;
+use super::Shared;
+use super::rounds::{RoundResult, Rounds, next_delivery};
 use crate::rng::Rng;
 use quorate_client::{
     Client, ConfigureMode, ConsumerOptions, Message, PublisherOptions, SubscriptionSettings, v1,
@@ -9,43 +9,22 @@ use quorate_client::{
 use quorate_types::simulation;
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-/// Percentage of the runs that have this client.
-const RUNS_PERCENT: u64 = 50;
-/// A round ends when no message arrives for this long. Other clients check that the cluster makes progress.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Messages in a batch: enough that their entry is worth compacting in every run.
 const MESSAGES: u64 = 30;
 
 pub(super) async fn run(shared: Rc<Shared>) {
-    let mut rng = Rng::new(shared.seed, "redriver");
-    if !rng.percent(RUNS_PERCENT) {
-        return;
-    }
-    let Some(client) = shared.client(&mut rng, None) else { return };
-    loop {
-        shared.pause(rng.ms(200, 1_000)).await;
-        if shared.phase.get() != Phase::Faults {
-            return;
-        }
-        // The time keeps names unique after this host was restarted.
-        let name = format!("f{}", now().as_millis());
-        if let Some(Err(detail)) = fail_and_redrive(&client, &name, &mut rng).await {
-            shared.oracle.borrow_mut().report(Violation::new("redrive", format!("{name}: {detail}")));
-        }
-        drop(client.delete_subscription(&name).await);
-        drop(client.delete_topic(&name).await);
-    }
+    Rounds { feature: "redrive", runs_percent: 50, wait_ms: (200, 1_000) }
+        .run(&shared, fail_and_redrive)
+        .await;
 }
 
 fn payload(offset: u64) -> String {
     format!("{offset:0200}")
 }
 
-/// Runs one round. Returns `None` if a fault interrupted it.
-async fn fail_and_redrive(client: &Client, name: &str, rng: &mut Rng) -> Option<Result<(), String>> {
+async fn fail_and_redrive(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
     client.create_topic(name, v1::TopicConfig::default()).await.ok()?;
     client.create_subscription(name, v1::SubscriptionConfig::default(), &[(name, "#")]).await.ok()?;
     let batch = (0..MESSAGES).map(|offset| Message::new(payload(offset)));
@@ -58,8 +37,7 @@ async fn fail_and_redrive(client: &Client, name: &str, rng: &mut Rng) -> Option<
         .ok()?;
 
     let failing: BTreeSet<u64> = (0..3).map(|_| rng.below(MESSAGES)).collect();
-    let mut next =
-        async || timeout(DELIVERY_TIMEOUT, consumer.next()).await.ok()??.ok().filter(|d| d.attempt == 1);
+    let mut next = async || next_delivery(&mut consumer).await.filter(|d| d.attempt == 1);
     let mut settling = Vec::new();
     for _ in 0..MESSAGES {
         let delivery = next().await?;
