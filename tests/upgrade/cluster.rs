@@ -102,7 +102,7 @@ impl Cluster {
             Version::Newer => self.binaries.newer.clone(),
         };
         let node = self.node(index)?;
-        node.set_binary(
+        node.set_binary_and_arguments(
             &binary,
             &[format!("--zone=zone-{}", index + 1), "--merge-entries-min=200".to_owned()],
         );
@@ -114,7 +114,7 @@ impl Cluster {
     /// Sends SIGTERM to a node and checks that it exits cleanly.
     pub(crate) async fn stop_node(&mut self, index: usize) -> Result<()> {
         let node = self.node(index)?;
-        node.check()?;
+        node.check_not_exited()?;
         node.terminate()?;
         let exit = node.wait(EXIT_TIMEOUT).await;
         let exit =

@@ -7,16 +7,16 @@ use tokio::task::JoinError;
 /// measurement, because its results would be meaningless.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BenchError<E> {
-    /// The topics or subscriptions could not be created.
+    /// The topics or subscriptions could not be created. For callers of [`Target::prepare`](crate::Target::prepare).
     #[error("cannot prepare the topic: {0:#}")]
     Prepare(E),
-    /// A message was not confirmed.
+    /// A producer could not connect, or a message was not confirmed.
     #[error("a message was not confirmed: {0:#}")]
     Publish(E),
     /// A consumer failed.
     #[error("a consumer failed: {0:#}")]
     Consume(E),
-    /// A consumer received a message that this load did not publish.
+    /// A consumer received a payload that does not have the format of a load.
     #[error(
         "the subscription delivered a message of {bytes} bytes that this load did not publish: is the topic used by others?"
     )]
@@ -42,7 +42,7 @@ pub enum BenchError<E> {
         /// The duration of the stall in seconds.
         waited_s: u64,
     },
-    /// A task of the load was cancelled.
+    /// A task of the load was cancelled or panicked, or a consumer's stream ended early.
     #[error("the load was cancelled before it finished")]
     Cancelled,
 }

@@ -1,6 +1,6 @@
-//! The producer loop for [`Pace::Flood`](crate::Pace::Flood), which offers messages at a fixed rate and ignores
-//! backpressure. Messages that cannot be sent in time are skipped, not queued. A producer's *window* is its limit on
-//! unconfirmed messages.
+//! The producer loop for [`Pace::Flood`](crate::Pace::Flood), which offers messages at a fixed rate to overload a
+//! broker. A send waits while the producer's *window* (its limit on unconfirmed messages) is full. Messages that become
+//! overdue during the wait are skipped, not queued.
 
 use crate::load::StopCondition;
 use crate::payload::PayloadBuilder;
@@ -64,7 +64,7 @@ impl<P: Producer> ProducerTask<P> {
             next_index += 1;
             sent += 1;
             match send_result {
-                // In a flood, the task that awaits the confirms runs until this channel is closed.
+                // This send cannot fail: in a flood, the receiving task runs until `confirms` is dropped.
                 Ok(confirm) => drop(confirms.send((sent_at, confirm))),
                 Err(_) => failed += 1,
             }

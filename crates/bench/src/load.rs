@@ -33,7 +33,7 @@ const CONFIRM_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum StopCondition {
     /// Stop after this duration.
     Elapsed(Duration),
-    /// Stop after this many messages, summed over all producers.
+    /// Stop after this many messages, summed over all producers. Warm-up messages do not count.
     Messages(u64),
 }
 
@@ -103,7 +103,7 @@ impl Load {
 pub struct Progress {
     /// The time since the producers started. Restarts from zero when consumers attach to drain a backlog.
     pub elapsed: Duration,
-    /// The number of confirmed messages.
+    /// The number of confirmed messages, including those of the warm-up.
     pub confirmed: u64,
     /// The number of deliveries, excluding redeliveries.
     pub delivered: u64,
@@ -126,8 +126,8 @@ pub(crate) struct Shared {
 
 /// Runs a load against a target. Call [`Target::prepare`] with the load's layout first.
 ///
-/// `progress` is first called when all clients are connected and each producer has published one warm-up message per
-/// topic, and then every 100 ms.
+/// `progress` is first called when each producer has connected and published one warm-up message per topic, and then
+/// every 100 ms. Consumers connect before the producers, unless they drain a backlog.
 ///
 /// # Errors
 /// Returns the first error of any producer or consumer, or an error if confirms or deliveries stall.

@@ -11,15 +11,16 @@ pub enum Pace {
     /// Closed loop: publish as fast as each producer's window (its limit on unconfirmed messages) allows. Measures
     /// throughput.
     ClosedLoop,
-    /// Open loop: publish at a fixed rate, whether or not the broker keeps up. Measures latency from each message's
-    /// scheduled time, so that a stall counts for every message that it delays. This avoids coordinated omission.
+    /// Open loop: schedule messages at a fixed rate, whether or not the broker keeps up. Measures latency from each
+    /// message's scheduled time, so that a stall counts for every message that it delays. This avoids coordinated
+    /// omission.
     OpenLoop {
         /// Messages per second, summed over all producers.
         per_second: u32,
     },
-    /// Offer messages at a fixed rate and ignore backpressure. Measures throughput under overload. A message is skipped
-    /// if it cannot be sent in time, because the window is full or the generator is too slow. Failed messages are
-    /// counted and do not end the load.
+    /// Offer messages at a fixed rate that the broker may not sustain. Measures throughput under overload. A message is
+    /// skipped if it cannot be sent in time, because the window is full or the generator is too slow. Failed messages
+    /// are counted and do not end the load.
     Flood {
         /// Messages per second, summed over all producers.
         per_second: u64,

@@ -124,9 +124,9 @@ impl StopCondition {
 /// Awaits the confirms. Returns their latencies and the number of failed ones. Only a [`Pace::Flood`] continues after a
 /// failed confirm.
 ///
-/// With several topics, confirms are awaited concurrently. Other brokers' clients free a slot in the window only when
-/// its confirm is polled, so awaiting confirms in order would let one slow topic block the others. A flood runs
-/// only against Quorate, whose client does not need this.
+/// With several topics, confirms are awaited concurrently, except in a flood. Other brokers' clients free a slot in the
+/// window only when its confirm is polled, so awaiting confirms in order would let one slow topic block the others. A
+/// flood runs only against Quorate, whose client does not need this.
 async fn await_confirms<P: Producer>(
     mut sent: mpsc::UnboundedReceiver<(Instant, P::Confirm)>,
     shared: Arc<Shared>,

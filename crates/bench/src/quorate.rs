@@ -41,7 +41,7 @@ pub enum QuorateError {
 
 impl Quorate {
     /// Creates a target that assigns producers and consumers to the clients round-robin. Pass one client per node to
-    /// use all nodes.
+    /// spread consumers over all nodes. A producer connects to the shard's leader if its client has that address.
     pub fn new(clients: Vec<Client>) -> Self {
         Self { clients, consumers: Vec::new(), retain_unconsumed: false }
     }

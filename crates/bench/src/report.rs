@@ -37,7 +37,8 @@ pub struct FloodStats {
 /// Throughput and latency of either publishing or delivery.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StageStats {
-    /// The number of messages.
+    /// The number of confirms or deliveries. Deliveries include redeliveries and warm-up messages, but confirms exclude
+    /// the warm-up.
     pub messages: u64,
     /// The duration of the measurement.
     pub seconds: f64,
@@ -45,7 +46,8 @@ pub struct StageStats {
     pub messages_per_second: f64,
     /// Payload throughput in millions of bytes per second.
     pub megabytes_per_second: f64,
-    /// Latency, measured from each message's send time.
+    /// Latency, measured from each message's send time. With [`Pace::OpenLoop`](crate::Pace::OpenLoop), that is the
+    /// scheduled time.
     pub latency_ms: Quantiles,
 }
 

@@ -18,7 +18,8 @@ pub trait Target: Send + Sync {
     /// Returns the client's error.
     fn prepare(&self, layout: &Layout) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Connects a producer that may have up to `window` unconfirmed messages. `index` selects the node, round-robin.
+    /// Connects a producer that may have up to `window` unconfirmed messages. `index` selects the node or client,
+    /// round-robin, but a target may connect to the leader instead.
     ///
     /// # Errors
     /// Returns the client's error.
@@ -28,7 +29,7 @@ pub trait Target: Send + Sync {
         window: u32,
     ) -> impl Future<Output = Result<Self::Producer, Self::Error>> + Send;
 
-    /// Connects a consumer that may hold `credit` messages unsettled. `index` selects the node, round-robin.
+    /// Connects a consumer that may hold `credit` messages unsettled. `index` selects the node or client, round-robin.
     ///
     /// # Errors
     /// Returns the client's error.

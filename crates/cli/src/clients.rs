@@ -75,7 +75,8 @@ pub(crate) async fn clients_by_shard(client: &Client) -> Result<Vec<(Option<u32>
     Ok(shards.numbers().map(|shard| (Some(shard), client.on_shard(shard))).collect())
 }
 
-/// Returns a client that connects first to the node at `index`, and fails over to the other nodes.
+/// Returns a client whose first call goes to the node at `index`, and fails over to the other nodes. Later calls and
+/// streams start at pseudo-random nodes.
 pub(crate) fn client_starting_at(
     cluster: &ClusterTarget,
     index: usize,
@@ -87,7 +88,8 @@ pub(crate) fn client_starting_at(
     Ok(Client::new(&cluster.nodes, ClientOptions { entropy, namespace, ..cluster.options.clone() })?)
 }
 
-/// A source of randomness whose first value is fixed. A client uses the first value to choose its first node.
+/// A source of randomness whose first value is fixed. A client draws a value to choose the first node of each call or
+/// stream.
 struct FixedFirstEntropy(Mutex<(Option<u64>, SplitMix64)>);
 
 impl Entropy for FixedFirstEntropy {

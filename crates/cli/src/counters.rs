@@ -7,7 +7,7 @@ pub(crate) fn counters_of(description: &v1::DescribeSubscriptionResponse) -> v1:
     description.subscription.as_ref().and_then(|subscription| subscription.counters).unwrap_or_default()
 }
 
-/// Returns the number of messages that wait for a consumer or are held by one.
+/// Returns the number of unsettled messages. Dead letters do not count.
 pub(crate) fn unsettled(counters: &v1::SubscriptionCounters) -> u64 {
     counters.ready + counters.leased + counters.delayed
 }

@@ -8,8 +8,8 @@ const PREFIX: &str = "QUORATE_";
 
 /// Returns the `names` that start with `QUORATE_` but match no setting, and are probably typos.
 ///
-/// Such a name deserves only a warning, because an orchestrator may set its own variables. For a service called
-/// `quorate`, Kubernetes sets `QUORATE_SERVICE_HOST`, `QUORATE_PORT` and others.
+/// `serve` only warns about them, because an orchestrator may set its own variables. Names like those that Kubernetes
+/// sets for a service called `quorate`, such as `QUORATE_SERVICE_HOST` and `QUORATE_PORT`, are not returned.
 pub(crate) fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
     let mut known_names = known_variables(&Cli::command());
     known_names.insert(crate::profiles::FILE_VARIABLE.to_owned());

@@ -18,6 +18,7 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     Success = 0,
+    /// The cluster refused the request, or a check of the cluster or its data failed.
     Refused = 1,
     Usage = 2,
     Retryable = 3,
@@ -77,6 +78,7 @@ pub(crate) enum Failure {
     Usage(String),
     #[error("cannot read {path}: {source}", path = path.display())]
     Input { path: PathBuf, source: std::io::Error },
+    /// A directory or a file cannot be created or written.
     #[error("cannot use {path}: {source}", path = path.display())]
     Directory { path: PathBuf, source: std::io::Error },
     #[error("cannot write the output: {0}")]
@@ -174,7 +176,8 @@ impl Failure {
 /// Describes a process error. For a node that exited with an error message, shows that message instead of the end of
 /// the node's log.
 pub(crate) fn describe_process_error(error: &ProcessError) -> String {
-    // The log is shared with earlier runs, so an error in it says nothing about a process that a signal ended.
+    // Trust the last `error:` line only if the exit status is one that comes with such a line. The log also contains
+    // earlier runs, so after a signal the line may be an old one.
     if let ProcessError::Exited { name, exit, log, tail } = error
         && exit.code().is_some_and(|code| (Exit::Usage as i32..=Exit::LocalFailure as i32).contains(&code))
         && let Some((_, reason)) = format!("\n{tail}").rsplit_once("\nerror: ")

@@ -40,9 +40,9 @@ fn fuzz_line() {
         decode: json_line::decode,
     };
     let target = Target::new(&codec).with_memory_limit(16 << 10, 64);
-    run!(|source, seen| {
+    run!(|source, stats| {
         let message = message(source);
-        target.check(source, seen, &message);
+        target.check(source, stats, &message);
     });
 }
 
@@ -54,11 +54,11 @@ fn fuzz_config() {
         decode: |bytes| toml::from_str(&String::from_utf8_lossy(bytes)),
     };
     let target = Target::new(&codec);
-    run!(|source, seen| {
+    run!(|source, stats| {
         let Ok(typed) = source.any_human_readable::<RawSettings>() else { return };
         // TOML cannot represent integers of 2^63 and above.
         if toml::to_string(&typed).is_ok() {
-            target.check(source, seen, &typed);
+            target.check(source, stats, &typed);
         }
         if let Ok(settings) = Settings::resolve(typed) {
             let again = Settings::resolve(settings.effective.clone()).unwrap();
@@ -75,7 +75,7 @@ fn fuzz_profiles() {
         decode: |bytes| profiles::parse(&String::from_utf8_lossy(bytes)),
     };
     let target = Target::new(&codec);
-    run!(|source, seen| {
+    run!(|source, stats| {
         let profile = Profile {
             nodes: vec![source.text()],
             user: source.boolean().then(|| source.text()),
@@ -84,6 +84,6 @@ fn fuzz_profiles() {
             ..Profile::default()
         };
         let profiles = BTreeMap::from([(source.text(), profile)]);
-        target.check(source, seen, &profiles);
+        target.check(source, stats, &profiles);
     });
 }

@@ -35,7 +35,7 @@ const RESET: &str = "\x1b[0m";
 const EXIT_STATUS: &str = "\
 Exit status:
   0  Success
-  1  The cluster refused the request, or `prove` found a violation
+  1  The cluster refused the request, or a check such as `prove` failed
   2  Wrong usage: options, environment variables or a configuration file
   3  Temporary failure, such as no reachable node or no majority; try again
   4  A node cannot start: its port, data directory or certificate is unusable

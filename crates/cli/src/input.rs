@@ -1,4 +1,4 @@
-//! Opens the input of a command: a file, or standard input.
+//! Opens the input of `quorate import` and `quorate restore`: a file, or standard input.
 
 use crate::failure::Failure;
 use std::path::Path;

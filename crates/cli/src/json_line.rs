@@ -1,7 +1,7 @@
-//! Encodes a message as one line of JSON, for `quorate export` and `quorate import`.
+//! Converts between a message and one line of JSON, for `quorate export` and `quorate import`.
 //!
-//! A value that is valid UTF-8 is written as a string, such as `payload`. Any other value is written in base64, in a
-//! field with the suffix `_base64`. A line may have only one of the two fields.
+//! A payload, key or header value is written as a string if it is valid UTF-8. Otherwise it is written in base64, in a
+//! field with the suffix `_base64`. A line must not have both forms, such as `payload` and `payload_base64`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,8 +1,8 @@
 //! The `quorate` command line: runs nodes, manages clusters, and publishes and consumes messages.
 //!
-//! Each command has a file under `commands`. `args` lists the commands, `clients` declares the connection options, and
-//! `config` the settings of `serve`. `parse` reads the command line and applies profiles, `output` writes results, and
-//! `failure` gives each error a code and an exit status.
+//! `run` is the entry point, and `commands` implements the commands. `args` lists them, `clients` declares the
+//! connection options, and `config` the settings of `serve`. `parse` reads the command line and applies profiles,
+//! `output` writes results, and `failure` gives each error a code and an exit status.
 
 mod access;
 mod args;

@@ -15,7 +15,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 /// Installs the global `tracing` subscriber.
 ///
-/// A filter that does not parse is a configuration error.
+/// Fails with [`Failure::Usage`] if the filter does not parse.
 pub(crate) fn install(settings: &LogSettings, node: u64) -> Result<(), Failure> {
     let filter = EnvFilter::try_new(&settings.filter)
         .map_err(|e| Failure::Usage(format!("log.filter {:?}: {e}", settings.filter)))?;

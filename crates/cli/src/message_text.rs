@@ -9,7 +9,8 @@ pub(crate) fn raw_line(message: &Message) -> Vec<u8> {
     [&message.payload[..], b"\n"].concat()
 }
 
-/// Formats a message as text: topic and offset, subject, key and dead-letter reason if it has them, and payload.
+/// Formats a message as text: `topic@offset`, the subject or `-`, the key and dead-letter reason if any, and the
+/// payload.
 pub(crate) fn message_line(topic: &str, offset: u64, message: &Message) -> String {
     let subject = if message.subject.is_empty() { "-" } else { &message.subject };
     let mut line = format!("{topic}@{offset}  {subject}  ");

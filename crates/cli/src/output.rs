@@ -99,7 +99,8 @@ impl Output {
         }
     }
 
-    /// Writes the error of a failed command to standard error, and returns the command's exit status.
+    /// Writes the error of a failed command to standard error, and returns the command's exit status. Writes nothing
+    /// for [`Failure::OutputClosed`], which counts as success.
     pub(crate) fn failure(self, failure: &Failure) -> Exit {
         let (code, message, exit) = (failure.code(), failure.to_string(), failure.exit());
         let line = if self.is_json() {
@@ -113,12 +114,13 @@ impl Output {
         exit
     }
 
-    /// Returns a spinner for work of unknown length. It is visible only if standard error is a terminal.
+    /// Returns a spinner for work of unknown length. It is hidden in the JSON format, or if standard error is no
+    /// terminal.
     pub(crate) fn spinner(self, text: impl Into<String>) -> ProgressBar {
         self.progress(ProgressBar::new_spinner(), "{spinner} {wide_msg}", text)
     }
 
-    /// Returns a progress bar for work of known length. It is visible only if standard error is a terminal.
+    /// Returns a progress bar for work of known length. It is hidden in the same cases as [`Self::spinner`].
     pub(crate) fn bar(self, length: u64, text: impl Into<String>) -> ProgressBar {
         self.progress(ProgressBar::new(length), "{spinner} [{elapsed_precise}] {bar:24} {wide_msg}", text)
     }
@@ -166,7 +168,7 @@ pub(crate) fn table_of<'a, T: 'a>(columns: &[Column<T>], items: impl IntoIterato
     table(&header, items.into_iter().map(row).collect())
 }
 
-/// Formats a table without borders, so that it is easy to read and to process with tools such as `cut`.
+/// Formats a table without borders, so that it is easy to read and to process with tools such as `awk`.
 pub(crate) fn table(header: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);

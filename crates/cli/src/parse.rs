@@ -121,7 +121,7 @@ fn missing_options(profile: &Profile, typed: &ArgMatches) -> Vec<OsString> {
     }
     let nodes = profile.nodes.join(",");
     let namespace = profile.namespace.as_ref().filter(|_| has_client_args(typed));
-    // Name, value, and the ids of the options that replace it.
+    // The option's name, its value in the profile, and the ids of the typed options that replace it.
     let settings: [(&str, Option<&OsStr>, &[&str]); 8] = [
         ("nodes", Some(nodes.as_ref()), &["nodes"]),
         ("namespace", value(namespace), &["namespace"]),
@@ -152,7 +152,7 @@ fn missing_options(profile: &Profile, typed: &ArgMatches) -> Vec<OsString> {
     options
 }
 
-/// Makes the connection options ignore their environment variables.
+/// Makes `--nodes` and the options for TLS and credentials ignore their environment variables.
 ///
 /// Variables that were exported for another cluster must not mix with a profile, or one cluster would receive the
 /// other's password.

@@ -1,4 +1,5 @@
-//! Writes a file under a temporary name, so that its final name never refers to an incomplete file.
+//! Lets `quorate backup` and `quorate import` write a file under a temporary name and then rename it, so that its final
+//! name never refers to an incomplete file.
 
 use std::path::{Path, PathBuf};
 use tokio::fs::File;

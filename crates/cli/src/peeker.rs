@@ -1,4 +1,5 @@
-//! Iterates over the unsettled messages of a subscription without leasing them, so that consumers are not affected.
+//! Iterates over the unsettled messages or dead letters of a subscription without leasing them, so that consumers are
+//! not affected.
 
 use crate::failure::Failure;
 use quorate_client::{Client, PeekOptions, PeekedMessage};
@@ -17,14 +18,15 @@ pub(crate) struct Peeker<'a> {
 }
 
 impl<'a> Peeker<'a> {
-    /// Creates a peeker that requests pages of up to `messages_max` messages. It ignores `options.limit`.
+    /// Creates a peeker that requests pages of `page_size` messages, but at most [`PAGE_MESSAGES_MAX`]. It ignores
+    /// `options.limit`, and does not limit the total number of messages.
     pub(crate) fn new(
         client: Client,
         subscription: &'a str,
         mut options: PeekOptions,
-        messages_max: u64,
+        page_size: u64,
     ) -> Self {
-        options.limit = u32::try_from(messages_max).unwrap_or(u32::MAX).min(PAGE_MESSAGES_MAX);
+        options.limit = u32::try_from(page_size).unwrap_or(u32::MAX).min(PAGE_MESSAGES_MAX);
         Self { client, subscription, options, page: Vec::new().into_iter(), is_last_page: false }
     }
 

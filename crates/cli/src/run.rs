@@ -24,7 +24,8 @@ pub fn main() -> ExitCode {
 }
 
 fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure> {
-    // For commands that get their connection options from `ClientArgs::add_to`. These always have a value.
+    // Returns the connection options of a command such as `topic`, whose subcommands get them from
+    // `ClientArgs::add_to`. For those commands, `invocation.client` is always set.
     let client = || invocation.client.clone().ok_or(Failure::Usage("no node was given".to_owned()));
     let work: Pin<Box<dyn Future<Output = Result<(), Failure>>>> = match cli.command {
         // `serve` builds its own runtime, with the configured number of threads.
@@ -67,7 +68,7 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
     })
 }
 
-/// Runs `work` on a new runtime with this many threads, or with one thread per core.
+/// Runs `work` on a new runtime with `threads` worker threads, by default one per core.
 pub(crate) fn block_on(
     threads: Option<NonZeroUsize>,
     work: impl Future<Output = Result<(), Failure>>,

@@ -1,4 +1,5 @@
-//! Handles SIGINT and SIGTERM. The first signal asks the command to stop, and the second exits immediately.
+//! Handles SIGINT and SIGTERM for the commands that call [`Signals::catch`] in order to stop cleanly. The first signal
+//! asks the command to stop, and the second exits immediately.
 
 use crate::failure::Failure;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Exit status after a second signal: 128 + SIGINT, by shell convention.
+/// Exit status when either signal ends the process immediately: 128 + SIGINT, by shell convention.
 const EXIT_INTERRUPTED: i32 = 130;
 /// Signals within this time of the first one count as the same signal. The `timeout` program sends its signal twice:
 /// to the process, and then to the process group.
@@ -14,7 +15,8 @@ const DUPLICATE_WINDOW: Duration = Duration::from_millis(50);
 
 /// Reports the first SIGINT or SIGTERM to a command.
 ///
-/// A separate task receives the signals, so a second signal works even while the command is blocked in a write.
+/// A separate task receives the signals, so a second signal works even while the command is blocked in a write. After
+/// this value is dropped, the first signal exits the process too.
 pub(crate) struct Signals(watch::Receiver<Option<&'static str>>);
 
 impl Signals {

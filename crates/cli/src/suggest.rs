@@ -3,7 +3,7 @@
 /// Maximum number of names to list. A longer list does not fit into one line of an error message.
 const LISTED_MAX: usize = 8;
 
-/// Returns the existing name that `typed` is most likely a misspelling of.
+/// Returns the existing name that `typed` is most likely a misspelling of, or `None` if no name is similar.
 pub(crate) fn closest<'a>(typed: &str, existing: &'a [String]) -> Option<&'a str> {
     let typed = typed.to_lowercase();
     // One edit for every three characters, as in the suggestions of rustc.

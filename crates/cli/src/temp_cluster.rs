@@ -16,12 +16,13 @@ pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(12);
 pub(crate) struct TempCluster {
     pub(crate) processes: LocalCluster,
     pub(crate) directory: TempDir,
-    /// Time from the start of the first process until the last node was ready.
+    /// Time from when all processes had been spawned until the last node was ready.
     pub(crate) startup_time: Duration,
 }
 
 impl TempCluster {
-    /// Starts `nodes` nodes on free ports and waits until they are ready.
+    /// Starts `nodes` nodes on free ports and waits until they are ready. `arguments` are added to each `quorate serve`
+    /// command.
     ///
     /// The data directory is created in `parent`, or in the system's temporary directory.
     pub(crate) async fn start(

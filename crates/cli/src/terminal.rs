@@ -1,7 +1,8 @@
 //! Makes text from other users safe to show on a terminal.
 //!
-//! A terminal executes control characters: they can change its title, write to the clipboard, or overwrite earlier lines.
-//! The escapes used here are also valid inside JSON strings, so JSON output keeps its meaning.
+//! A terminal executes control characters: they can change its title, write to the clipboard, or overwrite earlier
+//! lines. Characters are escaped as in JSON strings, so JSON output keeps its meaning. Bytes that are not UTF-8, which
+//! JSON never contains, become `\xNN`.
 
 use std::fmt::Write;
 

@@ -105,7 +105,8 @@ impl Client {
     }
 
     /// Creates a subscription with initial bindings, given as (topic, filter). If the subscription already exists with
-    /// the same settings, the bindings are added to it.
+    /// the same settings, the bindings are added to it. The call is not atomic: if a binding is refused, the
+    /// subscription and the earlier bindings remain.
     ///
     /// # Errors
     /// [`CallError`]: `SUBSCRIPTION_EXISTS`, `TOPIC_NOT_FOUND`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
@@ -227,12 +228,13 @@ impl Client {
         if self.shard.is_some() || !is_refused(&deleted, Reason::WrongShard) {
             return deleted.map(drop);
         }
+        // The namespace has several shards, so look up the one that has the producer.
         let shard = self.describe_producer(&request.producer).await?.shard;
         self.shard_client(shard).change(request, delete).await.map(drop)
     }
 
-    /// Removes the ready and delayed messages of a subscription, and returns their number. If there are more than
-    /// 10,000, the rest is removed shortly after the call.
+    /// Removes the ready and delayed messages of a subscription, and returns their number. A large purge finishes
+    /// shortly after the call, and the subscription delivers nothing until then.
     ///
     /// # Errors
     /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, or no answer.

@@ -1,4 +1,5 @@
-//! Changes topics, subscriptions and bindings, so that a retry never applies a change twice.
+//! Sends the administrative calls that change a shard, such as creating a topic or purging a subscription, so that a
+//! retry never applies a change twice.
 //!
 //! A node can apply a change long after the client has timed out and retried it through another node. A purge that is
 //! applied twice would drop messages that were published in between. So every change has a sequence number in a
@@ -49,7 +50,8 @@ impl From<Refusal> for CallError {
 }
 
 impl Client {
-    /// Makes a change exactly once on every shard that it concerns. `attempt` sends the request to a node.
+    /// Makes a change on every shard that it concerns: exactly once if the call succeeds, and at most once otherwise.
+    /// `attempt` sends the request to a node.
     ///
     /// If a shard refuses the change, the shards before it keep it. The caller can repeat the change.
     pub(crate) async fn change<Q: ChangeRequest, A: Attempt<Q::Response>>(
@@ -74,10 +76,10 @@ impl Client {
         change_shards(&request, shards, is_spread, change_shard).await
     }
 
-    /// Makes a change exactly once on one shard, retrying through other nodes if necessary. Once this has returned a
-    /// response, no earlier attempt can take effect.
+    /// Makes a change on one shard, retrying through other nodes if necessary. Once this has returned `Ok`, no earlier
+    /// attempt can take effect.
     ///
-    /// Changes of one shard are made one at a time.
+    /// A client and its clones make these changes one at a time.
     async fn change_shard<Q: ChangeRequest, A: Attempt<Q::Response>>(
         &self,
         request: Q,

@@ -7,7 +7,7 @@ use crate::layout::Layout;
 use crate::nodes::{Nodes, is_final, unavailable};
 use crate::options::ClientOptions;
 use crate::requester::Requester;
-use crate::transport::Requests;
+use crate::transport::RequestSecrets;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_types::{Reason, Refusal};
@@ -53,7 +53,7 @@ impl Client {
     /// Creates a client, and waits until one of the nodes responds.
     ///
     /// # Errors
-    /// [`ConnectError`] if an address is malformed, or if no node responds within the call timeout.
+    /// [`ConnectError`] as for [`Client::new`], if the call is refused, or if no node responds within the call timeout.
     pub async fn connect(nodes: &[impl AsRef<str>], options: ClientOptions) -> Result<Self, ConnectError> {
         let client = Self::new(nodes, options)?;
         client.status().await?;
@@ -65,7 +65,7 @@ impl Client {
     /// # Errors
     /// [`ConnectError`] if an address is malformed, or if credentials would be sent to it in plain text.
     pub fn new(nodes: &[impl AsRef<str>], options: ClientOptions) -> Result<Self, ConnectError> {
-        let nodes = Nodes::new(nodes, &options, Requests::WithoutPasswords)?;
+        let nodes = Nodes::new(nodes, &options, RequestSecrets::WithoutPasswords)?;
         Ok(Self::from_nodes(nodes, Arc::new(options)))
     }
 
@@ -93,7 +93,7 @@ impl Client {
         if self.nodes.is_in_process() {
             return Ok(());
         }
-        Nodes::new(&self.nodes.addresses, &self.options, Requests::WithPasswords).map(drop)
+        Nodes::new(&self.nodes.addresses, &self.options, RequestSecrets::WithPasswords).map(drop)
     }
 
     /// Returns a client for a request that contains `password`. The restrictions on sending credentials in plain
@@ -102,7 +102,7 @@ impl Client {
         if password.is_none() || self.options.credentials.is_some() || self.nodes.is_in_process() {
             return Ok(self.clone());
         }
-        let nodes = Nodes::new(&self.nodes.addresses, &self.options, Requests::WithPasswords)
+        let nodes = Nodes::new(&self.nodes.addresses, &self.options, RequestSecrets::WithPasswords)
             .map_err(Refusal::invalid)?;
         Ok(Self::from_nodes(nodes, Arc::clone(&self.options)))
     }

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Deliveries to settle and messages to publish atomically, in one log entry.
 ///
-/// Use it to process messages exactly once: ack a message and publish its results in one commit. If the commit fails,
-/// the message is redelivered. If it succeeds, the message is never redelivered. This also holds if the worker or a
-/// node crashes.
+/// Use it to process messages exactly once: ack a message and publish its results in one commit. Either both happen or
+/// neither does, even if the worker or a node crashes. After a refusal, the message is still unsettled. After any other
+/// error, such as a timeout, the commit may have been applied.
 ///
 /// A commit can involve only one shard (`CROSS_SHARD`). In a namespace with several shards, use topics with the same
 /// home shard, or topics that are spread by key and messages with the same key.
@@ -54,7 +54,7 @@ impl Commit {
         self.settle(delivery, v1::Verdict::Ack)
     }
 
-    /// Nacks a delivery as part of the commit, which requeues it at its original position.
+    /// Nacks a delivery as part of the commit, with the same effect as [`Delivery::nack`].
     #[must_use]
     pub fn nack(self, delivery: &Delivery) -> Self {
         self.settle(delivery, v1::Verdict::Nack)

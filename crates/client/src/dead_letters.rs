@@ -16,7 +16,8 @@ pub struct RedriveResult {
     pub is_full: bool,
 }
 
-/// What to do with the selected messages. The flags are those of the requests.
+/// What to do with the selected messages. `to_origin` and `queued` select the queued messages of a
+/// subscription of a dead-letter topic, instead of the subscription's own dead letters.
 #[derive(Clone, Copy)]
 enum Action {
     Redrive { to_origin: bool },
@@ -28,12 +29,13 @@ impl Client {
     /// no time to live.
     ///
     /// `ranges` selects dead letters by number: at most 10,000 ranges, in ascending order. [`Client::peek`] with
-    /// [`crate::v1::PeekState::Dead`] shows the numbers. An empty list selects all current dead letters on all shards. Each
-    /// shard has its own numbers, so in a namespace with several shards, ranges require [`Client::on_shard`].
+    /// [`crate::v1::PeekState::Dead`] shows the numbers. An empty list selects all current dead letters, on all shards
+    /// unless one is selected. Each shard has its own numbers, so in a namespace with several shards, ranges require
+    /// [`Client::on_shard`].
     ///
     /// # Errors
-    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `WRONG_SHARD`, or no answer. The messages that
-    /// were redriven before the error stay in the queue; call it again for the others.
+    /// [`CallError`]: `SUBSCRIPTION_NOT_FOUND`, `INVALID_ARGUMENT`, `LIMIT_REACHED`, `WRONG_SHARD`, or no answer. The
+    /// messages that were redriven before the error stay in the queue. Call again for the others.
     pub async fn redrive(
         &self,
         subscription: &str,
@@ -45,11 +47,12 @@ impl Client {
     /// Like [`Client::redrive`], but for a subscription of a dead-letter topic: moves its queued messages back to the
     /// subscriptions that dead-lettered them. Leased messages and messages that are not dead letters are skipped.
     ///
-    /// `positions` selects the messages: at most 10,000 ranges, in ascending order. An empty list selects all, on all
-    /// shards.
+    /// `positions` selects messages by their position in the subscription, which [`Client::peek`] shows: at most 10,000
+    /// ranges, in ascending order. An empty list selects all messages, on all shards unless one is selected.
     ///
     /// # Errors
-    /// As [`Client::redrive`]. `PERMISSION_DENIED` unless the user may configure all names of the namespace.
+    /// As [`Client::redrive`]. `PERMISSION_DENIED` unless the user has the `configure` permission for all names (`#`)
+    /// of the namespace.
     pub async fn redrive_to_origin(
         &self,
         subscription: &str,
@@ -79,8 +82,8 @@ impl Client {
         Ok(self.run_in_steps(Action::Discard { queued: true }, subscription, positions).await?.messages)
     }
 
-    /// Sends one request. Returns the number of messages that it has handled, and the rest of the range in which it
-    /// stopped.
+    /// Sends one request. Returns the number of messages handled and, if the node stopped early, the unprocessed part
+    /// of the range that it stopped in.
     async fn run_step(
         &self,
         action: Action,
@@ -116,7 +119,7 @@ impl Client {
         }
     }
 
-    /// Sends requests to each shard until all ranges are done or the backlog is full.
+    /// Sends requests to each shard until all ranges are done or that shard's backlog is full.
     async fn run_in_steps(
         &self,
         action: Action,

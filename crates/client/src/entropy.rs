@@ -3,7 +3,8 @@
 use quorate_types::Entropy;
 use rand::Rng;
 
-/// The operating system's randomness. The client uses it to spread reconnects and to choose a first node.
+/// A secure random generator that the operating system seeds. The client uses it for backoff jitter, node selection and
+/// IDs.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsEntropy;
 

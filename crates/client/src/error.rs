@@ -22,7 +22,7 @@ pub enum ConnectError {
         /// The address that is not a loopback address.
         address: String,
     },
-    /// No node answered.
+    /// No node answered, or the first call was refused, for example with `UNAUTHENTICATED`.
     #[error(transparent)]
     Call(#[from] CallError),
 }
@@ -66,17 +66,17 @@ pub enum PublishError {
     /// The message was refused and is not stored.
     #[error("{0}")]
     Refused(Refusal),
-    /// The message could not be sent in time. It is not stored and never will be. In a batch, messages that were sent
-    /// earlier may be stored.
+    /// The message could not be sent in time. It is not stored and never will be. Earlier parts of the same batch may
+    /// be stored.
     #[error("not sent within {after:?}: no node accepted the message; it is not stored{}", because(last))]
     NotSent {
-        /// The publisher's timeout.
+        /// The publisher's timeout, or the client's call timeout if looking up the message's shard timed out.
         after: Duration,
         /// The publisher's most recent error, if any.
         last: Option<Refusal>,
     },
-    /// The message was sent, but not confirmed in time. It may already be stored, or be stored later, because the
-    /// publisher keeps retrying.
+    /// The message was not confirmed in time. It may already be stored, or be stored later, because the publisher keeps
+    /// retrying. A producer also reports this for a queued message that it has not sent yet.
     #[error("not confirmed within {after:?}: it may or may not be stored{}", because(last))]
     TimedOut {
         /// The publisher's timeout.
@@ -94,7 +94,8 @@ pub enum PublishError {
         "the sequence number was already used and its result is no longer cached; the message is not stored again"
     )]
     Duplicate,
-    /// The publisher was closed, or its runtime shut down. A message that had been sent may be stored.
+    /// The publisher's background task has stopped, normally because its runtime shut down. A message that had been
+    /// sent may be stored.
     #[error("the publisher is closed")]
     Closed,
 }
@@ -105,7 +106,7 @@ pub enum RequestError {
     /// Publishing the request failed, or its outcome is unknown.
     #[error(transparent)]
     Publish(#[from] PublishError),
-    /// No reply arrived in time: the request was not consumed, or the reply was lost.
+    /// No reply arrived in time: no node was reached, no consumer has replied yet, or the reply was lost.
     #[error("no reply within {after:?}{}", if *.stored { "; the request may be stored and processed" } else { ": no node was reached, the request is not stored" })]
     TimedOut {
         /// The timeout of the request.
@@ -115,10 +116,10 @@ pub enum RequestError {
     },
 }
 
-/// Why consuming ended.
+/// Why a consumer could not attach or has ended, or why one delivery is unusable.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConsumeError {
-    /// The subscription does not exist, or the consumer is not allowed to attach.
+    /// The cluster refused the consumer, for example because the subscription does not exist. This ends the consumer.
     #[error("{0}")]
     Refused(Refusal),
     /// The first attach timed out.
@@ -129,7 +130,7 @@ pub enum ConsumeError {
         /// The error of the last attempt.
         last: Refusal,
     },
-    /// A node delivered bytes that are not a valid message.
+    /// A node delivered bytes that are not a valid message. The consumer continues with the next message.
     #[error("the message at position {position} of the subscription is malformed; it stays unsettled")]
     Malformed {
         /// Position of the message in the subscription.

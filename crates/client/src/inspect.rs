@@ -12,7 +12,7 @@ use quorate_wire::v1;
 pub struct PeekOptions {
     /// The position to start at.
     pub position: u64,
-    /// Maximum number of messages: 1 to 1,000; 0 means 100.
+    /// Maximum number of messages: 1 to 1,000; 0 means 100. A page has fewer if the messages are large.
     pub limit: u32,
     /// Return only messages in these states. Empty: all states except `Dead`, which cannot be combined with others.
     pub states: Vec<v1::PeekState>,
@@ -29,7 +29,7 @@ pub struct PeekPage {
     pub next_position: Option<u64>,
 }
 
-/// An unsettled message of a subscription.
+/// An unsettled message or a dead letter of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeekedMessage {
     /// Position in the subscription. For a dead letter, its dead-letter number.

@@ -1,10 +1,11 @@
 //! A cache of a namespace's layout: its number of shards, and which topics are spread over all of them. A topic that is
 //! not spread is stored on its *home shard*, which is computed from the topic's name.
 //!
-//! A request without a shard succeeds if the namespace has one shard, so the client fetches the layout only after a
-//! `WRONG_SHARD` refusal. Publishers use the cache for every message. A stale entry only costs a retry, because a shard
-//! refuses messages that do not belong on it, which clears the cache. Admin changes, consumers and readers would
-//! silently skip a shard if the count were stale, so they always fetch it.
+//! Publishers fill the cache on demand, and use it to choose each message's shard. If an entry is stale, the shard
+//! refuses the message with `WRONG_SHARD`. That publish fails, and the cache is cleared.
+//!
+//! Admin changes, consumers and readers usually try a request without a shard first, which succeeds if the namespace
+//! has one shard. Before they visit all shards, they fetch the count again: a stale count could make them skip a shard.
 
 use crate::client::Client;
 use crate::error::CallError;
@@ -101,8 +102,8 @@ impl Client {
         clients.entry(shard).or_insert_with(|| self.on_shard(shard)).clone()
     }
 
-    /// Returns a new client for each shard, in order. Returns only this client if a shard is selected or the
-    /// namespace has one.
+    /// Fetches the number of shards, and returns a new client for each, in order. Returns only this client if a shard
+    /// is selected or the namespace has only one shard.
     pub(crate) async fn shard_clients(&self) -> Result<Vec<Self>, CallError> {
         let shards = if self.shard.is_some() { Shards::ONE } else { self.shards().await? };
         if !shards.is_sharded() {
@@ -111,7 +112,8 @@ impl Client {
         Ok(shards.numbers().map(|shard| self.on_shard(shard)).collect())
     }
 
-    /// Computes the shard of a message from the cached layout. Returns `None` if any shard will do.
+    /// Computes the shard of a message, fetching the parts of the layout that are not cached. Returns `None` if any
+    /// shard will do.
     pub(crate) async fn shard_of_message(
         &self,
         topic: &str,

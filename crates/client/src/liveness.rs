@@ -1,4 +1,4 @@
-//! Detects a hung node.
+//! Detects a hung node, so that a publisher or consumer can fail over quickly.
 //!
 //! The connections of a stopped process stay open, and HTTP/2 keep-alive takes ten seconds to notice. So when a
 //! response is overdue, the client sends a health check. It uses a separate connection, so that it does not queue
@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// How long a response can be overdue before the client sends a health check.
+/// A response is overdue after this long, and the client sends a health check.
 const SILENCE_MAX: Duration = Duration::from_millis(300);
 
 /// Monitors the node of one stream.
@@ -19,7 +19,7 @@ pub(crate) struct LivenessProbe {
     address: String,
     /// When the next health check is due.
     next_check: Instant,
-    /// Can be set earlier than `next_check`: it is moved only when polled, which keeps `reset` cheap.
+    /// May fire before `next_check`. Only `wait_for_hang` moves the timer, which keeps `reset` cheap.
     timer: Pin<Box<Sleep>>,
     check: Option<HealthCheck>,
 }
@@ -39,7 +39,7 @@ impl LivenessProbe {
 
     /// Resolves when the node has been silent and fails a health check. Cancel safe.
     pub(crate) async fn wait_for_hang(&mut self) {
-        // This is also the interval between checks.
+        // This is also the pause after a check that the node has passed.
         let check_timeout = self.client.options.ping_timeout;
         loop {
             if let Some(check) = &mut self.check {

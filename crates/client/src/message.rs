@@ -145,7 +145,8 @@ pub struct Receipt {
     pub offset: u64,
     /// Number of messages that this receipt confirms. Their offsets are consecutive.
     pub count: u32,
-    /// Number of subscriptions that received at least one message of the request that contained this one.
+    /// Number of subscriptions that received at least one of the messages that were stored together with these. A
+    /// subscription that filters by headers or is backfilling receives them later, and is not counted.
     pub routed: u32,
     /// The Raft group that stores the messages.
     pub group: GroupId,
@@ -159,7 +160,7 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// Extracts the receipt of `count` messages from the receipt of their run, starting at index `start` of the run.
+    /// Narrows a receipt for consecutive messages of one topic to `count` of them, starting at index `start`.
     pub(crate) fn part(receipt: &v1::Receipt, start: u64, count: u32) -> Self {
         let end = start.saturating_add(u64::from(count));
         let overlap = |range: &v1::MessageRange| {

@@ -7,7 +7,7 @@ use crate::backoff::Backoff;
 use crate::channel::Channel;
 use crate::error::{CallError, ConnectError};
 use crate::options::ClientOptions;
-use crate::transport::{Requests, network, open_channel};
+use crate::transport::{RequestSecrets, connector, open_channel};
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use parking_lot::Mutex;
 use quorate_types::{Kind, Reason, Refusal};
@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-/// Stands for the address of a node in this process, in error messages.
+/// Shown in error messages instead of an address if the node runs in this process.
 const IN_PROCESS_NAME: &str = "this node";
 
 /// A health check in progress. Resolves to `true` if the node is alive.
@@ -66,13 +66,13 @@ impl Nodes {
     pub(crate) fn new(
         addresses: &[impl AsRef<str>],
         options: &ClientOptions,
-        requests: Requests,
+        secrets: RequestSecrets,
     ) -> Result<Arc<Self>, ConnectError> {
         if addresses.is_empty() {
             return Err(ConnectError::NoNodes);
         }
         let addresses: Vec<String> = addresses.iter().map(|a| a.as_ref().to_owned()).collect();
-        let channels = addresses.iter().map(|address| open_channel(address, options, requests));
+        let channels = addresses.iter().map(|address| open_channel(address, options, secrets));
         let channels = channels.collect::<Result<_, _>>()?;
         Ok(Arc::new(Self { addresses, channels, health_checks: Mutex::default(), options: options.clone() }))
     }
@@ -98,7 +98,7 @@ impl Nodes {
     /// Checks over a new connection whether a node responds within `check_timeout`. A node that accepts the connection
     /// and closes it is at its connection limit, and counts as alive.
     pub(crate) fn check_health(&self, address: &str, check_timeout: Duration) -> HealthCheck {
-        // A node in this process runs whenever this code does.
+        // A node in this process cannot be stopped while this code runs.
         if self.is_in_process() {
             return std::future::ready(true).boxed().shared();
         }
@@ -107,14 +107,14 @@ impl Nodes {
         {
             return check;
         }
-        // A hung node must fail by the check's timeout. An earlier connect error would make it look like a node that
-        // refuses connections.
+        // Connecting must not time out before the check does. Otherwise `probe` would run, and a hung node would pass
+        // it, because its kernel still accepts connections.
         let options = ChannelOptions { connect_timeout: 2 * check_timeout, ..self.options.channel.clone() };
-        let (network, node) = (network(&self.options), address.to_owned());
-        let channel = network.channel(address, &options);
+        let (connector, node) = (connector(&self.options), address.to_owned());
+        let channel = connector.channel(address, &options);
         let is_alive = async move {
             let Ok(channel) = channel else { return false };
-            quorate_wire::ping(channel).await.is_ok() || network.probe(&node).await.is_ok()
+            quorate_wire::ping(channel).await.is_ok() || connector.probe(&node).await.is_ok()
         };
         let check = async move { timeout(check_timeout, is_alive).await.unwrap_or(false) }.boxed().shared();
         checks.extend(check.downgrade().map(|weak| (address.to_owned(), weak)));
@@ -146,7 +146,8 @@ impl Route {
         self.backoff.next_delay()
     }
 
-    /// Fails over and waits for the next attempt, unless that would be later than `limit` after `since`.
+    /// Fails over and waits until the next attempt is due. Returns `TimedOut` at once if the wait would end `limit` or
+    /// more after `since`.
     pub(crate) async fn retry(
         &mut self,
         failure: Refusal,
@@ -168,8 +169,9 @@ mod tests {
 
     #[tokio::test]
     async fn route_cycles_through_nodes_and_prefers_only_listed_ones() {
-        let nodes = Nodes::new(&["a:1", "b:2", "c:3"], &ClientOptions::default(), Requests::WithoutPasswords)
-            .unwrap();
+        let nodes =
+            Nodes::new(&["a:1", "b:2", "c:3"], &ClientOptions::default(), RequestSecrets::WithoutPasswords)
+                .unwrap();
         let mut route = Route { index: 0, ..nodes.route() };
         let at = |route: &Route| route.current().0.to_owned();
         for expected in ["b:2", "c:3", "a:1"] {
@@ -185,10 +187,11 @@ mod tests {
     async fn empty_or_malformed_address_list_is_rejected() {
         let none: [&str; 0] = [];
         assert_eq!(
-            Nodes::new(&none, &ClientOptions::default(), Requests::WithoutPasswords).err(),
+            Nodes::new(&none, &ClientOptions::default(), RequestSecrets::WithoutPasswords).err(),
             Some(ConnectError::NoNodes)
         );
-        let bad = Nodes::new(&["localhost"], &ClientOptions::default(), Requests::WithoutPasswords).err();
+        let bad =
+            Nodes::new(&["localhost"], &ClientOptions::default(), RequestSecrets::WithoutPasswords).err();
         assert!(matches!(bad, Some(ConnectError::Address(_))));
     }
 }

@@ -1,4 +1,4 @@
-//! The options of clients, publishers and consumers.
+//! The options of clients, publishers, producers and consumers, and the targets of bindings and seeks.
 
 use crate::credentials::Credentials;
 use crate::entropy::OsEntropy;
@@ -27,10 +27,11 @@ pub struct ClientOptions {
     pub tls: Option<ClientTls>,
     /// Makes connections when `tls` is not set. The client treats them as unencrypted. Default: TCP.
     pub connect: Arc<dyn Connect>,
-    /// The password or token that is sent with every call. Requires `tls`, loopback addresses or `insecure`. Default: none.
+    /// The password or token that is sent with every call. Requires `tls`, loopback addresses or `insecure`.
+    /// Default: none.
     pub credentials: Option<Credentials>,
-    /// Allows sending passwords and tokens to other machines without `tls`. Set this only if something else encrypts the
-    /// traffic, such as a service mesh. Default false.
+    /// Allows sending passwords and tokens to other machines without `tls`. Set this only if something else encrypts
+    /// the traffic, such as a service mesh. Default false.
     pub insecure: bool,
     /// Randomness for backoff jitter, node selection and IDs. Default: the operating system's.
     pub entropy: Arc<dyn Entropy>,
@@ -67,7 +68,8 @@ impl fmt::Debug for ClientOptions {
     }
 }
 
-/// Where a new binding starts. Only the first binding between a topic and a subscription can start in the past.
+/// Where a new binding starts. If the subscription is already bound to the topic, a different binding to that topic
+/// must use `Latest`, or it fails with `BINDING_EXISTS`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
     /// Start with messages that are published from now on.
@@ -101,7 +103,8 @@ pub enum SeekTo {
     Latest,
     /// The oldest retained message of each topic.
     Earliest,
-    /// The first retained message at or after this offset. The subscription must be bound to exactly one topic.
+    /// The first retained message at or after this offset. The subscription must be bound to exactly one topic. If the
+    /// namespace has several shards, select one with [`crate::Client::on_shard`].
     Offset(u64),
     /// The first retained message of each topic that was stored at or after this time.
     Time(Millis),
@@ -129,8 +132,9 @@ pub struct PublisherOptions {
     pub window_messages: u32,
     /// Maximum total size of unconfirmed messages. Default 64 MiB.
     pub window_bytes: u32,
-    /// A message that is not confirmed within this time fails with a timeout. The error can be late by a tenth of the
-    /// timeout, but at most 500 ms. Default 30 s.
+    /// A message that is not confirmed within this time after it was queued fails with a timeout. Waiting for room in
+    /// the window can take this long too. Timeouts are checked at intervals of a tenth of this time (10 to 500 ms), so
+    /// the error can be that much late. Default 30 s.
     pub timeout: Duration,
     /// How long the cluster keeps the publisher's session while it is idle. After a longer outage, unconfirmed messages
     /// fail with [`crate::PublishError::OutcomeUnknown`]. Default 5 min.
@@ -138,8 +142,8 @@ pub struct PublisherOptions {
     /// Connect to the shard's leader if it is one of the configured nodes, which saves one network hop. If false,
     /// publishers spread over all nodes. Default true.
     pub prefer_leader: bool,
-    /// Refuse messages that match no subscription with `UNROUTABLE`. Single messages are refused individually, a batch
-    /// per request, and a commit entirely. Default false.
+    /// Refuse messages that match no subscription with `UNROUTABLE`. A message that is published alone fails alone. In
+    /// a batch, the messages that share its confirmation fail with it. A commit fails as a whole. Default false.
     pub mandatory: bool,
 }
 
@@ -189,18 +193,21 @@ pub struct ConsumerOptions {
     /// Maximum number of unsettled messages that the consumer can hold: 1 to 10,000. Throughput is at most the credit
     /// divided by the time to process and settle one message. Default 1,000.
     pub credit: u32,
-    /// Limit on the total size of messages that have arrived and that the application has not taken yet. Default 32 MiB.
+    /// Limit on the total size of messages that have arrived and that the application has not taken yet.
+    /// Default 32 MiB.
     ///
     /// Above the limit, deliveries pause until the prefetched size has fallen to half of the limit. Messages that are
-    /// already in flight still arrive, which adds up to about 12 MiB for each shard. A message that is larger than the limit is
+    /// already in flight still arrive, at most about 12 MiB for each shard. A message that is larger than the limit is
     /// delivered like any other. Network buffers and the allocator add overhead: with the default and messages of 1 MB,
     /// a process uses about 150 MB.
     pub prefetch_bytes: usize,
-    /// Consumers with a higher priority are served first. In a shared subscription, messages go to the consumers of the highest
-    /// priority that have credit. In a failover subscription, the consumer with the highest priority is active. Default 0.
+    /// Consumers with a higher priority are served first. In a shared subscription, messages go to the consumers of the
+    /// highest priority that have credit. In a failover subscription, the consumer with the highest priority is active.
+    /// Default 0.
     pub priority: i32,
     /// Maximum number of messages to deliver from each shard. The consumer ends when they are settled. No further
-    /// message is leased, so none loses a delivery attempt. A redelivery counts as a message. Default 0: no limit.
+    /// message is leased, so stopping does not use up delivery attempts. A redelivery counts as a message.
+    /// Default 0: no limit.
     pub messages_max: u64,
 }
 

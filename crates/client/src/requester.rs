@@ -34,7 +34,8 @@ pub(crate) struct Requester {
 
 #[derive(Debug)]
 struct Shared {
-    /// The address of the inbox, or the refusal of the last attempt to open it. `None` while no node has answered.
+    /// The address of the inbox, or the refusal of the last attempt to open it. `None` before the first answer, and
+    /// from a lost connection until the next answer.
     address: watch::Sender<Option<Result<String, Refusal>>>,
     /// The reply channel of each pending request, by correlation ID.
     waiting: Mutex<BTreeMap<String, oneshot::Sender<Message>>>,
@@ -142,7 +143,8 @@ impl Client {
     ///
     /// # Errors
     /// [`CallError`]: `NO_INBOX` if the requester's inbox is closed, `INVALID_ARGUMENT` if the message is not a
-    /// request, `OVERLOADED` if the requester does not read its replies, or no answer.
+    /// request, or no answer. If the requester does not read its replies, the call is retried and times out with
+    /// `OVERLOADED` as its last error.
     pub async fn reply(&self, request: &Message, reply: Message) -> Result<(), CallError> {
         let (Some(address), Some(correlation_id)) =
             (header_text(request, REPLY_TO), header_text(request, CORRELATION_ID))

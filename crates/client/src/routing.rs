@@ -37,7 +37,8 @@ impl Client {
     /// Binds a subscription to the messages from `start` on that match both the filter and the headers. Succeeds if the
     /// binding already exists.
     ///
-    /// The subscription receives the topic's messages one log entry later than without a header filter.
+    /// The subscription receives the topic's messages one log entry later than without a header filter, because the
+    /// leader checks the headers after a message is stored.
     ///
     /// # Errors
     /// [`CallError`]: as [`Client::bind_from`].

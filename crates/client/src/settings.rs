@@ -75,7 +75,8 @@ impl Client {
     }
 }
 
-/// Makes a dry run on all shards first, so that a change that one shard refuses is not made on the others.
+/// Makes a dry run on all shards first, so that no shard is changed if another would refuse. `change(true)` is the dry
+/// run. The two steps are not atomic: a shard can still refuse the real change.
 async fn check_then_change<F>(
     subject: &str,
     mode: ConfigureMode,
@@ -106,19 +107,20 @@ pub struct TopicSettings {
 }
 
 impl TopicSettings {
-    /// Sets the maximum age of retained messages. `None` removes the limit; without any limit nothing is retained.
+    /// Sets the maximum age of retained messages. `None` removes the limit. With neither an age nor a size limit,
+    /// settled messages are retained only by compaction.
     pub fn retention_age(&mut self, age: Option<Duration>) -> &mut Self {
         self.config.retention_ms = age.map(millis);
         self.mark_changed("retention_ms")
     }
 
-    /// Sets the maximum size of retained messages. `None` removes the limit; without any limit nothing is retained.
+    /// Sets the maximum size of retained messages on each shard. `None` removes the limit: see [`Self::retention_age`].
     pub fn retention_bytes(&mut self, bytes: Option<u64>) -> &mut Self {
         self.config.retention_bytes = bytes;
         self.mark_changed("retention_bytes")
     }
 
-    /// Sets the time to live of messages that are published from now on. `None`: they do not expire.
+    /// Sets the time to live of messages that are published from now on. `None`: only a message's own TTL applies.
     pub fn ttl(&mut self, ttl: Option<Duration>) -> &mut Self {
         self.config.ttl_ms = ttl.map(millis);
         self.mark_changed("ttl_ms")

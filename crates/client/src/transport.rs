@@ -7,15 +7,16 @@ use quorate_wire::{Connect, TlsNet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-/// Whether the bodies of a client's requests can contain passwords.
+/// Whether the bodies of a client's requests can contain passwords, as when it creates a user. Such a client has the
+/// same restrictions as one with credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Requests {
+pub(crate) enum RequestSecrets {
     WithoutPasswords,
     WithPasswords,
 }
 
-/// Returns the network that the options select: TLS, or else their `connect`.
-pub(crate) fn network(options: &ClientOptions) -> Arc<dyn Connect> {
+/// Returns the connector: TLS over TCP if `options.tls` is set, otherwise `options.connect`.
+pub(crate) fn connector(options: &ClientOptions) -> Arc<dyn Connect> {
     match &options.tls {
         Some(tls) => Arc::new(TlsNet::new(tls.clone())),
         None => Arc::clone(&options.connect),
@@ -27,25 +28,25 @@ pub(crate) fn network(options: &ClientOptions) -> Arc<dyn Connect> {
 pub(crate) fn open_channel(
     address: &str,
     options: &ClientOptions,
-    requests: Requests,
+    secrets: RequestSecrets,
 ) -> Result<Channel, ConnectError> {
-    let network = network(options);
+    let connector = connector(options);
     // Created first, so that a malformed address is reported as malformed. It has not connected yet.
-    let mut channel = network.channel(address, &options.channel)?;
-    let has_secrets = options.credentials.is_some() || requests == Requests::WithPasswords;
+    let mut channel = connector.channel(address, &options.channel)?;
+    let has_secrets = options.credentials.is_some() || secrets == RequestSecrets::WithPasswords;
     if has_secrets && options.tls.is_none() && !options.insecure {
         // The channel carries secrets in plain text, so it must stay on this machine.
         let insecure = || ConnectError::Insecure { address: address.to_owned() };
         let local = loopback_address(address).ok_or_else(insecure)?;
-        channel = network.channel(&local.to_string(), &options.channel)?;
+        channel = connector.channel(&local.to_string(), &options.channel)?;
     }
     Ok(Channel::Network { inner: channel, credentials: options.credentials.clone() })
 }
 
 /// Returns the loopback address that `address` stands for, if any.
 ///
-/// Names are never resolved, because a name service can give any answer, and a different one each time. `localhost` always
-/// means 127.0.0.1.
+/// Names are never resolved, because a name service can give any answer, and a different one each time. `localhost`
+/// always means 127.0.0.1.
 fn loopback_address(address: &str) -> Option<SocketAddr> {
     let (host, port) = address.rsplit_once(':')?;
     if host.eq_ignore_ascii_case("localhost") {

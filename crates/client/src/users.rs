@@ -14,8 +14,8 @@ impl Client {
         self.call(request, async |node, r| node.access().who_am_i(r).await).await
     }
 
-    /// Creates a user. A user without a password logs in with a token or a certificate. After a timeout the user may exist, and a
-    /// retry then fails with `USER_EXISTS`.
+    /// Creates a user. A user without a password logs in with a token or a certificate. If a response is lost, the user
+    /// may exist, and a retry then fails with `USER_EXISTS`. This includes the client's own retries.
     ///
     /// # Errors
     /// [`CallError`]: `USER_EXISTS`, `ROLE_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.

@@ -17,7 +17,7 @@ pub enum StartError {
     /// The registry was shut down.
     #[error("the node is stopping")]
     Stopping,
-    /// Entries after the checkpoint are damaged on this disk, and no other replica has supplied them yet.
+    /// The first entry of the log, or an entry after the checkpoint, is damaged on this disk and not repaired yet.
     #[error(
         "the log of group {0} is damaged on this node; the replica will start once it is repaired from other nodes"
     )]
@@ -59,10 +59,11 @@ pub enum StartError {
     },
 }
 
-/// Why a proposal has no reply. Each case can be retried with the same session and sequence number.
+/// Why a proposal has no reply, or why a read index, a wait or a leadership transfer failed. In each case, a proposal
+/// can be retried with the same session and sequence number.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ProposeError {
-    /// This replica is not the leader, or was just elected and has not heard from a majority. The entry was not
+    /// This replica is not the leader, or is a leader that has not heard from a majority recently. The entry was not
     /// proposed.
     #[error("this node does not lead group {group}")]
     NotLeader {
@@ -74,7 +75,7 @@ pub enum ProposeError {
     /// Leadership was lost after the entry was proposed. It may or may not be committed.
     #[error("group {0} changed its leader; the outcome of the proposal is unknown")]
     Unknown(GroupId),
-    /// The leader cannot reach a majority.
+    /// The leader cannot reach a majority to confirm a read index. A proposal never fails with this error.
     #[error("cannot reach a majority of group {0}")]
     NoQuorum(GroupId),
     /// The replica is stopping. The entry may or may not have been proposed.
@@ -112,7 +113,7 @@ impl ProposeError {
 /// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MembershipError {
-    /// This replica is not the leader.
+    /// This replica is not the leader, or is a leader that has not heard from a majority recently.
     #[error("this node does not lead group {0}")]
     NotLeader(GroupId),
     /// An earlier change is not committed yet.

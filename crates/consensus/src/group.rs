@@ -46,7 +46,7 @@ struct Inner {
 /// An entry that was handed to Raft.
 pub struct Proposal<F> {
     /// Resolves when the leader has synced the entry to its own disk. The batcher then starts the next entry. Fails if
-    /// the entry was refused; `outcome` has the reason.
+    /// the entry was refused or could not be synced; `outcome` has the reason.
     pub flushed: oneshot::Receiver<()>,
     /// A future for the [`ProposalOutcome`]. Resolves when the entry is applied on this replica, or when its outcome can
     /// no longer be known. May wait forever while there is no majority, so callers need a timeout.
@@ -164,7 +164,7 @@ impl Group {
     }
 
     /// Captures the current state, or a slightly newer one, for a backup. The blocks that it references are retained
-    /// while the result is alive. Entries continue to be applied during the call.
+    /// while the result is alive, for at most 24 hours. Entries continue to be applied during the call.
     ///
     /// # Errors
     /// When the node's storage has failed.
@@ -179,8 +179,8 @@ impl Group {
 
     /// Returns the encoded batch of entry `index`, for delivery. Recent entries are returned without a copy.
     ///
-    /// Returns `None` if the entry was purged and its block is no longer needed, or if it is a blank or membership
-    /// entry.
+    /// Returns `None` if the log has not reached `index`, if the entry was purged and its block is no longer needed, or
+    /// if it is a blank or membership entry. If the entry is damaged on disk, waits for its repair.
     ///
     /// # Errors
     /// When storage fails: the node must stop.
@@ -289,7 +289,8 @@ impl Group {
     }
 
     /// Adds `voter` as a learner, which receives the log or a snapshot but does not vote. If it is already a member,
-    /// updates its address. Returns when the change is committed; the learner may not have caught up yet.
+    /// updates its address. Returns when the change is committed; the learner may not have caught up yet. Returns at
+    /// once if the newest membership, committed or not, already lists `voter` with this address.
     ///
     /// # Errors
     /// [`MembershipError`].

@@ -53,8 +53,8 @@ async fn purge(replica: &Replica, raft: &Raft) {
 /// Returns the last index to purge, given a snapshot at index `snapshot`.
 ///
 /// A tail of the log is retained for followers that are slightly behind. The entries after a snapshot that is being
-/// sent are retained too. Otherwise its receiver would need another snapshot next, and under steady load it would never
-/// catch up.
+/// sent are retained too, unless they exceed [`ConsensusOptions::transfer_log_bytes`]. Without them, its receiver would
+/// need another snapshot next, and under steady load it would never catch up.
 pub(crate) fn purge_point(replica: &Replica, options: &ConsensusOptions, snapshot: u64) -> u64 {
     let purged = replica.storage.purged().map(|id| id.index);
     let by_entries = snapshot.saturating_sub(options.tail_entries);

@@ -24,8 +24,8 @@ pub struct ConsensusOptions {
     /// Bytes of applied log that trigger a checkpoint. Roughly limits the replay after a restart. Default 16 MiB.
     pub checkpoint_bytes: u64,
     /// Changed rows that trigger a checkpoint. Default 4,096. Each row takes up to two records in the store, which
-    /// needs about 4 KiB of memory per record while writing. Under steady load a checkpoint is due earlier, at 512
-    /// rows.
+    /// needs about 4 KiB of memory per record while writing. A checkpoint is already due at 512 rows, unless the
+    /// previous one was too recent.
     pub checkpoint_rows: usize,
     /// Bytes of applied log that trigger a snapshot. Default 64 MiB, the size of one log segment file.
     pub snapshot_bytes: u64,
@@ -35,10 +35,11 @@ pub struct ConsensusOptions {
     pub tail_bytes: u64,
     /// Maximum entries retained although a snapshot covers them, for followers that are behind. Default 50,000.
     pub tail_entries: u64,
-    /// Maximum bytes in one append request, which always has at least one entry. Default 4 MiB, the largest batch.
+    /// Maximum bytes in one append request, which always has at least one entry. Default 4 MiB, the size of a full
+    /// batch.
     pub append_bytes: usize,
-    /// Time after which an unanswered request marks a peer as unreachable. Default 3 s, so that a slow fsync does not
-    /// cause a retransmission.
+    /// Time after which an unanswered append, or a request for a copy of a damaged entry, fails. Default 3 s, so that a
+    /// slow fsync does not cause a retransmission.
     pub request_timeout: Duration,
     /// Time without progress after which a snapshot transfer is aborted and restarted. Default 20 s. The final install
     /// is limited only by [`Self::transfer_timeout`].
@@ -80,8 +81,8 @@ impl Default for ConsensusOptions {
 
 /// Maximum entries in one append. Usually [`ConsensusOptions::append_bytes`] is reached first.
 const APPEND_ENTRIES_MAX: u64 = 4_096;
-/// Disables openraft's switch to snapshots for lagging followers. A snapshot includes the retained messages, so sending
-/// the log is cheaper as long as it is available.
+/// No lag counts as too large. openraft reads this limit only in its own `add_learner`, which this crate does not call.
+/// A follower receives a snapshot only if the entries that it needs are purged, whatever its lag.
 const REPLICATION_LAG_MAX: u64 = u64::MAX / 2;
 
 impl ConsensusOptions {

@@ -60,7 +60,7 @@ impl GroupRecovery {
                 replacements.push((damaged, bytes));
                 continue;
             }
-            // A salvaged log begins after the checkpoint.
+            // The checkpoint covers the entries before `first`, so their operations are not needed.
             let bytes = if damaged.id.index < group.first() {
                 Some(entry::lost_placeholder())
             } else {
@@ -106,7 +106,7 @@ impl GroupRecovery {
         Ok(machine)
     }
 
-    /// Carries out the plan, and makes `me` the only voter. Durable on return. The salvage must have been accepted.
+    /// Carries out the plan, and makes `me` the only voter. Durable on return. Call [`Storage::accept_salvage`] first.
     ///
     /// # Errors
     /// If the disk fails.

@@ -31,7 +31,7 @@ use tokio::sync::watch;
 /// The groups that run on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Registry {
-    groups: Arc<RegistryState>,
+    shared: Arc<RegistryState>,
 }
 
 /// The state that all groups of a node share.
@@ -81,7 +81,7 @@ impl Registry {
         effects: Arc<dyn EffectSink>,
     ) -> Self {
         let mut storage_failed = storage.failed();
-        let groups = Arc::new(RegistryState {
+        let shared = Arc::new(RegistryState {
             peers: Arc::new(Peers::new(me, cluster, connect, options)),
             storage,
             effects,
@@ -90,21 +90,22 @@ impl Registry {
             start_lock: tokio::sync::Mutex::new(false),
             failed: watch::Sender::new(None),
         });
-        let weak = Arc::downgrade(&groups);
+        let weak = Arc::downgrade(&shared);
         tokio::spawn(async move {
             let error = storage_failed.wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
-            if let (Some(groups), Some(error)) = (weak.upgrade(), error) {
-                groups.fail(Failure::Storage(error));
+            if let (Some(shared), Some(error)) = (weak.upgrade(), error) {
+                shared.fail(Failure::Storage(error));
             }
         });
-        tokio::spawn(repair::run(Arc::downgrade(&groups)));
-        Self { groups }
+        tokio::spawn(repair::run(Arc::downgrade(&shared)));
+        Self { shared }
     }
 
     /// Starts a group from its state on disk.
     ///
-    /// If the log is empty and this node is one of `initial_voters`, initializes the group with these voters. All of
-    /// them must pass the same list. Any other replica with an empty log waits for a leader to contact it.
+    /// If this node is one of `initial_voters` and has never had entries of the group, initializes the group with these
+    /// voters. All of them must pass the same list. Any other replica with an empty log waits for a leader to contact
+    /// it.
     ///
     /// # Errors
     /// [`StartError`]. On [`StartError::Damaged`] the log is being repaired, and the caller should retry later.
@@ -122,25 +123,25 @@ impl Registry {
         id: GroupId,
         initial_voters: Option<Vec<(Voter, String)>>,
     ) -> Result<Group, StartError> {
-        let groups = &self.groups;
-        let start_lock = groups.start_lock.lock().await;
+        let shared = &self.shared;
+        let start_lock = shared.start_lock.lock().await;
         if *start_lock {
             return Err(StartError::Stopping);
         }
-        if groups.get(id).is_some() {
+        if shared.get(id).is_some() {
             return Err(StartError::Running(id));
         }
         let initial_voters = BTreeMap::from_iter(initial_voters.unwrap_or_default());
-        groups.initial_voters.lock().insert(id, initial_voters.clone());
-        if !repair::can_start(groups, id).await.map_err(|source| StartError::Storage { group: id, source })? {
+        shared.initial_voters.lock().insert(id, initial_voters.clone());
+        if !repair::can_start(shared, id).await.map_err(|source| StartError::Storage { group: id, source })? {
             return Err(StartError::Damaged(id));
         }
-        let (me, options) = (groups.peers.me, Arc::clone(&groups.peers.options));
+        let (me, options) = (shared.peers.me, Arc::clone(&shared.peers.options));
         let config = Arc::new(options.raft_config(format!("group-{id}"))?);
-        let effects = Arc::clone(&groups.effects);
-        let replica = Replica::recover(me, id, groups.storage.group(id), effects, options).await?;
+        let effects = Arc::clone(&shared.effects);
+        let replica = Replica::recover(me, id, shared.storage.group(id), effects, options).await?;
         let log = LogStore { replica: Arc::clone(&replica) };
-        let network = ClientFactory { peers: Arc::clone(&groups.peers), replica: Arc::clone(&replica) };
+        let network = ClientFactory { peers: Arc::clone(&shared.peers), replica: Arc::clone(&replica) };
         let machine = StateMachine { replica: Arc::clone(&replica) };
         let raft = Raft::new(me, config, network, log, machine)
             .await
@@ -151,28 +152,28 @@ impl Registry {
         let (stop, stopped) = watch::channel(false);
         let (leadership_sender, leadership) = watch::channel(Leadership::default());
         let (newest_leader_tx, newest_leader) = watch::channel(None);
-        tokio::spawn(watch_leader(Arc::clone(groups), id, raft.clone(), newest_leader, leadership_sender));
+        tokio::spawn(watch_leader(Arc::clone(shared), id, raft.clone(), newest_leader, leadership_sender));
         tokio::spawn(maintain(Arc::clone(&replica), raft.clone(), stopped.clone()));
         let group = Group::new(raft, replica, leadership, newest_leader_tx, stop);
-        tokio::spawn(timers::run(group.clone(), Arc::clone(&groups.peers), stopped));
-        groups.running.lock().insert(id, group.clone());
+        tokio::spawn(timers::run(group.clone(), Arc::clone(&shared.peers), stopped));
+        shared.running.lock().insert(id, group.clone());
         drop(start_lock);
         Ok(group)
     }
 
     /// Returns the group if it runs on this node.
     pub fn group(&self, id: GroupId) -> Option<Group> {
-        self.groups.get(id)
+        self.shared.get(id)
     }
 
     /// Returns all groups that run on this node, ordered by id.
     pub fn groups(&self) -> Vec<Group> {
-        self.groups.running.lock().values().cloned().collect()
+        self.shared.running.lock().values().cloned().collect()
     }
 
     /// Stops a group's replica and keeps its data on disk. Does nothing if the group is not running.
     pub async fn stop_group(&self, id: GroupId) {
-        let group = self.groups.running.lock().remove(&id);
+        let group = self.shared.running.lock().remove(&id);
         if let Some(group) = group {
             group.shutdown().await;
         }
@@ -180,24 +181,24 @@ impl Registry {
 
     /// Returns the schedule of this node's Raft heartbeats. Other periodic tasks use it to share their wake-ups.
     pub fn tick_schedule(&self) -> TickSchedule {
-        self.groups.peers.tick_schedule
+        self.shared.peers.tick_schedule
     }
 
     /// The service for this node's peer port.
     pub fn service(&self) -> RaftServer<RaftService> {
-        RaftService::server(Arc::clone(&self.groups))
+        RaftService::server(Arc::clone(&self.shared))
     }
 
     /// Watches for a fatal error that requires the node to stop. The value is set at most once.
     pub fn failed(&self) -> watch::Receiver<Option<Failure>> {
-        self.groups.failed.subscribe()
+        self.shared.failed.subscribe()
     }
 
     /// Stops all groups, each with a final checkpoint. The caller should transfer leadership first. The storage stays
     /// open.
     pub async fn shutdown(&self) {
-        *self.groups.start_lock.lock().await = true;
-        let running = std::mem::take(&mut *self.groups.running.lock());
+        *self.shared.start_lock.lock().await = true;
+        let running = std::mem::take(&mut *self.shared.running.lock());
         for group in running.into_values() {
             group.shutdown().await;
         }
@@ -227,7 +228,7 @@ async fn initialize(
 
 /// Publishes changes of the leader until Raft stops. Reports a failure if it stopped unexpectedly.
 async fn watch_leader(
-    groups: Arc<RegistryState>,
+    shared: Arc<RegistryState>,
     id: GroupId,
     raft: Raft,
     mut newest_leader: watch::Receiver<Option<(u64, Voter)>>,
@@ -237,7 +238,7 @@ async fn watch_leader(
     loop {
         let current = leadership(&metrics.borrow_watched(), *newest_leader.borrow_and_update());
         if current.is_leader {
-            let (voter, term) = (groups.peers.me, current.term);
+            let (voter, term) = (shared.peers.me, current.term);
             simulation::record(|| Fact::Leading { voter, group: id, term });
         }
         send_if_changed(&leadership_sender, current);
@@ -251,7 +252,7 @@ async fn watch_leader(
     let running_state = raft.metrics().borrow_watched().running_state.clone();
     match running_state {
         Ok(()) | Err(Fatal::Stopped) => {}
-        Err(fatal) => groups.fail(Failure::Replica { group: id, reason: fatal.to_string() }),
+        Err(fatal) => shared.fail(Failure::Replica { group: id, reason: fatal.to_string() }),
     }
 }
 

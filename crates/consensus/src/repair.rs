@@ -1,16 +1,23 @@
 //! Repair of the log from other replicas.
 //!
-//! The storage reports each entry whose bytes on this disk are damaged. Any replica that has the entry can supply it,
-//! not only the leader. A node answers from its storage, even if it is not running the group. So replicas that are
-//! damaged in different places can repair each other before any of them starts.
+//! The storage reports the damaged entries that it finds, and one task per node ([`run`]) repairs them. Any replica
+//! that has the entry can supply it, not only the leader. A node answers from its storage, even if it is not running
+//! the group. So replicas that are damaged in different places can repair each other before any of them starts.
 //!
 //! A group starts only when all entries after its checkpoint (the last state written to the row store) are intact.
-//! Those entries may be uncommitted, and a leader that cannot read them could neither commit nor replace them. Entries
-//! before the checkpoint are committed, so the group runs during their repair, and only reads of a damaged entry wait.
+//! Those entries may be uncommitted, and a leader that cannot read them could neither commit nor replace them. The
+//! first entry of the log must be intact too, because openraft reads it at startup. The other entries are committed, so
+//! the group runs during their repair, and only reads of a damaged entry wait.
 //!
-//! If no replica has the entry, the node tries these in turn: it purges an entry that it has applied, installs a
-//! snapshot, truncates an entry that was never committed, or corrects a flipped bit. If none of them applies, the node
-//! stops.
+//! If no replica supplies the entry, the node tries those of these fallbacks that apply:
+//! 1. If the checkpoint covers the entry, it purges the log up to the entry. That is enough unless the entry's messages
+//!    are still needed.
+//! 2. If the entry is after the checkpoint and the group cannot start, it installs a snapshot from a member that has
+//!    purged the entry, or truncates the entry if it was never committed.
+//! 3. As a last resort, it tries to correct a single flipped bit. If that keeps failing for [`STOP_AFTER`], the node
+//!    stops.
+//!
+//! Truncation and step 3 happen only if all other voters have answered and no member has purged the entry.
 
 use crate::codec;
 use crate::error::Failure;
@@ -41,15 +48,15 @@ enum RepairOutcome {
     Irreparable,
 }
 
-/// Repairs damaged entries until the storage stops or the registry is dropped.
-pub(crate) async fn run(groups: Weak<RegistryState>) {
-    let Some(mut damage) = groups.upgrade().map(|groups| groups.storage.log().watch_damage()) else {
+/// Repairs damaged entries until the storage stops, the registry is dropped, or an irreparable entry stops the node.
+pub(crate) async fn run(weak: Weak<RegistryState>) {
+    let Some(mut damage) = weak.upgrade().map(|registry| registry.storage.log().watch_damage()) else {
         return;
     };
     let mut irreparable_since = BTreeMap::new();
     loop {
         damage.mark_unchanged();
-        let Some(registry) = groups.upgrade() else { return };
+        let Some(registry) = weak.upgrade() else { return };
         let previous_round = std::mem::take(&mut irreparable_since);
         let mut remaining = 0;
         for entry in registry.storage.log().damaged() {
@@ -77,28 +84,30 @@ pub(crate) async fn run(groups: Weak<RegistryState>) {
     }
 }
 
-/// Verifies the entries after a group's checkpoint, and returns whether the group can start.
+/// Verifies the first entry of a group's log and the entries after its checkpoint, and returns whether the group can
+/// start.
 ///
 /// # Errors
 /// If the storage has failed.
-pub(crate) async fn can_start(groups: &RegistryState, id: GroupId) -> Result<bool, StorageError> {
-    if is_blocked_by_damage(groups, id).await {
+pub(crate) async fn can_start(registry: &RegistryState, id: GroupId) -> Result<bool, StorageError> {
+    if is_blocked_by_damage(registry, id).await {
         return Ok(false);
     }
-    let storage = groups.storage.group(id);
+    let storage = registry.storage.group(id);
     let (applied, _) = storage.checkpoint_metadata().await;
     storage.readable_entry(storage.first()).await?;
     storage.verify_after(applied.map(|applied| applied.index)).await?;
-    Ok(!is_blocked_by_damage(groups, id).await)
+    Ok(!is_blocked_by_damage(registry, id).await)
 }
 
-/// Returns whether a group is stopped and cannot start until its log is repaired.
-pub(crate) async fn is_blocked_by_damage(groups: &RegistryState, id: GroupId) -> bool {
-    let damaged = groups.storage.log().damaged();
-    if groups.get(id).is_some() || damaged.iter().all(|entry| entry.group != id) {
+/// Returns whether a group is stopped and cannot start until its log is repaired. Considers only the damage that the
+/// storage has already found.
+pub(crate) async fn is_blocked_by_damage(registry: &RegistryState, id: GroupId) -> bool {
+    let damaged = registry.storage.log().damaged();
+    if registry.get(id).is_some() || damaged.iter().all(|entry| entry.group != id) {
         return false;
     }
-    let storage = groups.storage.group(id);
+    let storage = registry.storage.group(id);
     let (applied, _) = storage.checkpoint_metadata().await;
     // At startup openraft reads the first entry of the log, and all entries that may be uncommitted.
     let is_needed = |index| index == storage.first() || is_after(index, applied);
@@ -110,18 +119,17 @@ fn is_after(index: u64, applied: Option<LogId>) -> bool {
 }
 
 /// Fetches an entry from another replica and rewrites it, or tries the fallbacks in the module documentation.
-async fn repair(groups: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<RepairOutcome, StorageError> {
+async fn repair(registry: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<RepairOutcome, StorageError> {
     let (group, index) = (entry.group, entry.id.index);
-    let mut members = members(groups, group).await?;
+    let mut members = members(registry, group).await?;
     let knows_members = !members.addresses.is_empty();
-    members.addresses.remove(&groups.peers.me);
-    // `answers` has the answers of the other voters, with `None` for a voter that did not answer. `purged_by` has the
-    // members that have purged the entry.
+    members.addresses.remove(&registry.peers.me);
+    // `answers` has one item for each other voter: `None` if the voter did not answer.
     let (mut answers, mut purged_by) = (Vec::new(), Vec::new());
     for (member, address) in &members.addresses {
-        let answer = request_entry(&groups.peers, *member, address, entry).await;
+        let answer = request_entry(&registry.peers, *member, address, entry).await;
         match &answer {
-            Ok(FoundEntry::Intact(bytes)) if groups.storage.log().repair(entry, bytes.clone()).await? => {
+            Ok(FoundEntry::Intact(bytes)) if registry.storage.log().repair(entry, bytes.clone()).await? => {
                 tracing::info!(%group, index, from = %member, "a damaged entry was repaired");
                 return Ok(RepairOutcome::Repaired);
             }
@@ -135,51 +143,52 @@ async fn repair(groups: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<Rep
     }
     let successor =
         purged_by.iter().map(|(member, _)| **member).find(|member| members.voters.contains(member));
-    purge_if_applied(groups, entry, successor).await?;
-    let storage = groups.storage.group(group);
+    purge_if_checkpointed(registry, entry, successor).await?;
+    let storage = registry.storage.group(group);
     let prevents_start =
-        is_blocked_by_damage(groups, group).await && is_after(index, storage.checkpoint_metadata().await.0);
+        is_blocked_by_damage(registry, group).await && is_after(index, storage.checkpoint_metadata().await.0);
     for (member, address) in purged_by.iter().filter(|_| prevents_start) {
-        match request_snapshot(&groups.peers, **member, address, group).await {
+        match request_snapshot(&registry.peers, **member, address, group).await {
             Ok(()) => return Ok(RepairOutcome::Repaired),
             Err(error) => tracing::debug!(%member, %error, "a member did not send a snapshot"),
         }
     }
-    // A member that has purged the entry is ahead of this replica, which will not need the entry either.
+    // If a member has purged the entry, this replica will not need the entry either once it has caught up.
     if !knows_members || !purged_by.is_empty() || answers.contains(&None) {
         return Ok(RepairOutcome::Pending);
     }
-    // The entry may have been committed with this replica in the majority, unless no other voter has ever had it.
+    // If even one other voter has had the entry, that voter and this replica may have been part of a majority.
     let never_committed = !answers.is_empty() && answers.iter().flatten().all(|a| *a == FoundEntry::Absent);
     if prevents_start && never_committed {
         tracing::warn!(%group, index, "truncating a damaged entry that was never committed");
         storage.truncate_after(index.checked_sub(1)).await?;
         return Ok(RepairOutcome::Repaired);
     }
-    let Some(corrected) = groups.storage.log().correct_flipped_bit(entry).await else {
+    let Some(corrected) = registry.storage.log().correct_flipped_bit(entry).await else {
         return Ok(RepairOutcome::Irreparable);
     };
     tracing::warn!(%group, index, "no replica has an intact copy of a damaged entry; correcting a flipped bit");
-    groups.storage.log().repair(entry, corrected).await?;
+    registry.storage.log().repair(entry, corrected).await?;
     Ok(RepairOutcome::Repaired)
 }
 
-/// If this replica has applied the damaged entry, starts to purge the log up to it, so that Raft never reads it. The
-/// entry stays damaged if its messages are still needed. `successor` is a voter that has purged the entry. It receives
-/// the leadership if this replica cannot purge while it leads.
-async fn purge_if_applied(
-    groups: &RegistryState,
+/// If the checkpoint covers the damaged entry, starts to purge the log up to the entry, so that Raft never reads it.
+/// The entry stays damaged if its messages are still needed. If this replica is the leader and the purge is stuck, it
+/// transfers leadership to `successor`, a voter that has purged the entry.
+async fn purge_if_checkpointed(
+    registry: &RegistryState,
     entry: &DamagedEntry,
     successor: Option<Voter>,
 ) -> Result<(), StorageError> {
-    let (storage, index) = (groups.storage.group(entry.group), entry.id.index);
+    let (storage, index) = (registry.storage.group(entry.group), entry.id.index);
     if index < storage.first() || is_after(index, storage.checkpoint_metadata().await.0) {
         return Ok(());
     }
-    if let Some(group) = groups.get(entry.group) {
+    if let Some(group) = registry.get(entry.group) {
         // These calls fail only if Raft has stopped.
         let raft = group.raft();
-        // Raft purges only entries that a snapshot covers. It resumes a purge that it postponed as leader only after a new snapshot.
+        // Raft purges only entries that a snapshot covers. A purge that Raft postponed as leader resumes only after
+        // the next snapshot, so a snapshot from an earlier term is replaced too.
         let term = group.replica().applied_state().0.map_or(0, |applied| applied.term);
         let snapshot = raft.watch_snapshot_progress().get().as_ref().map(log_id);
         if snapshot.is_none_or(|snapshot| snapshot.index < index || snapshot.term < term) {
@@ -193,18 +202,18 @@ async fn purge_if_applied(
         if let Some(successor) = successor.filter(|_| is_stuck) {
             drop(group.transfer_leader(successor).await);
         }
-    } else if let Some(_no_start) = groups.prevent_start(entry.group).await {
+    } else if let Some(_no_start) = registry.prevent_start(entry.group).await {
         storage.purge_to_checkpoint().await?;
     }
     Ok(())
 }
 
 /// Returns the newest membership of a group that this node knows, even if the group is not running.
-async fn members(groups: &RegistryState, id: GroupId) -> Result<Members, StorageError> {
-    if let Some(group) = groups.get(id) {
+async fn members(registry: &RegistryState, id: GroupId) -> Result<Members, StorageError> {
+    if let Some(group) = registry.get(id) {
         return Ok(group.members());
     }
-    let storage = groups.storage.group(id);
+    let storage = registry.storage.group(id);
     let (applied, meta) = storage.checkpoint_metadata().await;
     let stored = meta.and_then(|meta| codec::decode_snapshot_meta(meta.into()).ok());
     let mut membership: Option<Membership> = stored.map(|meta| meta.last_membership.membership().clone());
@@ -219,6 +228,6 @@ async fn members(groups: &RegistryState, id: GroupId) -> Result<Members, Storage
     if let Some(membership) = membership {
         return Ok(members_of(&membership));
     }
-    let addresses = groups.initial_voters.lock().get(&id).cloned().unwrap_or_default();
+    let addresses = registry.initial_voters.lock().get(&id).cloned().unwrap_or_default();
     Ok(Members { voters: addresses.keys().copied().collect(), addresses, ..Members::default() })
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 pub struct Leadership {
     /// The newest term that this replica knows of.
     pub term: u64,
-    /// The leader of that term, once it has made contact. A dead leader stays here until another one is elected.
+    /// The leader of that term, once it has made contact. A dead leader stays here until this replica enters a later
+    /// term.
     pub leader: Option<Voter>,
     /// The leader's peer address.
     pub leader_address: Option<String>,
@@ -78,7 +79,7 @@ pub struct GroupStatus {
     pub group: GroupId,
     /// This replica's role.
     pub role: Role,
-    /// The current leader.
+    /// The leader, as this replica sees it.
     pub leadership: Leadership,
     /// The group's members.
     pub members: Members,
@@ -94,7 +95,7 @@ pub struct GroupStatus {
     pub purged: Option<LogId>,
     /// On the leader: up to which index each member's log is known to match, `None` before the first answer.
     pub matched: BTreeMap<Voter, Option<u64>>,
-    /// On the leader: the time since a majority last acknowledged it.
+    /// On the leader: the time since a majority last acknowledged its leadership.
     pub quorum_ack_age: Option<Duration>,
     /// The running hash over all applied entries. Equal on replicas that applied the same entries.
     pub state_hash: u64,

@@ -4,8 +4,8 @@
 //! the time after a leader's last request during which followers refuse to vote for another node. Here a group sleeps
 //! until a timer is due, and a follower campaigns in two cases:
 //!
-//! - At once and ignoring the lease, if the leader's stream has closed and its port refuses connections. The leader's
-//!   process has then exited.
+//! - Without waiting for the lease to expire, if the leader's stream has closed and its port refuses connections. The
+//!   leader's process has then exited.
 //! - After a pre-vote (Raft dissertation §9.6), if the leader's lease has expired, or there was no leader for an
 //!   election timeout.
 //!
@@ -127,8 +127,8 @@ impl Timers {
         }
     }
 
-    /// Waits for the leader to fail, then campaigns. `since` is when this leader became known, so after a failed
-    /// campaign this replica does not wait for another full lease.
+    /// Waits for the leader to fail, then campaigns. Returns early if the leadership changes. `since` is when this
+    /// leader became known, so after a failed campaign this replica does not wait for another full lease.
     async fn follow(&mut self, leader: Voter, address: &str, since: Instant) -> Result<(), RaftStopped> {
         let Self { group, peers, leadership } = &mut *self;
         tokio::select! {
@@ -167,7 +167,8 @@ impl Timers {
         Ok(())
     }
 
-    /// Campaigns after an election timeout. Used while no leader is known, or the leader is no longer a member.
+    /// Campaigns after an election timeout, or at once if this replica is the only voter. Used while no leader is
+    /// known, or the leader is no longer a member.
     async fn campaign_after_timeout(&mut self, former_leader: Option<Voter>) -> Result<(), RaftStopped> {
         let voters = self.group.members().voters;
         let is_only_voter = voters.len() == 1 && voters.contains(&self.group.replica().me);

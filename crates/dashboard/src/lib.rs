@@ -1,8 +1,8 @@
 //! The dashboard: web pages that show the state of a cluster and fix its usual problems.
 //!
-//! Each page answers one question, in a sentence at its top. The pages are rendered on the node, and need no JavaScript.
-//! All data comes from the node's gRPC services through [`quorate_client`], so the dashboard can do what the command line
-//! can, and no more. Start reading at [`router`].
+//! Each page answers one question, in a sentence at its top. The pages are rendered on the node, and need no
+//! JavaScript. All data comes from the node's gRPC services through [`quorate_client`], so the dashboard has no access
+//! that the command line lacks. Start reading at [`router`].
 //!
 //! Each folder may use only the folders that are listed before it.
 //!

@@ -82,7 +82,7 @@ impl<'de> Deserializer<'de> for &mut Any<'_, '_> {
     }
 
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        // The bytes may be a nested encoding, for which the empty input is usually valid. So generate that often.
+        // The type may decode these bytes. Random bytes rarely decode and empty ones usually do, so half are empty.
         let len_max = if self.source.boolean() { 40 } else { 0 };
         visitor.visit_byte_buf(self.source.bytes(len_max))
     }

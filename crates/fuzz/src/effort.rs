@@ -1,9 +1,9 @@
-//! How many cases the randomised tests run.
+//! Decides how many cases the fuzz targets, property tests and simulations run.
 //!
 //! `cargo test` runs a sample, so that it ends within minutes. `cargo full` runs everything. CONTRIBUTING.md explains
 //! when to use each command.
 
-/// The environment variable that selects the full run. The alias `cargo full` in `.cargo/config.toml` sets it.
+/// The environment variable that selects the full run. `cargo full` and `cargo sim` set it.
 const FULL_RUN: &str = "FULL_TESTS";
 
 /// Returns whether this is a full run instead of the default sample.

@@ -1,11 +1,13 @@
 //! A counting allocator that measures the peak memory of a decoder. It detects decoders that allocate for a length
-//! prefix before they check that the input has that many bytes.
+//! prefix before they check that the input has that many bytes. It is the global allocator of every binary that links
+//! this crate.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 thread_local! {
     /// Bytes that this thread has allocated: the current amount, and the peak since the last measurement began.
+    /// Signed, because a thread can free memory that another thread allocated.
     static ALLOCATED: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
 }
 

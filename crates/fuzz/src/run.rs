@@ -4,32 +4,32 @@ use crate::effort::is_full_run;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How long one fuzz target runs: 100 ms in `cargo test`, a second in `cargo full`. `BOLERO_RANDOM_TEST_TIME_MS`
-/// overrides both.
+/// How long one fuzz target runs: 100 ms in `cargo test`, a second in `cargo full`. Bolero ignores this value if
+/// `BOLERO_RANDOM_TEST_TIME_MS` is set.
 pub fn target_time() -> Duration {
     Duration::from_millis(if is_full_run() { 1_000 } else { 100 })
 }
 
-/// Runs a fuzz target inside a test: `run!(|source, seen| …)`. The body builds values from `source` and reports the
-/// result of each input to `seen`, an [`InputStats`]. The test fails if too few inputs produced a valid value, or if no
-/// damaged encoding was refused.
+/// Runs a fuzz target inside a test: `run!(|source, stats| …)`. The body builds values from `source` and reports the
+/// result of each input to `stats`, an [`InputStats`]. The test fails if too few inputs produced a valid value, or if
+/// no damaged encoding was refused.
 #[macro_export]
 macro_rules! run {
-    (|$source:ident, $seen:ident| $body:expr) => {{
-        let seen = $crate::InputStats::default();
+    (|$source:ident, $stats:ident| $body:expr) => {{
+        let stats = $crate::InputStats::default();
         {
-            let $seen = &seen;
+            let $stats = &stats;
             $crate::bolero::check!().with_test_time($crate::target_time()).with_max_len(1_024).for_each(
                 |input: &[u8]| {
                     let $source = &mut $crate::Source::new(input);
-                    $seen.count_input();
+                    $stats.count_input();
                     $body
                 },
             );
         }
         // Only `cargo test` gets here.
         #[allow(unreachable_code, reason = "under a fuzzer the loop above never returns")]
-        seen.assert_effective();
+        stats.assert_effective();
     }};
 }
 
@@ -63,6 +63,7 @@ impl InputStats {
     }
 
     /// Asserts that at least one input in eight produced a valid value, and that some damaged encoding was refused.
+    /// Checks nothing if there were fewer than 100 inputs.
     pub fn assert_effective(&self) {
         let [inputs, valid, refused] =
             [&self.inputs, &self.valid, &self.refused].map(|n| n.load(Ordering::Relaxed));

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 #[derive(Debug)]
 pub struct Source<'a>(&'a [u8]);
 
-/// Boundary values of integer types and encodings.
+/// Boundary values of integer types and encodings. 250 is the largest number that bincode encodes in one byte.
 const BOUNDARY_VALUES: [u64; 12] = [
     1,
     2,
@@ -58,12 +58,13 @@ impl<'a> Source<'a> {
         self.byte() & 1 == 1
     }
 
-    /// Returns true with a probability of about 1 in `count`.
+    /// Returns true with a probability of about 1 in `count`. After the end of the input it returns false, unless
+    /// `count` is 0 or 1.
     pub fn one_in(&mut self, count: u8) -> bool {
         count <= 1 || self.byte() % count == 1
     }
 
-    /// Returns a number less than `bound`, or 0 if `bound` is 0.
+    /// Returns a number less than `bound` and at most 65,535, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: usize) -> usize {
         let drawn = usize::from(self.byte()) | usize::from(self.byte()) << 8;
         drawn.checked_rem(bound).unwrap_or(0)
@@ -113,9 +114,10 @@ impl<'a> Source<'a> {
     }
 
     fn protobuf_field(&mut self, out: &mut Vec<u8>, depth: u8) {
-        let number = (1 + self.byte() % 15) << 3;
+        // The field's tag: the field number, then three bits for the wire type (0: varint, 2: length-delimited).
+        let tag = (1 + self.byte() % 15) << 3;
         if self.boolean() {
-            out.push(number);
+            out.push(tag);
             return varint(out, self.number());
         }
         let content = match self.byte() % 4 {
@@ -127,7 +129,7 @@ impl<'a> Source<'a> {
             }
             _ => self.text().into_bytes(),
         };
-        out.push(number | 2);
+        out.push(tag | 2);
         varint(out, content.len() as u64);
         out.extend(content);
     }
@@ -140,7 +142,7 @@ impl<'a> Source<'a> {
         T::deserialize(&mut Any { source: self, human_readable: false })
     }
 
-    /// Like [`Self::any`], but as a human-readable format, in which types such as addresses are strings.
+    /// Like [`Self::any`], but imitates a human-readable format such as JSON, in which an address is a string.
     ///
     /// # Errors
     /// As [`Self::any`].

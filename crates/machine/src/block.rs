@@ -1,11 +1,11 @@
-//! The block of a log entry, which holds the payloads. A block is a concatenation of self-describing *fragments*, one
-//! per publish.
+//! The block of a log entry, which holds the payloads. A block is a concatenation of self-describing *fragments*: one
+//! per publish, or per range of messages that compaction or a restore has copied.
 //!
 //! ```text
 //! fragment = [total length u32][count u32][count × end u32, relative to the start of the first body][bodies]
 //! ```
-//! All numbers are little-endian. A *body* is one encoded message, and is opaque here. A fragment is encoded once, on
-//! the publisher's node; the leader only concatenates fragments.
+//! All numbers are little-endian. A *body* is one encoded message, and is opaque here. The fragment of a publish is
+//! encoded once, on the publisher's node; the leader only concatenates such fragments.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_types::Parts;
@@ -48,7 +48,7 @@ pub fn fragment(bodies: &[impl AsRef<[u8]>]) -> Bytes {
 
 /// Appends the fragment of one publish to a block. Each message is copied only once if `block` has enough capacity.
 ///
-/// Readers refuse a fragment that is larger than 4 GiB. Callers enforce a much lower limit.
+/// The fragment must be smaller than 4 GiB, or its header is wrong. Callers enforce a much lower limit.
 pub fn append_fragment(block: &mut BytesMut, bodies: &[impl AsRef<[u8]>]) {
     let body_bytes = bodies.iter().map(|body| body.as_ref().len()).sum();
     block.reserve(fragment_bytes(bodies.len(), body_bytes));

@@ -77,7 +77,7 @@ impl LocalCluster {
         self.nodes.iter().map(|n| format!("127.0.0.1:{}", n.spec().ports.client)).collect()
     }
 
-    /// Returns the URLs of the nodes' dashboards, for nodes without TLS on the client port.
+    /// Returns the URLs of the nodes' dashboards. They use `http`, so they are wrong if the client port has TLS.
     pub fn dashboard_urls(&self) -> Vec<String> {
         self.nodes.iter().map(|n| format!("http://127.0.0.1:{}", n.spec().ports.dashboard)).collect()
     }
@@ -90,7 +90,7 @@ impl LocalCluster {
         (0..self.nodes.len()).try_for_each(|i| self.start(i))
     }
 
-    /// Starts one node.
+    /// Starts the node at `index`, which is its id minus 1. Does nothing if there is no such node.
     ///
     /// # Errors
     /// As [`NodeProcess::start`].
@@ -109,10 +109,10 @@ impl LocalCluster {
         node.pid().is_some() && !node.is_paused() && node.check_ready().await.is_ok()
     }
 
-    /// Waits until every node is ready. Calls `on_ready` for each node with the time that it took.
+    /// Waits until every node is ready. Calls `on_ready` for each node with the time since this call.
     ///
     /// # Errors
-    /// [`ProcessError::Exited`] as soon as a node exits, [`ProcessError::NotReady`] after `timeout`.
+    /// [`ProcessError::Exited`] if a node exits before it is ready, [`ProcessError::NotReady`] after `timeout`.
     pub async fn wait_ready(
         &mut self,
         timeout: Duration,
@@ -123,7 +123,7 @@ impl LocalCluster {
         loop {
             let mut first_state = None;
             for node in std::mem::take(&mut waiting) {
-                node.check()?;
+                node.check_not_exited()?;
                 match node.check_ready().await {
                     Ok(()) => on_ready(node.spec(), start.elapsed()),
                     Err(state) => {
@@ -141,15 +141,16 @@ impl LocalCluster {
         }
     }
 
-    /// Checks that no node has exited unexpectedly.
+    /// Checks that no node has exited unexpectedly. Each call reports at most one exit, and each exit is reported once.
     ///
     /// # Errors
     /// [`ProcessError::Exited`].
     pub fn check(&mut self) -> Result<(), ProcessError> {
-        self.nodes.iter_mut().try_for_each(|node| node.check())
+        self.nodes.iter_mut().try_for_each(|node| node.check_not_exited())
     }
 
-    /// Sends SIGTERM to all nodes and waits for them. Kills the nodes that have not exited after `timeout`.
+    /// Sends SIGTERM to all nodes and waits for them. Kills the nodes that have not exited after `timeout`. Returns a
+    /// report for each node that was running.
     ///
     /// # Errors
     /// [`ProcessError::Io`].

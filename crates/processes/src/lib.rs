@@ -1,8 +1,8 @@
-//! Starts, kills, pauses and measures real processes on this host. The commands `dev`, `bench` and `prove` use this
-//! crate for local clusters, and the benchmark harness uses it for other brokers.
+//! Starts, kills, pauses and measures real processes on this host. The commands `dev`, `bench` and `prove` and the
+//! upgrade tests use this crate for local clusters. The `compare` benchmark also uses it for other brokers.
 //!
-//! Every node's stdin is a pipe from the parent process, and the node stops when that pipe closes. The nodes therefore
-//! exit whenever the parent does, even after `kill -9`.
+//! Every node's stdin is a pipe from the parent process, and `--exit-with-parent` stops the node when that pipe closes.
+//! The nodes therefore exit whenever the parent does, even after `kill -9`.
 
 mod cluster;
 mod http;

@@ -27,7 +27,7 @@ pub struct NodeSpec {
     pub worker_threads: usize,
 }
 
-/// A node and, while it runs, its process.
+/// A node and, while it runs, its process. Dereferences to [`Process`], which can kill, pause and measure it.
 #[derive(Debug)]
 pub struct NodeProcess {
     spec: NodeSpec,
@@ -41,8 +41,8 @@ impl NodeProcess {
         Self { spec, process }
     }
 
-    /// Sets the executable and additional arguments for the next start.
-    pub fn set_binary(&mut self, binary: &Path, extra_arguments: &[String]) {
+    /// Sets the executable for later starts. `extra_arguments` follow those of the spec, and replace earlier extras.
+    pub fn set_binary_and_arguments(&mut self, binary: &Path, extra_arguments: &[String]) {
         self.process.set_command(command(binary, &self.spec, extra_arguments));
     }
 

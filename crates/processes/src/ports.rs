@@ -7,7 +7,8 @@ use thiserror::Error;
 /// that an outgoing connection cannot take the port of a node while that node is down.
 const SEARCH_RANGE: std::ops::Range<u16> = 20_000..32_000;
 
-/// Distance between the ranges of client, peer, HTTP and dashboard ports. A local cluster has at most 9 nodes.
+/// Distance between the ranges of client, peer, HTTP and dashboard ports in [`Ports::from_base`], which therefore
+/// supports at most 9 nodes.
 const STRIDE: u16 = 10;
 
 /// The ports of one node.
@@ -78,8 +79,8 @@ impl Ports {
         [self.client, self.peer, self.http, self.dashboard]
     }
 
-    /// Finds ports that are free now. The search starts at an offset derived from the process id, so that two clusters
-    /// started at the same time rarely choose the same ports.
+    /// Finds ports that are free, without reserving them. The search starts at an offset derived from the process id,
+    /// so that two clusters started at the same time rarely choose the same ports.
     ///
     /// # Errors
     /// [`PortsError::NoneFree`].

@@ -73,7 +73,7 @@ impl ProcessError {
     }
 }
 
-/// A command and, while it runs, its process. Dropping it kills the process and its children.
+/// A command and, while it runs, its process. Dropping it kills the process group if the process is running.
 #[derive(Debug)]
 pub struct Process {
     command: Command,
@@ -100,7 +100,8 @@ impl Process {
         self.command = command;
     }
 
-    /// Returns the process id, which is also the id of its process group, or `None` if it is not running.
+    /// Returns the process id, which is also the id of its process group, or `None` if the process was not started or
+    /// its exit has been collected. `Some` does not prove that the process is still running.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().and_then(Child::id)
     }
@@ -110,7 +111,8 @@ impl Process {
         self.is_paused
     }
 
-    /// Starts the process. Does nothing if it is already running.
+    /// Starts the process. Does nothing if it is running, or has exited but `check_not_exited`, `wait` or `kill` has
+    /// not yet collected the exit.
     ///
     /// # Errors
     /// [`ProcessError::Io`].
@@ -175,7 +177,7 @@ impl Process {
         self.signal(Signal::CONT)
     }
 
-    /// Sends SIGTERM. Use [`Process::wait`] to wait for the exit.
+    /// Sends SIGTERM, after resuming the process if it is paused. Use [`Process::wait`] to wait for the exit.
     ///
     /// # Errors
     /// [`ProcessError::Io`].
@@ -194,18 +196,18 @@ impl Process {
         Some(status)
     }
 
-    /// Checks that the process has not exited unexpectedly.
+    /// Checks that the process has not exited. Reports an exit once, and only if `wait` or `kill` has not collected it.
     ///
     /// # Errors
     /// [`ProcessError::Exited`] with the end of its log.
-    pub fn check(&mut self) -> Result<(), ProcessError> {
+    pub fn check_not_exited(&mut self) -> Result<(), ProcessError> {
         let Some(exit) = self.child.as_mut().and_then(|child| child.try_wait().ok()?) else { return Ok(()) };
         self.child = None;
         let Command { name, log, .. } = self.command.clone();
         Err(ProcessError::Exited { name, exit, tail: tail(&log), log })
     }
 
-    /// Returns the resource usage of the process and its descendants, or zeros if it is not running.
+    /// Returns the resource usage of the process and its descendants, or zeros if [`Process::pid`] is `None`.
     ///
     /// # Errors
     /// [`ProcessError::Io`].
@@ -283,7 +285,10 @@ mod tests {
         let exit = process.wait(Duration::from_secs(10)).await.unwrap();
         assert_eq!(exit.code(), Some(3));
         assert_eq!(tail(&process.command().log), "out of luck");
-        assert!(process.check().is_ok(), "an exit that `wait` returned must not be reported again");
+        assert!(
+            process.check_not_exited().is_ok(),
+            "an exit that `wait` returned must not be reported again"
+        );
     }
 
     #[cfg(target_os = "linux")]

@@ -17,7 +17,7 @@ pub struct Usage {
     pub memory_bytes: f64,
     /// Bytes written to storage.
     pub disk_write_bytes: f64,
-    /// Bytes passed to `write` and similar system calls, for both files and sockets.
+    /// Bytes passed to `write` and `writev`, for both files and sockets. Linux does not count `send` or `sendmsg`.
     pub syscall_write_bytes: f64,
 }
 
@@ -66,6 +66,7 @@ pub fn usage(pid: u32) -> io::Result<Usage> {
     Ok(sum)
 }
 
+/// Maps the id of every process on this host to the id of its parent.
 fn parents() -> io::Result<BTreeMap<u32, u32>> {
     let mut parents = BTreeMap::new();
     for entry in std::fs::read_dir("/proc")? {
@@ -82,7 +83,7 @@ fn parents() -> io::Result<BTreeMap<u32, u32>> {
 fn process_usage(pid: u32) -> io::Result<Usage> {
     let bad_format =
         || io::Error::new(io::ErrorKind::InvalidData, format!("/proc/{pid} has an unexpected format"));
-    // Only root can read the I/O counters of another user's process.
+    // Only root can read the I/O counters of another user's process. Unreadable counters count as zero.
     let io = read(pid, "io").unwrap_or_default();
     parse(&read(pid, "stat")?, &read(pid, "status")?, &io).ok_or_else(bad_format)
 }

@@ -8,7 +8,7 @@ use crate::shared::STORE_BROKEN_MARKER;
 use crate::snapshot;
 use quorate_types::simulation;
 
-/// The names that this crate uses in the data directory. Each may also appear with the suffix `.tmp`.
+/// The names of this crate's data in the data directory. Each may also appear with the suffix `.tmp`.
 const DATA_NAMES: [&str; 7] = [
     log::DIR,
     DAMAGED_MARKER,
@@ -54,8 +54,8 @@ pub async fn unused_aside_name(disk: &dyn Disk) -> Result<String> {
     Ok(format!("{ASIDE_PREFIX}{number}"))
 }
 
-/// Moves the log, the row store, the snapshots and the marker files into the directory `aside`. Deletes nothing, and
-/// does not move other files such as the identity file. The storage must not be open.
+/// Moves the log, the row store, the snapshots, the departed groups and the marker files into the directory
+/// `aside_dir`. Deletes nothing, and does not move other files such as the identity file. The storage must not be open.
 ///
 /// An interrupted move must be repeated with the same name before the storage is opened, because a partly moved log
 /// looks damaged.

@@ -11,8 +11,9 @@ use thiserror::Error;
 pub(crate) type Result<T, E = StorageError> = std::result::Result<T, E>;
 
 /// The failure of a storage operation. [`StorageError::NotNext`], [`StorageError::TooLarge`] and
-/// [`StorageError::MissingBlock`] are *refusals*: only that call fails. All other errors are *fatal*: the storage stops
-/// permanently and the node must exit.
+/// [`StorageError::MissingBlock`] are *refusals*: only that call fails. [`StorageError::Closed`] means that the storage
+/// was closed or the group was removed. All other errors are *fatal*: the storage stops permanently and the node must
+/// exit.
 #[derive(Debug, Error)]
 pub enum StorageError {
     /// A file system call failed. It is never retried, because the contents of the disk are unknown after a failed
@@ -92,7 +93,7 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Returns true if only this call failed and the node can continue.
+    /// Returns true if the call was refused because of its arguments. The storage remains usable.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::NotNext { .. } | Self::TooLarge { .. } | Self::MissingBlock { .. })
     }

@@ -13,7 +13,8 @@ const BYTES_MAX: u64 = 256 << 20;
 /// Reads a file that [`replace_checked`] wrote. Returns `None` if the file does not exist.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`](crate::StorageError::Corrupt) if the file is damaged.
+/// [`StorageError::Corrupt`](crate::StorageError::Corrupt) if the file is damaged or has an unreadable sector.
+/// `StorageError::Io` if another disk operation fails.
 pub async fn read_checked(disk: &dyn Disk, path: &str) -> Result<Option<Vec<u8>>> {
     let file = match disk.open(path, false).await {
         Ok(file) => file,

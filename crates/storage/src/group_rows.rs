@@ -200,8 +200,8 @@ fn next_key(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
-/// Returns the change that records a block as live. Only the existence of the key matters: the stored location may be
-/// out of date, and the log has the current one.
+/// Returns the change that records a block as live. Only the existence of the key matters: the fields of the value are
+/// never read, and the log has the block's current location.
 pub(crate) fn put_live_block(group: GroupId, index: u64, slot: &Slot) -> Change {
     let (segment, offset) = slot.location.map_or((0, 0), |location| (location.segment, location.offset));
     let value =

@@ -5,12 +5,13 @@ use std::time::Duration;
 /// Sizes and intervals of the log. The defaults are for production; tests use smaller values.
 #[derive(Clone, Debug)]
 pub struct StorageOptions {
-    /// Length of a segment (one file of the log). Default 64 MiB.
+    /// Length of a segment (one file of the log). Default 64 MiB. A record that is larger gets a longer segment.
     pub segment_bytes: u64,
-    /// Size of the in-memory cache of the newest entries. Default 128 MiB.
+    /// Size of the in-memory cache of the newest entries. Default 128 MiB. Entries that are not durable yet stay cached
+    /// even above this size.
     pub cache_bytes: u64,
-    /// Maximum size of one write to the log. Default 8 MiB, so that the buffer stays small and the first of many queued
-    /// appends does not have to wait for the last.
+    /// Maximum size of one write to the log, unless a single record is larger. Default 8 MiB, so that the buffer stays
+    /// small and the first of many queued appends does not have to wait for the last.
     pub write_bytes_max: usize,
     /// How far past its last record the active segment is pre-filled with zeros. Default 4 MiB. Overwriting disk blocks
     /// is 1.5 times as fast as growing a file.

@@ -30,14 +30,15 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// See [`crate::GroupStorage::catch_up_target`]. Also works for a group that is not on this disk, and does not create it.
+    /// See [`crate::GroupStorage::catch_up_target`]. Also works for a group that is not on this disk, and does not
+    /// create it.
     pub(crate) fn catch_up_target(&self, group: GroupId) -> Option<LogId> {
         let previous_last = self.departed_groups.lock().get(&group)?.last;
         let last = self.log.state.lock().groups.get(&group).and_then(|group| group.metadata.last);
         previous_last.filter(|_| last < previous_last)
     }
 
-    /// Updates the retained state of departed groups. Durable on return.
+    /// Updates the retained vote and last log ID of the groups that were removed from this node. Durable on return.
     pub(crate) async fn update_departed_groups(
         &self,
         change: impl FnOnce(&mut DepartedGroups),

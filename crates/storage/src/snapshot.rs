@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The directory of the snapshot files.
 pub(crate) const DIR: &str = "snapshots";
 const VERSION: u8 = 1;
-/// A frame is closed when it reaches this size.
+/// A new frame begins once the rows or block indexes in a frame reach this size.
 const FRAME_BYTES: usize = 256 << 10;
 /// Frames are buffered and written when the buffer reaches this size.
 const WRITE_BYTES: usize = 1 << 20;
@@ -25,7 +25,7 @@ const WRITE_BYTES: usize = 1 << 20;
 pub struct Row {
     /// The key, at most 1 KiB.
     pub key: Vec<u8>,
-    /// The value, of any length. The row store splits values above 64 KiB into parts.
+    /// The value, of any length. The row store splits values of about 64 KiB or more into parts.
     pub value: Vec<u8>,
 }
 

@@ -11,7 +11,7 @@ pub const SYNC_BUCKETS_US: [u64; 12] =
 pub struct StorageStats {
     /// Bytes of records in the log's segments, excluding pre-filled zeros.
     pub log_bytes: u64,
-    /// Bytes of log records that are still needed.
+    /// Bytes of entries that are still needed, including their record headers.
     pub live_bytes: u64,
     /// Number of segments in use.
     pub segments: u64,
@@ -29,9 +29,9 @@ pub struct StorageStats {
     pub syncing_us: u64,
     /// Number of group commits in each bucket of [`SYNC_BUCKETS_US`]. The counts are not cumulative.
     pub sync_buckets: [u64; 13],
-    /// Bytes written to the log.
+    /// Bytes of records written to the log, excluding pre-filled zeros.
     pub written_bytes: u64,
-    /// The part of `written_bytes` that was copied from old segments to free them.
+    /// The part of `written_bytes` that rewrote existing entries, to free old segments or to repair damage.
     pub relocated_bytes: u64,
     /// Number of segments that were deleted or turned into spares.
     pub retired_segments: u64,
@@ -39,7 +39,8 @@ pub struct StorageStats {
     pub verified_bytes: u64,
     /// Number of entries that are currently damaged on this disk.
     pub damaged_entries: u64,
-    /// Number of damaged entries that were repaired.
+    /// Number of damaged entries that were repaired from another replica or by correcting a flipped bit. Repairs from
+    /// the cache are not counted.
     pub repaired_entries: u64,
 }
 

@@ -20,8 +20,8 @@ use tokio::sync::watch;
 
 /// A handle to all on-disk data of a node. Clones share the same storage.
 ///
-/// Every error except a refusal ([`StorageError::is_refusal`]) is fatal: all later calls fail and the node must exit.
-/// In particular, a failed sync is never retried.
+/// Unless a method says otherwise, every error except a refusal ([`StorageError::is_refusal`]) is fatal: the storage
+/// stops, and the node must exit. In particular, a failed sync is never retried.
 #[derive(Clone)]
 pub struct Storage {
     pub(crate) shared: Arc<Shared>,
@@ -31,9 +31,9 @@ pub struct Storage {
 pub type DiscardedEntries = BTreeMap<GroupId, u64>;
 
 impl Storage {
-    /// Opens the data directory and creates any missing files. Replays the log, discards a torn last write, and opens
-    /// the row store. A damaged row store is rebuilt from the log and the snapshots. Must be called on a tokio runtime,
-    /// which then runs the log's background tasks.
+    /// Opens the data directory and creates any missing files. Replays the log, cuts off a write that a crash
+    /// interrupted, and opens the row store. A damaged row store is rebuilt from the log and the snapshots. Must be
+    /// called on a tokio runtime, which then runs the log's background tasks.
     ///
     /// # Errors
     /// [`OpenError`]; see [`OpenError::is_damage`].
@@ -80,7 +80,8 @@ impl Storage {
         Ok(self.shared.store.apply(changes).await?)
     }
 
-    /// Returns the groups that have data on this disk.
+    /// Returns the groups that have data on this disk, and those that were passed to [`Storage::group`] but have no
+    /// data yet.
     pub fn groups(&self) -> Vec<GroupId> {
         let mut groups: BTreeSet<GroupId> = self.shared.log.state.lock().groups.keys().copied().collect();
         groups.extend(self.shared.rows_by_group.lock().keys());
@@ -159,7 +160,7 @@ impl Storage {
     /// repair if the entry is also damaged on this node.
     ///
     /// # Errors
-    /// All errors are fatal.
+    /// Fails if the storage has stopped or the read fails. A failed read does not stop the storage.
     pub async fn find(&self, entry: &DamagedEntry) -> Result<FoundEntry> {
         let lookup = self.shared.log.find(entry).await?;
         // A replica that was on this disk before may have had the entry.

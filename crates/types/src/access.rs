@@ -15,7 +15,8 @@ pub enum Permission {
     Consume,
     /// Create, change and delete topics, subscriptions and bindings; pause, purge, seek and cancel.
     Configure,
-    /// Create and delete namespaces. If granted for all namespaces, also administer the cluster, its users and roles.
+    /// Create, delete and restore namespaces. If granted for all namespaces, also take backups and administer the
+    /// cluster, its users, roles and quotas.
     Administer,
 }
 

@@ -38,7 +38,8 @@ ids! {
     /// A random number drawn when a data directory is created. A node that lost its disk rejoins with a new
     /// incarnation, so Raft never mistakes it for the voter whose log and vote were lost.
     Incarnation,
-    /// Identifies one start of a node. Strictly increasing for each node, even after the loss of its disk.
+    /// Orders the sessions that a node opens with a group, so that a delayed request cannot replace a newer session.
+    /// The node takes a higher one for each new session, and so also after each restart.
     BootId,
     /// Identifies a Raft group. Never reused.
     GroupId,
@@ -59,7 +60,7 @@ impl GroupId {
 }
 
 impl SessionId {
-    /// Means that the client gave no session. The node that received the request then uses its own.
+    /// No session. If a client sends this, the node that received the request uses its own session.
     pub const NONE: Self = Self(0);
 }
 
@@ -153,7 +154,8 @@ impl fmt::Display for Voter {
 }
 
 impl From<u64> for Voter {
-    /// Creates a voter with incarnation 0. Only for contract test suites, which identify members by integers.
+    /// Creates a voter with incarnation 0. Only for tests, such as the contract suite, which identifies members by
+    /// integers.
     fn from(node: u64) -> Self {
         Self { node: NodeId(node), incarnation: Incarnation(0) }
     }

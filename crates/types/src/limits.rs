@@ -11,9 +11,9 @@ pub struct Limits {
     pub message_bytes_max: u32,
     /// Maximum messages in one publish operation. Default 10,000: more would stall the state machine.
     pub publish_messages_max: u32,
-    /// Maximum topics in a namespace. Default 10,000.
+    /// Maximum topics in a shard. Default 10,000.
     pub topics_max: u32,
-    /// Maximum subscriptions in a namespace. Default 10,000.
+    /// Maximum subscriptions in a shard. Every shard has all subscriptions of its namespace. Default 10,000.
     pub subscriptions_max: u32,
     /// Maximum bindings of a subscription. Also limits the forwarding bindings from one topic, and those to one topic.
     /// Default 1,000.
@@ -50,14 +50,15 @@ pub struct Limits {
     /// half. Beyond that, each session of the user is limited to this budget divided by `sessions_max`. The total can
     /// therefore reach twice the budget. A retry whose reply was evicted is refused with `DUPLICATE`.
     pub reply_cache_bytes_max: u32,
-    /// Maximum steps of work in one operation. Default 4,000,000, which takes about 0.2 s.
+    /// Maximum work of one operation, counted in *steps*. Default 4,000,000, which takes about 0.2 s.
     ///
     /// Matching a filter costs one step. Adding messages to a subscription or ending a lease costs ten. An operation
     /// that needs more than the limit is refused. Once the operations of a log entry have used this many steps in
     /// total, the entry's remaining operations are refused, and the node can propose them again.
     pub steps_max: u32,
-    /// Maximum state transitions that timers, purges and deletes make in one log entry. Later entries continue the
-    /// remaining work. Default 10,000.
+    /// Maximum background work (timers, purges, deletes, backfills and compaction) in one log entry, counted in
+    /// *transitions*: visits to one run of messages, lease or block. Later entries continue the remaining work. Default
+    /// 10,000.
     pub transitions_max: u32,
 }
 

@@ -14,6 +14,6 @@ pub trait Memory: Send + Sync + 'static {
 pub struct MemoryUse {
     /// Resident set size of this process in bytes; 0 if unknown.
     pub used_bytes: u64,
-    /// The cgroup's memory limit in bytes, or the total memory of the host if there is no limit; 0 if unknown.
+    /// The lowest of the host's total memory and this process's cgroup limits, in bytes; 0 if unknown.
     pub limit_bytes: u64,
 }

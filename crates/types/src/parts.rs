@@ -22,8 +22,8 @@ impl Default for Parts {
 }
 
 impl Parts {
-    /// Default size from which a slice is shared instead of copied. Below a page, an extra part costs about as much as
-    /// the copy.
+    /// Default size at or above which a slice is shared instead of copied. Below a page, an extra part costs about as
+    /// much as the copy.
     pub const SHARED_BYTES_MIN: usize = 4 << 10;
 
     /// Creates an empty buffer that shares slices of `bytes_min` bytes or more.
@@ -50,7 +50,8 @@ impl Parts {
         self.len() == 0
     }
 
-    /// Returns the inline buffer. Callers must only append to it, because shared slices refer to its offsets.
+    /// Returns the inline buffer. Callers must not insert or remove bytes before its end, because shared slices refer
+    /// to its offsets.
     pub fn inline(&mut self) -> &mut BytesMut {
         &mut self.inline
     }

@@ -80,7 +80,7 @@ reasons! {
     RoleNotFound = "ROLE_NOT_FOUND", Refused;
     /// The user already exists, or a request to create the first user found existing users.
     UserExists = "USER_EXISTS", Refused;
-    /// The role is still assigned to a user.
+    /// The role cannot be deleted: it is still assigned to a user, or is the built-in `admin` role.
     RoleInUse = "ROLE_IN_USE", Refused;
     /// The namespace already exists with different settings.
     NamespaceExists = "NAMESPACE_EXISTS", Refused;
@@ -94,7 +94,8 @@ reasons! {
     TopicInUse = "TOPIC_IN_USE", Refused;
     /// The binding would forward messages in a cycle.
     BindingLoop = "BINDING_LOOP", Refused;
-    /// A mandatory publish contains a message that matches no subscription.
+    /// A mandatory publish contains a message that matches no subscription, or a commit that must store its messages
+    /// would discard one.
     Unroutable = "UNROUTABLE", Refused;
     /// The topic has already seen a message id, and the commit requires all of its messages to be new.
     AlreadyPublished = "ALREADY_PUBLISHED", Refused;
@@ -114,7 +115,7 @@ reasons! {
     BacklogFull = "BACKLOG_FULL", Refused;
     /// The subscription allows only one consumer, and one is already attached.
     SubscriptionExclusive = "SUBSCRIPTION_EXCLUSIVE", Refused;
-    /// The lease is not held by this consumer in this attempt.
+    /// The lease is not held by this consumer in this attempt, or a commit would settle messages out of key order.
     StaleLease = "STALE_LEASE", Refused;
     /// The session is unknown or has expired; it is never recreated.
     SessionNotFound = "SESSION_NOT_FOUND", Refused;
@@ -128,7 +129,7 @@ reasons! {
     NoInbox = "NO_INBOX", Refused;
     /// The operation was already applied, but its result is no longer in the reply cache. It is not applied again.
     Duplicate = "DUPLICATE", Refused;
-    /// The request comes from an earlier start of a node that has since restarted.
+    /// A node tried to open a session with an outdated [`crate::BootId`].
     StaleBoot = "STALE_BOOT", Refused;
     /// The offset is no longer retained, or does not exist yet.
     OffsetOutOfRange = "OFFSET_OUT_OF_RANGE", Refused;
@@ -136,7 +137,7 @@ reasons! {
     NotScheduled = "NOT_SCHEDULED", Refused;
     /// The node or data directory belongs to another cluster, or the node id is not the expected one.
     WrongCluster = "WRONG_CLUSTER", Refused;
-    /// The frame is addressed to, or sent by, another incarnation of the node.
+    /// A request between nodes is addressed to, or sent by, another incarnation of the node.
     WrongIncarnation = "WRONG_INCARNATION", Refused;
     /// Credentials are missing, invalid or expired.
     Unauthenticated = "UNAUTHENTICATED", Refused;
@@ -154,17 +155,18 @@ reasons! {
     DrainBusy = "DRAIN_BUSY", Retryable;
     /// An earlier operation of the session is missing: send it first.
     SequenceGap = "SEQUENCE_GAP", Retryable;
-    /// The namespace was created during its deletion, or deleted during its creation.
+    /// The namespace was created during its deletion, deleted during its creation, or fully restored before its restore
+    /// could be aborted.
     NamespaceChanged = "NAMESPACE_CHANGED", Retryable;
     /// The namespace is being restored from a backup. It opens when the restore is complete.
     NamespaceRestoring = "NAMESPACE_RESTORING", Retryable;
-    /// This node is not the leader of the group. The refusal includes the leader's address if it is known.
+    /// This node is not the leader of the group.
     NotLeader = "NOT_LEADER", Retryable;
     /// No majority answered within the deadline. The outcome of the operation is unknown.
     NoQuorum = "NO_QUORUM", Retryable;
     /// A queue or a quota of bytes in flight is full.
     Overloaded = "OVERLOADED", Retryable;
-    /// Too few nodes have enough free disk space to form a majority.
+    /// This node is low on disk space, or too few nodes have enough free space to form a majority.
     DiskLow = "DISK_LOW", Retryable;
     /// This node is low on memory, or too few nodes have enough memory to form a majority.
     MemoryHigh = "MEMORY_HIGH", Retryable;
@@ -172,7 +174,7 @@ reasons! {
     QuotaExceeded = "QUOTA_EXCEEDED", Retryable;
     /// The node runs an older version that does not support the call.
     Upgrading = "UPGRADING", Refused;
-    /// The node is still starting, catching up or forming the cluster.
+    /// The node is still starting, catching up or forming the cluster, or background work must finish first.
     NotReady = "NOT_READY", Retryable;
     /// The node is shutting down or cannot reach the leader. Retry, or use another node.
     Unavailable = "UNAVAILABLE", Retryable;

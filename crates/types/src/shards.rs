@@ -19,8 +19,8 @@ pub struct Shards(u32);
 pub struct ShardsError(pub u32);
 
 impl Shards {
-    /// Maximum shards per namespace. This many leaders keep three nodes with 12 cores each busy. Every further shard
-    /// costs heartbeats, memory and elections on three nodes, and one more connection per consumer.
+    /// Maximum shards per namespace. 16 shards are enough to saturate three 12-core nodes. Every further shard costs
+    /// heartbeats, memory and elections on three nodes, and one more connection per consumer.
     pub const MAX: u32 = 16;
     /// A single shard, the default.
     pub const ONE: Self = Self(1);
@@ -77,7 +77,7 @@ impl Shards {
     }
 
     /// Returns all shards in the order in which a change to a topic is applied. The home shard is first, because its
-    /// state of the topic is authoritative.
+    /// state of the topic is authoritative. A topic is deleted in the reverse order.
     pub fn home_first(self, topic: &str) -> impl DoubleEndedIterator<Item = u32> + use<> {
         let home = self.home_shard(topic);
         std::iter::once(home).chain(self.numbers().filter(move |shard| *shard != home))
@@ -122,8 +122,8 @@ impl Default for ShardPlace {
 mod tests {
     use super::*;
 
-    /// Expected values come from the reference implementation (xxHash 0.8), `XXH3_128bits("orders", 6).low64` and so on.
-    /// Clients in other languages rely on them.
+    /// Expected values come from the reference implementation (xxHash 0.8), `XXH3_128bits("orders", 6).low64` and so
+    /// on. Clients in other languages rely on them.
     #[test]
     fn shard_mapping_is_stable() {
         let four = Shards::new(4).unwrap();

@@ -188,16 +188,19 @@ pub fn start(bug: Option<&'static str>) {
 }
 
 /// Removes and returns the facts recorded since the last call.
+#[cfg(feature = "simulation")]
 pub fn take_facts() -> Vec<Fact> {
     FACTS.with_borrow_mut(|facts| facts.as_mut().map(std::mem::take)).unwrap_or_default()
 }
 
 /// Returns how often each probe was reached in this simulation.
+#[cfg(feature = "simulation")]
 pub fn probe_hits() -> BTreeMap<&'static str, u64> {
     PROBE_HITS.with_borrow(Clone::clone)
 }
 
 /// Returns how often the enabled bug was triggered in this simulation.
+#[cfg(feature = "simulation")]
 pub fn bug_hits() -> u64 {
     BUG_HITS.get()
 }

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// A subscription is *behind* if its oldest ready or leased message has been due for longer than this. One minute is long
-/// enough to ignore a restart of its consumers or a change of leader.
+/// A subscription is *behind* if a ready or leased message became deliverable more than this long ago. Dead letters do
+/// not count. One minute is long enough to ignore a restart of its consumers or a change of leader.
 pub const BEHIND_AFTER: Duration = Duration::from_secs(60);
 
 /// Milliseconds since the Unix epoch, UTC.

@@ -1,8 +1,8 @@
 //! Changes of topics, subscriptions and bindings in a namespace with several shards.
 //!
-//! [`change_shards`] applies a change to one shard at a time. A node uses this function for requests that name no
-//! shard. The Rust client uses it too, because the client gives its changes sequence numbers, which are counted per
-//! shard.
+//! [`change_shards`] applies a change to all affected shards, one after the other. A node uses this function for
+//! requests that name no shard. The Rust client uses it too, because the client gives its changes sequence numbers,
+//! which are counted per shard.
 //!
 //! A topic is either on its *home shard*, which its name determines, or *spread* over all shards by message key.
 
@@ -22,7 +22,7 @@ pub trait ChangeRequest: prost::Message + Clone {
     fn shard(&self) -> Option<u32>;
 
     /// Session and sequence number of the change, if the caller numbers its changes.
-    fn number(&self) -> Option<v1::RequestId>;
+    fn request_id(&self) -> Option<v1::RequestId>;
 
     /// Sets the shard on which the change is made. `None` names no shard.
     #[must_use]
@@ -45,15 +45,15 @@ pub trait ChangeRequest: prost::Message + Clone {
         vec![self.clone()]
     }
 
-    /// Merges the responses of several shards into one.
+    /// Merges the responses of several shards into one. The default returns the first response.
     fn merge_responses(responses: Vec<Self::Response>) -> Self::Response {
         responses.into_iter().next().unwrap_or_default()
     }
 }
 
-/// Why a change was not made on a shard.
+/// The error of a change on one shard.
 pub trait ChangeError: From<Refusal> {
-    /// The reason of the shard's refusal; `None` if the change may have been made.
+    /// The reason code, or `None` if the error is not a refusal, such as a timeout in the client.
     fn refusal_reason(&self) -> Option<Reason>;
 }
 
@@ -69,9 +69,9 @@ impl ChangeError for Refusal {
 /// its home shard. `change_shard` applies the change to one shard. The request that it receives names that shard too.
 ///
 /// # Errors
-/// The first error from a shard. Earlier shards keep the change, and the caller can retry. `WRONG_SHARD` if the change
-/// affects a single shard that the caller must name. A shard with nothing to delete counts as success, unless no shard
-/// had anything to delete.
+/// The first error from a shard or from `is_spread`. Earlier shards keep the change, and the caller can retry.
+/// `WRONG_SHARD` if the change affects a single shard that the caller must name. A shard with nothing to delete counts
+/// as success, unless no shard had anything to delete.
 pub async fn change_shards<Q, E, S, C>(
     request: &Q,
     shards: Shards,
@@ -122,7 +122,7 @@ macro_rules! change_requests {
                 self.shard
             }
 
-            fn number(&self) -> Option<v1::RequestId> {
+            fn request_id(&self) -> Option<v1::RequestId> {
                 self.request_id
             }
 
@@ -233,7 +233,8 @@ fn subscription_scope(config: Option<&v1::SubscriptionConfig>) -> Scope<'_> {
     Scope::Subscription(dead_letter_topic.filter(|name| !name.is_empty()))
 }
 
-/// A new binding is made on every shard that has its topic, unless it starts at an offset. Offset 0 is the beginning on all shards.
+/// A new binding is made on every shard that has its topic. A start offset above 0 is valid on one shard only, because
+/// offsets are counted per shard.
 fn binding_scope(binding: Option<&v1::Binding>, start: Option<v1::Start>) -> Scope<'_> {
     let topic = binding.map_or("", |binding| &binding.topic);
     match start.and_then(|start| start.from) {

@@ -1,6 +1,6 @@
 //! The codec of the generated gRPC services. It works like tonic's, but first rejects requests that would use far more
-//! memory when decoded than on the wire. Such a publish is replaced by [`PublishRequest::oversized_substitute`]
-//! instead, so that the node can refuse it without breaking the client's session.
+//! memory when decoded than on the wire. A publish of that kind is not rejected here but replaced by
+//! [`PublishRequest::oversized_substitute`], so that the node can refuse it without breaking the client's session.
 
 use crate::decode_limits;
 use crate::raw_messages::PublishRequest;

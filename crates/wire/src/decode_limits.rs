@@ -47,7 +47,7 @@ impl RepeatedFields {
 /// Whether an encoded request has more elements than any valid request can have. Does not decode the request.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the request is malformed.
+/// `INVALID_ARGUMENT` if counting finds malformed bytes. A short request is not examined.
 pub(crate) fn has_too_many_elements<T: 'static>(encoded: &[u8]) -> Result<bool, Refusal> {
     // An element takes at least two bytes, so a short request needs no counting. Packed numbers can take one byte and
     // so exceed the limit here, but each uses at most eight bytes of memory.

@@ -30,18 +30,18 @@ fn message(source: &mut Source<'_>) -> v1::Message {
 /// If a node accepts a message, a standard protobuf decoder accepts it too and reads the same values.
 #[test]
 fn fuzz_message() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let mut bytes = message(source).encode_to_vec();
         assert!(MessageView::parse(&bytes).is_ok());
-        seen.count_valid();
+        stats.count_valid();
         source.damage(&mut bytes);
         let (view, peak) = peak_bytes(|| MessageView::parse(&bytes));
         assert_eq!(peak, 0, "parsing a view must not allocate");
-        seen.count_damaged(view.is_ok());
+        stats.count_damaged(view.is_ok());
         headers(&bytes).for_each(drop);
         let Ok(view) = view else { return };
         let decoded = v1::Message::decode(&bytes[..]).unwrap();
-        let from_view = (view.subject, view.key, view.payload, view.message_id, view.headers);
+        let from_view = (view.subject, view.key, view.payload, view.message_id, view.header_count);
         let from_decoder = (
             &*decoded.subject,
             &decoded.key[..],
@@ -58,14 +58,14 @@ fn fuzz_message() {
             decoded.headers.iter().map(|h| (h.name.clone(), h.value.clone())).collect();
         assert_eq!(actual, expected);
         let added = add_headers(&bytes, vec![header(source)]);
-        assert_eq!(MessageView::parse(&added).unwrap().headers, view.headers + 1);
+        assert_eq!(MessageView::parse(&added).unwrap().header_count, view.header_count + 1);
     });
 }
 
 /// A decoded request has no more elements than were counted before decoding, and survives a round trip.
 #[test]
 fn fuzz_publish_request() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let messages = |source: &mut Source<'_>| {
             (0..source.below(3)).map(|_| message(source).encode_to_vec().into()).collect()
         };
@@ -85,11 +85,11 @@ fn fuzz_publish_request() {
             mandatory: source.boolean(),
             shard: source.boolean().then(|| source.byte().into()),
         };
-        seen.count_valid();
+        stats.count_valid();
         let mut bytes = request.encode_to_vec();
         source.damage(&mut bytes);
         let read = raw_messages::PublishRequest::decode(&bytes[..]);
-        seen.count_damaged(read.is_ok());
+        stats.count_damaged(read.is_ok());
         let Ok(read) = read else { return };
         if let Ok(counted) = RepeatedFields::of::<raw_messages::PublishRequest>().unwrap().count(&bytes) {
             let topics = read.extra_topics.iter().map(|more| 1 + more.messages.len());
@@ -106,11 +106,11 @@ fn fuzz_publish_request() {
 /// Every error from another process converts to a refusal, even if its reason code is corrupt.
 #[test]
 fn fuzz_refusal() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let reason = *source.choose(Reason::ALL).unwrap();
         let refusal = Refusal::new(reason, source.text());
         assert_eq!(refusal_of(&status_of(&refusal)), refusal);
-        seen.count_valid();
+        stats.count_valid();
         let mut code = reason.code().as_bytes().to_vec();
         source.damage(&mut code);
         let mut error = error_of(&refusal);
@@ -120,8 +120,8 @@ fn fuzz_refusal() {
         if Reason::from_code(&error.reason).is_none() {
             assert_eq!(read.is_retryable(), error.retryable);
         }
-        seen.count_damaged(read.reason == reason);
-        let mut forwarded = forward_error(&refusal, None);
+        stats.count_damaged(read.reason == reason);
+        let mut forwarded = forward_error(&refusal);
         forwarded.reason = error.reason;
         let _ = refusal_of_forward(&forwarded);
     });
@@ -130,14 +130,14 @@ fn fuzz_refusal() {
 /// Every string in a request either parses or is refused with `INVALID_ARGUMENT`.
 #[test]
 fn fuzz_texts() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let mut bytes = source.text().into_bytes();
-        seen.count_valid();
+        stats.count_valid();
         source.damage(&mut bytes);
         let text = &*String::from_utf8_lossy(&bytes);
         let topic = parse::topic_of_bytes(&bytes);
         assert!(topic.as_ref().is_ok_and(|topic| topic.as_bytes() == bytes) || topic.is_err());
-        seen.count_damaged(topic.is_ok());
+        stats.count_damaged(topic.is_ok());
         let all = [
             parse::namespace(text).map(drop),
             parse::subscription(text).map(drop),

@@ -37,8 +37,8 @@ struct Host {
 }
 
 impl Host {
-    /// The addresses to try while the name does not resolve. The last good address is first, unless the host has moved
-    /// since.
+    /// The addresses to try while the name does not resolve. `last_reached` is first if it is among `resolved`.
+    /// Otherwise the host has probably moved, so it is last.
     fn fallback(&self) -> Vec<SocketAddr> {
         let mut addresses = self.resolved.clone();
         match addresses.iter().position(|address| Some(*address) == self.last_reached) {
@@ -54,8 +54,9 @@ impl Host {
 pub struct KnownAddresses(Arc<Mutex<BTreeMap<String, Host>>>);
 
 impl KnownAddresses {
-    /// Connects to `address` (`host:port`), trying each socket address that `resolve` finds. If the name does not resolve in time,
-    /// uses the previous answer and the last good address. The lookup continues in the background, even if this future is dropped.
+    /// Connects to `address` (`host:port`), trying each socket address that `resolve` finds. If addresses of the host
+    /// are cached and the lookup fails or is slow, tries the cached addresses instead. The lookup continues in the
+    /// background, even if this future is dropped.
     ///
     /// # Errors
     /// The error of the last attempt, or of `resolve` if the name has never resolved.

@@ -7,12 +7,12 @@ use std::time::Duration;
 pub const CLIENT_BYTES_MAX: usize = 8 << 20;
 
 /// Maximum size of a gRPC message between nodes. Fits an append of several 4 MiB entries or one snapshot chunk, with
-/// headroom in case an operator raises the entry limit.
+/// ample headroom.
 pub const PEER_BYTES_MAX: usize = 64 << 20;
 
-/// Maximum total number of elements in the repeated fields of one request. A shard accepts a publish with 10,000
-/// messages, each possibly for a different topic, and 10,000 settlements, each possibly for a different consumer. A
-/// request that is only slightly larger is still decoded, so that its refusal can name the limit.
+/// Maximum total number of elements in the repeated fields of one request. The largest valid publish has 10,000
+/// messages, each in its own list for a topic, and 10,000 settlements, each in its own list for a consumer. The lists
+/// count as elements too.
 pub(crate) const ELEMENTS_MAX: usize = 40_000;
 
 /// Maximum number of concurrent streams on a connection between nodes. A node needs two for each group that the other
@@ -30,9 +30,10 @@ pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 /// The HTTP/2 flow control window of a connection. It allows two streams to run at full speed at the same time.
 pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
-/// Servers and clients send a ping after this long without incoming data. Idle connections then cost almost nothing.
+/// Servers and the client library send a ping after this long without incoming data. Idle connections then cost almost
+/// nothing.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Servers and clients close a connection whose ping is not answered within this time, which is long enough for
-/// intercontinental links.
+/// Servers and the client library close a connection whose ping is not answered within this time, which is long enough
+/// for intercontinental links.
 pub const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! The traits through which nodes and clients open and accept connections, and their HTTP/2 settings.
 //!
-//! Production uses TCP ([`crate::TcpNet`]); the simulator supplies its own network. Nodes and the client
-//! library open sockets in no other way.
+//! Production uses TCP, plain ([`crate::TcpNet`]) or with TLS ([`crate::TlsNet`]); the simulator supplies its own
+//! network. Nodes and the client library open sockets in no other way.
 
 use crate::limits::{CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES};
 use crate::tls::CertifiedNames;
@@ -49,7 +49,7 @@ pub trait Listen: Send + Sync + 'static {
 pub struct Listener {
     /// The local address, with the port that was actually bound.
     pub address: SocketAddr,
-    /// Accepted connections, for `serve_with_incoming`. The stream never ends. Dropping it closes the port.
+    /// Accepted connections. The stream never ends. Dropping it closes the port.
     pub incoming: BoxStream<'static, io::Result<Connection>>,
 }
 
@@ -96,7 +96,7 @@ impl ChannelOptions {
         }
     }
 
-    /// Settings for connections between nodes, which should detect a dead peer within about one election timeout.
+    /// Settings for connections between nodes, which detect a dead peer within 3.5 s while a call is in progress.
     ///
     /// Any incoming data postpones the next ping, so a connection that carries a heartbeat every second sends no pings.
     /// Idle connections, which a follower keeps in case it has to request votes, rely on the server's pings and on TCP
@@ -113,8 +113,9 @@ impl ChannelOptions {
 
     /// Settings for client calls that a node passes on to another.
     ///
-    /// The connection's window is the largest that HTTP/2 allows, so that streams whose clients do not read cannot use it up
-    /// and block the other streams. The stream window is small, because the node buffers that much for each such client.
+    /// The connection's window is the largest that HTTP/2 allows, so that streams whose clients do not read cannot use
+    /// it up and block the other streams. The stream window is small, because the node buffers that much for each such
+    /// client.
     pub const fn proxy() -> Self {
         Self {
             stream_window_bytes: 256 << 10,

@@ -1,4 +1,4 @@
-//! Checks whether a gRPC server responds.
+//! Checks whether a gRPC server responds. The client uses this to find a node that is alive.
 
 use http::uri::PathAndQuery;
 use tonic::client::Grpc;
@@ -12,7 +12,8 @@ const HEALTH: &str = "/grpc.health.v1.Health/Check";
 /// Sends a health check and returns when the server responds, whatever health it reports.
 ///
 /// # Errors
-/// The error if the server is unreachable. A hung server never responds, so the caller must set a timeout.
+/// If the server is unreachable, or answers with an error other than `UNIMPLEMENTED`. A hung server never responds, so
+/// the caller must set a timeout.
 pub async fn ping(channel: Channel) -> Result<(), Status> {
     let mut grpc = Grpc::new(channel);
     grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;

@@ -19,7 +19,8 @@ pub enum Scope<'a> {
     },
     /// An existing topic, on every shard that has it.
     Topic(&'a str),
-    /// The deletion of a topic. If its home shard does not have it, other shards may still have parts of it.
+    /// The deletion of a topic. If its home shard does not have it, all shards are tried, because others may still have
+    /// parts of it.
     DeleteTopic(&'a str),
     /// The removal of a binding of this topic.
     DeleteBinding(&'a str),
@@ -80,8 +81,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Whether a refusal with this reason means that a shard has nothing left to delete, for example because an earlier attempt
-    /// stopped halfway.
+    /// Whether a refusal with this reason means that a shard has nothing left to delete, for example because an earlier
+    /// attempt stopped halfway.
     #[must_use]
     pub fn is_already_deleted(self, reason: Reason) -> bool {
         match self {

@@ -18,8 +18,8 @@ pub const RETRY_AFTER_KEY: &str = "quorate-retry-after-ms";
 const UNKNOWN_CALL: &str =
     "the node does not support this call because it runs an older version; upgrade the node";
 
-/// Longer texts are truncated, since they may quote a client's input. Percent-encoded, a text then fits the 8 KiB of
-/// metadata that gRPC clients accept by default.
+/// Maximum length of a status text, which may quote a client's input. Even when percent-encoded, a text of this length
+/// fits the 8 KiB of metadata that gRPC clients accept by default.
 const TEXT_BYTES_MAX: usize = 2 << 10;
 
 /// The gRPC code of a reason.
@@ -104,7 +104,7 @@ pub fn with_retry_after(mut status: Status, wait: Duration) -> Status {
 /// that this version does not know, the reason is derived from the gRPC code.
 pub fn refusal_of(status: &Status) -> Refusal {
     let code = status.metadata().get(REASON_KEY).and_then(|v| v.to_str().ok()).unwrap_or_default();
-    let reason = reason_or(code, reason_of_code(status.code()));
+    let reason = parse_reason_or(code, reason_of_code(status.code()));
     // tonic generates this status, without a text, if the node has no such method.
     let text = if status.code() == Code::Unimplemented { UNKNOWN_CALL } else { status.message() };
     Refusal::new(reason, text)
@@ -123,10 +123,11 @@ pub fn error_of(refusal: &Refusal) -> v1::Error {
 /// flag.
 pub fn refusal_of_error(error: &v1::Error) -> Refusal {
     let fallback = if error.retryable { Reason::Unavailable } else { Reason::InvalidArgument };
-    Refusal::new(reason_or(&error.reason, fallback), error.message.clone())
+    Refusal::new(parse_reason_or(&error.reason, fallback), error.message.clone())
 }
 
-pub(crate) fn reason_or(code: &str, fallback: Reason) -> Reason {
+/// Parses a reason's stable code. Returns `fallback` if this version does not know the code.
+pub(crate) fn parse_reason_or(code: &str, fallback: Reason) -> Reason {
     Reason::from_code(code).unwrap_or(fallback)
 }
 
@@ -167,8 +168,8 @@ mod tests {
     #[test]
     fn status_without_metadata_keeps_its_kind() {
         for &reason in Reason::ALL {
-            // `ResourceExhausted` covers both kinds. A needless retry at a limit is harmless, but an overload must always
-            // be retried.
+            // `ResourceExhausted` covers both limits (not retryable) and overload (retryable). A needless retry at a
+            // limit is harmless, but an overload must always be retried.
             let limits = [Reason::LimitReached, Reason::BacklogFull];
             let exempt = limits.contains(&reason) || reason == Reason::StorageFailed;
             let bare = Status::new(code_of(reason), "x");

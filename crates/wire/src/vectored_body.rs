@@ -5,7 +5,7 @@
 //! messages that are ready at the same time are combined into one frame, as in tonic. The bytes of the gRPC stream are
 //! the same.
 
-use bytes::{BufMut, Bytes};
+use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream::{Fuse, Stream, StreamExt};
 use http::header::{CONTENT_TYPE, HeaderValue, TE};
 use http::uri::PathAndQuery;
@@ -100,7 +100,7 @@ struct Body<S> {
 impl<S: Stream<Item: Message>> Body<S> {
     fn new(messages: S) -> Self {
         let mut encoded = Parts::with_share_threshold(SEPARATE_FRAME_BYTES_MIN);
-        encoded.inline().reserve(BUFFER_BYTES);
+        *encoded.inline() = BytesMut::with_capacity(BUFFER_BYTES);
         Self { messages: messages.fuse(), encoded, parts: VecDeque::new() }
     }
 

@@ -1,4 +1,5 @@
-//! Validates an encoded message and borrows its fields without allocating.
+//! Validates an encoded message and borrows its fields without allocating. Nodes use this instead of decoding a user's
+//! message.
 
 use crate::fields::{Field, Fields, Malformed};
 use thiserror::Error;
@@ -35,8 +36,8 @@ pub struct MessageView<'a> {
     /// The ID that the publisher gave the message.
     pub message_id: &'a str,
     /// Number of headers.
-    pub headers: usize,
-    /// Time to live in milliseconds. 0 means no expiry.
+    pub header_count: usize,
+    /// Time to live in milliseconds. 0 means that only the topic's time to live applies.
     pub ttl_ms: u64,
     /// Scheduled delivery time in milliseconds since the Unix epoch. 0 means immediately.
     pub deliver_at_ms: u64,
@@ -61,7 +62,7 @@ impl<'a> MessageView<'a> {
                 2 => view.key = delimited(field)?,
                 3 => {
                     check_header(delimited(field)?)?;
-                    view.headers += 1;
+                    view.header_count += 1;
                 }
                 4 => view.payload = delimited(field)?,
                 5 => view.message_id = text(field, "message id")?,
@@ -126,7 +127,7 @@ mod tests {
         let encoded = message().encode_to_vec();
         let view = MessageView::parse(&encoded).unwrap();
         assert_eq!((view.subject, view.key, view.message_id), ("orders.7.packed", &b"7"[..], "ü"));
-        assert_eq!((view.payload, view.headers), (&[1; 300][..], 1));
+        assert_eq!((view.payload, view.header_count), (&[1; 300][..], 1));
         assert_eq!(
             (view.ttl_ms, view.deliver_at_ms, view.delay_ms, view.priority),
             (1 << 40, 1 << 50, 300, 9)

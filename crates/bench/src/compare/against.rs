@@ -1,11 +1,11 @@
 //! `--against PATH`: checks whether one Quorate binary is slower than another.
 //!
-//! The *candidate* (`--quorate`) and the *baseline* (`--against`) each run a cluster, at the same time. Every workload
-//! measures one cluster and then the other, and the next round swaps the two, so that a machine that slows down affects
-//! both binaries equally.
+//! The *candidate* (`--quorate`) and the *baseline* (`--against`) each run a cluster, at the same time. Each workload
+//! runs on one cluster and then on the other. The order alternates between rounds, so that a machine that slows down
+//! affects both binaries equally.
 //!
-//! For each workload, the medians over all rounds give a ratio. A ratio below [`RATIO_MIN`] can be noise, so these workloads
-//! are measured in a second set of rounds. Only a workload that is below the limit in both sets counts as slower.
+//! A workload's *ratio* is the candidate's median speed divided by the baseline's. A ratio below [`RATIO_MIN`] can be
+//! noise, so the workload is measured in a second set of rounds. It counts as slower only if both ratios are too low.
 
 use crate::brokers::{Broker, Paths};
 use crate::measure;
@@ -21,7 +21,7 @@ const RATIO_MIN: f64 = 0.97;
 /// With fewer rounds the medians vary too much for a verdict.
 const ROUNDS_MIN: u32 = 5;
 
-/// Measured unless `--workloads` selects others: publishing, delivery and latency, in about a minute each.
+/// The default of `--workloads`. Covers publishing, delivery and latency. Each workload takes about a minute in total.
 pub(crate) const WORKLOADS: &str = "w1,w64,w4096,16k,e2e,fan5,fan50,topics,open1k,open5k";
 
 /// The results of both binaries under all workloads.
@@ -49,7 +49,7 @@ pub(crate) async fn compare(rounds: u32, paths: &Paths, workloads: &[Workload]) 
 }
 
 impl Comparison {
-    /// Fails if a workload is slower, or if a measurement is missing.
+    /// Fails if a workload is slower, or if a measurement is missing. [`Verdict::TooFewRounds`] is not a failure.
     pub(crate) fn check(&self) -> Result<()> {
         let expected = self.measurements_expected;
         let failed = expected.saturating_sub(self.results.measurements.len());

@@ -53,7 +53,9 @@ pub(crate) struct BacklogResult {
     pub(crate) broker: Broker,
     pub(crate) messages: u64,
     pub(crate) message_bytes: usize,
+    /// The results of publishing.
     pub(crate) ingest: StageStats,
+    /// The results of consuming the backlog. `None` for the floor.
     pub(crate) drain: Option<StageStats>,
     /// The peak resident memory of any single node.
     pub(crate) memory_bytes_max: f64,
@@ -66,7 +68,8 @@ pub(crate) struct DiskUsage {
     pub(crate) before: u64,
     pub(crate) most: u64,
     pub(crate) drained: u64,
-    /// The usage when the space was reclaimed or the wait timed out.
+    /// The usage when the space was reclaimed or the wait timed out. There is no wait for a broker that does not
+    /// reclaim space.
     pub(crate) after: u64,
     /// The time from the last delivery until the space was reclaimed. `None` if it was not reclaimed.
     pub(crate) back_seconds: Option<f64>,
@@ -143,7 +146,7 @@ async fn run_backlog(target: &impl Target, plan: Plan, cluster: &Cluster) -> Res
     let sample_peak_usage = |_| {
         if sampled_at.elapsed() >= SAMPLE_INTERVAL {
             sampled_at = Instant::now();
-            // Ignore errors here: if a node has exited, the load fails anyway.
+            // If the usage cannot be read, skip this memory sample.
             let usages = cluster.usages().unwrap_or_default();
             memory_bytes_max = usages.iter().map(|usage| usage.memory_bytes).fold(memory_bytes_max, f64::max);
             most = most.max(disk::used_bytes(dir));

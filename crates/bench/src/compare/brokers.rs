@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
-/// How long a cluster may take to become ready. Long enough for a busy machine.
+/// How long Quorate or the floor may take to become ready. Long enough for a busy machine.
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a cluster is checked while it starts or recovers.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -134,7 +134,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the resource usage of each process.
+    /// Returns the resource usage of each Quorate node, or of each of `processes`, in order.
     pub(crate) fn usages(&self) -> Result<Vec<Usage>> {
         let nodes = self.quorate.iter().flat_map(|q| q.nodes()).map(|node| node.usage());
         Ok(nodes.chain(self.processes.iter().map(Process::usage)).collect::<Result<_, _>>()?)
@@ -166,7 +166,7 @@ impl Cluster {
         let started_at = Instant::now();
         loop {
             let result = check(self).await;
-            self.processes.iter_mut().try_for_each(Process::check)?;
+            self.processes.iter_mut().try_for_each(Process::check_not_exited)?;
             let Err(why) = result else { return result };
             ensure!(started_at.elapsed() < timeout, "{timed_out}: {why:#}");
             sleep(POLL_INTERVAL).await;
@@ -204,7 +204,7 @@ impl Cluster {
         self.allocate_ports()?;
         let (addresses, is_growing) = (self.addresses.clone(), self.broker == Broker::FloorKeeping);
         let (leader, followers) = addresses.split_at(1);
-        // Start the followers first, because the leader (process 0) connects to them.
+        // Start the followers first, because the leader (the first address) connects to them.
         for (index, address) in addresses.iter().enumerate().rev() {
             let file = self.dir.path().join(format!("floor-{index}"));
             let mut arguments = vec!["floor-node".to_owned(), format!("--listen={address}")];
@@ -217,7 +217,8 @@ impl Cluster {
             process.start()?;
             self.processes.push(process);
             // A follower accepts only one connection, from the leader, so readiness cannot be tested by connecting.
-            // The process preallocates its file just before it starts to listen.
+            // Instead, watch the file: the process creates it and, unless the file grows, preallocates it just before
+            // listening.
             let is_preallocated = async |_: &Self| {
                 ensure!(file.metadata()?.len() >= FLOOR_FILE_BYTES || is_growing, "not preallocated yet");
                 Ok(())

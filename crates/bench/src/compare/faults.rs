@@ -1,4 +1,5 @@
-//! Cluster operations for the failover benchmark: finding the leader, restarting a node and waiting for recovery.
+//! Cluster operations, mainly for the failover benchmark: finding the leader, restarting a node and waiting for
+//! recovery.
 
 use crate::brokers::{Broker, Cluster, READY_TIMEOUT};
 use crate::peers::nats_leader;
@@ -46,7 +47,8 @@ impl Cluster {
         self.wait_until(RECOVERY_TIMEOUT, "the cluster did not recover", find_leader).await
     }
 
-    /// Returns the index, starting at 0, of the node that leads the topic's shard, stream or queue.
+    /// Returns the index, starting at 0, of the node that leads the JetStream stream `topic` or the RabbitMQ queue
+    /// `queue`. For Quorate, both are ignored, and the leader is that of the default namespace's shard.
     pub(crate) async fn leader(&self, topic: &str, queue: &str) -> Result<usize> {
         match self.broker {
             Broker::Quorate | Broker::QuorateBaseline => quorate_leader(&self.addresses).await,

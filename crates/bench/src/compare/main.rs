@@ -146,13 +146,13 @@ async fn compare(args: &Args) -> Result<()> {
         for &broker in &args.brokers {
             let label = format!("{round}/{}", args.rounds);
             let outcome = measure::run_round(&label, &[broker], &args.paths, &workloads, &mut results).await;
-            print_failure(broker, outcome);
+            unwrap_or_report(broker, outcome);
         }
     }
     args.report(results)
 }
 
-/// Fails if a workload is slower than with the binary given by `--against`.
+/// Compares Quorate with the binary given by `--against`. Fails if a workload is slower or a measurement failed.
 async fn compare_binaries(args: &Args) -> Result<()> {
     let workloads = workloads::select(&args.workloads, Duration::from_secs(args.seconds))?;
     let comparison = against::compare(args.rounds, &args.paths, &workloads).await?;
@@ -166,7 +166,8 @@ async fn run_backlogs(args: &Args, plan: backlog::Plan) -> Result<()> {
     let mut results = Results::default();
     for round in 1..=args.rounds {
         for &broker in &args.brokers {
-            if let Some(backlog) = print_failure(broker, backlog::measure(broker, plan, &args.paths).await) {
+            if let Some(backlog) = unwrap_or_report(broker, backlog::measure(broker, plan, &args.paths).await)
+            {
                 eprintln!("{round}/{} {}", args.rounds, backlog.summary_line());
                 results.backlogs.push(backlog);
             }
@@ -178,20 +179,22 @@ async fn run_backlogs(args: &Args, plan: backlog::Plan) -> Result<()> {
 async fn run_failovers(args: &Args, plan: failover::Plan) -> Result<()> {
     let mut results = Results::default();
     for &broker in &args.brokers {
-        if let Some(outcome) = print_failure(broker, failover::measure(broker, plan, &args.paths).await) {
+        if let Some(outcome) = unwrap_or_report(broker, failover::measure(broker, plan, &args.paths).await) {
             eprintln!("{}", outcome.summary_line());
             results.failovers.push(outcome);
         }
     }
-    let guarantee_violated =
-        results.failovers.iter().any(|o| o.broker == Broker::Quorate && !o.guarantees_hold());
+    let quorate = results.failovers.iter().find(|o| o.broker == Broker::Quorate);
+    let is_missing = quorate.is_none() && args.brokers.contains(&Broker::Quorate);
+    let guarantee_violated = quorate.is_some_and(|outcome| !outcome.guarantees_hold());
     args.report(results)?;
+    ensure!(!is_missing, "the run against Quorate failed, so its guarantees were not checked");
     ensure!(!guarantee_violated, "Quorate lost a message, stored one twice, or delivered one after its ack");
     Ok(())
 }
 
-/// Prints an error and returns the default value in its place, because the other brokers' results are still useful.
-fn print_failure<T: Default>(broker: Broker, result: Result<T>) -> T {
+/// Unwraps `result`. On error, prints the error and returns the default, so that the other brokers are still measured.
+fn unwrap_or_report<T: Default>(broker: Broker, result: Result<T>) -> T {
     result.inspect_err(|error| eprintln!("FAILED: {}: {error:#}", broker.title())).unwrap_or_default()
 }
 

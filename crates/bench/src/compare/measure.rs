@@ -16,8 +16,9 @@ use std::time::Duration;
 /// The pause between two workloads, in which the data of the first is written back to disk.
 const WRITEBACK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Starts the brokers, measures all of them under the first workload, then under the next, and finally stops them. The order
-/// of `brokers` is the order within each workload. Each measurement is printed after `label` and added to `results`.
+/// Starts the brokers, measures all of them under the first workload, then under the next, and finally stops them. The
+/// order of `brokers` is the order within each workload. Each measurement is printed after `label` and added to
+/// `results`. A measurement that fails is only printed, and is not an error.
 pub(crate) async fn run_round(
     label: &str,
     brokers: &[Broker],
@@ -131,7 +132,8 @@ impl Meter<'_> {
         Ok(Reading { nodes, process_tree, leader_bytes: leader.map(|usage| usage.syscall_write_bytes) })
     }
 
-    /// Computes the costs of a finished load from the reading and the disk's write counter at its start.
+    /// Computes the costs of a finished load. `start` and `written`, the write counter of the disk, were read when the
+    /// load started.
     fn costs(&self, report: &Report, start: Reading, written: Option<u64>) -> Result<Costs> {
         let now = self.read()?;
         let (nodes, process_tree) = (now.nodes - start.nodes, now.process_tree - start.process_tree);

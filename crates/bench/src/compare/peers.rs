@@ -1,4 +1,4 @@
-//! Starts the *peers*, the third-party brokers, as three-node clusters of local processes with default settings.
+//! Starts the *peers*, the third-party brokers, as three-node clusters of local processes with mostly default settings.
 //!
 //! This file finds their binaries and versions, and creates their processes. Each broker has a submodule.
 
@@ -60,17 +60,18 @@ fn find_on_path(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&path).map(|directory| directory.join(program)).find(|path| path.is_file())
 }
 
-/// Creates a process that the kernel kills when this process exits, if `setpriv` from util-linux is installed. Unlike
-/// Quorate's nodes, the peers do not exit when their standard input is closed.
+/// Creates a process from `command_line`, which starts with the program. The kernel kills it when this process exits,
+/// if `setpriv` from util-linux is installed. Unlike Quorate's nodes, the peers do not exit when their standard input
+/// is closed.
 fn supervised_process(
     name: String,
-    arguments: Vec<String>,
+    command_line: Vec<String>,
     environment: Vec<(String, String)>,
     log: PathBuf,
 ) -> Process {
     let setpriv = find_on_path("setpriv")
         .map(|setpriv| [setpriv.display().to_string(), "--pdeathsig".to_owned(), "KILL".to_owned()]);
-    let mut words = setpriv.into_iter().flatten().chain(arguments);
+    let mut words = setpriv.into_iter().flatten().chain(command_line);
     let (program, arguments) = (words.next().unwrap_or_default().into(), words.collect());
     Process::new(Command { name, program, arguments, environment, log })
 }

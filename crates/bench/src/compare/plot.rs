@@ -5,7 +5,7 @@ use crate::workloads::Workload;
 use svg::Document;
 use svg::node::element::{Group, Rectangle, Text, Title};
 
-/// One color per broker, from the color-blind-safe palette by Okabe and Ito. Colors repeat after eight brokers.
+/// One color per broker, from the color-blind-safe palette by Okabe and Ito.
 const COLORS: [&str; 8] =
     ["#d55e00", "#999999", "#0072b2", "#56b4e9", "#009e73", "#f0e442", "#e69f00", "#cc79a7"];
 const BAR_HEIGHT: f64 = 13.0;

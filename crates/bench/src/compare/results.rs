@@ -32,7 +32,8 @@ pub(crate) struct Costs {
     pub(crate) client_cpu_us: f64,
     /// Bytes that the nodes wrote to storage per published message, according to the kernel's per-process counters.
     pub(crate) written_bytes: f64,
-    /// Bytes written to the block device per published message, including writes of other processes.
+    /// Bytes written to the block device per published message, including writes of other processes. `None` if the
+    /// device has no statistics.
     pub(crate) disk_bytes: Option<f64>,
     /// Bytes that the leader wrote to files and sockets per published message. Set only for workloads that place
     /// consumers relative to the leader.

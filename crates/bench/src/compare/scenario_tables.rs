@@ -43,7 +43,7 @@ pub(crate) fn backlogs(results: &Results) -> String {
             row(title, &brokers, |broker| cell(spread(broker, metric), decimals))
         }));
         let ingest = |broker| Some(spread(broker, |b| Some(b.ingest.megabytes_per_second))?.median);
-        // Also show ingest relative to each variant of the floor.
+        // Below the two ingest rows, show ingest relative to each variant of the floor.
         for floor_variant in [Broker::FloorKeeping, Broker::Floor] {
             let Some(floor) = ingest(floor_variant) else { continue };
             let title = format!("ingest, percent of: {}", floor_variant.title());
@@ -79,8 +79,8 @@ const FAILOVER_ROWS: [FailoverRow; 7] = [
 pub(crate) fn failovers(results: &Results) -> String {
     let result_of = |broker: Broker| results.failovers.iter().find(|o| o.broker == broker);
     let brokers = distinct(results.failovers.iter().map(|o| o.broker));
-    let times_row = |title: &str, faults: fn(&FailoverResult) -> &Vec<f64>| {
-        row(title, &brokers, |broker| match result_of(broker).map(faults) {
+    let times_row = |title: &str, resume_times: fn(&FailoverResult) -> &Vec<f64>| {
+        row(title, &brokers, |broker| match result_of(broker).map(resume_times) {
             Some(times) if !times.is_empty() => {
                 format!("{}; n = {}", cell(Spread::of(times.clone()), 0), times.len())
             }

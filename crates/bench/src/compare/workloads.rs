@@ -23,7 +23,8 @@ pub(crate) struct Workload {
     /// The description shown in tables and charts.
     pub(crate) title: &'static str,
     pub(crate) load: Load,
-    /// Whether each producer uses a separate connection.
+    /// Whether each producer of Quorate gets its own client instead of sharing one. For other brokers, each producer
+    /// always has its own connection.
     pub(crate) own_connections: bool,
     pub(crate) consumer_placement: ConsumerPlacement,
 }

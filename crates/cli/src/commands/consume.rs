@@ -156,7 +156,7 @@ async fn consume_messages(
     signals: &Signals,
     output: Output,
 ) -> Result<(), Failure> {
-    // This loop does not yield while messages are ready.
+    // While messages are ready, this loop never yields to `cancel_on_signal`, so it checks for a signal itself.
     while !signals.received() && args.count.is_none_or(|count| *printed < count) {
         let next = match args.idle {
             Some(idle) => timeout(idle, consumer.next()).await.unwrap_or(None),

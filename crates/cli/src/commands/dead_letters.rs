@@ -1,8 +1,8 @@
 //! `quorate redrive` and `quorate discard`: redeliver or delete dead letters.
 //!
 //! A dead letter is a message that a subscription no longer delivers, for example because it was rejected. Each dead
-//! letter has a number within its shard. The commands peek at the dead letters, filter them locally, and send the
-//! ranges of the selected numbers to the cluster.
+//! letter has a number within its shard, and the cluster selects only by ranges of these numbers. For a filter,
+//! `--limit` or `--dry-run`, the commands therefore peek at the dead letters and select them locally.
 
 use super::time;
 use crate::clients::{ClientArgs, clients_by_shard};
@@ -117,6 +117,7 @@ impl Selection {
     }
 
     /// Returns the numbers of up to `limit` selected dead letters on one shard. In a dry run, also prints each of them.
+    /// If no option needs the messages, returns the ranges of `--number` without a peek.
     async fn select(
         &self,
         action: Action,
@@ -175,12 +176,12 @@ fn print_dead_letter(shard: Option<u32>, dead_letter: &PeekedMessage, output: Ou
         "died_ms": dead_lettered_at.get(),
         "attempts": dead_letter.attempts,
     });
-    // The reason can come from a header, which any publisher can set.
+    // `line` escapes the text on a terminal: the reason can come from a header, which any publisher can set.
     if output.is_json() { output.document(&document) } else { output.line(text) }
 }
 
 /// Returns why and when a message was dead-lettered. For a message from a dead-letter topic, reads both from its
-/// headers.
+/// headers. Returns `None` if the message is not a dead letter.
 fn dead_letter_cause(dead_letter: &PeekedMessage) -> Option<(String, Millis)> {
     if let PeekedState::Dead { reason, dead_lettered_at, .. } = &dead_letter.state {
         return Some((reason.clone(), *dead_lettered_at));

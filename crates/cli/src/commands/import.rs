@@ -174,7 +174,8 @@ impl<'a> Importer<'a> {
     }
 
     async fn send(&mut self, line_number: u64, line: Vec<u8>, message: Message) -> Result<(), Failure> {
-        // A message without a key is placed by its line number, so that a repeated import chooses the same shard.
+        // In a spread topic, a message without a key is placed by its line number, so that a repeated import chooses
+        // the same shard.
         let by_line_number =
             || u32::try_from(line_number % u64::from(self.shards.count())).unwrap_or_default();
         let shard = self
@@ -190,9 +191,9 @@ impl<'a> Importer<'a> {
         }
         let is_new = self.producers.get(&shard).is_some_and(|(p, next)| *next > p.last_sequence());
         if is_new {
-            // Before using a new sequence number, find out whether a line was refused, in this import or in the one
-            // that it repeats. The lines after a refusal must go to the remainder file every time, and must not be
-            // stored as well.
+            // Before using a new sequence number, wait for the results of the lines that repeat an earlier import. Once
+            // a refusal is known, every line with a new number goes to the remainder file. Otherwise a repeated import
+            // would store lines that the earlier one has put into its remainder file.
             if self.remainder.is_some() || self.unconfirmed.back().is_some_and(|last| !last.is_new) {
                 self.confirm_all().await?;
             }

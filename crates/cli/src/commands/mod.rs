@@ -1,4 +1,6 @@
-//! The commands of the binary. Each has a module with its arguments and a `run` function.
+//! The commands of the binary, which `crate::run` dispatches to. Most modules hold the arguments of one command and its
+//! `run` function. `choices`, `configure` and `time` are shared helpers, and `inspect` implements `subscription peek`
+//! and `topic trace`.
 
 pub(crate) mod backup;
 pub(crate) mod bench;

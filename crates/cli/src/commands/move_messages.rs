@@ -1,7 +1,7 @@
 //! `quorate move`: moves messages from a subscription to a topic, exactly once.
 //!
-//! Each message is published and acked in one commit. A message that the topic refuses is *held*: it stays leased until
-//! the command ends, so that the command does not receive it repeatedly.
+//! Each message is published and acked in one commit. A message that the topic refuses is *held*: the command leaves it
+//! unsettled until it exits, so that the command does not receive it repeatedly.
 
 use super::consume::credit_for;
 use crate::clients::ClientArgs;
@@ -62,13 +62,13 @@ pub(crate) struct MoveArgs {
 struct MoveStats {
     /// Number of messages that were published and acked.
     moved: u64,
-    /// Number of messages whose lease ended before the commit, so that they were redelivered.
+    /// Number of commits that were refused because the lease had ended. Their messages stay in the subscription.
     stale: u64,
     /// Number of messages with an unknown outcome. They were nacked; a nack has no effect on a moved message.
     unknown: u64,
     /// Number of messages that the topic refused. They stay in the subscription.
     refused: u64,
-    /// Deliveries of the refused messages by shard and position. They are held until the end, so that they are not delivered again.
+    /// The held deliveries, by shard and position. They are released when the command ends.
     #[serde(skip)]
     held: BTreeMap<u32, BTreeMap<u64, Delivery>>,
     /// The most recent refusal.
@@ -110,7 +110,7 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
     let moving = move_messages(&args, &mut consumer, &publisher, &mut stats);
     let result = signals.cancel_on_signal(moving).await.unwrap_or(Ok(()));
     signals.exit_on_next();
-    // Messages in flight are committed; the rest return to the queue.
+    // Wait for the commits that were already sent. Closing the consumer then requeues all other messages.
     publisher.flush().await;
     // Release instead of nack: a refusal by the target topic must not count as a failed attempt.
     stats.held.values().flat_map(BTreeMap::values).for_each(|delivery| drop(delivery.release()));

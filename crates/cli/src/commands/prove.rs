@@ -42,7 +42,7 @@ pub(crate) struct ProveArgs {
     /// Check the running cluster at these addresses, without injecting faults.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', conflicts_with_all = ["seed", "dir"])]
     nodes: Vec<String>,
-    /// Data directory of the temporary cluster [default: the system's temporary directory].
+    /// Where to create the cluster's directory [default: the system's temporary directory].
     #[arg(long, value_name = "PATH")]
     dir: Option<PathBuf>,
     /// Keep the data and logs after a successful run.
@@ -87,7 +87,8 @@ async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
 /// Runs the test without faults, on the running cluster from `--nodes`.
 async fn audit(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     output.note(format!("auditing {} for {} s", args.nodes.join(", "), args.options.duration.as_secs()));
-    // An audit needs no files. The container image has no writable temporary directory.
+    // The directory is only for the workers' logs, so it is optional: the container image has no writable temporary
+    // directory.
     let directory = TempDir::with_prefix("quorate-prove-").ok();
     let trial = Trial::new(args.options, ClusterTarget::new(args.nodes.clone(), &args.access)?, output);
     let report = trial.run(None, OsEntropy.next_u64(), directory.as_ref().map(TempDir::path)).await?;

@@ -242,7 +242,8 @@ async fn publish_one(
     Ok(())
 }
 
-/// Suggests a similar topic. With `auto_create_topics`, a mistyped name creates a topic instead of failing.
+/// Suggests a similar topic after a message was discarded. With `auto_create_topics`, a mistyped name creates a topic
+/// without subscriptions instead of failing.
 async fn warn_of_typo(client: &Client, topic: &str, output: Output) {
     let Ok(topics) = client.topics().await else { return };
     let others: Vec<String> =
@@ -289,7 +290,7 @@ async fn publish_lines(
     totals.print(&args.topic, output)
 }
 
-/// The outcomes of the lines that have been confirmed. The field names are also the keys of the JSON output.
+/// The outcomes of the lines that have been confirmed. Also serialized as the JSON output.
 #[derive(Default, Serialize)]
 struct Totals {
     #[serde(rename = "messages")]

@@ -31,7 +31,7 @@ pub(crate) struct ServeArgs {
     /// Read settings from this TOML file.
     #[arg(long, value_name = "PATH", env = "QUORATE_CONFIG")]
     config: Option<PathBuf>,
-    /// Print every setting with its value, and exit.
+    /// Print the effective settings, including defaults, and exit.
     #[arg(long)]
     print_config: bool,
     /// Stop when standard input closes.

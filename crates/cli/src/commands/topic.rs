@@ -75,7 +75,7 @@ pub(crate) enum TopicCommand {
     Delete {
         /// Name of the topic.
         topic: String,
-        /// Also delete the topic's dead letters in all subscriptions.
+        /// Delete the topic even if subscriptions hold its dead letters.
         #[arg(long)]
         yes: bool,
     },
@@ -84,6 +84,8 @@ pub(crate) enum TopicCommand {
         /// Name of the topic.
         topic: String,
         /// Offset of the message, as printed by `publish`.
+        ///
+        /// Requires --shard if the topic is spread over several shards.
         offset: u64,
     },
 }
@@ -96,7 +98,8 @@ pub(crate) struct Settings {
     retention_age: Option<OrNone<Duration>>,
     /// Retain settled messages up to this size, such as 10GB, or `none`.
     ///
-    /// A message is deleted when it exceeds either retention limit. Without any limit, settled messages are not retained.
+    /// The size applies to each shard. A settled message is deleted when it exceeds either retention limit. Without any
+    /// limit, settled messages are not retained.
     #[arg(long, value_name = "SIZE", value_parser = or_none(syntax::parse_size))]
     retention_bytes: Option<OrNone<u64>>,
     /// Expire messages that wait longer than this, or `none`.

@@ -1,8 +1,8 @@
 //! The configuration of a node.
 //!
-//! Flags override `QUORATE_*` environment variables, which override the TOML file. Each source yields [`RawSettings`],
-//! in which every value is optional. The merged values are validated and become [`Settings`]. Defaults are declared
-//! only in [`quorate_node::Config`] and in `settings`.
+//! Flags override `QUORATE_*` environment variables, which override the TOML file. The flags and variables yield one
+//! [`RawSettings`] and the file another, in which every value is optional. The merged values are validated and become
+//! [`Settings`]. Defaults are declared only in [`quorate_node::Config`] and in `settings`.
 
 mod file;
 mod raw;

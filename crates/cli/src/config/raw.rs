@@ -1,5 +1,7 @@
 //! The settings of `quorate serve` before validation. Each declaration defines a flag, an environment variable and a
 //! TOML key.
+//!
+//! A *layer* is one source of settings. Flags and environment variables form the upper layer, and the file the lower.
 
 use super::settings::LogFormat;
 use clap::Args;
@@ -51,7 +53,7 @@ section! {
         peers: Vec<Peer>,
         /// Join the cluster of the listed peers as a new node.
         ///
-        /// Has no effect on a node that is in the list itself.
+        /// A node that is in the list itself may still form a new cluster.
         #[arg(long, value_name = "BOOL", env = "QUORATE_JOIN", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         join: bool,
         /// Zone of this node, such as a rack or data centre.
@@ -123,7 +125,7 @@ section! {
         /// Address that clients use [default: the listen address].
         #[arg(id = "advertise.client", long = "advertise-client", value_name = "HOST:PORT", env = "QUORATE_ADVERTISE_CLIENT")]
         client: String,
-        /// Address that other nodes use [default: the listen address].
+        /// Address that other nodes use [default: its entry in --peers, or the listen address].
         #[arg(id = "advertise.peer", long = "advertise-peer", value_name = "HOST:PORT", env = "QUORATE_ADVERTISE_PEER")]
         peer: String,
         /// URL that browsers use for the dashboard [default: the listen address].
@@ -160,7 +162,7 @@ section! {
         peer_key: PathBuf,
         /// Certificate authorities that sign node certificates.
         ///
-        /// Any holder of such a certificate is trusted as a node of this cluster.
+        /// Any holder of such a certificate is trusted as a node of this cluster, unless --tls-peer-names excludes it.
         #[arg(id = "tls.peer_ca", long = "tls-peer-ca", value_name = "PATH", env = "QUORATE_TLS_PEER_CA")]
         peer_ca: PathBuf,
         /// Accept only peer certificates with one of these names.
@@ -172,7 +174,7 @@ section! {
 }
 
 section! {
-    /// Authentication of clients. Files are read again when they change.
+    /// Authentication of clients. The JWKS file is read again when it changes.
     #[command(next_help_heading = "Authentication")]
     Auth {
         /// Require a password, token or certificate from clients.
@@ -207,7 +209,7 @@ section! {
         /// Time to wait for a majority before failing with NO_QUORUM.
         #[arg(long, value_name = "MS", env = "QUORATE_OPERATION_TIMEOUT_MS")]
         operation_timeout_ms: u64,
-        /// Maximum bytes of unanswered publishes per connection.
+        /// Maximum bytes of unanswered publishes per publish stream.
         #[arg(long, value_name = "BYTES", env = "QUORATE_CONNECTION_BYTES_MAX")]
         connection_bytes_max: usize,
         /// Maximum bytes of unanswered operations over all connections.
@@ -248,13 +250,13 @@ section! {
         /// If the leader's process has exited, they start an election immediately.
         #[arg(long, value_name = "MS", env = "QUORATE_ELECTION_TIMEOUT_MAX_MS")]
         election_timeout_max_ms: u64,
-        /// Time between writes of changed state to the store.
+        /// Maximum time until changed state is written to the store.
         #[arg(long, value_name = "MS", env = "QUORATE_CHECKPOINT_INTERVAL_MS")]
         checkpoint_interval_ms: u64,
         /// Bytes of log between snapshots.
         #[arg(long, value_name = "BYTES", env = "QUORATE_SNAPSHOT_BYTES")]
         snapshot_bytes: u64,
-        /// Merge small log entries when a group has this many.
+        /// Merge small log entries when a group retains this many entries.
         #[arg(long, value_name = "ENTRIES", env = "QUORATE_MERGE_ENTRIES_MIN")]
         merge_entries_min: u64,
     }

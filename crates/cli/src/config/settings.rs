@@ -35,7 +35,7 @@ pub(crate) struct Settings {
     pub(crate) worker_threads: Option<NonZeroUsize>,
     /// The logging settings of the process.
     pub(crate) log: LogSettings,
-    /// The effective value of every setting, in the form of a configuration file. `--print-config` prints it.
+    /// The settings with their defaults filled in, in the form of a configuration file. `--print-config` prints them.
     pub(crate) effective: RawSettings,
 }
 

@@ -1,7 +1,10 @@
 //! Checks the events of a trial (one run of `quorate prove`) against the delivery guarantees. The events are sends,
 //! confirms, deliveries, acks and the final read of the topic.
 //!
-//! Each event is checked when it is recorded, in constant time. The checker stores only a few bytes per message.
+//! Most violations are detected when an event is recorded. Lost messages, refused messages that were stored, and wrong
+//! order are counted by [`Checker::finish`]. The checker stores no payloads, only a small record per message.
+//!
+//! All offsets here include the shard (see `History::global_offset`), so that they are unique in a topic.
 
 use super::payload::MessageId;
 use super::verdict::{Counts, Violations};
@@ -30,8 +33,7 @@ pub(crate) struct ObservedDelivery {
     pub(crate) offset: u64,
     /// The delivery attempt, counted from 1.
     pub(crate) attempt: u32,
-    /// The attachment (one connection of a consumer to its subscription) that received the message. A consumer that
-    /// reattaches gets a new id.
+    /// Identifies the consumer that received the message. A consumer gets a new id whenever it reattaches.
     pub(crate) attachment: u32,
 }
 
@@ -41,7 +43,8 @@ struct Message {
     /// The offset at which the message was first seen, plus 1; 0 if it was not seen.
     offset_plus_one: u64,
     state: State,
-    is_read_back: bool,
+    /// How often the final reads returned the message.
+    times_read_back: u16,
     is_stored_twice: bool,
     /// The offset in the workers' target topic, plus 1; 0 if the message was not moved.
     moved_offset_plus_one: u64,
@@ -91,6 +94,8 @@ pub(crate) struct Checker {
     subscriptions: Vec<Subscription>,
     /// The message that was seen at each offset. A vector suffices, because only this trial uses the topic.
     offsets: Vec<Option<MessageId>>,
+    /// How often the topic is read at the end. Each read must return every confirmed message.
+    final_reads: usize,
     counts: Counts,
     violations: Violations,
 }
@@ -116,6 +121,7 @@ impl Checker {
             messages: vec![Vec::new(); publishers],
             subscriptions: exclusive.iter().map(subscription).collect(),
             offsets: Vec::new(),
+            final_reads: 1,
             counts: Counts::default(),
             violations: Violations::default(),
         }
@@ -211,10 +217,15 @@ impl Checker {
         }
     }
 
-    /// Records that the final read found this message at this offset.
+    /// Sets how often the whole topic is read at the end: once through each node. The default is 1.
+    pub(crate) fn expect_final_reads(&mut self, reads: usize) {
+        self.final_reads = reads;
+    }
+
+    /// Records that a final read found this message at this offset.
     pub(crate) fn record_stored(&mut self, id: MessageId, offset: u64) {
         match self.message(id) {
-            Some(message) => message.is_read_back = true,
+            Some(message) => message.times_read_back = message.times_read_back.saturating_add(1),
             None => self.violations.corrupt += 1,
         }
         self.record_offset(id, offset);
@@ -251,14 +262,17 @@ impl Checker {
         &self.counts
     }
 
-    /// Runs the final checks after the topic was read back. A confirmed message that was never seen counts as lost.
+    /// Runs the final checks after the topic was read back. A confirmed message counts as lost if a final read missed it,
+    /// if it was not delivered to every subscription, or if the workers did not move it.
     ///
-    /// `has_workers` is true if workers moved all messages to a second topic, which was also read back.
+    /// `has_workers` is true if workers were to move all messages to a second topic, which was also read back.
     pub(crate) fn finish(&self, has_workers: bool) -> (Counts, Violations) {
         let mut violations = self.violations.clone();
         for message in self.messages.iter().flatten() {
             match message.state {
-                State::Confirmed if !message.is_read_back => violations.lost_stored += 1,
+                State::Confirmed if usize::from(message.times_read_back) < self.final_reads => {
+                    violations.lost_stored += 1
+                }
                 State::Confirmed if has_workers && message.moved_offset_plus_one == 0 => {
                     violations.lost_unmoved += 1
                 }

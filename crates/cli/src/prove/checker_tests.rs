@@ -49,6 +49,16 @@ fn missing_confirmed_message_is_lost() {
 }
 
 #[test]
+fn message_that_one_node_does_not_return_is_lost() {
+    let (mut checker, keys) = three_confirmed();
+    checker.expect_final_reads(2);
+    deliver_all(&mut checker, &keys);
+    checker.record_stored(keys[0], 0);
+    checker.record_stored(keys[2], 2);
+    assert_eq!(checker.finish(false).1, Violations { lost_stored: 1, ..Violations::default() });
+}
+
+#[test]
 fn delivery_before_the_confirm_counts() {
     let mut checker = Checker::new(1, &[true]);
     let key = checker.record_send(0).unwrap();

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-/// Maximum unsettled messages per consumer. It is small, so that a killed node leaves a queue to redeliver.
+/// Maximum unsettled messages per consumer and shard. It is small, so that a killed node leaves a queue to redeliver.
 const CREDIT: u32 = 200;
 
 /// One in this many first deliveries is nacked, so that redelivery is also tested without faults.
@@ -21,7 +21,8 @@ const NACK_ONE_IN: u64 = 50;
 /// Delay before a failed attach is retried.
 const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Time limit for closing a consumer, so that a paused node cannot block the trial.
+/// Time limit for closing a consumer, and for the results of its last acks, so that a paused node cannot block the
+/// trial.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Consumes the trial's subscription with the index `subscription` until `stop` is set, then waits for the results of

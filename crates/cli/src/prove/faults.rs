@@ -1,4 +1,5 @@
-//! Generates the faults of a trial (one run of `quorate prove`) from a seed. The same seed always yields the same plan.
+//! Generates the faults of a trial (one run of `quorate prove`) from a seed. The same seed always yields the same plan,
+//! but `nemesis`, which injects the faults, redirects a fault to the previous victim if that node is not ready yet.
 
 use super::payload::SplitMix64;
 use std::fmt;
@@ -62,8 +63,8 @@ impl Iterator for FaultPlan {
         let delay = self.random_millis(50, 400);
         let node = usize::try_from(self.rng.below(self.nodes as u64)).unwrap_or(0);
         let fault = match self.rng.below(100) {
-            // A short outage ends before an election. After a long one, there is a new leader and the node has to catch
-            // up.
+            // After a short outage, the node restarts while the others may still be electing a leader. After a long
+            // one, it has more of the log to catch up on.
             0..74 => Fault::Kill { node, downtime: self.random_millis(0, 500) },
             74..80 => Fault::Kill { node, downtime: self.random_millis(1_500, 3_000) },
             80..92 => Fault::Pause { node, duration: self.random_millis(300, 1_500) },

@@ -3,6 +3,7 @@
 
 use super::checker::{Checker, Outcome};
 use super::payload::MessageId;
+use super::trial::TrialOptions;
 use parking_lot::Mutex;
 use quorate_types::Shards;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -14,6 +15,8 @@ use tokio::time::Instant;
 pub(crate) struct History {
     /// Random id of this trial, which every payload contains.
     pub(crate) trial_id: u64,
+    /// The size of every payload.
+    message_bytes: usize,
     shards: Shards,
     /// Do not hold the guard across an `await`.
     pub(super) checker: Mutex<Checker>,
@@ -21,7 +24,7 @@ pub(crate) struct History {
     last_attachment_id: AtomicU32,
 }
 
-/// The time since the last confirm, and the longest such time.
+/// The time of the last confirm, and the longest interval between two confirms.
 #[derive(Clone, Copy, Debug, Default)]
 struct ConfirmGap {
     last: Option<Instant>,
@@ -37,11 +40,12 @@ impl ConfirmGap {
 }
 
 impl History {
-    pub(crate) fn new(trial_id: u64, publishers: usize, exclusive: &[bool], shards: Shards) -> Self {
+    pub(crate) fn new(trial_id: u64, options: &TrialOptions, exclusive: &[bool], shards: Shards) -> Self {
         Self {
             trial_id,
+            message_bytes: options.message_bytes,
             shards,
-            checker: Mutex::new(Checker::new(publishers, exclusive)),
+            checker: Mutex::new(Checker::new(options.publishers as usize, exclusive)),
             gap: Mutex::default(),
             last_attachment_id: AtomicU32::new(0),
         }
@@ -77,7 +81,7 @@ impl History {
 
     /// Returns the id in a payload. Returns `None`, and records corruption, if it is not a message of this trial.
     pub(crate) fn identify(&self, payload: &[u8]) -> Option<MessageId> {
-        let id = MessageId::from_payload(self.trial_id, payload);
+        let id = MessageId::from_payload(self.trial_id, self.message_bytes, payload);
         if id.is_none() {
             self.checker.lock().record_corruption();
         }

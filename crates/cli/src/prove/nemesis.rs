@@ -83,7 +83,8 @@ impl<'a> Nemesis<'a> {
         Ok(())
     }
 
-    /// Restarts all nodes that are down and waits until all are ready. Fails if they are not ready within `timeout`.
+    /// Restarts nodes that have exited and waits until all are ready. Fails if they are not ready within `timeout` of
+    /// the last restart, or if nodes keep exiting.
     pub(crate) async fn heal(&mut self, timeout: Duration) -> Result<(), Failure> {
         self.write_log("heal");
         self.restart_exited()?;

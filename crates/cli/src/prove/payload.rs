@@ -47,13 +47,12 @@ impl MessageId {
         bytes.freeze()
     }
 
-    /// Returns the id in a payload, or `None` if the payload belongs to another trial or any byte differs from what was
-    /// sent.
-    pub(crate) fn from_payload(trial_id: u64, payload: &[u8]) -> Option<Self> {
+    /// Returns the id in a payload, or `None` if it is not exactly what [`Self::payload`] builds for this trial and length.
+    pub(crate) fn from_payload(trial_id: u64, length: usize, payload: &[u8]) -> Option<Self> {
         // The comparison below also checks the magic number and the trial id, which are skipped here.
         let mut fields = payload.get(4 + 8..HEADER_BYTES)?;
         let id = Self { publisher: fields.get_u32_le(), sequence: fields.get_u64_le() };
-        let expected = id.payload(trial_id, payload.len());
+        let expected = id.payload(trial_id, length);
         (expected == payload).then_some(id)
     }
 }
@@ -79,7 +78,7 @@ impl SplitMix64 {
         z ^ (z >> 31)
     }
 
-    /// Returns a number below `bound`, which is at least 1. The modulo bias is negligible for small bounds.
+    /// Returns a number in `0..bound`, or 0 if `bound` is 0. The modulo bias is negligible for small bounds.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.next_u64() % bound.max(1)
     }
@@ -100,19 +99,25 @@ mod tests {
         for length in [0, PAYLOAD_BYTES_MIN, 100, 256, 1001] {
             let payload = key.payload(77, length);
             assert_eq!(payload.len(), length.max(PAYLOAD_BYTES_MIN));
-            assert_eq!(MessageId::from_payload(77, &payload), Some(key));
+            assert_eq!(MessageId::from_payload(77, length, &payload), Some(key));
         }
+    }
+
+    #[test]
+    fn truncated_payload_is_detected() {
+        let payload = MessageId { publisher: 0, sequence: 9 }.payload(1, 256);
+        assert_eq!(MessageId::from_payload(1, 256, &payload[..PAYLOAD_BYTES_MIN]), None);
     }
 
     #[test]
     fn changed_byte_or_other_trial_is_detected() {
         let payload = MessageId { publisher: 0, sequence: 9 }.payload(1, 64);
-        assert_eq!(MessageId::from_payload(2, &payload), None);
+        assert_eq!(MessageId::from_payload(2, 64, &payload), None);
         for i in 0..payload.len() {
             let mut changed = payload.to_vec();
             changed[i] ^= 1;
-            assert_eq!(MessageId::from_payload(1, &changed), None, "byte {i}");
+            assert_eq!(MessageId::from_payload(1, 64, &changed), None, "byte {i}");
         }
-        assert_eq!(MessageId::from_payload(1, b"short"), None);
+        assert_eq!(MessageId::from_payload(1, 64, b"short"), None);
     }
 }

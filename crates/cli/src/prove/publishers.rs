@@ -1,5 +1,5 @@
-//! The publishers of a trial (one run of `quorate prove`). Each has its own client and session, starts on a different
-//! node and publishes at a steady rate.
+//! The publishers of a trial (one run of `quorate prove`). Each has its own client and session, and publishes at a
+//! steady rate. Their clients are spread evenly over the nodes.
 
 use super::checker::Outcome;
 use super::payload::MessageId;

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 
-/// Retention of the trial's topics. Messages must be retained for the final read, however long the trial lasts.
+/// Retention of the trial's topics. The final read needs every message, so this must be longer than any trial.
 const RETENTION_MS: u64 = 7 * 24 * 3_600_000;
 
 /// If no message is delivered for this long, the outstanding messages count as lost.
@@ -95,7 +95,7 @@ impl Trial {
         let topic = format!("prove-{trial_id:016x}");
         let subscriptions = [format!("{topic}-one"), format!("{topic}-many")];
         let shards = Shards::new(options.shards).unwrap_or(Shards::ONE);
-        let history = History::new(trial_id, options.publishers as usize, &EXCLUSIVE, shards);
+        let history = History::new(trial_id, &options, &EXCLUSIVE, shards);
         let namespace = if shards.is_sharded() { topic.clone() } else { NamespaceName::DEFAULT.to_owned() };
         let worker_route = (format!("{topic}-work"), format!("{topic}-out"));
         Arc::new(Self { options, cluster, namespace, topic, subscriptions, worker_route, history, output })
@@ -142,6 +142,7 @@ impl Trial {
         let _ = stop_consumers.send(true);
         while consumers.join_next().await.is_some() {}
         spinner.set_message("reading the topic back through every node");
+        self.history.checker.lock().expect_final_reads(clients.len());
         audit::read_back(&clients, &self.topic, &self.history, Checker::record_stored, &spinner).await?;
         if workers.is_some() {
             let topic = &self.worker_route.1;
@@ -163,7 +164,8 @@ impl Trial {
         Ok(report)
     }
 
-    /// Deletes the trial's subscriptions, topics and namespace from a cluster that is also used by others.
+    /// Deletes the trial's subscriptions and topics, and its namespace if it created one. Used after a run with
+    /// `--nodes`.
     pub(crate) async fn clean_up(&self) -> Result<(), Failure> {
         let client = self.client(0)?;
         for subscription in &self.subscriptions {

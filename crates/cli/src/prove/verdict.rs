@@ -28,7 +28,7 @@ pub(crate) struct Counts {
 /// Violations of the delivery guarantees. The trial fails if any count is above zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Violations {
-    /// Confirmed messages that a subscription never delivered.
+    /// Confirmed messages that a subscription never delivered, summed over all subscriptions.
     pub(crate) lost_undelivered: u64,
     /// Confirmed messages that were missing when the topic was read back.
     pub(crate) lost_stored: u64,
@@ -42,9 +42,9 @@ pub(crate) struct Violations {
     pub(crate) delivered_after_ack: u64,
     /// Messages that a single-consumer subscription first delivered after a later message of the same publisher.
     pub(crate) out_of_order: u64,
-    /// Attempts that were delivered to two consumers.
+    /// Cases in which two consumers received the same delivery attempt of a message.
     pub(crate) leased_twice: u64,
-    /// Cases of two messages at one offset.
+    /// Cases of two messages at one offset, or of an offset far beyond the number of sent messages.
     pub(crate) offset_clash: u64,
     /// Messages that were refused but were stored anyway.
     pub(crate) phantom: u64,
@@ -59,12 +59,12 @@ pub(crate) struct Violations {
 }
 
 impl Violations {
-    /// Returns the number of confirmed messages that are missing.
+    /// Returns the sum of the `lost_*` counts. One lost message can add to several of them.
     pub(crate) fn lost(&self) -> u64 {
         self.lost_undelivered + self.lost_stored + self.lost_unmoved
     }
 
-    /// Returns the number of duplicated messages.
+    /// Returns the sum of all counts of duplicates.
     pub(crate) fn duplicates(&self) -> u64 {
         self.stored_twice + self.delivered_after_ack + self.moved_twice
     }

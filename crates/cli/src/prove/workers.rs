@@ -1,4 +1,5 @@
-//! The workers of `--exactly-once`: `quorate move` processes that are killed at random while they move messages.
+//! The workers of `quorate prove --exactly-once`: `quorate move` processes that are killed at random while they move
+//! messages.
 
 use super::payload::SplitMix64;
 use super::trial::Trial;
@@ -22,6 +23,7 @@ const CREDIT: u32 = 200;
 pub(super) struct Workers {
     processes: Vec<Process>,
     rng: SplitMix64,
+    /// Number of kills so far.
     pub(super) kills: u64,
 }
 
@@ -65,10 +67,11 @@ impl Workers {
         }
     }
 
-    /// Starts the workers that are not running, because they were killed or timed out while no node was reachable.
+    /// Starts every worker that is not running, whatever the reason. A worker also exits by itself if no node is
+    /// reachable for too long.
     pub(super) fn restart_stopped(&mut self) -> Result<(), Failure> {
         for process in &mut self.processes {
-            if process.pid().is_none() || process.check().is_err() {
+            if process.pid().is_none() || process.check_not_exited().is_err() {
                 process.start()?;
             }
         }

@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! file      = "quorate backup\r\n" header namespace* end
-//! header    = frame 1: JSON { format, cluster, created_ms, version }
-//! namespace = frame 2: JSON { namespace, shards }, then the parts of each shard, in order
-//! part      = frame 3: a protobuf message quorate.v1.BackupPart: header, rows, entries, rows, trailer
-//! end       = frame 4: JSON { namespaces: [ { namespace, shards: [ { shard, term, index, content_hash } ] } ] }
+//! header    = frame of kind 1: JSON { format, cluster, created_ms, version }
+//! namespace = frame of kind 2: JSON { namespace, shards }, then the parts of each shard, in order
+//! part      = frame of kind 3: a protobuf message quorate.v1.BackupPart: header, rows, entries, rows, trailer
+//! end       = frame of kind 4: JSON { namespaces: [{ namespace, shards: [{ shard, term, index, content_hash }] }] }
 //! ```
 //! A file without an end frame is truncated, and no data may follow that frame. JSON fields can be added freely. A
 //! change that an older version would misread needs a new format number.
@@ -119,7 +119,7 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     /// Adds a part of a shard.
     ///
     /// # Errors
-    /// [`FormatError::Io`].
+    /// [`FormatError::Io`], or [`FormatError::Damaged`] if the encoded part exceeds 8 MiB.
     pub async fn part(&mut self, part: &v1::BackupPart) -> Result<(), FormatError> {
         if let Some(namespace) = self.namespaces.last_mut() {
             record_part(&mut namespace.shards, part);
@@ -180,7 +180,7 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
     /// Reads and checks the header.
     ///
     /// # Errors
-    /// [`FormatError`] if the input is not a backup, or has a newer format.
+    /// [`FormatError`] if the input is not a backup, has another format version, or its header cannot be read.
     pub async fn begin(input: R) -> Result<Self, FormatError> {
         let mut frames = FrameReader::begin(input, MAGIC).await?;
         let (kind, body) = frames.next().await?;

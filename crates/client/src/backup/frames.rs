@@ -1,10 +1,10 @@
-//! The framing of backup files. Each frame's checksum also covers the checksum of the previous frame.
+//! The framing of backup files. Each frame's checksum also covers the checksum of the previous frame, so a missing,
+//! repeated or reordered frame causes a checksum mismatch.
 //!
 //! ```text
 //! frame = [body length u32][kind u8][body][crc u32: CRC-32C of the previous crc, length, kind and body]
 //! ```
-//! All numbers are little-endian. For the first frame, the previous crc is 0. A missing, repeated or reordered frame
-//! therefore causes a checksum mismatch.
+//! All numbers are little-endian. For the first frame, the previous crc is 0.
 
 use super::error::FormatError;
 use bytes::Bytes;

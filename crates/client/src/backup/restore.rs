@@ -37,10 +37,11 @@ impl Client {
     /// called with the number of parts read so far.
     ///
     /// The namespaces are unavailable (`NAMESPACE_RESTORING`) until the entire backup has been read and their content
-    /// hashes match. They are then opened one by one. If an error occurs earlier, they are deleted.
+    /// hashes match. They are then opened one by one. If an error occurs before that, the client tries to delete them.
     ///
     /// # Errors
-    /// [`RestoreError`]. If opening a namespace fails, the namespaces that were already opened remain.
+    /// [`RestoreError`]. If opening a namespace fails, nothing is deleted: the namespaces that were already opened are
+    /// usable, and the others stay unavailable.
     pub async fn restore<R: AsyncRead + Unpin>(
         &self,
         backup: &mut BackupReader<R>,

@@ -33,7 +33,7 @@ use tonic::Streaming;
 const STREAM_QUEUE_CAPACITY: usize = 4;
 /// Maximum number of settle requests in flight. Further settlements accumulate, so ranges grow with the load.
 const SETTLES_IN_FLIGHT_MAX: usize = 4;
-/// How long closing waits for the results of the last settlements.
+/// How long closing waits for the results of the last settlements and for the node to end the stream.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before a settlement is sent again after a retryable error.
 const SETTLE_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -177,8 +177,9 @@ impl Driver {
         Ok(Stream { requests, responses, liveness: LivenessProbe::new(&self.shared.client, address) })
     }
 
-    /// Passes deliveries and settlements until the stream breaks, or until the consumer is closed and everything is settled. The
-    /// stream is dropped before the next attach, because a node that is cut off may still send deliveries whose leases have ended.
+    /// Receives deliveries and sends settlements. Returns an error if the stream breaks. Returns `Ok` once the consumer
+    /// is closed and its queued settlements are answered, or [`CLOSE_TIMEOUT`] has passed. Consumes the stream, so that
+    /// it is dropped before the next attach: a node that is cut off may still send deliveries whose leases have ended.
     async fn run_stream(&mut self, stream: Stream) -> Result<(), Refusal> {
         let Stream { requests, mut responses, mut liveness } = stream;
         let shared = Arc::clone(&self.shared);
@@ -198,7 +199,7 @@ impl Driver {
                 || (has_queued && in_flight < SETTLES_IN_FLIGHT_MAX && retry_at.is_none());
             let done = closed && flow == Flow::Stopped && !has_queued && in_flight == 0;
             // Responses queue behind deliveries, and an application that waits for a response takes no deliveries. So
-            // keep reading even if the queue is full.
+            // keep reading while a response is expected, even if the prefetch queue has no room.
             let may_read = in_flight > 0 || closed || flow != Flow::Delivering || self.prefetched.has_room();
             if closed && close_deadline.is_none() {
                 close_deadline = Some(Instant::now() + CLOSE_TIMEOUT);

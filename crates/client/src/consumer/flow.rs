@@ -17,7 +17,8 @@ pub(super) enum Flow {
 }
 
 impl Flow {
-    /// The state to move to, if a request is due: `Stop` leads to `Stopping`, and `SetCredit` to `Delivering`.
+    /// The state to move to if a request is due, otherwise `None`. The caller sends `Stop` to move to `Stopping`, and
+    /// `SetCredit` to move to `Delivering`.
     ///
     /// A closed consumer stops deliveries before it releases its messages, because the node would otherwise send them again. A new
     /// credit waits while deliveries are stopped, because sending it resumes them.

@@ -89,8 +89,8 @@ struct Shared {
 impl Consumer {
     /// Returns the next delivery. Cancel safe.
     ///
-    /// Returns `None` after a final error. It also returns `None` once [`crate::ConsumerOptions::messages_max`]
-    /// messages have been delivered, and either all are settled or the connection was lost.
+    /// Returns `None` after a final error. It also returns `None` once every shard has delivered
+    /// [`crate::ConsumerOptions::messages_max`] messages, and either all are settled or the connection was lost.
     pub async fn next(&mut self) -> Option<Result<Delivery, ConsumeError>> {
         StreamExt::next(self).await
     }
@@ -109,7 +109,8 @@ impl Consumer {
 
     /// Replaces the credit on one shard; `shard` is 0 if the namespace has only one. The credit is clamped to between 1 and 10,000.
     ///
-    /// Lowering the credit does not end any lease. Does nothing if the consumer is not attached to that shard.
+    /// Lowering the credit does not end any lease. While the consumer is reconnecting, the credit applies to the next
+    /// attach. Does nothing if the consumer does not consume from that shard.
     pub fn set_credit(&self, shard: u32, credit: u32) {
         let credit = credit.clamp(1, Limits::default().credit_max);
         if let Some(source) = self.sources.iter().find(|source| source.attachment.borrow().shard == shard) {
@@ -118,7 +119,8 @@ impl Consumer {
         }
     }
 
-    /// Sends pending settlements, waits for their results, and detaches. Unsettled messages are requeued.
+    /// Sends pending settlements, waits up to 5 seconds for their results, and detaches. Unsettled messages are
+    /// requeued.
     pub async fn close(mut self) {
         self.begin_close();
         for source in &mut self.sources {

@@ -12,7 +12,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Leases of prefetched messages are extended after a quarter of their timeout, so the application has at least three quarters.
+/// Leases of prefetched messages are extended once a quarter of their timeout has passed, so the application has about
+/// three quarters of it left when it takes a message.
 const EXTENSIONS_PER_TIMEOUT: u32 = 4;
 /// The cluster leases at most the credit, but a timeout or a backlog limit can end leases whose messages are still
 /// queued here. The queue therefore has room for twice the credit.
@@ -74,7 +75,7 @@ impl PrefetchQueue {
         self.0.lock().credit
     }
 
-    /// Whether the task should read more deliveries. It is notified when this becomes true again.
+    /// Whether the queue holds at most as many items as the credit. The task is notified when this becomes true again.
     pub(super) fn has_room(&self) -> bool {
         let state = self.0.lock();
         state.items.len() <= state.credit as usize
@@ -85,7 +86,8 @@ impl PrefetchQueue {
         self.0.lock().fill()
     }
 
-    /// Appends items, each with its size in bytes. Beyond the capacity the oldest are released; their leases have most likely ended.
+    /// Appends items, each with its size in bytes. Unless there is a message limit, the oldest items beyond twice the
+    /// credit are released, because their leases have most likely ended.
     pub(super) fn push(&self, items: Vec<(Item, usize)>, lease_timeout: Duration) {
         let (mut state, now) = (self.0.lock(), Instant::now());
         state.lease_timeout = lease_timeout;

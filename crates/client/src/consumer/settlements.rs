@@ -64,7 +64,8 @@ pub(super) struct SettlementQueue {
 }
 
 impl SettlementQueue {
-    /// Queues a settlement, or fails it immediately if its attachment has ended. Returns true if the queue was empty.
+    /// Queues a settlement, or fails it immediately if its attachment has ended. Returns true if the settlement was
+    /// added to an empty queue, so that the task must be woken.
     pub(super) fn push(&mut self, pending: PendingSettlement) -> bool {
         if Some(pending.epoch) != self.epoch {
             pending.complete(Err(SettleError::Detached { sent: false }));
@@ -97,14 +98,15 @@ impl SettlementQueue {
         (self.closed, !self.waiting.is_empty(), self.in_flight.len())
     }
 
-    /// Turns the queued settlements into one request with as few ranges as possible, and marks them as in flight.
+    /// Turns the queued settlements into one request of merged ranges, and marks them as in flight. Settlements that do
+    /// not fit into [`RANGES_MAX`] ranges stay queued.
     pub(super) fn take_request(&mut self) -> Option<v1::Settle> {
         if self.waiting.is_empty() {
             return None;
         }
         let mut waiting = std::mem::take(&mut self.waiting);
-        // Consumers mostly settle in order, so this is cheap. The sort is stable, so the first of two verdicts for one
-        // message wins.
+        // Consumers mostly settle in order, so this is cheap. The sort is stable, so two verdicts for one message keep
+        // their order.
         waiting.sort_by_key(|p| p.position);
         let mut ranges: Vec<SettlementRange> = Vec::new();
         let mut rest = Vec::new();

@@ -18,12 +18,13 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Maximum messages per request. Well below a shard's limit of 10,000, but enough to amortize the cost of a request.
+/// Maximum messages per request, except for commits and a producer's requests, which are never split. Well below a
+/// shard's limit of 10,000, but enough to amortize the cost of a request.
 pub(super) const BATCH_MESSAGES_MAX: usize = 1_000;
-/// Maximum size of a request's messages: a quarter of the largest log entry.
+/// A batch stops growing at this size: a quarter of the largest log entry. A single call can exceed it.
 pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
-/// A message of at least this size gets its own request. Messages to one topic are refused together, so an oversized
-/// message would otherwise make others fail.
+/// A message of at least this size gets its own request if it is published alone. Messages to one topic are refused
+/// together, so an oversized message would otherwise make others fail.
 pub(super) const SEPARATE_REQUEST_BYTES: usize = 64 << 10;
 /// Below this size, the overhead of a request outweighs its content.
 pub(super) const SMALL_BYTES: usize = 32 << 10;
@@ -33,7 +34,8 @@ const ARENA_BYTES: usize = 64 << 10;
 /// A caller that waits for the result of the messages of one publish call.
 #[derive(Debug)]
 pub(super) struct Waiter {
-    /// Number of messages.
+    /// Number of messages, which is also the window capacity that they hold. For a commit, it is only the capacity: at
+    /// least 1, and at most the window.
     pub(super) count: u32,
     /// Bytes of window capacity that the messages hold.
     pub(super) window_bytes: u32,
@@ -91,7 +93,7 @@ struct Run {
 pub(super) struct Batch {
     pub(super) messages: Vec<Encoded>,
     pub(super) waiters: Vec<Waiter>,
-    /// The topics of `messages`, in order. The messages of one waiter are in one run.
+    /// The topics of `messages`, in order. The messages of one waiter are in one run, except in a commit.
     runs: VecDeque<Run>,
     bytes: usize,
     /// No further publish call may join the batch.
@@ -100,7 +102,8 @@ pub(super) struct Batch {
     pub(super) commit: Option<v1::Commit>,
     /// A producer's sequence number. A batch that has one is always sent, to avoid a gap.
     pub(super) sequence: Option<u64>,
-    /// Refuse messages that match no subscription. Each publish call then has its own run, so that it fails alone.
+    /// Refuse messages that match no subscription. Except in a commit, each publish call then has its own run, so that
+    /// it fails alone.
     mandatory: bool,
 }
 

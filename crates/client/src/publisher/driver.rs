@@ -32,8 +32,8 @@ const EAGER_REQUESTS: usize = 8;
 /// Timeout for closing the session. It is short because an idle session expires anyway.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs until the publisher is closed and all messages have a result. For a producer, `producer` has its session, which
-/// is never replaced.
+/// Runs until all handles are dropped and no batch is queued or unanswered. A batch that was sent is retried even after
+/// its messages have timed out. For a producer, `producer` has its session, which is never replaced.
 pub(super) async fn run(
     client: Client,
     options: PublisherOptions,
@@ -80,7 +80,7 @@ struct Driver {
     unconfirmed: Unconfirmed,
     /// Ticks when it is time to check for messages that have timed out.
     expiry: Interval,
-    /// The first topic of the session, which determines its shard.
+    /// The first topic of the session. It determines the session's shard unless the client has selected one.
     topic: String,
     /// Why the last stream failed. Cleared by a successful response.
     last_error: Option<Refusal>,
@@ -93,7 +93,7 @@ struct Driver {
 }
 
 impl Driver {
-    /// Waits until messages are pending. Returns false if the publisher is closed and done.
+    /// Waits until messages are pending. Returns false if none are and all handles were dropped.
     async fn wait_for_work(&mut self) -> bool {
         loop {
             // Check both under one lock. Otherwise a last message could be queued between the two checks and be lost.
@@ -168,7 +168,8 @@ impl Driver {
         self.release(permits);
     }
 
-    /// Sends requests and handles responses until the stream breaks, the session ends, or the publisher is closed and done.
+    /// Sends requests and handles responses until the stream breaks, the session ends, or the publisher is closed and
+    /// has no batch left.
     async fn run_stream(
         &mut self,
         requests: mpsc::Sender<v1::PublishRequest>,
@@ -311,7 +312,8 @@ impl Driver {
         }
     }
 
-    /// Fails all pending messages because the session was refused, for example because the namespace does not exist.
+    /// Fails all pending messages with `refusal`: no session can be opened, the credentials are rejected, or the
+    /// producer has failed permanently.
     fn fail_waiting(&mut self, refusal: &Refusal) {
         self.unconfirmed.rewind();
         let mut permits = self.unconfirmed.refuse(refusal);

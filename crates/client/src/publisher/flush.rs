@@ -1,5 +1,5 @@
 //! Counts queued and completed confirmations, so that `Publisher::flush` can wait until all earlier messages have a
-//! result.
+//! result. One confirmation covers a single message, one part of a batch, or a commit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,8 @@ pub(super) struct FlushTracker {
     progress: Notify,
 }
 
-/// Marks a confirmation as pending. Dropping it counts the confirmation as completed.
+/// Marks a confirmation as pending. Dropping it counts the confirmation as completed, but wakes no flush: call
+/// [`FlushTracker::notify`] afterwards.
 #[derive(Debug)]
 pub(super) struct PendingConfirm(Arc<FlushTracker>);
 
@@ -33,12 +34,13 @@ impl Drop for PendingConfirm {
 }
 
 impl FlushTracker {
-    /// Number of confirmations ever queued. It includes at least the messages that the caller queued itself.
+    /// Number of confirmations ever queued. A relaxed load is enough: it sees all that the caller has queued.
     pub(super) fn queued(&self) -> u64 {
         self.queued.load(Ordering::Relaxed)
     }
 
-    /// Wakes waiting flushes. Called once per batch and on shutdown, because once per confirmation would be too slow.
+    /// Wakes waiting flushes. Called after each response, timeout check or refused session, and on shutdown. Once per
+    /// confirmation would be too slow.
     pub(super) fn notify(&self) {
         self.progress.notify_waiters();
     }

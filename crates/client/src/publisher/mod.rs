@@ -50,8 +50,9 @@ const PER_MESSAGE_BYTES: usize = 32;
 ///
 /// In a namespace with several shards, each shard has its own session and order. A message is sent to the home shard of
 /// its topic or, if the topic is spread by key, to the shard of its key. Without a key, the message ID selects the
-/// shard. Messages with neither are distributed round-robin. The publisher caches which topics are spread. If a
-/// recreated topic makes the cache stale, one message fails with `WRONG_SHARD` and the cache is refreshed.
+/// shard. A spread topic's messages with neither are distributed round-robin. The publisher caches which topics are
+/// spread. If a recreated topic makes the cache stale, messages that were already queued for the wrong shard fail with
+/// `WRONG_SHARD`, and the cache is refreshed.
 ///
 /// When the last clone is dropped, queued messages are still sent in the background while the runtime is running. Call
 /// [`Publisher::flush`] to wait for them.
@@ -83,7 +84,7 @@ impl Publisher {
     ///
     /// # Errors
     /// `Refused` if the topic or subject is invalid, or the message is too large. `NotSent` if the window stays full
-    /// for the publisher's timeout.
+    /// for the publisher's timeout. Looking up the message's shard can fail with either error too.
     pub async fn send(&self, topic: &str, message: Message) -> Result<Confirmation, PublishError> {
         let message = validate_message(topic, message)?;
         let bytes = encoded_bytes(&message)?;
@@ -91,9 +92,10 @@ impl Publisher {
         Ok(shard_publisher.send(topic, &[message], bytes, None).await?.confirmation)
     }
 
-    /// Queues many messages for one topic, with one confirmation per request instead of one per message. Each request
-    /// is stored atomically. A message with an ID has its own confirmation. For a spread topic, the confirmations of
-    /// messages without a key come first, followed by the confirmations of each shard.
+    /// Queues many messages for one topic, split into *parts* of at most 1,000 messages and 1 MiB. Each part is stored
+    /// atomically and has one confirmation. A larger message, or one with an ID, is a part of its own. For a spread
+    /// topic, the parts with messages that have neither a key nor an ID come first, followed by the parts of each
+    /// shard.
     ///
     /// # Errors
     /// As for [`Publisher::send`], in which case no message is published. If an error occurs after some messages were
@@ -131,11 +133,11 @@ impl Publisher {
         Ok(BatchConfirmation { confirmations })
     }
 
-    /// Publishes many messages to one topic, and waits until all are durable and routed. Returns one receipt per
-    /// request, in order.
+    /// Publishes many messages to one topic, and waits until all are durable and routed. Returns one receipt per part,
+    /// in the order that [`Publisher::send_batch`] describes.
     ///
     /// # Errors
-    /// The first error. Messages in other requests may be stored.
+    /// The first error. Messages in other parts may be stored.
     pub async fn publish_batch(
         &self,
         topic: &str,
@@ -148,9 +150,9 @@ impl Publisher {
     /// messages to the same topic share a receipt, unless they have an ID.
     ///
     /// # Errors
-    /// [`PublishError`]. After `Refused`, no part of the commit was applied. `STALE_LEASE` means that a lease had ended
-    /// and its message is redelivered. After other errors, the commit may have been applied, in which case its settled
-    /// messages are never redelivered.
+    /// [`PublishError`]. After `Refused` or `NotSent`, no part of the commit was applied. `STALE_LEASE` means that a
+    /// lease had ended: its message was already settled, or is redelivered. After other errors, the commit may have
+    /// been applied, in which case its settled messages are never redelivered.
     pub async fn commit(&self, commit: Commit) -> Result<Vec<Receipt>, PublishError> {
         self.send_commit(commit).await?.await
     }
@@ -351,7 +353,7 @@ impl Future for CommitConfirmation {
     }
 }
 
-/// The confirmations of [`Publisher::send_batch`]: one for each request.
+/// The confirmations of [`Publisher::send_batch`]: one for each part of the batch.
 #[derive(Debug)]
 pub struct BatchConfirmation {
     confirmations: Vec<Confirmation>,
@@ -370,7 +372,7 @@ impl BatchConfirmation {
         results.into_iter().collect()
     }
 
-    /// Returns one confirmation per request, in order. The last one may stand for all messages that were not queued.
+    /// Returns one confirmation per part, in order. The last one may stand for all messages that were not queued.
     #[must_use]
     pub fn into_parts(self) -> Vec<Confirmation> {
         self.confirmations

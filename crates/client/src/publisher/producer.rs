@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// Maximum number of unconfirmed requests. The cluster caches this many results, so every retry gets its original
-/// result.
+/// Upper limit of `window_messages`, and therefore of unconfirmed requests. The cluster caches up to this many results
+/// per session, so a retry normally gets its original result.
 const WINDOW_MAX: u32 = 10_000;
 /// Placeholder for `session_timeout`, which is unused because a producer never opens another session.
 const SESSION_TIMEOUT_UNUSED: Duration = Duration::ZERO;
@@ -141,8 +141,8 @@ impl Producer {
         self.send(topic, messages).await?.await
     }
 
-    /// Publishes with a given sequence number. If the number was already used, returns the original result and ignores
-    /// `messages`.
+    /// Publishes with a given sequence number. If the number was already used, `messages` are not stored, and the
+    /// original result is returned. Pass the same messages again, because [`Receipt::count`] is taken from `messages`.
     ///
     /// # Errors
     /// [`PublishError`]; `Duplicate` if the number was already used and its result is no longer cached.

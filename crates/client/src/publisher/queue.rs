@@ -1,6 +1,7 @@
 //! The queue of messages that have not been sent yet, grouped into batches. Each batch becomes one request.
 //!
-//! A [`Waiter`] is the caller of one publish call. The *window* is the publisher's limit on unconfirmed messages.
+//! Publish calls add to the queue, and the background task in `driver.rs` takes from it. A [`Waiter`] receives the
+//! result of one publish call. The *window* is the publisher's limit on unconfirmed messages.
 
 use super::batch::{Batch, Waiter};
 use super::{Encoded, Permits, invalid};
@@ -102,7 +103,7 @@ impl Queue {
         self.batches.len() > 1 || self.batches.front().is_some_and(Batch::is_full)
     }
 
-    /// Whether the queue holds only one small batch that can still grow.
+    /// Whether the queue holds only one small batch that can still grow. Always false once the queue is closed.
     pub(super) fn is_small(&self) -> bool {
         self.batches.front().is_some_and(Batch::is_small) && !self.closed && !self.is_first_full()
     }

@@ -14,7 +14,8 @@ use std::time::Duration;
 use tokio::sync::{AcquireError, Notify, Semaphore, oneshot};
 use tokio::time::Instant;
 
-/// Limits the number and size of unconfirmed messages over all shards of a publisher. Responses release the permits.
+/// Limits the number and size of unconfirmed messages over all shards of a publisher. A message releases its permits
+/// when it is answered, or removed without an answer.
 #[derive(Debug)]
 pub(super) struct Window {
     pub(super) messages: Semaphore,
@@ -31,13 +32,13 @@ impl Window {
         Self { messages, bytes, messages_max, bytes_max, timeout: options.timeout }
     }
 
-    /// Whether publishing has to wait for a response.
+    /// Whether the limit on the number of messages is reached. Ignores the limit on bytes.
     pub(super) fn is_full(&self) -> bool {
         self.messages.available_permits() == 0
     }
 
-    /// Waits for capacity, at most for the publisher's timeout, because none is released while the cluster has no
-    /// quorum.
+    /// Waits for capacity, at most for the publisher's timeout, because sent messages keep theirs while the cluster has
+    /// no quorum.
     async fn reserve(&self, messages: u32, bytes: u32) -> Result<(), PublishError> {
         // Yield occasionally even if the window is never full. Do it before taking permits, which would leak if the
         // future were dropped here.

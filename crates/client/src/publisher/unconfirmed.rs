@@ -146,7 +146,7 @@ impl Unconfirmed {
 
     /// Handles the loss of the session. Batches that were sent on an earlier stream may be stored, and resending could
     /// duplicate them, so they fail with `OutcomeUnknown`. Batches that were sent only on the current stream arrived
-    /// after the session had ended. They are not stored, and are resent in the next session.
+    /// after the session had ended. They are not stored, and stay here for the next session.
     pub(super) fn lose_session(&mut self) -> Permits {
         self.session = None;
         let in_flight = std::mem::take(&mut self.in_flight);
@@ -172,9 +172,9 @@ impl Unconfirmed {
         self.batches.front().and_then(|entry| entry.batch.first_topic())
     }
 
-    /// Fails the messages that have timed out. Sent batches and a producer's batches stay, because removing them would
-    /// leave a gap in the sequence. Other messages are removed, so they are never stored. Returns the window capacity
-    /// of the removed messages.
+    /// Fails the messages that have timed out. Sent batches and a producer's batches fail with `sent_error` and stay,
+    /// because removing them would leave a gap in the sequence. Other messages fail with `unsent_error` and are
+    /// removed, so they are never stored. Returns the window capacity of the removed messages.
     pub(super) fn expire(
         &mut self,
         now: Instant,

@@ -16,7 +16,8 @@ pub enum ReadFrom {
     /// At the oldest retained message.
     #[default]
     Oldest,
-    /// At the first retained message at or after this offset.
+    /// At the first retained message at or after this offset. Each shard has its own offsets, so a spread topic on
+    /// several shards requires [`Client::on_shard`].
     Offset(u64),
     /// At the first message stored at this time or later.
     Time(Millis),
@@ -42,7 +43,8 @@ pub struct ReadOptions {
 pub struct StoredMessage {
     /// Offset of the message in its topic.
     pub offset: u64,
-    /// The shard that the offset refers to. 0 unless a shard was selected or the reader reads several.
+    /// The shard that the offset refers to, if a shard was selected or the reader merges several. Otherwise 0, even if
+    /// the topic is stored on another shard.
     pub shard: u32,
     /// When the message was stored.
     pub timestamp: Millis,
@@ -105,7 +107,8 @@ impl Reader {
             return None;
         }
         let mut result = self.fetch().await;
-        // Offsets are per shard, so a read from an offset keeps the error.
+        // `WRONG_SHARD` means that the topic is spread. Offsets are per shard, so a read from an offset cannot merge
+        // shards, and returns the error.
         let may_merge = self.client.shard.is_none() && !matches!(self.options.from, ReadFrom::Offset(_));
         if self.count == 0 && may_merge && is_refused(&result, Reason::WrongShard) {
             result = self.read_all_shards().await;

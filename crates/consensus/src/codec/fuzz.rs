@@ -11,7 +11,8 @@ use quorate_types::{Incarnation, LogId, NodeId, Voter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-/// Memory allowed per input byte. Decoding builds maps and sets: even an empty address needs a node of about 200 bytes.
+/// Memory allowed per input byte. Decoding builds maps and sets: even an empty address needs a B-tree node of about 200
+/// bytes.
 const MEMORY_PER_INPUT_BYTE: usize = 64;
 
 fn limited_target<T: PartialEq + Debug>(codec: &Codec<T, DecodeError>) -> Target<'_, T, DecodeError> {

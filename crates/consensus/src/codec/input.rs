@@ -15,7 +15,7 @@ pub enum DecodeError {
         what: &'static str,
         /// The version in the input.
         found: u8,
-        /// The newest supported version.
+        /// The only version that this binary reads.
         supported: u8,
     },
     /// A tag or flag has an unknown value.
@@ -39,7 +39,7 @@ pub enum DecodeError {
     Invalid(&'static str),
 }
 
-/// A cursor over received bytes that can fail but never panics.
+/// A cursor over bytes from the disk or a peer. Reading past the end is an error, never a panic.
 pub(super) struct Input {
     what: &'static str,
     rest: Bytes,

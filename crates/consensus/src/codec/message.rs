@@ -1,7 +1,8 @@
 //! The encoding of Raft's requests and responses, which are the data of peer frames.
 //!
 //! An append is `[version][vote][previous id?][commit id?][entries u32] { [term u64][index u64][flags u8][len u32] }`
-//! followed by the bytes of all entries, so that the receiver can slice them out of one buffer.
+//! followed by the bytes of all entries, so that the receiver can slice them out of one buffer. `?` marks an optional
+//! value, and `{ }` is repeated for each entry.
 
 use super::fields::{Field, put_count};
 use super::record::{decode_payload, encode_payload};

@@ -17,7 +17,7 @@ const VERSION: u8 = 1;
 const TAG_MIN: u8 = 0xF0;
 /// Tag of the blank entry that a new leader appends first.
 const BLANK: u8 = 0xF0;
-/// Tag of a membership entry in format 1.
+/// Tag of a membership entry. It also serves as the version byte of that format.
 const MEMBERSHIP: u8 = 0xF1;
 /// Tag for application data that is empty or begins with a reserved byte. Real batches never need it.
 const ESCAPED: u8 = 0xF2;
@@ -82,7 +82,8 @@ pub(crate) fn decode_vote(bytes: Bytes) -> Result<Vote, DecodeError> {
 }
 
 /// Encodes the metadata that accompanies the rows of a snapshot or checkpoint:
-/// `[version u8][last log id?][membership's log id?][membership]`. The state machine's version is in the rows.
+/// `[version u8][last log id?][membership's log id?][membership]`, where `?` marks an optional value. The state
+/// machine's version is in the rows.
 pub(crate) fn encode_snapshot_meta(meta: &SnapshotMeta) -> Vec<u8> {
     let stored = &meta.last_membership;
     encode(VERSION, &[&meta.last_log_id, stored.log_id(), stored.membership()]).into()

@@ -23,9 +23,9 @@ const FRAMES_MAX: usize = 2;
 /// The gRPC path of the streaming append method.
 const STREAM_APPEND: &str = "/quorate.peer.v1.Raft/StreamAppend";
 
-/// An append that carries only a commit index is delayed by up to this long, so that it can be sent with the next
-/// entries. This halves the requests for a publisher that waits for each confirm. Longer than a confirm takes. Applies
-/// only to shards without consumers.
+/// After entries were sent, an append that carries only a commit index waits up to this long for the next entries, so
+/// that both go in one request. This halves the requests for a publisher that waits for each confirm. The value is
+/// longer than a typical confirm takes. Only shards without consumers wait, because a delivery needs the commit index.
 const COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// An open append stream, which sends openraft's requests and yields the follower's responses.
@@ -41,10 +41,10 @@ pub(super) struct AppendStream<S> {
     responses: Streaming<Frame>,
     /// Number of requests that were sent and have no response yet.
     unanswered: u64,
-    /// When the oldest unanswered request times out. An idle stream has no timeout. openraft has no timeout of its own here,
-    /// so a lost response would stop replication forever.
+    /// When the stream times out. Each response restarts the timeout, and it applies only while requests are
+    /// unanswered. openraft has no timeout of its own here, so a lost response would stop replication forever.
     deadline: Instant,
-    /// Index of the last entry in the leader's log.
+    /// Index of the last entry that the leader has appended since its replica started, or 0.
     appended: watch::Receiver<u64>,
     /// Index of the last entry sent, and the time until which the next request waits for newer entries.
     commit_delay: Option<(u64, Instant)>,

@@ -49,12 +49,12 @@ impl RaftNetworkFactory<TypeConfig> for ClientFactory {
 }
 
 /// Sends one group's Raft messages to one peer. Every transport error is reported as [`Unreachable`], because openraft
-/// backs off only after that error and retries all others at once.
+/// backs off at once after that error, but only after about ten timeouts or network errors.
 #[derive(Clone)]
 pub(crate) struct Client {
     /// The channel to the peer, or the error if its address is invalid.
     pub(super) channel: Result<Channel, Status>,
-    /// The cluster, sender and receiver that every frame names.
+    /// The cluster, sender and receiver that every request names.
     pub(super) link: Link,
     /// Whether appends are unary calls instead of a stream. True for the heartbeat client.
     is_unary: bool,
@@ -103,6 +103,7 @@ async fn call<T>(
 
 impl NetBackoff<TypeConfig> for Client {
     fn backoff(&self) -> Option<Backoff> {
+        // Use the backoff of openraft's configuration.
         None
     }
 }

@@ -1,7 +1,7 @@
 //! The channels to other nodes, and the validation of links.
 //!
-//! Every Raft message carries a *link*: the cluster id, the sender and the intended receiver. A node refuses messages
-//! for another cluster or another incarnation.
+//! Every Raft request carries a *link*: the cluster id, the sender and the intended receiver. A node refuses requests
+//! for another cluster, node or *incarnation*. A node gets a new incarnation with each new data directory.
 
 use crate::options::ConsensusOptions;
 use crate::tick_schedule::TickSchedule;
@@ -57,12 +57,12 @@ impl Peers {
         }
     }
 
-    /// Checks that a frame is addressed to this cluster, node and incarnation.
+    /// Checks that a request is addressed to this cluster, node and incarnation.
     ///
     /// The sender's incarnation is not checked against the membership, because a replica that was offline may know only
-    /// an earlier incarnation of its current leader. Raft itself ignores an earlier incarnation, which is no longer a
-    /// voter.
-    pub(crate) fn check(&self, link: Option<&Link>) -> Result<(), Status> {
+    /// an earlier incarnation of its current leader. Once an earlier incarnation is removed from the membership, Raft
+    /// does not count its votes and acknowledgements.
+    pub(crate) fn check_link(&self, link: Option<&Link>) -> Result<(), Status> {
         let link = link.ok_or_else(missing_link)?;
         let (me, ours, theirs) = (self.me, self.cluster, &link.cluster_id);
         if ClusterId::parse(theirs) != Some(ours) {

@@ -1,4 +1,5 @@
-//! The requests with which [`crate::repair`] fetches an entry or a snapshot from another node.
+//! The requests with which [`crate::repair`] fetches an entry or a snapshot from another node, and the handler that
+//! answers a request for an entry.
 
 use super::client::stub;
 use super::peers::Peers;
@@ -42,7 +43,7 @@ pub(crate) async fn request_entry(
 /// Asks a peer to send a snapshot of a group. Returns when it is installed here.
 ///
 /// # Errors
-/// When the peer does not run the group, or the transfer fails.
+/// When the peer does not run the group or does not list this node as a member, or the transfer fails.
 pub(crate) async fn request_snapshot(
     peers: &Peers,
     voter: Voter,

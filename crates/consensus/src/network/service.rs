@@ -28,20 +28,20 @@ use tonic::{Request, Response, Status, Streaming};
 /// Passes Raft messages from peers to their groups. Refuses messages for another cluster or incarnation.
 #[derive(Clone)]
 pub struct RaftService {
-    groups: Arc<RegistryState>,
+    registry: Arc<RegistryState>,
 }
 
 impl RaftService {
-    pub(crate) fn server(groups: Arc<RegistryState>) -> RaftServer<Self> {
-        RaftServer::new(Self { groups })
+    pub(crate) fn server(registry: Arc<RegistryState>) -> RaftServer<Self> {
+        RaftServer::new(Self { registry })
             .max_decoding_message_size(PEER_BYTES_MAX)
             .max_encoding_message_size(PEER_BYTES_MAX)
     }
 
     /// Checks a frame's link and returns its group.
     fn group_of(&self, frame: &Frame) -> Result<Group, Status> {
-        self.groups.peers.check(frame.link.as_ref())?;
-        self.groups.get(GroupId::new(frame.group)).ok_or_else(|| no_group(frame.group))
+        self.registry.peers.check_link(frame.link.as_ref())?;
+        self.registry.get(GroupId::new(frame.group)).ok_or_else(|| no_group(frame.group))
     }
 
     /// Checks the link of a unary request, and returns its group and its decoded message.
@@ -150,9 +150,9 @@ impl raft_server::Raft for RaftService {
         let to = to.ok_or_else(missing_link)?;
         let address = group.members().addresses.get(&to).cloned();
         let address = address.ok_or_else(|| Status::failed_precondition(format!("{to} is not a member")))?;
-        // The member cannot start, because it has a damaged entry that this replica has purged.
+        // The caller asks for a snapshot: it cannot start, because it has a damaged entry that this replica has purged.
         let replica = group.replica();
-        let client = Client::new(&self.groups.peers, replica, to, &address);
+        let client = Client::new(&self.registry.peers, replica, to, &address);
         let vote = || replica.storage.vote().unwrap_or_default();
         client.send_snapshot(replica.applied_state().0, vote).await.map_err(stopped)?;
         Ok(Response::new(response_frame(Bytes::new())))
@@ -163,8 +163,8 @@ impl raft_server::Raft for RaftService {
         request: Request<FindEntryRequest>,
     ) -> Result<Response<FindEntryResponse>, Status> {
         let request = request.into_inner();
-        self.groups.peers.check(request.link.as_ref())?;
-        find_entry(&self.groups.storage, &request).await.map(Response::new).map_err(stopped)
+        self.registry.peers.check_link(request.link.as_ref())?;
+        find_entry(&self.registry.storage, &request).await.map(Response::new).map_err(stopped)
     }
 
     async fn snapshot(
@@ -176,18 +176,18 @@ impl raft_server::Raft for RaftService {
         let Some(snapshot_frame::Frame::Header(header)) = first else {
             return Err(Status::invalid_argument("a snapshot must begin with a header"));
         };
-        self.groups.peers.check(header.link.as_ref())?;
+        self.registry.peers.check_link(header.link.as_ref())?;
         let id = GroupId::new(header.group);
-        let receiver = if let Some(group) = self.groups.get(id) {
+        let receiver = if let Some(group) = self.registry.get(id) {
             InstallTarget::Running(group)
-        } else if is_blocked_by_damage(&self.groups, id).await {
-            let storage = self.groups.storage.group(id);
-            InstallTarget::Damaged { groups: Arc::clone(&self.groups), storage }
+        } else if is_blocked_by_damage(&self.registry, id).await {
+            let storage = self.registry.storage.group(id);
+            InstallTarget::Damaged { registry: Arc::clone(&self.registry), storage }
         } else {
             return Err(no_group(header.group));
         };
         let (replies, queue) = mpsc::channel(1);
-        let idle_timeout = self.groups.peers.options.transfer_idle_timeout;
+        let idle_timeout = self.registry.peers.options.transfer_idle_timeout;
         tokio::spawn(receive_snapshot(receiver, header, frames, replies, idle_timeout));
         Ok(Response::new(ReceiverStream::new(queue).boxed()))
     }
@@ -206,7 +206,7 @@ fn append_requests(
     let frames = stream::once(future::ready(Ok(first))).chain(frames);
     tokio_stream::StreamExt::map_while(frames, move |frame| {
         let frame = frame.ok()?;
-        if frame.group != id || service.groups.peers.check(frame.link.as_ref()).is_err() {
+        if frame.group != id || service.registry.peers.check_link(frame.link.as_ref()).is_err() {
             return None;
         }
         codec::decode_append(frame.data)

@@ -73,8 +73,8 @@ type Replies = mpsc::Sender<Result<SnapshotReply, Status>>;
 pub(super) enum InstallTarget {
     /// A running replica.
     Running(Group),
-    /// A replica that cannot start, because its log has a damaged entry that the other members have purged.
-    Damaged { groups: Arc<RegistryState>, storage: GroupStorage },
+    /// A replica that cannot start, because its log has a damaged entry. The snapshot replaces that entry.
+    Damaged { registry: Arc<RegistryState>, storage: GroupStorage },
 }
 
 impl InstallTarget {
@@ -99,7 +99,7 @@ impl InstallTarget {
         }
     }
 
-    /// Installs the snapshot and returns this replica's vote.
+    /// Installs the snapshot and returns this replica's vote, or the sender's `vote` if this replica has none.
     async fn install(
         &self,
         vote: Vote,
@@ -114,8 +114,8 @@ impl InstallTarget {
                 let answer = group.raft().install_full_snapshot(vote, snapshot).await;
                 Ok(answer.map_err(|_| ReceiveError::Stopped)?.vote)
             }
-            Self::Damaged { groups, storage } => {
-                let _no_start = groups.prevent_start(storage.id()).await.ok_or(ReceiveError::Stopped)?;
+            Self::Damaged { registry, storage } => {
+                let _no_start = registry.prevent_start(storage.id()).await.ok_or(ReceiveError::Stopped)?;
                 let last = meta.last_log_id.as_ref().map(log_id);
                 let last = last.ok_or(ReceiveError::Incomplete("it has no last log id"))?;
                 // An older snapshot would roll back committed entries. openraft makes this check for a running replica.

@@ -24,7 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-/// Bytes of rows in one frame.
+/// A frame takes no further row once it has this many bytes of rows.
 const FRAME_ROW_BYTES: usize = 1 << 20;
 /// Frames queued for the network. Limits the memory that a transfer needs in addition to its rows.
 const FRAMES_QUEUED_MAX: usize = 2;
@@ -35,7 +35,7 @@ const FRAMES_QUEUED_MAX: usize = 2;
 /// and the follower may be slow.
 const LOG_RETENTION_MIN: Duration = Duration::from_secs(2);
 
-/// Why sending a snapshot failed. openraft retries after a pause.
+/// Why sending a snapshot failed. openraft, or the damaged replica that asked for the snapshot, retries after a pause.
 #[derive(Debug, Error)]
 pub(super) enum SendError {
     #[error("the receiver refused: {0}")]

@@ -1,7 +1,7 @@
 //! Applies committed entries to the state machine in log order, and installs snapshots.
 //!
-//! After a start, the replica *replays* the entries that were already in its log, and discards their effects. It has
-//! *caught up* when the replay ends.
+//! After a start, the replica *replays* the entries that were already in its log, and does not emit their effects,
+//! because it may have emitted them before. It has *caught up* when the replay ends.
 
 use super::checkpoint::snapshot_delay;
 use super::{Image, Replica, State};
@@ -24,11 +24,12 @@ const WAKE_BYTES: u64 = 256 << 10;
 const WAKE_ROWS: usize = 256;
 
 impl Replica {
-    /// Applies one committed entry. Passes its replies, one per operation, to `respond`, and then emits its effects.
+    /// Applies one committed entry. Passes its replies, one per operation, to `respond`, and then emits its effects,
+    /// except during the replay.
     ///
     /// # Errors
-    /// If the entry cannot be decoded, or a panic has left the state half-changed. The node must stop, because it would
-    /// diverge from the other replicas.
+    /// If the entry cannot be decoded or needs a newer binary, or a panic has left the state half-changed. The node
+    /// must stop, because it would diverge from the other replicas.
     pub(crate) fn apply(&self, raft_entry: Entry, respond: impl FnOnce(Vec<Reply>)) -> io::Result<()> {
         let at = log_id(&raft_entry.log_id);
         let mut bytes = RECORD_OVERHEAD_BYTES;

@@ -12,17 +12,19 @@ use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-/// A checkpoint is due early once this many rows have changed. Small checkpoints are better for latency: confirms wait
-/// while the rows are collected and written, on all nodes at about the same time.
+/// A checkpoint is due early once this many rows have changed. Small checkpoints are better for latency: no entry is
+/// applied while the rows are collected, and writing them competes with the log for the disk, on all nodes at about the
+/// same time.
 const EARLY_CHECKPOINT_ROWS: usize = 512;
-/// An early checkpoint waits for this multiple of the previous one's duration, so that they do not run constantly.
+/// An early checkpoint waits until the oldest unwritten change is this many times as old as the previous checkpoint
+/// took, so that checkpoints do not run constantly.
 const EARLY_CHECKPOINT_PAUSE_FACTOR: u32 = 20;
 
 /// All replicas of a group apply the same log, so they would always write their snapshots at the same time. To stagger
-/// them, each node delays its first snapshot by 0, 1 or 2 thirds of the snapshot interval.
+/// them, each node raises the byte and entry thresholds of its first snapshot by 0, 1 or 2 thirds.
 const SNAPSHOT_PHASES: u64 = 3;
 
-/// Returns the delay of a node's first snapshot, in thirds of the snapshot interval.
+/// Returns the delay of a node's first snapshot, in thirds of the snapshot thresholds.
 pub(super) fn snapshot_delay(node: NodeId) -> u64 {
     node.get() % SNAPSHOT_PHASES
 }

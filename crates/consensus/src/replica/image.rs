@@ -51,9 +51,10 @@ impl FrozenState {
 #[derive(Default)]
 pub(crate) struct Image {
     pub(crate) rows: Vec<Row>,
-    /// Indexes of the entries whose blocks the state needs, ascending.
+    /// Indexes of the entries whose blocks the state needs, ascending. Empty unless the image pins its blocks.
     pub(crate) live_blocks: Vec<u64>,
-    /// Until this time the blocks are retained even if newer entries drop them. `None` if the image is not being sent.
+    /// Until this time the blocks are retained even if newer entries drop them. `None` unless the image was read for a
+    /// transfer or a backup.
     pub(crate) pinned_until: Option<Instant>,
     /// When the image was read; `None` if other transfers may not reuse it.
     read_at: Option<Instant>,
@@ -210,7 +211,7 @@ impl Replica {
         self.lock().is_running
     }
 
-    /// Records that a snapshot file is durable.
+    /// Keeps a newly written snapshot for [`Self::current_snapshot`]. Does nothing once openraft has started.
     pub(crate) fn snapshot_written(&self, meta: &SnapshotMeta, image: &Arc<Image>) {
         let mut state = self.lock();
         if !state.is_running {

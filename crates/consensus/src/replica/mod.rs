@@ -49,8 +49,8 @@ pub(crate) struct Replica {
     pub(crate) applied: watch::Sender<u64>,
     /// Index of the last entry appended since this replica started, or 0. The entry may not be durable yet.
     pub(crate) appended: watch::Sender<u64>,
-    /// Whether followers may learn the commit index a little late. True for a shard without consumers, because no delivery
-    /// waits for it.
+    /// Whether the leader may briefly delay sending a new commit index to its followers. True for a shard without
+    /// consumers, because no delivery waits for it.
     pub(crate) can_delay_commit: AtomicBool,
     /// Whether the state machine needs the leader to scan blocks.
     pub(crate) scan_pending: watch::Sender<bool>,
@@ -70,18 +70,20 @@ struct State {
     /// Outcomes of recent messages, recorded since the replay after startup finished.
     history: History,
     membership: StoredMembership,
-    /// Blocks that the state machine has dropped. The next checkpoint releases them unless a transfer needs them.
+    /// Blocks that the state machine has dropped. The next checkpoint releases them unless a transfer or a backup needs
+    /// them.
     pending_drops: Vec<u64>,
     /// Time of the first change after the last checkpoint; `None` if nothing has changed.
     dirty_since: Option<Instant>,
     bytes_since_checkpoint: u64,
     /// How long the last checkpoint took.
     checkpoint_duration: Duration,
-    /// Number of changed rows after the previous entry.
+    /// Number of rows that were waiting for a checkpoint after the previous entry.
     last_changed_rows: usize,
     bytes_since_snapshot: u64,
     snapshot_index: Option<u64>,
-    /// See [`checkpoint::snapshot_delay`]; 0 once this replica has written a snapshot.
+    /// See [`checkpoint::snapshot_delay`]; 0 once this replica has built a snapshot. Installing a snapshot sets it
+    /// again.
     snapshot_delay: u64,
     /// The last index to replay after a start. These entries may have been applied before the restart, so their effects
     /// are discarded. `None` once the replay has finished.
@@ -304,7 +306,7 @@ fn validated_meta(group: GroupId, meta: Vec<u8>) -> Result<SnapshotMeta, StartEr
 }
 
 /// Returns the stored blocks that the state machine no longer needs. They remain if the node stopped while a transfer
-/// was delaying their release.
+/// or a backup was delaying their release.
 fn orphaned_blocks(storage: &GroupStorage, machine: &Machine) -> Vec<u64> {
     let Some(applied) = machine.applied() else { return Vec::new() };
     let mut live = machine.live_blocks();

@@ -1,4 +1,5 @@
-//! Drains nodes, moves leaders and closes connections. The parameter `name` is the ID of the node, group or connection.
+//! The dialogs and effects that drain nodes, move leaders and close connections. The request parameter `name` is the ID
+//! of the node, group or connection.
 
 use super::dialog::{Dialog, Field, Input};
 use super::{Done, require_typed_name};
@@ -11,7 +12,8 @@ use std::time::Duration;
 
 /// A browser waits this long for a drain. A drain that takes longer is undone.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a node stays drained unless it is undrained or restarted. The dialog's text and the command's default say the same.
+/// How long a node stays drained unless it is undrained or restarted. Keep it equal to the dialog's text and to the
+/// default of `quorate cluster drain`.
 const DRAIN_DURATION: Duration = Duration::from_secs(600);
 
 fn id(visit: &Visit) -> Result<u64, Failure> {

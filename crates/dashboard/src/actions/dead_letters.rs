@@ -7,7 +7,8 @@ use crate::view::{Count, shorten};
 use crate::visit::{Failure, Selection, Visit};
 use quorate_client::PeekOptions;
 
-/// Counts the selected dead letters that still exist, in words, and finds when the oldest was stored.
+/// Returns the number of selected dead letters as text, such as "up to 3 dead letters", and when the oldest was stored.
+/// The number is an upper bound: it can include dead letters that were already retried or discarded.
 async fn describe_selection(visit: &Visit, selection: &Selection) -> Result<(String, Option<u64>), Failure> {
     let (subscription, _) = subscription_to_change(visit).await?;
     let (mut count, mut is_exact, mut oldest_ms) = (0, true, None);
@@ -24,7 +25,7 @@ async fn describe_selection(visit: &Visit, selection: &Selection) -> Result<(Str
             return Err(Failure::invalid("the selection includes messages that do not exist yet"));
         }
         count += numbers.min(available);
-        // If the range has gaps and newer dead letters have arrived since it was chosen, they are counted too.
+        // If the count was capped at `available`, it includes the dead letters that have arrived after the selection.
         is_exact &= numbers <= available || ranges.last().is_some_and(|range| range.last + 1 == end);
         let options = PeekOptions {
             position: ranges[0].first,

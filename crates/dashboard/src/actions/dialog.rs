@@ -17,7 +17,7 @@ pub(super) struct Dialog {
     pub(super) consequence: Sentence,
     pub(super) facts: Vec<Fact>,
     pub(super) fields: Vec<Field>,
-    /// For a dangerous action: what the viewer must type, as its description and its text.
+    /// For a dangerous action: a description such as "name of the topic", and the text that the viewer must type.
     pub(super) typed_name: Option<(&'static str, String)>,
     /// The form changes nothing. It leads to a second dialog, which asks for the confirmation.
     pub(super) is_first_step: bool,

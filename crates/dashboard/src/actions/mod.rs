@@ -1,7 +1,8 @@
 //! The changes that the dashboard can make.
 //!
 //! An action has two halves. Its *dialog* says what it will do, asks for input and shows the equivalent command. Its
-//! *effect* calls the node as the viewer. The effect checks no permissions: the node does, and writes the audit log.
+//! *effect* calls the node as the *viewer*, the signed-in user. The effect checks no permissions: the node does, and
+//! writes the audit log.
 
 mod cluster;
 mod create;
@@ -76,7 +77,7 @@ impl Done {
         Self { next, notice: Notice { text: text.into(), ..Notice::default() } }
     }
 
-    /// Adds the equivalent command, for an action whose dialog could not know all of its arguments.
+    /// Adds the equivalent command to the notice, with the arguments that were actually used.
     fn with_command(mut self, command: &Command) -> Self {
         self.notice.command = command.to_string();
         self
@@ -121,7 +122,7 @@ impl Action {
     }
 }
 
-/// Fails unless the viewer has typed the name of the object of a dangerous action.
+/// Fails unless the viewer has confirmed a dangerous action by typing the name or ID of its target.
 fn require_typed_name(visit: &Visit) -> Result<(), Failure> {
     match visit.params.find("confirm").map(str::trim) {
         None => Err(Failure::Unconfirmed),
@@ -132,7 +133,7 @@ fn require_typed_name(visit: &Visit) -> Result<(), Failure> {
     }
 }
 
-/// Describes the subscription that the viewer wants to change.
+/// Fetches the subscription for a dialog. Fails if the viewer may not configure it, or if a shard has no leader.
 async fn subscription_to_change(
     visit: &Visit,
 ) -> Result<(v1::Subscription, v1::DescribeSubscriptionResponse), Failure> {

@@ -1,4 +1,4 @@
-//! Purges the waiting messages of a subscription, up to the newest one that the dialog has counted.
+//! Purges the ready and delayed messages of a subscription. Messages that arrive after the dialog was shown are kept.
 
 use super::dialog::{Dialog, Field, Input};
 use super::{Done, require_typed_name, subscription_to_change};
@@ -129,7 +129,8 @@ fn waiting_before(parts: &[(u32, v1::Subscription)], ends: &[(u32, u64)]) -> u64
     parts.iter().filter_map(in_shard).sum()
 }
 
-/// When the first ready or delayed message was stored. `None` if the viewer may not look at the messages.
+/// When the first ready or delayed message was stored. `None` if there is none, or if the messages cannot be peeked,
+/// for example for lack of permission.
 async fn oldest_waiting_ms(visit: &Visit, parts: &[(u32, v1::Subscription)]) -> Option<u64> {
     let first_of = async |shard: u32| {
         let options = PeekOptions {
@@ -144,7 +145,8 @@ async fn oldest_waiting_ms(visit: &Visit, parts: &[(u32, v1::Subscription)]) -> 
     join_all(shards.into_iter().map(first_of)).await.into_iter().flatten().min()
 }
 
-/// The topics that a subscription is bound to, each with its description if the viewer may see it.
+/// The topics that a subscription is bound to, each with its description. The description is `None` if the viewer may
+/// not see it, if the call fails, and after the first [`TOPICS_CHECKED_MAX`] topics.
 pub(super) async fn bound_topics(
     visit: &Visit,
     details: &v1::DescribeSubscriptionResponse,

@@ -1,4 +1,5 @@
-//! The settings of subscriptions and topics as fields of a form. They have the names and the syntax of the command's options.
+//! The settings of subscriptions and topics as fields of the forms in `settings.rs`. The fields have the names and the
+//! syntax of the options of `quorate subscription configure` and `quorate topic configure`.
 
 use quorate_client::syntax::{
     format_backoff, format_duration_ms, format_size, format_when_full, parse_backoff, parse_duration,
@@ -15,7 +16,7 @@ pub(super) struct Setting<C, S> {
     pub(super) hint: &'static str,
     /// The possible values. Empty for free text.
     pub(super) choices: &'static [&'static str],
-    /// Returns `None` if the setting is switched off.
+    /// Formats the current value. Returns `None` if the setting is switched off.
     pub(super) get: fn(&C) -> Option<String>,
     pub(super) set: for<'a> fn(&'a mut S, &str) -> Result<&'a mut S, String>,
 }

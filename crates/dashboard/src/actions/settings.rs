@@ -42,7 +42,8 @@ impl<S: Default> Edits<S> {
             .flag("yes", deleted.messages > 0)
     }
 
-    /// The confirmation. It has no fields, so the viewer confirms exactly the edits whose effect it has counted.
+    /// The dialog that confirms a deletion. The edits are in its target URL instead of in fields, so the viewer
+    /// confirms exactly the edits that the dry run has checked.
     fn confirmation(
         &self,
         visit: &Visit,
@@ -76,7 +77,7 @@ fn original_name(option: &str) -> String {
 fn form<C, S>(visit: &Visit, mut dialog: Dialog, all: &[Setting<C, S>], config: &C) -> Dialog {
     for Setting { option, label, hint, choices, get, .. } in all {
         let current = get(config).unwrap_or_else(|| "none".to_owned());
-        // Until the form is sent, it shows the current values, whatever its link says.
+        // Ignore parameters until the form is submitted, so that a crafted link cannot fill in values.
         let submitted =
             |name: &str| visit.params.find(name).filter(|_| visit.is_submitted).unwrap_or(&current);
         dialog.target = dialog.target.with(&original_name(option), submitted(&original_name(option)));

@@ -1,12 +1,13 @@
-//! Decides whether a subscription is behind, and why.
+//! Decides whether a subscription is behind, and why. A subscription is *behind* if its oldest ready or leased message
+//! has been due for longer than [`BEHIND_AFTER`], which is one minute.
 
 use crate::monitor::{Counter, Key, Rates, Sample};
 use crate::view::{Count, Level, Now, UNKNOWN, format_duration, format_rate, format_rough_duration, shorten};
 use quorate_client::v1;
 use quorate_types::BEHIND_AFTER;
 
-/// Consumers that return their messages sooner than this are failing, not stuck. The messages of a stuck consumer return too,
-/// but only when their leases time out.
+/// Consumers that hold a message for less than this on average before it is redelivered are failing, not stuck. The
+/// messages of a stuck consumer are redelivered too, but only when their leases time out.
 const STUCK_HOLD_SECONDS_MIN: f64 = 10.0;
 
 /// A subscription with its rates and its diagnosis.
@@ -15,9 +16,11 @@ pub(crate) struct Backlog {
     pub(crate) stats: v1::SubscriptionStats,
     /// Messages routed, acked and redelivered per second. `None` if they have not been measured.
     pub(crate) rates: Option<Rates>,
-    /// The age of the oldest ready or leased message. `None` without such a message, and for dead letters.
+    /// The age of the oldest ready or leased message. `None` without such a message, and for a subscription of a
+    /// dead-letter topic.
     pub(crate) age_ms: Option<u64>,
-    /// The subscription has acked no message since this time. `None` if it has just acked one.
+    /// The subscription has acked no message since this time. `None` if it has acked one in the last few seconds, or if
+    /// its rates have not been measured.
     pub(crate) no_ack_since_ms: Option<u64>,
     pub(crate) condition: Condition,
 }
@@ -30,8 +33,9 @@ struct Activity {
     no_ack_since_ms: Option<u64>,
 }
 
-/// The state of a subscription. The first variant that fits applies. The variants after `KeepsUp` say why it is behind.
-/// Only `Failing` can also apply to a subscription that is not behind.
+/// The state of a subscription. The first four variants take precedence, in this order, whether or not it is behind.
+/// Otherwise a subscription that is not behind is `KeepsUp` or `Failing`, and one that is behind has one of the
+/// variants after `KeepsUp`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Condition {
     NoLeader,
@@ -47,9 +51,11 @@ pub(crate) enum Condition {
     Holding,
     /// The consumers hold nothing. They have stopped their deliveries, or are attached to other shards only.
     Unserved,
+    /// More messages are redelivered than acked. `retried` is the number of redeliveries per second.
     Failing {
         retried: f64,
     },
+    /// Messages are acked no faster than they arrive. Both rates are per second.
     TooSlow {
         acked: f64,
         routed: f64,
@@ -192,7 +198,8 @@ fn is_too_old(age_ms: Option<u64>) -> bool {
 
 /// Explains why a subscription with consumers is behind.
 fn cause_of_delay(stats: &v1::SubscriptionStats, activity: Activity, now: Now) -> Condition {
-    // The current rates show a repair sooner. They say nothing if each message takes longer than their window.
+    // The current rates show a recovery sooner, but they cover only a few seconds. Slow consumers may ack nothing in
+    // that time.
     let rates = if activity.current[Counter::Acked] > 0.0 { activity.current } else { activity.last_minute };
     let [routed, acked, retried] =
         [Counter::Routed, Counter::Acked, Counter::Redelivered].map(|counter| rates[counter]);

@@ -1,4 +1,4 @@
-//! Turns figures into the sentences at the top of the pages. These are pure functions of a sample.
+//! Turns the cluster's status and statistics into the sentences at the top of the pages. This module does no I/O.
 
 mod backlog;
 mod retention;

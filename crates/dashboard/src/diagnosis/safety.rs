@@ -4,14 +4,14 @@ use crate::monitor::{has_majority, running_voters};
 use crate::view::{Count, Level, Sentence, join_with_and, shorten};
 use quorate_client::v1::{self, Severity};
 
-/// A replica that lags by more entries than this would delay commits if the group had to rely on it. `cluster status` reports
-/// a replica from the same lag.
+/// A replica that lags by more entries than this would delay commits if the group had to rely on it. The node's
+/// `LAGGING` warning uses the same threshold.
 pub(crate) const LAG_MAX: u64 = 1_000;
 
 /// The answer to "Is everything safe?".
 #[derive(Debug)]
 pub(crate) struct Safety {
-    /// Whether the answer is a single fact, so that the overview can add whether the messages flow.
+    /// Whether the answer reports no outage or danger. The overview then appends whether the messages flow.
     pub(crate) is_short: bool,
     pub(crate) answer: String,
     pub(crate) evidence: String,
@@ -20,7 +20,8 @@ pub(crate) struct Safety {
 impl Safety {
     pub(crate) fn of(status: &v1::StatusResponse) -> Self {
         let find = |code: &str| status.problems.iter().find(|problem| problem.code == code);
-        // An election ends by itself. A damaged entry is only a warning, but it means that a copy is missing.
+        // `NO_LEADER` does not count, because an election needs no action. `LOG_DAMAGED` counts even though it is only
+        // a warning, because a copy is missing.
         let is_dangerous = |problem: &&v1::Problem| {
             (problem.severity() == Severity::Critical && problem.code != "NO_LEADER")
                 || problem.code == "LOG_DAMAGED"

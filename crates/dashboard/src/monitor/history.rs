@@ -72,7 +72,8 @@ impl std::ops::Index<Counter> for Rates {
 pub(super) struct Counters {
     /// A hash of the object's [`Key`]. The key itself is not stored, because names can be long.
     id: u64,
-    /// Number of shards that the values are a sum of. Sums over different shards cannot be compared.
+    /// Number of shards that the values are a sum of. No rate is computed between sums over different numbers of
+    /// shards.
     parts: u32,
     values: [u64; 3],
 }
@@ -120,8 +121,9 @@ impl Point {
 /// The counters of recent samples. Clones share their points.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
-    /// Oldest first, as is `recent`.
+    /// Points that are at least [`Self::INTERVAL`] apart, oldest first.
     ring: VecDeque<Arc<Point>>,
+    /// The newest points, however close together, oldest first.
     recent: VecDeque<Arc<Point>>,
 }
 

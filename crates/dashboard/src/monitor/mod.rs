@@ -1,7 +1,7 @@
 //! Samples the cluster: every ten seconds for the history, and every second while a page is open.
 //!
-//! All viewers share the samples, so their number does not change the load on the other nodes. A sample is taken with all
-//! permissions. The pages leave out the namespaces and names that their viewer may not see.
+//! All *viewers* (signed-in users) share the samples, so more viewers cause no more sampling. A sample is taken with
+//! all permissions. The pages leave out the namespaces and names that their viewer may not see.
 
 mod history;
 mod sample;
@@ -17,9 +17,10 @@ use tokio::time::{Instant, sleep_until};
 
 /// Time between two updates of an open page.
 pub(crate) const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
-/// A new page may show a sample of this age. It is longer than [`UPDATE_INTERVAL`], so that it causes no extra sample.
+/// A new page may show a sample of this age. It is longer than [`UPDATE_INTERVAL`], so that a new page needs no extra
+/// sample while another page is open.
 const SAMPLE_AGE_MAX: Duration = Duration::from_millis(1_200);
-/// Limits how often actions can cause a sample.
+/// Minimum time between two samples. Each successful action asks for a new sample.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// A handle to the task that takes the samples. The task ends when the handle is dropped.

@@ -6,7 +6,8 @@ use quorate_client::{Client, v1};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// A sample keeps this many subscriptions, furthest behind first, and as many topics and namespaces in its history.
+/// A sample *tracks* up to this many subscriptions, furthest behind first, and as many topics. The history also covers
+/// up to half as many namespaces.
 const TRACKED_MAX: u16 = 1_000;
 /// Messages younger than this do not affect the order of subscriptions.
 const NEW_MESSAGE_MS: u64 = 2_000;
@@ -15,7 +16,7 @@ const NEW_MESSAGE_MS: u64 = 2_000;
 #[derive(Debug)]
 pub(crate) struct Sample {
     pub(crate) started: Instant,
-    /// This node's clock.
+    /// This node's clock. 0 if this node did not answer.
     pub(crate) now: Now,
     /// Empty if this node cannot answer.
     pub(crate) status: v1::StatusResponse,
@@ -25,7 +26,8 @@ pub(crate) struct Sample {
     pub(crate) history: History,
 }
 
-/// The statistics of a namespace, summed over the shards that have a leader.
+/// The statistics of a namespace, summed over the shards that have a leader. `totals.behind`, `topics_total` and
+/// `subscriptions_total` are the maximum over these shards instead.
 #[derive(Debug, Default)]
 pub(crate) struct NamespaceSample {
     pub(crate) shards: u32,
@@ -120,7 +122,8 @@ impl NamespaceSample {
         self.totals.delivered += totals.delivered;
         self.totals.waiting += totals.waiting;
         self.totals.dead_letters += totals.dead_letters;
-        // Every subscription exists on all shards, and some topics do. For these figures, the maximum is a lower bound.
+        // Subscriptions and spread topics exist on all shards, so a sum would count them repeatedly. The maximum is a
+        // lower bound.
         self.totals.behind = self.totals.behind.max(totals.behind);
         self.topics_total = self.topics_total.max(stats.topics_total);
         self.subscriptions_total = self.subscriptions_total.max(stats.subscriptions_total);
@@ -139,7 +142,8 @@ pub(crate) fn has_majority(group: &v1::Group) -> bool {
     running_voters(group).count() > group.target_voters.len() / 2
 }
 
-/// Removes the groups from `nodes`, and returns the report of each group's leader. Of two leaders, the newer one counts.
+/// Removes the groups from `nodes`, and returns the report of each group's leader. If two nodes claim to lead a group,
+/// the higher term wins.
 fn take_leaders(nodes: &mut [v1::NodeStats]) -> BTreeMap<u64, v1::GroupStats> {
     let groups = nodes.iter_mut().flat_map(|node| std::mem::take(&mut node.groups));
     let mut leaders: Vec<_> = groups.filter(|group| group.role() == v1::Role::Leader).collect();

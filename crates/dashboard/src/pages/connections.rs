@@ -7,7 +7,7 @@ use askama::Template;
 use quorate_client::v1;
 use std::collections::BTreeSet;
 
-/// A row names this many of a connection's subscriptions.
+/// A row names at most this many of a connection's subscriptions.
 const SUBSCRIPTIONS_NAMED_MAX: usize = 3;
 
 #[derive(Template)]

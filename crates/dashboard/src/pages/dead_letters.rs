@@ -19,7 +19,8 @@ use quorate_types::Permission::{Configure, Consume};
 use std::collections::BTreeMap;
 
 const SUBSCRIPTIONS_LISTED_MAX: u32 = 5;
-/// The number of dead letters that are listed per subscription: on the page of all subscriptions, and on that of one.
+/// The number of dead letters that are listed per [`Source`]: on the page of all subscriptions, and on the page of one.
+/// With several shards, it is rounded up to an equal share for each.
 const ROWS_MAX: u32 = 20;
 const ROWS_OF_ONE_MAX: u32 = 100;
 
@@ -41,7 +42,8 @@ struct Section {
     explanation: Sentence,
     buttons: Vec<Button>,
     commands: Vec<Command>,
-    /// Where the selected rows are sent to retry them, and to discard them. Both are `None` for a viewer who may not.
+    /// Where the selected rows are sent to retry them, and to discard them. Each is `None` if the viewer lacks its
+    /// permission, or if the rows are not dead letters.
     retry: Option<Url>,
     discard: Option<Url>,
     rows: Vec<Row>,
@@ -99,7 +101,8 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     Page::new(verdict(visit, &counts, list.total), &body)
 }
 
-/// `counts` has the number of dead letters in each subscription or topic on the page.
+/// `counts` has the number of dead letters in each subscription or topic on this page. `subscriptions` is the number of
+/// subscriptions with dead letters on all pages.
 fn verdict(visit: &Visit, counts: &[(u64, &str)], subscriptions: u64) -> Verdict {
     let question = "What failed, and how do I get it going again?";
     let listed: u64 = counts.iter().map(|(count, _)| count).sum();
@@ -194,8 +197,8 @@ impl Source<'_> {
         Ok(summary.into_iter().chain(groups).collect())
     }
 
-    /// The dead letters of one shard that the page lists. The first page shares its rows among the `shards` that have any. A
-    /// later page continues one shard.
+    /// The dead letters of one shard that the page lists. `shards` is the number of shards that have dead letters: the
+    /// first page divides its rows among them. A later page (parameter `from`) lists only one shard.
     async fn peek(&self, shard: u32, shards: usize) -> Result<PeekPage, Failure> {
         let params = &self.visit.params;
         let is_continued =

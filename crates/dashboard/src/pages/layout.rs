@@ -6,7 +6,7 @@ use askama::Template;
 use axum::http::StatusCode;
 use quorate_client::Reason;
 
-/// The menu lists this many namespaces. If there are more, it also has a field for a name.
+/// The menu lists at most this many namespaces. When it is full, it also has a field for typing a name.
 const NAMESPACES_LISTED_MAX: usize = 50;
 
 /// An entry of the navigation.
@@ -99,7 +99,7 @@ impl Page {
         Self { status: failure.status(), ..Self::without_body(verdict) }
     }
 
-    /// Renders the whole document. Its forms still lack the viewer's token.
+    /// Renders the whole document. The caller must fill the viewer's CSRF token into its forms (see [`TOKEN_FIELD`]).
     pub(crate) fn to_html(&self, visit: &Visit, notice: Option<&Notice>, can_sign_out: bool) -> String {
         let Trouble { behind, dead_letters } = visit.trouble(&visit.namespace);
         let visible = visit.sample.namespaces.keys().filter(|name| visit.viewer.sees_namespace(name));
@@ -138,7 +138,8 @@ impl Layout<'_> {
             .with("page", self.visit.url.path())
     }
 
-    /// The other nodes that have a dashboard. A node that reports this node's URL cannot be reached under it.
+    /// The ID and dashboard URL of the other nodes. A URL that equals this node's own is left out, because it would not
+    /// lead to the other node.
     fn other_dashboards(&self) -> impl Iterator<Item = (u64, &str)> {
         let status = &self.visit.sample.status;
         let own =

@@ -12,7 +12,8 @@ use askama::Template;
 use quorate_client::{Message, StoredMessage, syntax};
 use quorate_types::Permission::Configure;
 
-/// A longer payload is cut, and its copy is published from a file. Shells accept longer arguments, but nobody can read them.
+/// The page shows at most this many characters of a payload. It is also the limit in bytes for an argument of the
+/// command that publishes a copy: shells accept longer arguments, but they are unreadable.
 const PAYLOAD_CHARS_MAX: usize = 16 << 10;
 const HEADERS_LISTED_MAX: usize = 100;
 
@@ -21,7 +22,7 @@ const HEADERS_LISTED_MAX: usize = 100;
 struct MessagePage {
     topic: String,
     events: Vec<Event>,
-    /// From when on settlements are known, if the message is older.
+    /// The start of the node's record of settlements, if the message may be older.
     known_since: Option<String>,
     /// `None` if the message is no longer retained.
     content: Option<Content>,
@@ -31,7 +32,8 @@ struct Content {
     facts: Vec<Fact>,
     payload: String,
     download: Url,
-    /// `None` if the command line cannot express the key or a header.
+    /// The command that publishes a copy. `None` if the key or the headers are binary, too long or otherwise unfit for
+    /// a command line.
     copy: Option<Command>,
     copy_needs_file: bool,
 }
@@ -110,8 +112,8 @@ fn as_argument(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok().filter(|text| text.len() <= PAYLOAD_CHARS_MAX && !text.contains('\0'))
 }
 
-/// Adds the options that give a copy the same properties. It gets no message ID, because the topic could then drop it as a
-/// duplicate, and no delay.
+/// Adds the options that give a copy the same properties. The copy gets no delay, and no message ID, because the topic
+/// could then drop it as a duplicate.
 fn with_properties(command: Command, message: &Message, ttl_ms: u64) -> Option<Command> {
     let own_headers = message.headers.iter().filter(|(name, _)| !name.starts_with(HEADER_PREFIX));
     let header = |(name, value): &(String, quorate_client::Bytes)| {

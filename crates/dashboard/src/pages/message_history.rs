@@ -7,7 +7,7 @@ use quorate_client::v1::{self, FinishOutcome, TraceOutcome};
 use quorate_client::{MessageTrace, PeekedState, StoredMessage, TraceRoute};
 use quorate_types::Permission::Configure;
 
-/// The history follows a message into this many dead-letter topics. Each event links to the next topic anyway.
+/// The history follows at most this many moves to dead-letter topics. The last event links to the next topic.
 const HOPS_MAX: usize = 4;
 /// A topic can have thousands of subscriptions. The history keeps the most urgent events.
 const EVENTS_MAX: usize = 50;
@@ -37,7 +37,8 @@ pub(super) struct MessageHistory<'a> {
     pub(super) is_unsettled: bool,
     /// The subscriptions that have acknowledged it.
     acked_by: Vec<String>,
-    /// After a retry from a dead-letter topic, the subscription in which it had failed has acknowledged it.
+    /// Whether the subscription in which the message had failed has acknowledged it after a retry from a dead-letter
+    /// topic.
     is_repaired: bool,
     /// The most urgent fact, with its rank.
     answer: Option<(Rank, String)>,
@@ -284,7 +285,8 @@ impl<'a> MessageHistory<'a> {
         self.push(None, Level::Fine, Sentence::from(start).then(self.link(name)), note);
     }
 
-    /// Offers to retry or discard the first dead letter that the viewer may change.
+    /// Adds the buttons to retry and discard a dead letter, unless an earlier dead letter has them or the viewer lacks
+    /// the permission.
     fn offer_actions(&mut self, mut selection: Selection, number: u64) {
         selection.push(self.shard, number, number);
         if self.buttons.is_empty() && self.visit.may(Configure, selection.subscription()) {
@@ -313,6 +315,7 @@ impl<'a> MessageHistory<'a> {
         self.events.push(Event { at_ms, time, level, text, note });
     }
 
+    /// Makes `answer` the answer of the page, if it is more urgent than the current one.
     fn propose(&mut self, rank: Rank, answer: String) {
         if self.answer.as_ref().is_none_or(|(current, _)| rank > *current) {
             self.answer = Some((rank, answer));

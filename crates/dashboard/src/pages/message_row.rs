@@ -4,7 +4,7 @@ use crate::view::{Now, Url, preview};
 use crate::visit::Visit;
 use quorate_client::{Message, StoredMessage};
 
-/// The columns that all lists of messages have. It holds only the start of the payload.
+/// The columns that all lists of messages have. `payload` is only a preview.
 pub(super) struct MessageRow {
     /// Such as `orders@17`. With several shards, it also names the shard.
     pub(super) label: String,

@@ -1,4 +1,5 @@
-//! The pages. Each is a function from a [`Visit`] to a [`Page`], with a template of the same name.
+//! The pages and their routes. Each page is a function from a [`Visit`] to a [`Page`], with a template in
+//! `templates/pages`. Modules that are not in [`ROUTES`] hold parts of pages.
 
 mod access;
 mod connections;

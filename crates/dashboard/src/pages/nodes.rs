@@ -10,11 +10,11 @@ use askama::Template;
 use quorate_client::v1::{self, Role};
 use std::collections::BTreeSet;
 
-/// A sentence names this many groups. More are only counted.
+/// A sentence lists at most this many names of groups. With more, it gives only their number.
 const GROUPS_NAMED_MAX: usize = 2;
 /// A smaller lag is not shown. The nodes report at slightly different moments, so a busy group always seems to have some.
 const LAG_SHOWN_MIN: u64 = 10;
-/// Seven days, as in `cluster status`.
+/// A certificate that expires within seven days is highlighted, as `quorate cluster status` reports it.
 const CERTIFICATE_WARNING_MS: u64 = 7 * 24 * 3_600_000;
 
 #[derive(Template)]

@@ -1,6 +1,6 @@
 //! The overview: "Is everything safe, and does it flow?"
 //!
-//! It makes no calls of its own, so it stays fast while the cluster is in trouble.
+//! It reads only the latest sample and makes no calls of its own, so it stays fast while the cluster is in trouble.
 
 use super::{Page, problems};
 use crate::diagnosis::{Backlog, NodeState, Safety};
@@ -92,7 +92,8 @@ fn flow(visit: &Visit, namespace: Option<&NamespaceSample>, worst: Option<&Backl
     (answer, evidence)
 }
 
-/// The number of subscriptions that the viewer may see.
+/// The number of subscriptions that the viewer may see. For a viewer who sees only some names, it counts only the
+/// tracked ones.
 fn subscriptions_total(visit: &Visit) -> u64 {
     match visit.namespace_sample().filter(|_| visit.viewer.sees_all(&visit.namespace)) {
         Some(namespace) => namespace.subscriptions_total,

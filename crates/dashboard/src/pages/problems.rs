@@ -9,8 +9,8 @@ use std::cmp::Reverse;
 
 /// The overview names this many subscriptions that are behind. They often share one cause.
 const BEHIND_NAMED_MAX: usize = 2;
-/// The number of subscriptions that the sentence about dead letters names.
-const FAILING_NAMED_MAX: usize = 3;
+/// The sentence about dead letters names at most this many subscriptions.
+const DEAD_LETTERS_NAMED_MAX: usize = 3;
 
 /// The problems that the nodes report, most severe first. Of several with the same code, only the first is listed.
 pub(super) fn of_cluster(status: &v1::StatusResponse) -> Vec<Advice> {
@@ -70,7 +70,8 @@ fn behind(visit: &Visit) -> Vec<Advice> {
     problems
 }
 
-/// Names a subscription that is not behind only because its failed messages are waiting for a retry.
+/// Names a subscription whose messages keep failing. It does not count as behind, because they are delayed until their
+/// next attempt.
 fn failing(visit: &Visit) -> Option<Advice> {
     let with_delayed = visit.tracked(&visit.namespace).filter(|stats| stats.delayed > 0);
     let mut backlogs = with_delayed.map(|stats| visit.backlog(stats.clone()));
@@ -92,7 +93,7 @@ fn dead_letters(visit: &Visit) -> Option<Advice> {
     let counts = visit.tracked(&visit.namespace).map(|stats| (Backlog::dead_letters(stats), &stats.name));
     let mut counts: Vec<_> = counts.filter(|(count, _)| *count > 0).collect();
     counts.sort_by_key(|(count, _)| Reverse(*count));
-    counts.truncate(FAILING_NAMED_MAX);
+    counts.truncate(DEAD_LETTERS_NAMED_MAX);
     let mut explanation = Sentence::default();
     for (count, name) in &counts {
         let start = if explanation.is_empty() {

@@ -6,7 +6,7 @@ use crate::visit::Visit;
 use quorate_client::v1;
 use quorate_types::Permission::Configure;
 
-/// The figures behind the verdict of a subscription, in one or two sentences.
+/// The figures that support the verdict of a subscription: the leased messages, the waiting ones, and the oldest.
 pub(super) fn evidence(backlog: &Backlog, now: Now) -> String {
     let v1::SubscriptionStats { ready, leased, delayed, consumers, oldest_due_ms, .. } = backlog.stats;
     let (consumers, held) = (u64::from(consumers), leased.counted("message"));

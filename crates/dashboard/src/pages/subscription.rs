@@ -16,7 +16,7 @@ use quorate_types::Permission::{Configure, Consume};
 use std::cmp::Reverse;
 
 const MESSAGES_LISTED_MAX: u32 = 10;
-/// Of consumers and of bindings.
+/// The page lists at most this many consumers, and this many bindings.
 const LISTED_MAX: usize = 50;
 
 #[derive(Template)]
@@ -29,7 +29,7 @@ struct Subscription<'a> {
     chart: ThroughputChart,
     consumers: Vec<Consumer>,
     consumers_total: u64,
-    /// Fails if the viewer may not consume the subscription.
+    /// An error if the viewer may not consume the subscription, or if the peek failed.
     messages: Result<Messages, Failure>,
     changes: Vec<(Button, String)>,
     facts: Vec<Fact>,

@@ -29,8 +29,10 @@ const ORDERS: [(&str, &str, Order); 6] = [
 
 #[derive(Clone, Copy)]
 enum Order {
+    /// The node sorts the list.
     AtNode(SubscriptionOrder),
-    /// By the rate of a counter. Only the dashboard knows rates, so this lists only the tracked subscriptions.
+    /// By the rate of a counter. The dashboard measures rates only for the subscriptions that it tracks (see
+    /// [`Visit::tracked`]), so the others are not listed.
     ByRate(Counter),
 }
 

@@ -29,7 +29,7 @@ struct Topic<'a> {
     /// The number of bindings that do not fit into the drawing.
     more_arrows: u64,
     facts: Vec<Fact>,
-    /// An error if the viewer may not read the topic, or if the search is invalid.
+    /// An error if the viewer may not read the topic, the search is invalid, or the read failed.
     messages: Result<Messages, Failure>,
 }
 

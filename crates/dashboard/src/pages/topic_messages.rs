@@ -12,9 +12,9 @@ use quorate_types::Permission::{Configure, Consume};
 use std::collections::VecDeque;
 
 const ROWS_MAX: u64 = 20;
-/// A list reads about this much. It is read again every second, so it has fewer rows if the messages are large.
+/// A list reads about this many bytes. It is read again every second, so it has fewer rows if the messages are large.
 const LIST_BYTES_MAX: u64 = 1 << 20;
-/// A search by key or subject reads at most this many messages, and about this much, for one page.
+/// A search by key or subject reads at most this many messages, and about this many bytes, for one page.
 const SEARCH_MESSAGES_MAX: u64 = 20_000;
 const SEARCH_BYTES_MAX: u64 = 16 << 20;
 
@@ -24,7 +24,8 @@ pub(super) struct Messages {
     pub(super) shard: u32,
     pub(super) shards: u32,
     pub(super) rows: Vec<Row>,
-    /// The first and the last offset that were searched. `None` if there was no search by key or subject.
+    /// The first and the last offset that a search by key or subject has read. `None` if there was no such search, or
+    /// it read no message.
     pub(super) searched: Option<(u64, u64)>,
     pub(super) older: Option<Url>,
 }
@@ -100,7 +101,8 @@ impl Messages {
     }
 }
 
-/// The part of the topic to list: the shard of the key that is searched for, or the shard that the request names.
+/// The part of the topic to list. For a spread topic, it is the shard of the key that is searched for, else the shard
+/// that the request names, else the first. Any other topic has only its home shard.
 fn shard_to_read(visit: &Visit, topic: &v1::Topic) -> v1::TopicShard {
     let shards = quorate_client::Shards::new(visit.shards()).unwrap_or(quorate_client::Shards::ONE);
     let wanted = shards.shard_for_key(visit.params.get("key").as_bytes()).or(visit.params.number("shard"));

@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use cookie::{Cookie, SameSite};
 
-/// Browsers drop cookies above 4 KiB. A notice with a longer command is shown without it.
+/// Browsers drop cookies above 4 KiB. A notice that is longer than this when encoded is stored without its command.
 const NOTICE_BYTES_MAX: usize = 3_500;
 
 /// The cookies that a request has sent.

@@ -76,7 +76,8 @@ fn signed_out() -> Event {
     Event::default().event("signed-out").data("reload")
 }
 
-/// The login and the permissions are checked for each viewer and each update, even if the page is shared.
+/// Renders one update of a page. The login is checked and the permissions are read for each viewer and each update,
+/// even if the page is shared.
 async fn render(
     user: &User,
     (route, query): (Route, Params),

@@ -24,9 +24,10 @@ use std::time::Duration;
 
 /// The largest form. It leaves room for a test message of 64 KiB in percent-encoding.
 const FORM_BYTES_MAX: usize = 256 << 10;
-/// The sign-in form holds a token of up to 8 KiB. Its sender is not known yet.
+/// The largest sign-in form. It has room for a token of 8 KiB, and is small because its sender is not authenticated.
 const SIGN_IN_BYTES_MAX: usize = 12 << 10;
-/// The time limit of one call for a page or a sample. A node waits one second for another node that does not answer.
+/// The time limit of one call for a page or a sample. It is longer than the second for which a node waits for the
+/// report of another node.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time limit of one call that changes something. It is long enough for an election.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);

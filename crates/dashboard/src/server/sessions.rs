@@ -26,12 +26,12 @@ pub(super) struct Sessions<L = Login> {
     open: Mutex<BTreeMap<Vec<u8>, Session<L>>>,
 }
 
-/// The purpose of a signature. It is not valid for another one.
+/// The purpose of a signature. A signature for one purpose is not valid for another.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {
-    /// The token in the forms of one session, or of one user who needs no session.
+    /// The CSRF token of a form: for one session, for one user who needs no session, or for the sign-in form.
     Form,
-    /// The notice cookie. Pages on other ports of the same host can set cookies too.
+    /// The notice cookie. It is signed because pages on other ports of the same host can set cookies too.
     Notice,
 }
 

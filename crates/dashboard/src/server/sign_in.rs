@@ -15,7 +15,7 @@ use quorate_client::Reason;
 use quorate_node::{WebConnection, WebCredentials};
 use std::sync::Arc;
 
-/// The owner of the token in the sign-in form, whose user is not known yet.
+/// The text that is signed to make the CSRF token of the sign-in form, whose user is not known yet.
 const ANYBODY: &str = "anybody";
 
 #[derive(Template)]

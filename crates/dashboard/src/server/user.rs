@@ -25,7 +25,7 @@ pub(super) struct User {
     pub(super) uri: Uri,
     connection: WebConnection,
     login: Login,
-    /// `None` for a user who needs no session.
+    /// The session's ID. `None` if the user has a client certificate instead, or if authentication is off.
     pub(super) session: Option<String>,
 }
 
@@ -74,7 +74,8 @@ impl User {
     /// Returns a client that calls the node as this user, and the user's current permissions.
     ///
     /// # Errors
-    /// If the session has ended, the password has changed or the login's JWT has expired.
+    /// [`Rejection::SignedOut`] if the session has ended or the login is no longer valid, for example after a change of
+    /// password. [`Rejection::Other`] if the node is at its connection limit or does not answer.
     pub(super) async fn identify(&self, timeout: Duration) -> Result<(Client, Viewer), Rejection> {
         let next = self.uri.to_string();
         if self.session.as_ref().is_some_and(|id| self.dashboard.sessions.get(id).is_none()) {

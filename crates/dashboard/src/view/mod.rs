@@ -1,4 +1,4 @@
-//! The parts of pages. They do not depend on the cluster or the user.
+//! The building blocks of pages, and the formatting of text and numbers. They make no calls and check no permissions.
 
 mod assets;
 mod chart;

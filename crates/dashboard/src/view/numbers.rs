@@ -1,9 +1,9 @@
 //! Formats counts, sizes and rates.
 
-/// Stands for a figure that has not been measured yet.
+/// Stands for a value that is unknown or does not apply.
 pub(crate) const UNKNOWN: &str = "–";
 
-/// Larger figures are shortened, except in tables and confirmations.
+/// [`Count::shortened`] and [`Count::counted`] shorten larger numbers.
 const UNSHORTENED_MAX: u64 = 10_000_000;
 
 /// Formats for whole numbers. They are methods, so that templates can call them.

@@ -1,4 +1,4 @@
-//! The parts that several pages share. Each has a template in `templates/parts`.
+//! The parts that several pages share. Those that render themselves have a template in `templates/parts`.
 
 use super::{Count, Sentence, Sparkline, Url};
 use askama::Template;
@@ -8,7 +8,7 @@ use askama::filters::HtmlSafe;
 /// viewer's token just before it sends a page. Text from clients cannot produce this string, because it is escaped.
 pub(crate) const TOKEN_FIELD: &str = r#"<input type="hidden" name="token" value="">"#;
 
-/// How urgent a state is. Only trouble has a colour, and each colour has its own shape.
+/// How urgent a state is. `Warning` and `Bad` each have their own colour and shape. `Fine` has neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     #[default]
@@ -170,7 +170,8 @@ impl Pager {
     /// Rows on one page of a list.
     pub(crate) const ROWS: u32 = 50;
 
-    /// `url` is the current page, and `names` are its rows. `skipped` of the `total` rows are on earlier pages.
+    /// `url` is the current page, and `names` are its rows. The last name becomes the parameter `after` of the next
+    /// page. `skipped` of the `total` rows are on earlier pages.
     pub(crate) fn new<'a>(
         url: Url,
         names: impl Iterator<Item = &'a str>,

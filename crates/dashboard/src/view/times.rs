@@ -7,7 +7,7 @@ use time::OffsetDateTime;
 const UNITS: [(u64, &str, &str); 4] =
     [(86_400, "d", "day"), (3_600, "h", "hour"), (60, "min", "minute"), (1, "s", "second")];
 
-/// Formats milliseconds in the two largest units, such as `4 min 12 s`.
+/// Formats milliseconds in the two largest units, such as `4 min 12 s`. Less than a second is `0 s`.
 pub(crate) fn format_duration(ms: u64) -> String {
     let seconds = ms / 1_000;
     let mut units = UNITS.into_iter().skip_while(|(length, ..)| seconds < *length);
@@ -62,7 +62,7 @@ impl Now {
     }
 }
 
-/// Returns `None` after the year 9999. A publisher can put any number into a header.
+/// Returns `None` after the year 9999. A publisher chooses the delivery time of a message, so it can be any number.
 fn date_time(ms: u64) -> Option<OffsetDateTime> {
     OffsetDateTime::from_unix_timestamp(i64::try_from(ms / 1_000).ok()?).ok()
 }

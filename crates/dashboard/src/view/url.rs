@@ -3,7 +3,8 @@
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
-/// More parameters than this are ignored. The largest form has one for each of 16 shards times 100 dead letters.
+/// Further parameters of a query string or a form are ignored. The largest form, a list of dead letters with one
+/// checkbox each, has far fewer.
 const PARAMS_MAX: usize = 2_000;
 
 /// The names and values of a query string or a form, in order. A name may occur more than once.
@@ -48,7 +49,8 @@ impl Params {
     }
 }
 
-/// A path with a query string. Names are always in the query string, where no character has a special meaning.
+/// A path with a query string. The names of topics and subscriptions go into the query string, never into the path,
+/// where a browser would interpret `/` and `..`.
 #[derive(Clone, Debug)]
 pub(crate) struct Url {
     path: String,

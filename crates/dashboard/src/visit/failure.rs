@@ -30,7 +30,8 @@ impl Failure {
         Self::Refused(Refusal::invalid(text.to_string()))
     }
 
-    /// The failure of one shard, after the earlier shards have processed `messages`.
+    /// Converts the error of one shard, and adds to its text that the earlier shards have processed `messages`
+    /// messages.
     pub(crate) fn after_progress(mut error: CallError, messages: u64) -> Self {
         let (CallError::Refused(refusal) | CallError::TimedOut { last: refusal, .. }) = &mut error;
         if messages > 0 {

@@ -15,7 +15,7 @@ use quorate_client::{Client, Reason, Refusal, Shards, v1};
 use quorate_types::{NamespaceName, Permission};
 use std::sync::Arc;
 
-/// One request of a signed-in user.
+/// One request of a signed-in user, or one update of an open page.
 pub(crate) struct Visit {
     /// Calls the node as the viewer, in the visit's namespace.
     pub(crate) client: Client,
@@ -37,7 +37,8 @@ pub(crate) struct Trouble {
 }
 
 impl Visit {
-    /// Without the parameter `namespace`, the visit shows the first namespace in which the viewer has something to see.
+    /// Without the parameter `namespace`, the visit shows one of the namespaces that the viewer may see. It prefers
+    /// those with topics, and among them `default`.
     pub(crate) fn new(
         client: &Client,
         viewer: Viewer,
@@ -73,7 +74,7 @@ impl Visit {
         self.sample.now
     }
 
-    /// The topic or subscription that the request is about.
+    /// The parameter `name`: the topic, subscription, node or connection that the request is about.
     pub(crate) fn name(&self) -> &str {
         self.params.get("name")
     }
@@ -125,7 +126,8 @@ impl Visit {
         self.params.number("shard").unwrap_or(home.unwrap_or_default())
     }
 
-    /// The parts of a subscription, each with the number of its shard. Only the parts have positions.
+    /// The description of a subscription on each of its shards, with the number of the shard. Each shard counts its own
+    /// positions, so the merged description `whole` cannot give them.
     pub(crate) async fn parts_of(
         &self,
         whole: &v1::Subscription,
@@ -142,6 +144,8 @@ impl Visit {
     }
 
     /// The tracked subscriptions of a namespace that the viewer may see, furthest behind first.
+    ///
+    /// A sample *tracks* at most 1,000 subscriptions of the cluster, and prefers those that are furthest behind.
     pub(crate) fn tracked<'a>(
         &'a self,
         namespace: &'a str,
@@ -174,7 +178,8 @@ impl Visit {
         self.viewer.may(permission, &self.namespace, name)
     }
 
-    /// Refuses to show the form of an action that the node would refuse.
+    /// Fails with `PERMISSION_DENIED` unless the viewer has the permission, so that a form or a list that the node
+    /// would refuse is not shown.
     pub(crate) fn require(&self, permission: Permission, name: &str) -> Result<(), Failure> {
         self.require_that(self.may(permission, name), &format!("{permission} for {name:?}"))
     }
@@ -198,7 +203,7 @@ impl Visit {
         Url::new(path, Params::default()).with("namespace", &self.namespace)
     }
 
-    /// A link to a page or an action for one topic or subscription.
+    /// A link to a page or an action, with the parameter `name` (see [`Visit::name`]).
     pub(crate) fn link_to(&self, path: &str, name: &str) -> Url {
         self.link(path).with("name", name)
     }

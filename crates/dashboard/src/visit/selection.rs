@@ -1,4 +1,5 @@
-//! A set of dead letters of one subscription, as it travels from a page to an action.
+//! A set of dead letters of one subscription. A page encodes it in a URL or a form, and the actions retry and discard
+//! decode it.
 
 use super::{Failure, Visit};
 use crate::view::{Command, Url};
@@ -6,14 +7,14 @@ use quorate_client::v1::{self, DeadLetterRange};
 use quorate_types::Permission::Configure;
 use std::collections::BTreeMap;
 
-/// Dead letters by their numbers. It always has an upper end, so it never includes a message that failed after the page was
-/// shown.
+/// Dead letters by their numbers. Every range has an upper end, so a selection never includes a message that failed
+/// after the page was shown.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Selection {
     subscription: String,
     /// The messages are in the queue of a subscription of a dead-letter topic. The numbers are then positions.
     pub(crate) is_queued: bool,
-    /// The ranges of each shard, in ascending order. No list is empty, because to the node that would mean "all".
+    /// The ranges of each shard, in ascending order. No list is empty, because the node treats an empty list as "all".
     pub(crate) shards: BTreeMap<u32, Vec<DeadLetterRange>>,
 }
 

@@ -5,7 +5,8 @@ use quorate_types::{Filter, Permission};
 
 /// The user who looks at a page.
 ///
-/// The methods here only decide which buttons and which rows of a sample are shown. The node checks every call itself.
+/// The node checks every call itself, so for calls these methods only decide which buttons are shown. But samples are
+/// taken with all permissions: only the checks here keep a page from showing names that the viewer may not see.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Viewer {
     /// Empty if authentication is off.

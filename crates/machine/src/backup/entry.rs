@@ -53,7 +53,7 @@ impl SourceEntry {
                     part.range.end = part.range.end.max(span.end);
                     part.blocks.push((key, block));
                 }
-                // A span that starts after the end of all earlier spans shares nothing with them, and begins a new part.
+                // A span that overlaps no earlier span begins a new part.
                 _ => parts.push(Part { range: span, blocks: vec![(key, block)] }),
             }
         }

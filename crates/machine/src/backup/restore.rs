@@ -25,7 +25,8 @@ use std::time::Duration;
 /// A random id that distinguishes one restore from all others.
 pub type RestoreToken = [u8; 16];
 
-/// Added to the last activity time of a restored producer, so that it does not expire before the restore has finished.
+/// A loaded producer's last activity time is set this far into the future, so that it does not expire during the
+/// restore. The last step resets it to the current time.
 const PRODUCER_GRACE_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The most rows in one step, which bounds the work of a log entry.
@@ -48,7 +49,7 @@ pub struct Restore {
 pub enum RestoreStep {
     /// The first step, which starts the restore. The shard must be empty.
     Begin(ShardHeader),
-    /// Loads all rows except block rows.
+    /// Loads rows of any kind except block rows.
     Rows(Vec<EncodedRow>),
     /// Loads block rows. The log entry's block contains their payloads, in the same order.
     Blocks(Vec<RestoreEntry>),
@@ -59,7 +60,7 @@ pub enum RestoreStep {
 /// The data that a shard needs before it can load the rows of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardHeader {
-    /// The index of the source shard among the shards of its namespace.
+    /// The number of the source shard, and the shard count of its namespace. The restored shard must have the same.
     pub place: ShardPlace,
     /// The log time of the backup. The restored shard's log time is advanced to at least this value.
     pub now: Millis,
@@ -97,8 +98,8 @@ pub enum NamespaceRestore {
     /// Creates a namespace that stays closed until its restore is complete. Does nothing if this restore has already
     /// created it. Answer: [`Answer::NamespaceCreated`].
     ///
-    /// An existing namespace with this name is deleted first. The proposer must have closed its shards, as for a
-    /// deletion.
+    /// If another namespace has this name, the operation is refused unless `replaces` identifies that namespace, which
+    /// is then deleted first. The proposer must have closed its shards, as for a deletion.
     Begin {
         /// The name of the namespace.
         namespace: NamespaceName,
@@ -116,8 +117,8 @@ pub enum NamespaceRestore {
         /// The restore that created the namespace.
         token: RestoreToken,
     },
-    /// Aborts the restore and deletes the namespace with all of its data. The `default` namespace is created again,
-    /// empty.
+    /// Aborts the restore and deletes the namespace with all of its data. If that is the `default` namespace, it is
+    /// created again, empty. Refused if the namespace has already been opened.
     Abort {
         /// The namespace that is being restored.
         id: NamespaceId,

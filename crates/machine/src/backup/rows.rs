@@ -13,14 +13,15 @@ use crate::shard::{Block, Context};
 use quorate_types::{LogId, Millis, SessionId};
 use std::collections::BTreeMap;
 
-/// The content of a shard, except for the message payloads. A restore loads the fields in this order.
+/// The content of a shard, except for the message payloads. A restore loads `header`, `rows`, `entries` and
+/// `trailing_rows`, in this order.
 #[derive(Clone, Debug, Default)]
 pub struct ShardBackup {
     /// The last log entry that the backup includes.
     pub log_id: LogId,
     /// The data for the first step of a restore.
     pub header: ShardHeader,
-    /// The rows of topics, subscriptions, producers and their dependent rows, in key order.
+    /// The rows of each producer, then the rows of topics and subscriptions and their dependent rows in key order.
     pub rows: Vec<EncodedRow>,
     /// The log entries whose payloads are needed, in log order.
     pub entries: Vec<SourceEntry>,

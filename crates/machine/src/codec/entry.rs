@@ -25,8 +25,8 @@ pub fn encode(batch: &Batch) -> Bytes {
     encode_parts(batch.timestamp, &batch.ops, &[Rope::from(batch.block.clone())])
 }
 
-/// Encodes a batch whose block still consists of separate fragments. This is the first time that the fragments are
-/// copied into one buffer.
+/// Encodes a batch whose block still consists of separate fragments. Copies the fragments straight into the entry's
+/// buffer.
 pub fn encode_parts(timestamp: Millis, ops: &[Envelope], fragments: &[Rope]) -> Bytes {
     let mut encoded = Vec::with_capacity(64 * ops.len() + 16);
     super::append(&mut encoded, &ops);
@@ -44,7 +44,8 @@ pub fn encode_parts(timestamp: Millis, ops: &[Envelope], fragments: &[Rope]) -> 
 /// Decodes a batch.
 ///
 /// # Errors
-/// [`DecodeError`] for anything that [`encode`] did not write.
+/// [`DecodeError`] if the version is unsupported, or the header or the operations are malformed. The block is not
+/// checked.
 pub fn decode(bytes: Bytes) -> Result<Batch, DecodeError> {
     let (timestamp, ops_end) = header(&bytes)?;
     let ops: Vec<Envelope> = super::read(&bytes[HEADER_BYTES..ops_end])?;
@@ -68,7 +69,8 @@ pub fn with_lost_block(damaged: &[u8]) -> Option<Bytes> {
     Some(entry.into())
 }
 
-/// An entry without operations whose block is lost. It replaces an entry that has been applied, and must never be applied itself.
+/// An entry without operations whose block is marked as lost. Recovery puts it in place of a damaged entry that has
+/// already been applied. It must never be applied itself.
 pub fn lost_placeholder() -> Bytes {
     encode_parts(Millis::new(0), &[], &[Bytes::from_static(crate::block::LOST_PREFIX).into()])
 }

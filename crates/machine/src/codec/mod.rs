@@ -43,8 +43,8 @@ fn config() -> impl bincode::config::Config {
 
 /// Appends the encoding of a value.
 ///
-/// Encoding could only fail for a value over [`VALUE_BYTES_MAX`], and no row or reply is that large. On failure nothing
-/// is appended, so decoding fails later.
+/// Encoding does not fail for this crate's types, and does not check [`VALUE_BYTES_MAX`]. If it did fail, nothing would
+/// be appended, so decoding would fail later.
 pub(crate) fn append<T: Serialize>(out: &mut Vec<u8>, value: &T) {
     let original_len = out.len();
     if bincode::serde::encode_into_std_write(value, out, bincode::config::standard()).is_err() {
@@ -113,7 +113,7 @@ pub(crate) fn decode_key<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 /// Checks decoded counters that will be incremented later.
 ///
 /// # Errors
-/// [`DecodeError::Malformed`] for an implausibly high value. Such a value was written by hand, and incrementing it
+/// [`DecodeError::Malformed`] for an implausibly high value. Such a value is corrupt or forged, and incrementing it
 /// could overflow.
 pub(crate) fn check_counters(numbers: &[u64]) -> Result<(), DecodeError> {
     match numbers.iter().find(|number| **number > COUNTER_MAX) {

@@ -1,7 +1,8 @@
 //! Adds and removes the bindings from a topic to subscriptions and to other topics.
 //!
 //! Each [`Selector`] (a subject filter with optional header conditions) becomes one binding of a subscription. If its
-//! start is in the past, a *backfill* routes the messages that the topic has already stored.
+//! start is in the past, a *backfill* routes the messages that the topic has already stored. With a header condition,
+//! the backfill also routes all future messages, because the state machine never reads headers.
 
 use crate::config::TopicConfig;
 use crate::op::Start;
@@ -13,7 +14,8 @@ use quorate_types::{Filter, Selector, SubscriptionName, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Shard {
-    /// Binds a subscription to a topic, so that matching messages are routed to it from a given start on.
+    /// Binds a subscription to a topic, so that matching messages are routed to it, beginning at `start`. Skips
+    /// selectors that are already bound. With `create_topic`, a missing topic is created with default settings.
     pub(crate) fn bind(
         &mut self,
         (topic, name): (&TopicName, &SubscriptionName),
@@ -64,8 +66,8 @@ impl Shard {
         Ok(Answer::Done)
     }
 
-    /// Removes a binding. Messages that were already routed stay in the subscription. If the binding started in the past,
-    /// stored messages that its backfill has not reached yet are not routed.
+    /// Removes a binding. Messages that were already routed stay in the subscription. Stored messages that a backfill
+    /// has not reached yet are not routed by this binding.
     pub(crate) fn unbind(
         &mut self,
         topic: &TopicName,

@@ -1,7 +1,8 @@
 //! Cancels a scheduled message: one that is waiting for its first delivery time.
 //!
 //! A subscription stores scheduled messages as *delayed runs*: consecutive messages with the same delivery time. A
-//! *backfill* routes already stored messages to a subscription after a bind or a seek.
+//! *backfill* routes already stored messages to a subscription: after a bind or a seek, or because it selects by
+//! headers.
 
 use crate::message::finished::Outcome;
 use crate::op::applied::{Answer, Reply};

@@ -1,6 +1,7 @@
 //! The commit operation, which settles leases and publishes messages atomically.
 //!
-//! All checks that can refuse the commit run first, before any of it is applied. No step can fail after them.
+//! All checks that can refuse the commit run first, before any of it is applied. Nothing can fail after them. Even a
+//! refused commit revokes leases that earlier operations have put out of key order.
 //!
 //! A *fragment* holds the payloads of one publish in the log entry's block (see [`crate::block`]). *Steps* are the unit
 //! in which [`Context`] limits the work of an operation.
@@ -15,7 +16,7 @@ use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{Commit, CommitSettle, ConsumerToken};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{BacklogProjection, ClaimedKeys, Context, Routing, Shard};
-use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName, TopicName, simulation};
+use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One settlement of a commit, with its consumer and subscription resolved.
@@ -26,10 +27,9 @@ struct PendingSettlement<'a> {
     settlement: &'a Settlement,
 }
 
-/// A publish that has passed all checks, with its routing.
+/// A publish that has passed all checks, with its target topic and its routing.
 struct AdmittedPublish {
-    /// The topic to create before the publish is stored. Only the first publish to a new topic has it.
-    new_topic: Option<TopicName>,
+    target: TargetTopic,
     checked: ValidatedPublish,
     /// Whether its message id was published before, or occurs earlier in this commit. A duplicate is not stored again.
     is_duplicate: bool,
@@ -37,9 +37,15 @@ struct AdmittedPublish {
     routing: Option<Routing>,
 }
 
+enum TargetTopic {
+    Existing(TopicId),
+    /// The topic is created by this commit. Several publishes may go to it.
+    New(TopicName),
+}
+
 impl Shard {
-    /// `fragment` is the byte position of the first publish's fragment in the entry's block; the other fragments follow
-    /// it.
+    /// Applies a commit. `fragment` is the byte position of the first publish's fragment in the entry's block; the
+    /// other fragments follow it.
     pub(crate) fn commit(&mut self, commit: &Commit, mut fragment: u32, ctx: &mut Context) -> Reply {
         refuse_if!(commit.settles.is_empty() && commit.publishes.count() == 0, Invalid::EmptyCommit);
         for settle in &commit.settles {
@@ -61,13 +67,19 @@ impl Shard {
         }
         let mut appended = Vec::with_capacity(admitted.len());
         for (publish, admitted) in commit.publishes.iter().zip(admitted) {
-            let AdmittedPublish { new_topic, checked, routing, .. } = admitted;
-            if let Some(name) = new_topic {
-                self.insert_topic(&name, &TopicConfig::default(), ctx);
-            }
+            let AdmittedPublish { target, checked, routing, .. } = admitted;
+            let topic = match target {
+                TargetTopic::Existing(id) => id,
+                TargetTopic::New(name) => match self.topic_names.get(name.as_str()) {
+                    Some(id) => id,
+                    None => self.insert_topic(&name, &TopicConfig::default(), ctx),
+                },
+            };
             // This also finds a message id that occurs twice in this commit.
             let original = self.original_result(publish.topic, checked, ctx).ok().flatten();
-            appended.push(original.unwrap_or_else(|| self.store(&publish, checked, routing, fragment, ctx)));
+            appended.push(
+                original.unwrap_or_else(|| self.store((topic, routing), &publish, checked, fragment, ctx)),
+            );
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
             fragment = fragment.saturating_add(publish.fragment_bytes);
         }
@@ -152,8 +164,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Checks that no subscription would exceed its backlog limit. Messages that the commit settles are subtracted
-    /// first.
+    /// Checks that no subscription that rejects publishes when it is full would exceed its backlog limit. Messages that
+    /// the commit settles are subtracted first.
     fn check_commit_backlogs(
         &self,
         pending: &[PendingSettlement<'_>],
@@ -209,15 +221,18 @@ impl Shard {
                     earlier_ids.insert(id);
                 }
             }
-            let (routing, mut new_topic) = (self.routing_of(&publish, ctx)?, None);
-            if routing.is_none() {
-                refuse_if!(!publish.create_topic, self.topic_not_found(publish.topic));
-                if new_topics.insert(publish.topic) {
+            let target = match self.topic_id(publish.topic) {
+                Ok(id) => TargetTopic::Existing(id),
+                Err(refusal) if !publish.create_topic => return Err(refusal),
+                Err(_) => {
                     let name = TopicName::parse(publish.topic).map_err(|_| Invalid::TopicName)?;
-                    self.check_can_add_topic(&name, new_topics.len() - 1, &ctx.limits)?;
-                    new_topic = Some(name);
+                    if new_topics.insert(publish.topic) {
+                        self.check_can_add_topic(&name, new_topics.len() - 1, &ctx.limits)?;
+                    }
+                    TargetTopic::New(name)
                 }
-            }
+            };
+            let routing = self.routing_of(&publish, ctx)?;
             self.check_key_limits(publish.runs, routing.as_ref(), &mut new_keys, &ctx.limits)?;
             if publish.mandatory && !is_duplicate {
                 Self::check_routable(&publish, routing.as_ref())?;
@@ -226,7 +241,7 @@ impl Shard {
                 refuse_if!(is_duplicate, OpError::AlreadyPublished(publish.topic.to_owned()));
                 self.check_stored(&publish, routing.as_ref())?;
             }
-            admitted.push(AdmittedPublish { new_topic, checked, is_duplicate, routing });
+            admitted.push(AdmittedPublish { target, checked, is_duplicate, routing });
         }
         Ok(admitted)
     }

@@ -16,7 +16,8 @@ impl Shard {
     /// `fragment` is the byte position of the first copy in the entry's block; the other copies follow it.
     ///
     /// Each block is handled independently. A block that has changed since the leader read it, or from which other
-    /// messages are now needed, is left unchanged.
+    /// messages are now needed, is left unchanged. So is a block whose copies would take a subscription beyond its byte
+    /// limit.
     pub(crate) fn compact(
         &mut self,
         blocks: &[CompactedBlock],

@@ -1,7 +1,7 @@
 //! Attaches and detaches consumers, and changes their credit.
 //!
 //! A consumer that reconnects presents the same [`ConsumerIdentity`] and *takes over* from its former self: the former
-//! consumer is detached, and the new one inherits its position in the attach order.
+//! consumer is detached, and the new one inherits its place in the order in which consumers attached.
 
 use crate::config::SubscriptionKind;
 use crate::op::ConsumerIdentity;
@@ -98,7 +98,8 @@ impl Shard {
     /// Detaches a consumer and requeues its leased messages at their old positions.
     ///
     /// Succeeds without effect if the consumer is not attached. All of its leases are requeued in this log entry; its
-    /// credit bounds their number. Only the first `written` messages that it was granted count as an attempt.
+    /// credit bounds their number. `written` is the number of messages that its node has written to the connection.
+    /// Messages granted after those do not count as an attempt.
     pub(crate) fn detach_consumer(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) -> Reply {
         self.detach(id, written, ctx);
         Ok(Answer::Done)

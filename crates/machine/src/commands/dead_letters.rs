@@ -25,12 +25,12 @@ pub(crate) enum QueuedAction {
 }
 
 impl Shard {
-    /// Redrive: moves dead letters of a subscription back into its queue, to be delivered again.
+    /// Redrives dead letters that the subscription itself retains. `ranges` are dead-letter numbers.
     ///
-    /// Appends dead letters to the end of the queue, with an attempt count of 0 and no time to live. They get new
-    /// positions, because a running purge or a late ack could remove them at their old positions.
+    /// Appends them to the end of the queue, with an attempt count of 0 and no time to live. They get new positions,
+    /// because a running purge or a late ack could remove them at their old positions.
     ///
-    /// A dead letter is skipped if a seek to an earlier offset is about to route the same message again.
+    /// A dead letter is skipped if a backfill is about to route the same message again, or if its topic was deleted.
     pub(crate) fn redrive(
         &mut self,
         name: &SubscriptionName,
@@ -112,7 +112,7 @@ impl Shard {
 
     /// Redrives or discards dead letters that wait in a subscription of a dead-letter topic. `ranges` are positions in
     /// that subscription. Messages that are leased or are not dead letters are skipped.
-    pub(crate) fn take_queued(
+    pub(crate) fn redrive_or_discard_queued(
         &mut self,
         name: &SubscriptionName,
         ranges: &[DeadLetterRange],

@@ -15,6 +15,7 @@ const DURATION_MIN: Duration = Duration::from_secs(1);
 const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 
 impl System {
+    /// Acquires or extends the slot. Refused while another node holds it and its drain has not expired.
     pub(crate) fn begin_drain(&mut self, node: NodeId, duration: Duration, ctx: &mut Context) -> Reply {
         refuse_if!(!self.nodes.contains_key(&node), OpError::NodeNotFound(node));
         if let Some(other) = self.drain.filter(|drain| drain.node != node && drain.until > ctx.now) {

@@ -10,11 +10,11 @@ use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
 
 impl System {
-    /// Does nothing if the group was deleted, is no longer on `from`, or is already moving. The leader then plans
-    /// again.
+    /// Starts a move. Does nothing if the group was deleted, is not on `from`, or is already moving. The leader then
+    /// plans again.
     ///
-    /// The exception is a move to a node that is being removed, which is redirected. The former target nodes keep their
-    /// replicas until the move ends, because they may already be voters.
+    /// As an exception, a running move is redirected to `to` if one of its target nodes is being removed. The former
+    /// target nodes keep their replicas until the move ends, because they may already be voters.
     pub(crate) fn move_group(
         &mut self,
         group: GroupId,

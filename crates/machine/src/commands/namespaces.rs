@@ -1,7 +1,8 @@
 //! Creates and deletes namespaces in the system group, and opens and closes their shards.
 //!
-//! Only an open shard accepts new topics and subscriptions. The *revision* is a counter that orders concurrent creations
-//! and deletions of a namespace. Creating an existing namespace raises it, which makes a deletion in progress fail.
+//! A shard is closed before its namespace is deleted, and then accepts no new topics or subscriptions. The *revision*
+//! is a counter that orders concurrent creations and deletions of a namespace. Creating an existing namespace raises
+//! it, which makes a deletion in progress fail.
 
 use crate::op::NodeRecord;
 use crate::op::applied::{Answer, Reply};
@@ -13,11 +14,12 @@ use quorate_types::{GroupId, NamespaceId, NamespaceName, ShardPlace, Shards};
 
 /// The most namespaces in a cluster.
 const NAMESPACES_MAX: usize = 1_000;
-/// The revision of a new namespace. A shard starts at revision 0, so it can be opened and closed at this revision.
+/// The revision of a new namespace. It is above 0, the revision of a new shard, so that the first open takes effect.
 const FIRST_REVISION: u64 = 1;
 
 impl System {
-    /// Creates a namespace and places its shards on nodes.
+    /// Creates a namespace and places its shards on nodes. If it exists with the same number of shards, only its
+    /// revision is raised.
     pub(crate) fn create_namespace(&mut self, name: &NamespaceName, shards: u32, ctx: &mut Context) -> Reply {
         self.check_not_restoring(name)?;
         if let Some(existing) = self.names.get(name).and_then(|id| self.namespaces.get_mut(id)) {
@@ -38,7 +40,7 @@ impl System {
         Ok(Answer::NamespaceCreated { id, groups, revision: FIRST_REVISION })
     }
 
-    /// Creates a group on the nodes with the fewest replicas, in different zones. Ties go to the lowest node ids.
+    /// Creates a group on nodes in as many zones as possible, preferring the nodes with the fewest replicas.
     fn place_new_group(&mut self, namespace: NamespaceId, ctx: &mut Context) -> GroupId {
         let nodes = self.choose_nodes(REPLICAS);
         self.last_group += 1;

@@ -60,7 +60,8 @@ impl System {
         Ok(Answer::Done)
     }
 
-    /// Records the addresses and the zone of a node, and adds the node to the cluster if it is new.
+    /// Records the addresses and the zone of a node, and adds an unknown node to the cluster if `allow_new` is set. A
+    /// removed node can join again only with a new incarnation.
     pub(crate) fn join_node(
         &mut self,
         record: &NodeRecord,
@@ -91,7 +92,7 @@ impl System {
         Ok(Answer::Done)
     }
 
-    /// Removes a node in two steps: it is marked as leaving, and it is forgotten once its replicas have moved to other
+    /// Marks a node as leaving. [`Self::forget_node`] completes the removal once its replicas have moved to other
     /// nodes.
     pub(crate) fn remove_node(&mut self, node: NodeId, ctx: &mut Context) -> Reply {
         if !self.nodes.contains_key(&node) {

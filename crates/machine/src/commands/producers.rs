@@ -20,7 +20,8 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(60);
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Machine {
-    /// Creates a producer (a named session), or reopens one and fences its previous session.
+    /// Creates a producer (a named session), or reopens one and fences its previous session. A retry by the instance
+    /// that holds the current session receives that session again.
     ///
     /// The timeout is clamped to the allowed range.
     pub(crate) fn open_producer(

@@ -24,7 +24,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 impl Shard {
-    /// `fragment` is the byte position of the publish's fragment in the entry's block.
+    /// Applies a publish to one topic. `fragment` is the byte position of its fragment in the entry's block.
     pub(crate) fn publish(&mut self, publish: &Publish, fragment: u32, ctx: &mut Context) -> Reply {
         let Appended { first_offset, count, routed, duplicate_of, discarded } =
             self.append(&publish.view(), fragment, ctx)?;
@@ -51,11 +51,9 @@ impl Shard {
         }
         self.check_backlogs(routing.iter().map(|routing| (publish, routing)), BacklogProjection::default())?;
         self.check_key_limits(publish.runs, routing.as_ref(), &mut ClaimedKeys::new(), &ctx.limits)?;
-        if routing.is_none() {
-            let default = TopicConfig::default();
-            self.get_or_create_topic(publish.topic, publish.create_topic.then_some(&default), ctx)?;
-        }
-        Ok(self.store(publish, checked, routing, fragment, ctx))
+        let default = TopicConfig::default();
+        let id = self.get_or_create_topic(publish.topic, publish.create_topic.then_some(&default), ctx)?;
+        Ok(self.store((id, routing), publish, checked, fragment, ctx))
     }
 
     /// Computes where the messages of a publish go. Returns `None` if its topic does not exist.
@@ -79,13 +77,12 @@ impl Shard {
     /// `routing` is `None` if the topic was created for this operation.
     pub(super) fn store(
         &mut self,
+        (id, routing): (TopicId, Option<Routing>),
         publish: &PublishView<'_>,
         checked: ValidatedPublish,
-        routing: Option<Routing>,
         fragment: u32,
         ctx: &mut Context,
     ) -> Appended {
-        let Some(id) = self.topic_names.get(publish.topic) else { return Appended::default() };
         let routing = routing.unwrap_or_else(|| Routing::without_bindings(id, checked.count.into()));
         let block = Block {
             has_timed_messages: checked.has_timing,
@@ -102,8 +99,8 @@ impl Shard {
     /// The original result of a publish, if its message id is within the topic's deduplication window.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if a publish with an id has several messages: the topic cannot skip one of them and store the
-    /// others.
+    /// `INVALID_ARGUMENT` if the topic deduplicates and a publish with an id has several messages: the topic cannot
+    /// skip one of them and store the others.
     pub(super) fn original_result(
         &self,
         topic: &str,
@@ -356,7 +353,7 @@ fn uncovered_ranges(routes: &[Route], keyed_ranges: &[MessageRange], count: u32)
 
 /// Converts ranges of messages to the form in which an answer reports them as discarded.
 pub(crate) fn discarded_ranges(ranges: &[MessageRange]) -> Vec<Discarded> {
-    // A publish has at most 10,000 messages.
+    // The message count of a publish fits in a `u32`.
     let to_u32 = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
     ranges.iter().map(|(first, count)| Discarded { first: to_u32(*first), count: to_u32(*count) }).collect()
 }

@@ -43,8 +43,8 @@ impl Batch {
 }
 
 impl Machine {
-    /// Succeeds without effect if the group already has this version or a higher one: two leaders may have proposed the
-    /// same version.
+    /// Raises the version. Succeeds without effect if the group already has this version or a higher one: two leaders
+    /// may have proposed the same version.
     pub(crate) fn raise_version(&mut self, to: u32, ctx: &mut Context) -> Reply {
         refuse_if!(to > Self::VERSION, Invalid::UnknownVersion { version: to, newest: Self::VERSION });
         if to > self.version() {

@@ -53,7 +53,7 @@ impl System {
         Ok(answer)
     }
 
-    /// The proposer has checked that all shards are restored. That cannot change afterwards.
+    /// Opens the namespace to clients. The proposer must have checked that all shards are completely restored.
     fn open_restored(&mut self, id: NamespaceId, token: &RestoreToken, ctx: &mut Context) -> Reply {
         match self.restoring.get(&id) {
             Some(current_token) if current_token == token => {

@@ -51,6 +51,7 @@ impl Shard {
         Ok(Answer::Settled { results })
     }
 
+    /// Applies one settlement to all of the consumer's leases that overlap its range.
     pub(super) fn settle_range(
         &mut self,
         consumer_id: ConsumerId,
@@ -165,7 +166,7 @@ impl Shard {
         subscription.put(part.position, QueuedRun::Leased(lease), ctx);
         if let Some(consumer) = self.consumers.get_mut(&lease.consumer) {
             consumer.lease_starts.insert(part.position);
-            consumer.lease_starts.extend(part.added_start);
+            consumer.lease_starts.extend(part.remainder_start);
         }
         simulation::reached("lease extended");
         lease.count
@@ -174,7 +175,7 @@ impl Shard {
 
 impl Subscription {
     /// The number of messages of the lease that the settlement covers, if the lease already has the extended deadline.
-    /// This avoids rewriting the lease for a consumer that repeats the same cheap request.
+    /// A repeated extension at the same log time then does not split or rewrite the lease.
     fn already_extended_count(&self, position: u64, settlement: &Settlement, now: Millis) -> Option<u64> {
         let lease = self.leases.get(&position)?;
         if lease.deadline != now.after(self.config.lease_timeout) {
@@ -199,7 +200,8 @@ pub(super) fn validate<'a>(settlements: impl Iterator<Item = (&'a Settlement, u6
             return Err(Invalid::NackDelay { delay_ms, max_ms }.into());
         }
         count += 1;
-        // At most one lease per position, but no more than the consumer has. The lookup itself counts as one.
+        // A range covers at most one lease per position, and at most all of the consumer's leases. One more is allowed
+        // for the lookup.
         leases_covered = leases_covered.saturating_add((last - first).saturating_add(1).min(lease_count + 1));
     }
     let count_max = Settlement::PER_OP_MAX;

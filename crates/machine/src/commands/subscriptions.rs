@@ -17,11 +17,12 @@ use std::time::Duration;
 /// dead letters without retention. A week gives an operator time to investigate.
 const DEAD_LETTER_TOPIC_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// Steps for each block of a backlog that is measured against a new limit. Dropping a block costs about as much as ending a lease.
+/// Steps for each block of a backlog that is measured against a new limit. Dropping a block costs about as much as
+/// ending a lease.
 const STEPS_PER_BLOCK: u64 = crate::shard::STEPS_PER_LEASE;
 
 impl Shard {
-    /// Creates a subscription, without bindings.
+    /// Creates a subscription, without bindings. Does nothing if it already exists with the same settings.
     pub(crate) fn create_subscription(
         &mut self,
         name: &SubscriptionName,
@@ -50,8 +51,8 @@ impl Shard {
         Ok(Answer::Done)
     }
 
-    /// Checks that the dead-letter topic is usable, after creating it if `create` is set. Like the subscription, the
-    /// topic must exist on every shard.
+    /// Checks that the dead-letter topic is usable, after creating it if `create` is set. In a namespace with several
+    /// shards it must be spread by key, because the subscription exists on every shard.
     fn ensure_dead_letter_topic(
         &mut self,
         name: &SubscriptionName,

@@ -9,7 +9,7 @@ use quorate_types::{Limits, Millis, TopicId, TopicName};
 use std::time::Duration;
 
 impl Shard {
-    /// Creates a topic.
+    /// Creates a topic. Does nothing if it already exists with the same settings.
     pub(crate) fn create_topic(
         &mut self,
         name: &TopicName,

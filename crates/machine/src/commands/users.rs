@@ -22,8 +22,8 @@ const ROLES_MAX: usize = 1_000;
 const GRANTS_MAX: usize = 100;
 
 impl System {
-    /// With `only_if_first`, the user is created only if there are no users yet. This lets the operator who starts a
-    /// cluster create the initial user. Later attempts are refused.
+    /// Creates a user. With `only_if_first`, which is for the initial user of a cluster, this is refused if any user
+    /// exists.
     pub(crate) fn create_user(&mut self, user: &UserRecord, only_if_first: bool, ctx: &mut Context) -> Reply {
         let any_user = || self.users.records().next().filter(|_| only_if_first);
         if let Some(existing) = self.users.get(&user.name).or_else(any_user) {

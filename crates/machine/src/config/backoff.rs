@@ -5,7 +5,7 @@ use quorate_types::Limits;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The delay before a message is redelivered after a nack or a lease timeout.
+/// The delay before a message is redelivered after a lease timeout, or after a nack without a delay of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Backoff {
     /// No delay: the message is ready immediately.
@@ -15,7 +15,7 @@ pub enum Backoff {
         /// The delay.
         delay: Duration,
     },
-    /// `step` after the first attempt, twice that after the second, and so on.
+    /// `step` times the number of attempts so far.
     Linear {
         /// The amount by which each attempt increases the delay.
         step: Duration,
@@ -72,11 +72,11 @@ impl Backoff {
             Self::Fixed { delay } => (delay, delay),
             Self::Linear { step: first, max } | Self::Exponential { first, max } => (first, max),
         };
-        let [first_ms, cap_ms, max_ms] =
+        let [first_ms, cap_ms, limit_ms] =
             [first, max, Self::DELAY_MAX].map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
         refuse_if!(first_ms == 0, InvalidSetting::ZeroBackoff);
         refuse_if!(max < first, InvalidSetting::BackoffCapTooLow { cap_ms, first_ms });
-        refuse_if!(max > Self::DELAY_MAX, InvalidSetting::BackoffTooLong { cap_ms, max_ms });
+        refuse_if!(max > Self::DELAY_MAX, InvalidSetting::BackoffTooLong { cap_ms, max_ms: limit_ms });
         Ok(())
     }
 }

@@ -13,8 +13,9 @@ use std::time::Duration;
 
 /// The settings of a topic.
 ///
-/// A settled message is retained until it exceeds either retention limit. If neither limit is set, it is not retained
-/// at all. An unsettled message is always retained.
+/// A settled message is retained until it exceeds either retention limit. If neither limit is set, it is removed once
+/// all subscriptions have settled it. Retention never removes a message that is unsettled, that a backfill still has to
+/// route, or that is the newest of its key in a compacted topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicConfig {
     /// Maximum age of retained messages.
@@ -30,8 +31,8 @@ pub struct TopicConfig {
     /// Whether the newest message of each key is retained regardless of its age, for readers and later subscriptions.
     ///
     /// Older messages of a key are removed once they are settled and outside the retention. Messages without a key are
-    /// subject to retention only. An empty message with a key (a tombstone) deletes the key, and is itself removed
-    /// after the retention age, or after a day if none is set.
+    /// subject to retention only. An empty message with a key (a tombstone) deletes the key, and is itself retained at
+    /// least for the retention age, or for a day if none is set.
     pub compacted: bool,
     /// The deduplication window, at least 1 ms. For this long after a message with an id is stored, another message
     /// with the same id is not stored, and its publish receives the original result. With `None` the topic ignores
@@ -43,7 +44,7 @@ pub struct TopicConfig {
 }
 
 impl TopicConfig {
-    /// Whether settled messages are retained at all.
+    /// Whether a retention age or size is set.
     pub(crate) fn has_retention(&self) -> bool {
         self.retention_age.is_some() || self.retention_bytes.is_some()
     }
@@ -62,12 +63,14 @@ pub struct SubscriptionConfig {
     /// A consumer may crash or time out during the last attempt while it holds several messages. It is then unknown which
     /// message caused the failure, so each is delivered once more, alone.
     pub max_attempts: Option<u32>,
-    /// The delay before a message is redelivered after a nack or a lease timeout.
+    /// The delay before a message is redelivered after a lease timeout, or a nack without its own delay.
     pub backoff: Backoff,
-    /// The topic that receives dead letters: rejected messages, and messages that have used up their attempts.
+    /// The topic that receives dead letters: messages that were rejected or have used up their attempts, and if so
+    /// configured, those that expired or overflowed the backlog.
     ///
     /// Dead letters that the topic would not store stay in the subscription; with `None`, all of them do. The topic
-    /// must exist before the subscription, cannot be deleted before it, and cannot be bound to it.
+    /// must exist or be created with the subscription. While it is in use, it cannot be deleted or be bound to this
+    /// subscription.
     pub dead_letter_topic: Option<TopicName>,
     /// How many dead letters stay in the subscription, and for how long.
     pub dead_letters: DeadLetterLimits,
@@ -101,13 +104,14 @@ impl Default for SubscriptionConfig {
 
 /// How many dead letters stay in a subscription, and for how long.
 ///
-/// Reaching a size limit drops nothing. Failed messages are then requeued after the longest backoff. Expired and
-/// overflowing messages are retained beyond the limit, and the subscription refuses publishes.
+/// Reaching a size limit drops nothing. Failed messages are then requeued after the longest backoff, but at least a
+/// minute. A subscription that dead-letters expired or overflowing messages retains them beyond the limit, and refuses
+/// publishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterLimits {
     /// A dead letter is dropped after this time. At least 1 ms.
     pub age: Duration,
-    /// The most messages. With 0 no dead letters are retained, and failed messages are dropped.
+    /// The most messages. With 0 none are retained: failed messages are dropped unless a dead-letter topic stores them.
     pub messages_max: u64,
     /// The most bytes, except that the last message may exceed it. At least 1.
     pub bytes_max: u64,

@@ -16,8 +16,7 @@ fn damage(source: &mut Source<'_>, rows: &mut Rows) {
         let at = source.below(rows.len());
         let choice = source.byte() % 6;
         match (choice, rows.get_mut(at)) {
-            // Damaging raw bytes can hit the version prefix, so the next case replaces the value with a well-formed
-            // one.
+            // Raw damage often makes a value undecodable. Case 2 gets past the decoder with another well-formed value.
             (0 | 1, Some((_, value))) => source.damage(value),
             (2, Some((key, value))) => {
                 let key = crate::rows::RowKey::decode(key);
@@ -122,8 +121,8 @@ fn restore(source: &mut Source<'_>, driver: &mut Driver, corrupt: bool) -> bool 
     })
 }
 
-/// The user who restores a backup may have crafted it. Any backup that is accepted must yield a shard that handles all
-/// operations correctly.
+/// The user who restores a backup may have crafted it. No backup may make later operations panic, and one that is
+/// accepted must yield a shard that keeps its invariants.
 #[test]
 fn fuzz_restore() {
     let empty = Machine::new(SHARD);

@@ -68,7 +68,7 @@ impl Driver {
         self.apply(Origin::Leader, (op, Bytes::new()))
     }
 
-    /// Opens a session for the node, and uses it for all later operations.
+    /// Opens a session for the node, which [`Self::apply_in_session`] uses from then on.
     pub(super) fn open_node_session(&mut self, node: u64) {
         let hello = Op::OpenNodeSession { node: NodeId::new(node), boot: BootId::new(1) };
         let Ok(Answer::SessionOpened { session }) = self.apply_as_leader(hello) else {

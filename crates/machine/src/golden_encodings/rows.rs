@@ -157,7 +157,7 @@ fn topic_rows() -> Vec<Example> {
     let key = RowKey::Timestamps(TOPIC, 70_000);
     all.extend(Example::row((key, ""), times, bytes, rows::topic::decode_timestamps));
     let (key, since) = (RowKey::Superseded(TOPIC, 70_000), 1 << 40);
-    all.extend(Example::row((key, ""), since, encode_row(&since), rows::topic::decode_superseded));
+    all.extend(Example::row((key, ""), since, encode_row(&since), rows::topic::decode_superseding_offset));
     let binding: rows::topic::BindingRow = (selector(), 1 << 40);
     all.extend(Example::plain_row((RowKey::Binding(TOPIC, SUBSCRIPTION, 7), ""), binding));
     let filter = Filter::parse("orders.*.packed").unwrap();

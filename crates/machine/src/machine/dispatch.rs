@@ -12,9 +12,9 @@ use quorate_types::{ConsumerId, NodeId, SessionId};
 impl Machine {
     /// Executes an operation that has passed the sequence number check.
     ///
-    /// `origin` is the session that sent the operation, or `None` for the leader. `fragment` is the byte position of
-    /// the operation's payloads in the entry's block (see [`crate::block`]), or `None` if the payload lengths that the
-    /// batch declares do not add up to that block.
+    /// `origin` is the session that sent the operation, or `None` if it has no session ([`crate::Origin::Leader`]).
+    /// `fragment` is the byte position of the operation's payloads in the entry's block (see [`crate::block`]), or
+    /// `None` if the payload lengths that the batch declares do not add up to that block.
     pub(super) fn execute(
         &mut self,
         op: &Op,
@@ -99,21 +99,17 @@ impl Machine {
             Op::Redrive { subscription, numbers } => {
                 self.shard_for_session(origin)?.redrive(subscription, numbers, ctx)
             }
-            Op::RedriveToOrigin { subscription, positions } => self.shard_for_session(origin)?.take_queued(
-                subscription,
-                positions,
-                QueuedAction::Redrive,
-                ctx,
-            ),
+            Op::RedriveToOrigin { subscription, positions } => {
+                let shard = self.shard_for_session(origin)?;
+                shard.redrive_or_discard_queued(subscription, positions, QueuedAction::Redrive, ctx)
+            }
             Op::Discard { subscription, numbers } => {
                 self.shard_for_session(origin)?.discard(subscription, numbers, ctx)
             }
-            Op::DiscardQueued { subscription, positions } => self.shard_for_session(origin)?.take_queued(
-                subscription,
-                positions,
-                QueuedAction::Discard,
-                ctx,
-            ),
+            Op::DiscardQueued { subscription, positions } => {
+                let shard = self.shard_for_session(origin)?;
+                shard.redrive_or_discard_queued(subscription, positions, QueuedAction::Discard, ctx)
+            }
             Op::JoinNode { node, zone, allow_new } => {
                 self.require_system()?.join_node(node, zone, *allow_new, ctx)
             }
@@ -168,7 +164,7 @@ impl Machine {
         Ok(system)
     }
 
-    /// The shard, for an operation that is not idempotent, and so needs a session and a sequence number.
+    /// The shard, for an operation that must be sent in a session, so that a late retry is not applied again.
     fn shard_for_session(&mut self, origin: Option<SessionId>) -> Result<&mut Shard, OpError> {
         refuse_if!(origin.is_none(), Invalid::NeedsSession);
         self.require_shard()
@@ -192,7 +188,7 @@ impl Machine {
     }
 }
 
-/// Refuses an operation that was not proposed by the group's leader itself.
+/// Refuses an operation that was sent in a session. The leader proposes its own operations without one.
 fn require_leader(origin: Option<SessionId>) -> Result<(), OpError> {
     refuse_if!(origin.is_some(), Invalid::NeedsLeader);
     Ok(())

@@ -20,8 +20,8 @@ impl Machine {
     /// Returns the rows that changed since the last call, in key order. A value of `None` means that the row was
     /// deleted.
     ///
-    /// Values are at most 64 KiB. The only exception is the cached reply to a settle with thousands of stale ranges,
-    /// which can be slightly larger.
+    /// Values normally stay within 64 KiB. A page of a reply cache can be larger, if it holds the reply to an operation
+    /// with thousands of settlements or publishes.
     pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let dirty = std::mem::take(&mut self.dirty);
         dirty.into_keys().into_iter().map(|key| (key.encode(), self.row(key))).collect()
@@ -36,7 +36,8 @@ impl Machine {
     /// machine that the rows were taken from.
     ///
     /// # Errors
-    /// [`LoadError`] if a row has an unsupported version, is malformed, or refers to a missing row.
+    /// [`LoadError`] if the state has an unsupported version, or if a row has an unknown key, is malformed, refers to a
+    /// missing row or contradicts other rows.
     pub fn load(
         group: GroupId,
         rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,

@@ -194,8 +194,8 @@ impl Machine {
         self.sessions.node_sessions().collect()
     }
 
-    /// The id of the most recently opened session of any kind. Ids increase and are never reused, so the meaning of a
-    /// lower id never changes.
+    /// The id of the most recently opened session of any kind. Ids increase and are never reused, so an id up to this
+    /// one that is not open never becomes open.
     pub fn last_session(&self) -> SessionId {
         SessionId::new(self.sessions.last_id)
     }
@@ -249,8 +249,8 @@ impl Machine {
         };
         let (reply, session_to_update) = match early_reply {
             Some(reply) => (reply, None),
-            // The entry has used up its work budget, which bounds how long other operations wait. This refusal does not
-            // consume the sequence number, so the node can send the operation again.
+            // Earlier operations have used up the entry's steps, which limit how long applying one entry takes. This
+            // refusal does not consume the sequence number, so the node can send the operation again.
             None if !ctx.begin_operation() => (Err(entry_budget_exhausted()), None),
             None => (self.execute_if_allowed(&envelope.op, session, fragment, ctx), session),
         };

@@ -1,7 +1,8 @@
 //! Estimates the work of an operation in *steps*, the unit of [`quorate_types::Limits::steps_max`].
 //!
-//! A step is about the cost of matching one filter. The leader adds up the estimates to decide how many operations fit into a
-//! log entry. A *run* is consecutive messages that are handled together.
+//! A step is about the cost of matching one filter. The leader adds up the estimates to decide how many operations fit
+//! into a log entry. `apply` also charges [`Machine::base_steps`] to each operation, so those numbers decide refusals
+//! and must be the same on all replicas. A *run* is consecutive messages that are handled together.
 
 use super::Machine;
 use crate::message::options::MessageOptions;
@@ -98,7 +99,7 @@ impl Machine {
             }
             Op::Resume { subscription } => {
                 let leases = shard.find_subscription(subscription.as_str()).map_or(0, |s| {
-                    // Each lease uses up a ready run, or the share of a consumer.
+                    // Each new lease takes the rest of a ready run or completes a consumer's share, and needs credit.
                     let consumers = s.consumers.len() as u64;
                     (s.ready.len() as u64 + consumers).min(consumers * u64::from(self.limits.credit_max))
                 });

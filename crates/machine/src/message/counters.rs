@@ -12,21 +12,23 @@ pub struct MessageCounters {
     pub ready: u64,
     /// Messages that are leased to a consumer.
     pub leased: u64,
-    /// Messages that are waiting for their delivery time.
+    /// Messages that are waiting for their scheduled time, or for redelivery after a failed attempt.
     pub delayed: u64,
-    /// Dead letters that the subscription retains until they are redriven or discarded.
+    /// Dead letters that the subscription retains until they are redriven, are discarded or reach their maximum age.
     pub dead: u64,
     /// Messages that a consumer acked.
     pub acked: u64,
-    /// Messages whose time to live ended.
+    /// Messages whose time to live ended, and that did not become dead letters.
     pub expired: u64,
     /// Messages that were moved to a dead-letter topic.
     pub dead_lettered: u64,
-    /// Messages that failed and were not retained as dead letters, and dead letters that exceeded their maximum age.
+    /// Messages that failed or overflowed the backlog without becoming dead letters, and dead letters that exceeded
+    /// their maximum age.
     pub dropped: u64,
     /// Messages that were removed by a purge, a seek or a cancel, discarded, or deleted with their topic.
     pub purged: u64,
-    /// Deliveries that ended with a nack or without a settlement. Not a state, so [`Self::is_conserved`] ignores it.
+    /// Deliveries that counted as an attempt and ended with the message being requeued. Not a state, so
+    /// [`Self::is_conserved`] ignores it.
     pub redelivered: u64,
 }
 

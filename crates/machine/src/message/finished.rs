@@ -30,7 +30,7 @@ pub struct FinishedRun {
 pub enum Outcome {
     /// A consumer acked the messages.
     Acked,
-    /// The time to live ended, and the subscription does not dead-letter expired messages.
+    /// The time to live ended, and the messages did not become dead letters.
     Expired,
     /// The messages were moved to a dead-letter topic.
     DeadLettered {
@@ -41,12 +41,14 @@ pub enum Outcome {
         /// The offset of the first message in the dead-letter topic. The other messages have consecutive offsets.
         offset: u64,
     },
-    /// The messages failed and were dropped instead of being moved to a dead-letter topic.
+    /// The messages failed or overflowed the backlog without becoming dead letters, or were dead letters that reached
+    /// their maximum age.
     Dropped {
-        /// Why the messages failed.
+        /// Why the subscription gave up on the messages.
         reason: DeathReason,
     },
-    /// The messages were removed by a purge, a seek or a cancel, or were deleted with their topic.
+    /// The messages were removed by a purge, a seek or a cancel, were discarded as dead letters, or were deleted with
+    /// their topic or subscription.
     Purged,
 }
 

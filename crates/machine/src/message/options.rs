@@ -30,8 +30,8 @@ pub struct MessageOptions {
     pub delay_ms: u64,
 }
 
-/// A 128-bit hash of a message key or message id. The state machine treats values with the same hash as equal; an
-/// accidental collision is practically impossible.
+/// A 128-bit hash of a message key, a message id, or the owner (user or address) of a session. The state machine treats
+/// values with the same hash as equal; an accidental collision is practically impossible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeyHash(u64, u64);
 
@@ -46,7 +46,7 @@ pub(crate) struct Label {
     /// The log time at which the messages expire. 0 means never.
     pub(crate) expires: Millis,
     /// Whole seconds from storing the run's first message until it becomes due: at its scheduled time, or when it was
-    /// last redriven.
+    /// last redriven. The age of a waiting message is counted from that time.
     pub(crate) due_after_secs: u32,
     /// An upper bound of the same duration for the run's other messages, so that they never appear older than they are.
     /// The first message has its own value, so that merging more messages into a stuck run does not lower its age.

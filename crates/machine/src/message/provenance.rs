@@ -15,7 +15,7 @@ pub struct Provenance {
     /// The log time at which the messages were stored in that topic.
     pub stored: Millis,
     /// The deaths of dead letters, newest first: one per subscription and reason, and at most [`Self::DEATHS_MAX`].
-    /// Empty for forwarded messages.
+    /// Empty if the messages were only forwarded.
     pub deaths: Vec<Death>,
 }
 
@@ -40,7 +40,7 @@ impl Provenance {
     /// The most deaths that are remembered. The oldest are forgotten.
     pub const DEATHS_MAX: usize = 64;
 
-    /// The newest death; `None` for forwarded messages.
+    /// The newest death; `None` if the messages were only forwarded.
     pub fn death(&self) -> Option<&Death> {
         self.deaths.first()
     }
@@ -72,7 +72,7 @@ pub enum DeathReason {
     Rejected,
     /// The message used up the subscription's maximum number of delivery attempts.
     MaxAttempts,
-    /// The message's time to live ended before it was acked.
+    /// The message's time to live ended, and it was not leased to a consumer.
     Expired,
     /// The subscription exceeded its backlog limit, and this was its oldest message.
     BacklogFull,

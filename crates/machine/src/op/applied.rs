@@ -27,8 +27,8 @@ pub struct Applied {
 /// The answer to an operation, or the reason why it was refused.
 pub type Reply = Result<Answer, OpError>;
 
-/// A [`Reply`] whose error was converted into a reason code and a message. Nodes pass replies to each other in this form,
-/// which also holds their own refusals. It is never part of the replicated state.
+/// A [`Reply`] whose error was converted into a reason code and a message. Nodes pass replies to each other in this
+/// form, which can also hold a refusal by a node instead of the state machine. It is never replicated state.
 pub type RenderedReply = Result<Answer, Refusal>;
 
 /// The result of a successful operation.
@@ -57,8 +57,7 @@ pub enum Answer {
         first_offset: u64,
         /// Number of messages.
         count: u32,
-        /// Number of subscriptions that received at least one message. Subscriptions that are backfilling the topic
-        /// receive theirs later.
+        /// See [`Appended::routed`].
         routed: u32,
         /// The id of the log entry that holds the messages.
         log_id: LogId,
@@ -88,8 +87,9 @@ pub enum Answer {
     },
     /// The answer to `Purge`, `PurgeBefore` and `Seek`.
     Purged {
-        /// Number of purged messages: all ready and delayed messages, and for a seek also the leased ones. If they span
-        /// more blocks than one entry may process, later ticks remove the rest, but none of them is delivered.
+        /// Number of purged messages: the ready and delayed messages that the operation covers, and for a seek also the
+        /// leased ones. If they span more blocks than one entry may process, later ticks remove the rest, but none of
+        /// them is delivered.
         messages: u64,
     },
     /// The answer to `Cancel`.
@@ -117,16 +117,17 @@ pub enum Answer {
     DeadLetters {
         /// Number of messages that were redriven or discarded.
         messages: u64,
-        /// The unprocessed part of the range in which the operation stopped early. All later ranges are unprocessed
-        /// too. Messages that are dead-lettered after this request are excluded. `None` if all ranges were processed.
+        /// If the operation stopped early, the rest of the range that it was processing. All later ranges are
+        /// unprocessed too. Excludes messages that are dead-lettered after this request.
         remaining: Option<DeadLetterRange>,
     },
-    /// The answer to `ConfigureTopic` and `ConfigureSubscription`.
+    /// The answer to `ConfigureTopic` and `ConfigureSubscription`: the messages that the change deletes, or would
+    /// delete in a dry run.
     Configured(Deletion),
 }
 
-/// Consecutive messages of a publish that were stored nowhere: no subscription matched them, and no topic that they reached
-/// retains them.
+/// Consecutive messages of a publish that were stored nowhere: no subscription matched them, and no topic that they
+/// reached retains them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Discarded {
     /// The index of the first message within the publish, from 0.
@@ -142,7 +143,8 @@ pub struct Appended {
     pub first_offset: u64,
     /// Number of messages.
     pub count: u32,
-    /// Number of subscriptions that received at least one message.
+    /// Number of this topic's subscriptions that received at least one message. Excludes subscriptions that are reached
+    /// only by forwarding, and those that receive their messages later through a backfill or a match on headers.
     pub routed: u32,
     /// The log entry that first published this message id, if the publish is a duplicate. The other fields then repeat
     /// the original result.
@@ -179,10 +181,10 @@ pub enum Effect {
         /// The index of the log entry.
         index: u64,
     },
-    /// Nodes, namespaces, placement, users, roles or quotas changed (system group only).
+    /// Nodes, namespaces, placement, the drain slot, users, roles or quotas changed (system group only).
     PlacementChanged,
-    /// Record the time of a consumer's last ack. Only a commit has this effect: it can arrive through any node, so the
-    /// consumer's node does not see the request.
+    /// Record the time of a consumer's last ack. Only the `Commit` operation has this effect: it can arrive through any
+    /// node, so the consumer's node may not see the request.
     RecordAck {
         /// The node that the consumer is attached to.
         node: NodeId,
@@ -198,15 +200,16 @@ pub struct Deliver {
     pub node: NodeId,
     /// The consumer that receives the messages.
     pub consumer: ConsumerId,
-    /// The leased runs, in the order in which they were granted, which is the order of their positions.
+    /// The leased runs, in the order in which they were granted. With priorities or key order, their positions need not
+    /// ascend.
     pub runs: Vec<LeaseRun>,
 }
 
 /// Consecutive messages of one topic, leased together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRun {
-    /// The position of the first message. Positions number the messages of a subscription from 0, across all its
-    /// topics, in the order in which they were routed to it.
+    /// The position of the first message. Positions number the messages of a subscription, across all its topics, in
+    /// the order in which they were routed or redriven to it. They need not start at 0.
     pub position: u64,
     /// The topic of the messages.
     pub topic: TopicId,

@@ -12,12 +12,11 @@ pub struct Batch {
     /// The wall clock time of the proposing leader. Applying the batch advances log time to this value, unless log time
     /// is already later.
     pub timestamp: Millis,
-    /// The operations, in the order in which they are applied. If the entry is never committed, none of them is
-    /// applied.
+    /// The operations, in the order in which they are applied.
     pub ops: Vec<Envelope>,
-    /// The payloads of the operations: one fragment per publish, concatenated in the order of `ops` (see
-    /// [`crate::block`]).
-    /// `apply` never decodes the block, because the operations contain the lengths and the routing data.
+    /// The payloads of the operations: one fragment per publish or copied range of messages, concatenated in the order
+    /// of `ops` (see [`crate::block`]). `apply` never decodes the block, because the operations contain the lengths and
+    /// the routing data.
     pub block: Bytes,
 }
 
@@ -41,6 +40,7 @@ pub enum Origin {
         sequence: u64,
     },
     /// An operation without a sequence number: one that opens or closes a session, or that the leader proposes itself
-    /// (a tick, the expiry of a node). Applying such an operation twice is harmless.
+    /// (a tick, the expiry of a node). A retry is not recognized and is applied again: a repeated `OpenSession`, for
+    /// example, opens a second session.
     Leader,
 }

@@ -62,8 +62,8 @@ pub enum Op {
     },
     /// Opens a producer: a named session with a shard, which a client can resume after a restart.
     ///
-    /// Reopening a producer creates a new session that inherits the last sequence number and the reply cache. The
-    /// previous session is fenced (`PRODUCER_FENCED`). Answer: [`crate::Answer::ProducerOpened`].
+    /// Reopening a producer from another instance creates a new session that inherits the last sequence number and the
+    /// reply cache. The previous session is fenced (`PRODUCER_FENCED`). Answer: [`crate::Answer::ProducerOpened`].
     OpenProducer {
         /// The name of the producer.
         producer: ProducerName,
@@ -91,7 +91,7 @@ pub enum Op {
         /// The node's session.
         session: SessionId,
     },
-    /// Runs the timer tasks that are due at the batch's timestamp.
+    /// Runs the timer tasks that are due at the current log time, within the entry's work budget.
     Tick,
 
     // Metadata of a shard.
@@ -186,8 +186,8 @@ pub enum Op {
     /// Advances the backfill of a subscription, which routes messages that a topic stored before the binding or seek.
     ///
     /// Needed when routing depends on subjects or headers: `apply` does not read blocks, so the leader scans them
-    /// ([`crate::Scan`]) and proposes the matches. Changes nothing if the backfill's cursor or selectors have changed
-    /// since the scan.
+    /// ([`crate::Scan`]) and proposes the matches. Refused if the backfill's cursor or selectors have changed since the
+    /// scan.
     Backfill {
         /// The topic that was scanned.
         topic: TopicId,
@@ -229,8 +229,8 @@ pub enum Op {
     /// Moves a subscription to another point in its topics. Answer: [`crate::Answer::Purged`].
     ///
     /// All unsettled messages, including leased ones, are removed and counted as purged. Each bound topic is then
-    /// routed from its new start on, including messages that were settled before. No leases are granted until the
-    /// removal is complete, and settlements of earlier leases are stale.
+    /// routed from its new start on, including messages that were settled or dead-lettered before. No leases are
+    /// granted until the removal is complete, and settlements of earlier leases are stale.
     Seek {
         /// The subscription to move.
         subscription: SubscriptionName,
@@ -324,7 +324,7 @@ pub enum Op {
     // The system group.
     /// Initializes a new cluster: records its nodes, and creates the `default` namespace with one shard.
     FormCluster {
-        /// The initial nodes, ordered by id.
+        /// The initial nodes, each with its own id.
         nodes: Vec<NodeRecord>,
     },
     /// Updates the record of a known node that has started, possibly with a new incarnation or address.
@@ -411,13 +411,13 @@ pub enum Op {
         node: NodeId,
     },
     /// Completes the removal of a node that has no replicas left. Only the leader of the system group proposes it,
-    /// because it knows that group's voters.
+    /// because only the leader knows for certain that the node is not a voter of that group.
     ForgetNode {
         /// The node to forget.
         node: NodeId,
     },
-    /// Starts to move the replicas of a group to other nodes. Changes nothing if the group's placement is no longer
-    /// `from`.
+    /// Starts to move the replicas of a group to other nodes. Changes nothing if the group's placement is not `from`,
+    /// or if the group is already moving and none of its target nodes is being removed.
     MoveGroup {
         /// The group to move.
         group: GroupId,
@@ -441,7 +441,8 @@ pub enum Op {
         /// How long the node holds the slot. Clamped to between 1 second and 1 day.
         duration: Duration,
     },
-    /// Releases the drain slot, because the node is serving again or has left the cluster.
+    /// Releases the drain slot, because the node is serving again or an operator has ended the drain. Does nothing
+    /// unless this node holds the slot.
     EndDrain {
         /// The node that holds the slot.
         node: NodeId,
@@ -510,7 +511,8 @@ pub enum Op {
 }
 
 impl Op {
-    /// Whether the operation opens or closes a node, client or producer session, and therefore has no sequence number.
+    /// Whether the operation opens a session of any kind or closes a client session. Nodes send these operations
+    /// without a sequence number.
     pub fn opens_or_closes_session(&self) -> bool {
         matches!(
             self,

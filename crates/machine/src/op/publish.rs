@@ -49,7 +49,8 @@ pub struct Commit {
     /// The publishes, in the publisher's order. May be empty.
     pub publishes: Publishes,
     /// Whether to refuse the commit unless all of its messages are stored. A message is not stored if its topic
-    /// recognizes the message id (`ALREADY_PUBLISHED`), or if it would be discarded (`UNROUTABLE`).
+    /// recognizes the message id (`ALREADY_PUBLISHED`), or if it would be discarded (`UNROUTABLE`). Bindings with
+    /// header conditions do not count as storing it.
     pub must_store: bool,
 }
 
@@ -60,8 +61,9 @@ pub struct CommitSettle {
     pub subscription: SubscriptionName,
     /// The identity token of the consumer that holds the leases. Only that consumer knows the token.
     pub token: ConsumerToken,
-    /// Epoch of the attach that received the messages; 0 if the client does not count its attaches. The leases of another attach are
-    /// stale even if their positions and attempts match, as they can in a namespace that was created again or restored.
+    /// The epoch of the attach that received the messages (see [`crate::ConsumerIdentity::epoch`]); 0 if the client
+    /// does not count its attaches. The leases of another attach are stale even if their positions and attempts match,
+    /// as they can in a namespace that was created again or restored.
     pub epoch: u64,
     /// The ranges of positions to settle, each with its verdict.
     pub settlements: Vec<Settlement>,

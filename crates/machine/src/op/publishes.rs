@@ -86,7 +86,7 @@ pub enum Runs<'a> {
     Plain(&'a [PublishRun]),
     /// Encoded runs, concatenated.
     Encoded(&'a [u8]),
-    /// Runs that were selected from other runs.
+    /// Runs that the caller has put together, such as the part of a publish that is forwarded.
     Listed(&'a [RunView<'a>]),
 }
 

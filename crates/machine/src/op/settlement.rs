@@ -50,12 +50,13 @@ impl From<EncodedSettlement> for Settlement {
 /// A consumer's decision about leased messages. An ack, the most common verdict, is encoded in one byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
-    /// The message was processed and is not delivered again.
+    /// The message was processed and is delivered again only after a seek.
     Ack,
     /// The message was not processed. It is requeued at its old position and redelivered after the subscription's
-    /// backoff.
+    /// backoff. After its last attempt it is treated as by `Reject`.
     Nack,
-    /// The message cannot be processed and becomes a dead letter.
+    /// The message cannot be processed and becomes a dead letter. [`crate::DeadLetterLimits`] says when it is dropped
+    /// or requeued instead.
     Reject,
     /// Like `Nack`, but with an explicit delay instead of the subscription's backoff.
     NackAfter {

@@ -9,7 +9,8 @@ pub enum Start {
     /// Only messages that are published from now on.
     #[default]
     Latest,
-    /// The first retained message at or after this offset. 0 selects all retained messages.
+    /// The first retained message at or after this offset. 0 selects all retained messages. An offset beyond that of
+    /// the topic's next message is refused.
     Offset(u64),
     /// The first retained message that was stored at or after this time.
     Time(Millis),

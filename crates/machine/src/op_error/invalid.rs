@@ -1,4 +1,6 @@
-//! The conditions that are reported as `INVALID_ARGUMENT`.
+//! The conditions that are reported as `INVALID_ARGUMENT`. The message of a variant is its documentation.
+//!
+//! Variants are encoded by their position, so add new ones at the end.
 
 use quorate_types::{
     ConsumerId, GroupId, NodeId, ProducerName, SessionId, ShardsError, SubscriptionName, TopicName,

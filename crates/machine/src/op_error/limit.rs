@@ -1,4 +1,6 @@
-//! The conditions that are reported as `LIMIT_REACHED`.
+//! The conditions that are reported as `LIMIT_REACHED`. The message of a variant is its documentation.
+//!
+//! Variants are encoded by their position, so add new ones at the end.
 
 use quorate_types::{ProducerName, SubscriptionName, TopicName};
 use serde::{Deserialize, Serialize};

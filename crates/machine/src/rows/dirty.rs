@@ -9,8 +9,8 @@ const TOPICS_PER_WORD: u64 = u64::BITS as u64;
 
 /// A set of row keys.
 ///
-/// Every publish changes the row of its topic, so topic rows are tracked in a bitmap. Otherwise a publisher that
-/// switches topics with every message would cause a search among a thousand keys each time.
+/// Every publish changes the row of its topic, so topic rows are tracked in a bitmap. With thousands of active topics,
+/// that is much cheaper than a search in a set of keys for each publish.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DirtyRows {
     /// Words of the topic bitmap, keyed by topic id divided by [`TOPICS_PER_WORD`].

@@ -14,7 +14,8 @@ pub(crate) struct Meta {
     pub(crate) hash: u64,
     /// The version of the state machine.
     pub(crate) version: u32,
-    /// The last session id that was assigned. The other `last_` fields are the same for their kinds of id.
+    /// The last session id that was assigned. Each other `last_` field is the last id of its kind. A shard has no
+    /// namespaces or groups, and the system group has no topics, subscriptions or bindings; those fields are 0.
     pub(crate) last_session: u64,
     pub(crate) last_topic: u64,
     pub(crate) last_subscription: u64,

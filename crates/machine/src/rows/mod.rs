@@ -21,7 +21,7 @@ use thiserror::Error;
 /// An error for rows from which no valid state can be loaded.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum LoadError {
-    /// A row has a key that this version does not know.
+    /// A row has a key that this version does not know, or that belongs in the other kind of group.
     #[error("a row has the unknown key {0:02x?}")]
     Key(Vec<u8>),
     /// The value of a row cannot be decoded.
@@ -69,13 +69,13 @@ pub(crate) enum RowKey {
     /// A page of a session's reply cache, by its first sequence number. A producer's pages are keyed by its first
     /// session.
     ReplyPage(SessionId, u64),
-    /// A topic without its blocks and bindings.
+    /// The settings and counters of a topic.
     Topic(TopicId),
     /// A binding, by its number.
     Binding(TopicId, SubscriptionId, u64),
     /// A [`Block`] of a topic, which locates consecutive messages in the log, by its first offset.
     Block(TopicId, u64),
-    /// A subscription without its messages.
+    /// The settings and counters of a subscription.
     Subscription(SubscriptionId),
     /// The ready, leased and delayed runs (consecutive messages) of a subscription that begin in one range of
     /// positions.
@@ -90,7 +90,8 @@ pub(crate) enum RowKey {
     Placement(GroupId),
     /// The progress of a subscription's backfill from a topic.
     Backfill(TopicId, SubscriptionId),
-    /// Whether the shard is open or closed. Absent until the shard is first opened or closed.
+    /// Whether the shard is open or closed, and its place in the namespace. Absent until the shard is first opened or
+    /// closed.
     ShardStatus,
     /// A mark of a subscription, by its number.
     Mark(SubscriptionId, u64),

@@ -1,7 +1,8 @@
 //! The rows (key-value records of the state) that store a subscription.
 //!
 //! One row has the subscription's settings and counters, and each mark and each consumer has a row of its own. The
-//! messages are stored as *runs* (consecutive messages in the same state), which are split into *pages* of one row each.
+//! queued messages and the dead letters are stored as *runs* (consecutive messages in the same state), which are split
+//! into *pages* of one row each.
 
 use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
@@ -13,7 +14,8 @@ use serde::{Deserialize, Serialize};
 /// Positions per page. In the worst case each is a separate lease of up to 100 bytes, so the row stays within 64 KiB.
 pub(crate) const POSITIONS_PER_PAGE: u64 = 512;
 
-/// Dead-letter numbers per page. In the worst case each is a separate run of up to 80 bytes.
+/// Dead letters per page; a subscription numbers them consecutively. In the worst case each is a separate run of up to
+/// 80 bytes.
 pub(crate) const NUMBERS_PER_PAGE: u64 = 512;
 
 /// A mark (a saved point to seek to) with its name. Each mark is a row, because a subscription may have a hundred, each
@@ -104,6 +106,16 @@ mod tests {
         subscription.pause = Some(Pause { user: UserName::parse("ops").ok(), at: Millis::new(9) });
         subscription.last_served = Some(ConsumerId { session: SessionId::new(1), number: 2 });
         assert_eq!(decode(subscription.id, &encode_row(&subscription)), Ok(subscription));
+    }
+
+    #[test]
+    fn counts_that_the_pages_provide_are_neither_stored_nor_loaded() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Stored(#[serde(with = "stored_counters")] MessageCounters);
+        let zeroed = MessageCounters { routed: 10, ..MessageCounters::default() };
+        let counters = MessageCounters { ready: 1, leased: 2, delayed: 3, dead: 4, ..zeroed };
+        assert_eq!(encode_row(&Stored(counters)), encode_row(&zeroed));
+        assert_eq!(decode_row(&encode_row(&counters)), Ok(Stored(zeroed)));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The rows (key-value records of the state) that store a topic.
 //!
-//! One row has the topic's settings and counters. Each binding and each *block* (the location of consecutive messages in
-//! the log) has a row of its own. The message ids and the key index are split into *pages* of one row each.
+//! One row has the topic's settings and counters. Each binding and each *block* (the location of consecutive messages
+//! in the log) has a row of its own. The message ids and the key index are split into *pages* of one row each.
 
 use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
@@ -10,16 +10,16 @@ use crate::shard::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, SweepCurs
 use quorate_types::{Selector, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
-/// Offsets per page of the key index. In the worst case each has an index entry of up to 23 bytes, so the row stays within
-/// 64 KiB. A publish rewrites the pages of its own offsets and of the messages that it supersedes.
+/// Offsets per page of the key index. In the worst case each has an index entry of up to 23 bytes, so the row stays
+/// within 64 KiB. A publish rewrites the pages of its own offsets and of the messages that it supersedes.
 pub(crate) const OFFSETS_PER_PAGE: u64 = 1_024;
 
 /// Message ids per page. At up to 75 bytes each, the row stays well within 64 KiB. Ids are added to the last page and
 /// removed from the first, so a checkpoint writes few rows.
 pub(crate) const IDS_PER_PAGE: u64 = 512;
 
-/// The selector of a binding, and the first offset that it applies to. Each binding is a row, because a subscription may
-/// have a thousand, each with a 255-byte filter and sixteen headers.
+/// The selector of a binding, and the first offset that it applies to. Each binding is a row, because a subscription
+/// may have a thousand, each with a 255-byte filter and sixteen headers.
 pub(crate) type BindingRow = (Selector, u64);
 
 /// A page of a compacted topic's key index: the messages in a fixed range of offsets that are the newest of their key.
@@ -35,7 +35,7 @@ pub(crate) struct IdPage {
     pub(crate) ids: Vec<MessageIdRecord>,
 }
 
-/// The stored fields of a [`Topic`], which documents them.
+/// The fields of a [`Topic`] that its row stores. They are documented there.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TopicRow {
     name: TopicName,
@@ -44,7 +44,7 @@ pub(crate) struct TopicRow {
     appended_bytes: u64,
     unrouted: u64,
     sweep: Option<SweepCursor>,
-    /// The number of the next message id, and the lowest number that is still valid.
+    /// The number of the next message id, and the lowest number whose id still detects duplicates.
     message_ids: (u64, u64),
 }
 
@@ -62,8 +62,8 @@ pub(crate) fn encode(topic: &Topic) -> Vec<u8> {
 
 pub(crate) fn decode(id: TopicId, bytes: &[u8]) -> Result<Topic, DecodeError> {
     let row: TopicRow = decode_row(bytes)?;
-    let (next_id, first_id) = row.message_ids;
-    check_counters(&[row.next_offset, row.appended_bytes, row.unrouted, next_id, first_id])?;
+    let (next_id, valid_from) = row.message_ids;
+    check_counters(&[row.next_offset, row.appended_bytes, row.unrouted, next_id, valid_from])?;
     Ok(Topic {
         next_offset: row.next_offset,
         appended_bytes: row.appended_bytes,
@@ -88,16 +88,16 @@ pub(crate) fn encode_id_page(ids: &MessageIds, page: u64) -> Option<Vec<u8>> {
     (!ids.is_empty()).then(|| encode_row(&IdPage { first, ids }))
 }
 
-/// Decodes the timestamps of a block that was merged from several log entries. They have a row of their own, because most
-/// blocks are not merged.
+/// Decodes the timestamps of a block that was merged from several log entries. They have a row of their own, because
+/// most blocks are not merged.
 pub(crate) fn decode_timestamps(bytes: &[u8]) -> Result<Timestamps, DecodeError> {
     let malformed = || DecodeError::Malformed("the timestamp table is invalid or not ascending".to_owned());
     Timestamps::from_bytes(decode_row(bytes)?).ok_or_else(malformed)
 }
 
-/// Decodes the offset of the first message that *superseded* a message of a block: a newer message with the same key, in a
-/// compacted topic. It has a row of its own, because most blocks have no superseded messages.
-pub(crate) fn decode_superseded(bytes: &[u8]) -> Result<u64, DecodeError> {
+/// Decodes the offset of the first message that superseded one of a block's messages. In a compacted topic, a message
+/// *supersedes* the previous one with its key. The offset has a row of its own, because most blocks have none.
+pub(crate) fn decode_superseding_offset(bytes: &[u8]) -> Result<u64, DecodeError> {
     let superseding_offset = decode_row(bytes)?;
     check_counters(&[superseding_offset])?;
     Ok(superseding_offset)
@@ -159,8 +159,8 @@ mod tests {
 
     #[test]
     fn superseded_round_trip() {
-        assert_eq!(decode_superseded(&encode_row(&(1u64 << 40))), Ok(1 << 40));
-        assert!(decode_superseded(&encode_row(&u64::MAX)).is_err());
+        assert_eq!(decode_superseding_offset(&encode_row(&(1u64 << 40))), Ok(1 << 40));
+        assert!(decode_superseding_offset(&encode_row(&u64::MAX)).is_err());
     }
 
     #[test]

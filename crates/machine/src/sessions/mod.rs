@@ -119,7 +119,7 @@ pub(crate) struct Sessions {
     pub(crate) producers: Producers,
     /// Usage by user or address. Derived.
     owners: BTreeMap<KeyHash, Usage>,
-    /// Total size of the reply caches of all owners, in bytes. Derived.
+    /// Total size of the reply caches of client and producer sessions, in bytes. Derived.
     reply_bytes: usize,
 }
 
@@ -207,8 +207,8 @@ impl Sessions {
         Some(session)
     }
 
-    /// Records the previous session of a producer whose current session ends. No producer refers to that session any
-    /// more, but operations in it must still be refused as fenced.
+    /// When a producer's `session` ends or is replaced, records the session before it as fenced. No producer refers to
+    /// that earlier session any more, but its operations must still be refused as fenced.
     fn record_fenced(&mut self, session: &Session, dirty: &mut DirtyRows) {
         if let Some(&Producer { first_session, previous: Some((former, instance)), .. }) = session.producer()
         {
@@ -271,9 +271,10 @@ impl Sessions {
     /// Caches the reply to the operation that was admitted, and advances the session's sequence number. Does nothing if
     /// the operation ended its own session.
     ///
-    /// An owner (a user or an address) may use as much of [`Limits::reply_cache_bytes_max`] as remains free, so a
-    /// single owner can use half. Beyond that, each of its sessions is limited to a small share. Node sessions carry
-    /// the operations of all users and are exempt.
+    /// The caches of an owner (a user or an address) may grow until they are larger than the part of
+    /// [`Limits::reply_cache_bytes_max`] that is still free, so a single owner can use half. Beyond that, a session of
+    /// that owner is cut to a small share whenever it caches a reply. Node sessions carry the operations of all users
+    /// and are exempt.
     pub(crate) fn record_reply(
         &mut self,
         id: SessionId,

@@ -1,7 +1,8 @@
 //! Producers: named sessions that a client can resume after a restart.
 //!
-//! Reopening a producer creates a new session and *fences* the previous one, whose operations are refused from then on.
-//! A producer *expires* when it is idle for its timeout or is deleted.
+//! When another client instance opens a producer, it gets a new session and *fences* the previous one, whose operations
+//! are refused from then on. The same instance keeps its session. A producer *expires* when it is idle for its timeout;
+//! a deleted producer is recorded as expired too.
 //!
 //! Fields that are marked "Derived" are not stored; loading rebuilds them.
 
@@ -22,7 +23,7 @@ const FORMER_SESSIONS_MAX: usize = 1_000;
 pub(crate) struct Producer {
     pub(crate) name: ProducerName,
     pub(crate) timeout: Duration,
-    /// Number of times that the producer was opened.
+    /// Starts at 1, and increases each time a new session fences the previous one.
     pub(crate) epoch: u64,
     /// The client instance that opened the producer last.
     pub(crate) instance: Option<ProducerInstance>,
@@ -58,7 +59,7 @@ pub struct ProducerView {
     pub name: ProducerName,
     /// The producer's current session.
     pub session: SessionId,
-    /// Number of times that the producer was opened.
+    /// Starts at 1, and increases each time a new session fences the previous one.
     pub epoch: u64,
     /// The sequence number of the producer's last operation.
     pub last_sequence: u64,
@@ -144,7 +145,7 @@ impl Producers {
         }
     }
 
-    /// Whether `instance` opened this producer earlier and has been fenced since.
+    /// Whether `instance` opened this producer earlier and has been fenced since, as far as the records go back.
     pub(crate) fn was_fenced(&self, producer: &Producer, instance: ProducerInstance) -> bool {
         let fenced = FencedSession { first_session: producer.first_session, instance: Some(instance) };
         producer.previous.is_some_and(|(_, former)| former == fenced.instance)

@@ -15,14 +15,15 @@ const PAGE_REPLIES_MAX: u32 = 64;
 /// A page of this size accepts no more replies. The limit leaves room in the row for one last large reply.
 const PAGE_BYTES_MAX: usize = 16 << 10;
 
-/// The most bytes in all pages of a session. Above this size the oldest pages are evicted early.
+/// While the pages of a session exceed this size, the oldest ones are evicted early. The newest page always stays.
 ///
 /// Ordinary replies never reach the limit: a full window of them takes about 200 KiB. It stops a consumer that
 /// repeatedly settles ten thousand ranges at once from filling the memory of every replica.
 const BYTES_MAX: usize = 16 << 20;
 
-/// Replaces [`BYTES_MAX`] for a session that publishes, because there can be many publishers. A reply for several
-/// topics takes about six bytes per topic, so over 100,000 results fit, which is more than a publisher has unconfirmed.
+/// Replaces [`BYTES_MAX`] when the new reply confirms a publish or a commit, because there can be many publishers. A
+/// reply for several topics takes about six bytes per topic, so over 100,000 results fit, which is more than a
+/// publisher has unconfirmed.
 const PUBLISHED_BYTES_MAX: usize = 1 << 20;
 
 /// A reply together with its encoding.
@@ -130,8 +131,8 @@ impl ReplyCache {
 
     /// The cached reply to operation `sequence` of a session whose last operation is `last`.
     ///
-    /// Returns `DUPLICATE` if the operation is outside the window, or if its reply was evicted early. All replicas
-    /// return the same result, because the pages are replicated state.
+    /// Returns [`OpError::ReplyEvicted`] if the operation is outside the window, or if its reply was evicted early. All
+    /// replicas return the same result, because the pages are replicated state.
     pub(crate) fn get(&self, sequence: u64, last: u64, window: u32) -> Reply {
         let in_window = sequence.saturating_add(u64::from(window)) > last;
         let page = self.pages.range(..=sequence).next_back().filter(|_| in_window);

@@ -29,9 +29,11 @@ impl Violation {
 
 impl Shard {
     /// Checks the invariants that are cheap to check: counters add up, evicting subscriptions are within their backlog
-    /// limit, a closed shard is empty, and single-consumer subscriptions have one active consumer.
+    /// limit, a closed shard is empty, and single-consumer subscriptions have at most one active consumer. Checks
+    /// nothing during a restore.
     ///
-    /// A backlog is also reported while ticks are still evicting what exceeded the eviction budget of an entry.
+    /// One report can be a false alarm: after an entry has used up its eviction budget, a backlog exceeds its limit
+    /// until ticks have evicted the rest.
     pub fn violations(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
         // A restore loads the counters before the messages that they count.
@@ -61,7 +63,7 @@ impl Shard {
         violations
     }
 
-    /// Checks all invariants at log time `now` by walking the whole state. Intended for tests and diagnostics.
+    /// Checks all invariants at log time `now` by walking the whole state. Checks nothing during a restore.
     pub fn check(&self, now: Millis) -> Vec<Violation> {
         if self.is_restoring() {
             return Vec::new();
@@ -127,7 +129,8 @@ impl Shard {
         }
     }
 
-    /// Whether several consumers hold messages or are attached, although the subscription's kind allows only one.
+    /// Whether several consumers hold messages of an exclusive or failover subscription, or several are attached to an
+    /// exclusive one.
     fn has_several_active(&self, subscription: &Subscription) -> bool {
         if !subscription.config.kind.has_single_active_consumer() || subscription.deleting {
             return false;

@@ -1,10 +1,11 @@
 //! Closing a shard, which keeps it empty while its namespace is being deleted.
 //!
-//! The system group and the shards cannot be changed atomically, so deletion uses a *revision*: the system group's
-//! count of create requests for the namespace. A delete reads the revision `r` and closes every shard at `r`. The
-//! system group then removes the namespace only if the revision is still `r`. A create first increments the revision
-//! and then opens the shards at the new one. A shard records the highest revision at which it was closed or opened and
-//! ignores lower ones. It reopens only at a higher revision than the one that closed it.
+//! The system group and the shards cannot be changed atomically, so deletion uses a *revision*: a counter in the system
+//! group that each create request for the namespace, and each cancelled deletion, increments. A delete reads the
+//! revision `r` and closes every shard at `r`. The system group then removes the namespace only if the revision is
+//! still `r`. A create first increments the revision and then opens the shards at the new one. A shard records the
+//! highest revision at which it was closed or opened. It refuses to close at a lower revision, and reopens only at a
+//! higher one.
 //!
 //! So when the system group removes a namespace at `r`, all its shards were empty when they closed at `r`, and none has
 //! reopened: that needs a revision above `r`, which was never issued. A request that is delayed, retried or abandoned

@@ -1,8 +1,8 @@
 //! The context of applying one log entry: its time, its outputs and its work limits.
 //!
-//! Two limits keep an entry from stalling the state machine. The *budget* counts *transitions*, each a visit to one
-//! run, lease or block; work that exceeds it continues in a later entry. *Steps* measure the cost of operations that
-//! cannot be split, such as routing a publish.
+//! Two main limits keep an entry from stalling the state machine. The *budget* counts *transitions*, each a visit to
+//! one run, lease or block; work that exceeds it continues in a later entry. *Steps* measure the cost of operations
+//! that cannot be split, such as routing a publish. Grants, evictions and marks have separate budgets.
 
 use super::STEPS_PER_LEASE;
 use crate::message::finished::FinishedRun;
@@ -51,7 +51,8 @@ pub(crate) struct Context {
     /// How many more times this entry may write to a dead-letter topic for a subscription that overflows again in the
     /// same entry.
     pub(crate) overflow_budget: Budget,
-    /// Blocks that this entry may still evict from full backlogs: as much work as one operation may cause.
+    /// Evictions from full backlogs that this entry may still make, each of messages in one block. It allows as much
+    /// work as one operation may cause.
     pub(crate) eviction_budget: Budget,
     /// Leases that this entry may still create. Ticks grant the rest.
     pub(crate) grant_budget: Budget,
@@ -121,7 +122,8 @@ impl Context {
         self.steps < u64::from(self.limits.steps_max)
     }
 
-    /// Steps that the current operation may still take.
+    /// Steps that the current operation may still take. Each operation that may begin gets the full limit, so an entry
+    /// can take about twice as many.
     pub(crate) fn steps_left(&self) -> u64 {
         u64::from(self.limits.steps_max).saturating_sub(self.steps - self.steps_before)
     }

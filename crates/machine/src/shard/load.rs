@@ -157,7 +157,7 @@ impl Shard {
                 topic.blocks.get_mut(&first).ok_or_else(dangling)?.set_timestamps(timestamps)
             }
             RowKey::Superseded(topic, first) => {
-                let since = rows::topic::decode_superseded(bytes).map_err(invalid_row)?;
+                let since = rows::topic::decode_superseding_offset(bytes).map_err(invalid_row)?;
                 let topic = self.topics.get_mut(&topic).filter(|topic| topic.blocks.contains_key(&first));
                 topic.ok_or_else(dangling)?.superseded.insert(first, since)
             }
@@ -232,7 +232,7 @@ impl Shard {
     }
 
     /// Validates the loaded rows and rebuilds the derived state that depends on several kinds of rows. `is_open` tells
-    /// whether a session is open.
+    /// whether the node session of a consumer is still open.
     pub(crate) fn finish_loading(&mut self, is_open: impl Fn(SessionId) -> bool) -> Result<(), LoadError> {
         let is_empty = self.topics.is_empty() && self.subscriptions.is_empty();
         refuse_if!(self.is_closed() && !is_empty, LoadError::contradiction(RowKey::ShardStatus));

@@ -103,11 +103,13 @@ pub struct Shard {
     compaction: CompactionIndex,
     /// Deleted topics that are still being cleaned up. Derived.
     deleting_topics: BTreeSet<TopicId>,
-    /// Ended sessions whose consumers still hold leases. Derived.
+    /// Ended sessions whose consumers have not all been removed yet, because their leases are still being requeued.
+    /// Derived.
     ending_sessions: BTreeSet<SessionId>,
     /// Backfills that wait for the leader to scan message payloads. Derived.
     pending_scans: BTreeSet<(TopicId, SubscriptionId)>,
-    /// Number of subscriptions with a backlog limit, and with each dead-letter topic. Derived.
+    /// Number of subscriptions that can refuse publishes, that count bytes, and that use each dead-letter topic.
+    /// Derived.
     pub(crate) config_counts: ConfigCounts,
     /// Timer tasks, ordered by when they are due. Derived.
     timers: TimerQueue<TimerTask>,
@@ -217,10 +219,11 @@ impl Shard {
         }
     }
 
-    /// Runs at the end of every log entry: expires messages, enforces backlog limits, grants leases, applies retention
-    /// and releases log entries that are no longer needed.
+    /// Runs at the end of every log entry. In the subscriptions that changed, expires messages, enforces backlog limits
+    /// and grants leases. Then applies retention to the topics that changed, and releases log entries that are no
+    /// longer needed. `has_block` is set if this entry has payloads.
     pub(crate) fn finish_entry(&mut self, has_block: bool, ctx: &mut Context) {
-        // The dead letters of this phase must not depend on the steps that the last operation has left.
+        // Routing dead letters takes steps. Start with the full limit, whatever the last operation has used.
         ctx.begin_operation();
         let mut changed = BTreeSet::new();
         // A message that expires or is evicted may be dead-lettered to a topic, which adds that topic's subscriptions

@@ -23,7 +23,8 @@ impl Shard {
         Some(self.find_topic(name.as_str())?.config.spread_by_key)
     }
 
-    /// Sets the shard's number and the shard count. They never change, so a refusal indicates a mistake by the caller.
+    /// Sets the shard's number and the shard count. Refuses if an existing topic would then be misplaced. That
+    /// indicates a mistake by the caller, because a shard's place never changes.
     pub(crate) fn set_place(&mut self, place: ShardPlace) -> Result<(), OpError> {
         let old_place = std::mem::replace(&mut self.place, place);
         let Some(topic) = self.find_misplaced_topic().and_then(|id| self.topic_name(id)).cloned() else {
@@ -41,8 +42,8 @@ impl Shard {
         Err(self.wrong_shard(name.as_str()).into())
     }
 
-    /// Checks that the messages of a publish belong on this shard. Costs one comparison if the namespace has a single
-    /// shard.
+    /// Checks that the messages of a publish belong on this shard. In a topic that is spread by key, messages without a
+    /// key belong on any shard.
     pub(crate) fn check_publish_shard(&self, publish: &PublishView<'_>) -> Result<(), WrongShard> {
         let (this_shard, shards) = (self.place.shard, self.place.shards);
         if !shards.is_sharded() {
@@ -59,7 +60,8 @@ impl Shard {
         Err(WrongShard::Key { topic: topic.name.clone(), shard: this_shard, home, shards: shards.count() })
     }
 
-    /// Checks that the topic `to` exists on every shard on which the existing or new topic `from` does.
+    /// Checks that the target `to` is spread by key, and so exists on every shard, if `from` is spread by key. `from`
+    /// need not exist yet.
     pub(crate) fn check_target_on_same_shards(
         &self,
         (from, config): (&TopicName, &TopicConfig),
@@ -69,6 +71,7 @@ impl Shard {
     }
 
     /// Looks up an alternate, forwarding or dead-letter target on this shard. `from` is the sender, for the error.
+    /// A missing target whose home is another shard is reported as `TargetNotSpread`.
     pub(crate) fn target_topic(&self, name: &TopicName, from: Entity) -> Result<TopicId, OpError> {
         self.topic_id(name.as_str()).map_err(|error| match error {
             OpError::WrongShard(_) => OpError::TargetNotSpread { from, to: name.clone() },

@@ -1,5 +1,6 @@
 //! Timer tasks: work that the shard does without a request, such as lease timeouts, delays and retention, and jobs that
-//! are too large for one log entry. Due tasks run in a *tick*, an operation that the leader proposes.
+//! are too large for one log entry. Due tasks run in a *tick*, an operation that the leader proposes. An operation that
+//! starts a job, such as a purge, runs the first part of that job itself.
 //!
 //! Each entry has a budget of *transitions*. A transition is a visit to one run, lease or block, so purging ten million
 //! messages in ten thousand blocks costs about ten thousand transitions, not ten million.
@@ -17,7 +18,7 @@ use quorate_types::simulation;
 use quorate_types::{Millis, SessionId, SubscriptionId, TopicId};
 use std::collections::BTreeSet;
 
-/// A task in the shard's timer queue. A task with unfinished work is scheduled for time 0.
+/// A task in the shard's timer queue. A task that runs out of budget stays due, so the next tick continues it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TimerTask {
     /// Requeues the leases of an ended session.
@@ -86,7 +87,7 @@ impl Shard {
         }
     }
 
-    /// Computes when a task is next due and updates the timer queue.
+    /// Computes when a task is next due and updates the timer queue. For a backfill, also updates `pending_scans`.
     pub(super) fn schedule(&mut self, task: TimerTask) {
         let subscription = |id| self.subscriptions.get(&id);
         let topic = |id| self.topics.get(&id);
@@ -273,8 +274,9 @@ impl Shard {
         purged == count
     }
 
-    /// Purges up to `count` messages of the lease or delayed run at `position`. Its size is bounded by a consumer's credit
-    /// or by one block.
+    /// Purges up to `count` messages of the lease or delayed run at `position`. Returns `false` if the budget is
+    /// exhausted or no run starts there. Costs one transition, because a consumer's credit or one block bounds the size
+    /// of such a run.
     fn purge_lease_or_delayed(
         &mut self,
         id: SubscriptionId,
@@ -290,7 +292,7 @@ impl Shard {
         true
     }
 
-    /// Applies a topic's retention, and removes a deleted topic once it is empty.
+    /// Applies a topic's retention, and removes a deleted topic once its sweep has ended and it is empty.
     pub(super) fn prune(&mut self, id: TopicId, ctx: &mut Context) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         topic.prune(ctx);

@@ -34,7 +34,8 @@ pub struct NamespaceView {
     pub name: NamespaceName,
     /// The Raft group of each shard, by shard number.
     pub groups: Vec<GroupId>,
-    /// Incremented by each request to create the namespace while it exists. A delete must name the current revision.
+    /// Incremented by each request to create the namespace while it exists, and when a deletion is cancelled. A delete
+    /// must name the current revision.
     pub revision: u64,
 }
 
@@ -48,7 +49,7 @@ pub struct Placement {
     /// The group's initial voters. Empty once the group has moved; a replica without data then waits to receive the
     /// log.
     pub initial_voters: Vec<Voter>,
-    /// Nodes that should have a replica now.
+    /// The nodes that host the group. The target nodes of a move are in [`System::moves`] until the move ends.
     pub nodes: Vec<NodeId>,
 }
 
@@ -150,7 +151,7 @@ impl System {
         self.places.get(&node).is_some_and(|place| place.leaving)
     }
 
-    /// The incarnation that a node had when it was removed. `None` if it was not removed.
+    /// The incarnation that a node had when it was removed. `None` if it was not removed, or has joined again.
     pub fn removed_incarnation(&self, node: NodeId) -> Option<Incarnation> {
         self.removed.get(&node).copied()
     }

@@ -1,8 +1,8 @@
 //! Rebalancing: decides which group should move to which nodes, as a pure function of the current placement.
 //!
-//! A move copies a whole replica and changes the group's voters, so only one replica per group and only a few groups
-//! move at a time. Rebalancing terminates because every move is an improvement: it takes a replica off a node that is
-//! being removed, adds replicas or zones to a group, or evens out the load of two nodes.
+//! A move copies a whole replica and changes the group's voters, so it replaces at most one replica, and only a few
+//! groups move at a time. Rebalancing terminates because every move is an improvement: it takes a replica off a node
+//! that is being removed, adds replicas or zones to a group, or evens out the load of two nodes.
 
 use super::System;
 use super::replica_selection::{Load, target_replica_count};
@@ -70,7 +70,7 @@ impl Planner<'_> {
         let is_removed = |n: &&NodeId| self.system.is_leaving(**n) || self.system.node(**n).is_none();
         let leaving = *nodes.iter().find(is_removed)?;
         self.replace_node(nodes, leaving, &self.hosts).or_else(|| {
-            // No other node can take the replica, so shrink the group. Two of three replicas are still a majority.
+            // Shrink the group, but only if the cluster has no other node. If a node is merely unusable, wait for it.
             let mut remaining = without(nodes, leaving);
             remaining.sort_unstable();
             (!remaining.is_empty() && self.system.staying_nodes().len() <= remaining.len())
@@ -92,7 +92,8 @@ impl Planner<'_> {
         (self.system.zone_count(&best) > self.system.zone_count(nodes)).then_some(best)
     }
 
-    /// Moves a replica from the group's most loaded node to a node with at least two fewer replicas.
+    /// Moves a replica from the group's most loaded node to a node with at least two fewer replicas, unless the group
+    /// would then span fewer zones.
     fn even_out_load(&self, nodes: &[NodeId]) -> Option<Vec<NodeId>> {
         let load_of = |n: &NodeId| self.load.get(n).copied().unwrap_or_default();
         let fullest = *nodes.iter().max_by_key(|n| (load_of(n), **n))?;

@@ -86,8 +86,8 @@ impl System {
     }
 }
 
-/// Target number of replicas in a cluster of `nodes` nodes. Never two: two replicas tolerate no more failures than one,
-/// and both must be up.
+/// Number of replicas to which an existing group grows in a cluster of `nodes` nodes. Never two: two replicas tolerate
+/// no more failures than one, and both must be up. New shards do not use this: they get up to [`REPLICAS`].
 pub(super) fn target_replica_count(nodes: usize) -> usize {
     if nodes < REPLICAS { nodes.min(1) } else { REPLICAS }
 }

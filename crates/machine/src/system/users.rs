@@ -80,7 +80,7 @@ pub enum AccessChange {
     CreateUser {
         /// The new user.
         user: UserRecord,
-        /// Whether to create the user only if the cluster has no users yet.
+        /// If set, the change is also refused (`USER_EXISTS`) if any other user exists.
         only_if_first: bool,
     },
     /// Changes a user.

@@ -25,8 +25,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{Extensions, HeaderMap, HeaderValue};
 
-/// How long a login may wait for its password check. The node does not answer pings during the wait, and clients give up on a
-/// connection after 10 s of silence.
+/// How long a login may wait for its password check. The node does not answer pings during the first login of a
+/// connection, and clients give up on a connection after 10 s of silence.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The minimum time between two guesses of one user's password from one address: about as long as a hash takes.
@@ -149,7 +149,7 @@ impl AccessControl {
         user: String,
         password: Vec<u8>,
     ) -> Result<(String, Proof), Refusal> {
-        // Only the waiting has a deadline. If it covered the hash too, a long queue would compute hashes that no caller waits for.
+        // The deadline covers the queues but not the hash, so a hash that has started is not wasted by a timeout.
         let deadline = Instant::now() + LOGIN_TIMEOUT;
         let overloaded = |_| {
             let text = "too many logins are waiting for their password check: try again in a moment";
@@ -187,7 +187,7 @@ impl AccessControl {
         Ok((claims.user, proof))
     }
 
-    /// Writes a failed login to the audit log, and returns the refusal for the client.
+    /// Writes a failed login to the audit log, at a limited rate, and returns the refusal for the client.
     fn refuse(&self, login: &Login, user: Option<&str>, error: &dyn Display) -> Refusal {
         if let Some(skipped) = self.0.failed_logins.allow() {
             let remote = login.remote.map(tracing::field::display);
@@ -208,7 +208,8 @@ impl AccessControl {
         matches!(proof, Proof::Token { until, .. } if *until <= self.now_seconds())
     }
 
-    /// The user's roles, or `UNAUTHENTICATED` if the proof is no longer valid.
+    /// The user's roles, or `UNAUTHENTICATED` if the proof is no longer valid. A token's `roles` claim replaces the
+    /// user's roles, and a token is valid even if its user does not exist.
     fn current_roles(&self, view: &AccessView, user: &str, proof: &Proof) -> Result<Arc<[String]>, Refusal> {
         let user = view.users.get(user);
         let user_roles = user.map(|user| &user.roles);
@@ -251,7 +252,8 @@ impl AccessControl {
         *self.0.revision.borrow()
     }
 
-    /// Completes when the users or roles differ from `revision`, or when the caller's token expires.
+    /// Completes when the view has been replaced since `revision`, or within [`EXPIRY_CHECK_INTERVAL`] after the
+    /// caller's token expires.
     pub(super) async fn changed(&self, identity: &AuthenticatedUser, revision: u64) {
         let mut changes = self.0.revision.subscribe();
         let expired = async {

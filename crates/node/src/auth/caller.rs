@@ -78,7 +78,7 @@ pub(super) enum Proof {
 /// The caller of a method. Cheap to clone.
 #[derive(Clone)]
 pub(crate) enum Caller {
-    /// Has all permissions: another node, or any client while authentication is off.
+    /// Has all permissions: another node, the program that runs this node, or any client while authentication is off.
     Unrestricted,
     /// Has no identity and no permissions.
     Anonymous,
@@ -86,7 +86,7 @@ pub(crate) enum Caller {
     User(Arc<AuthenticatedUser>),
 }
 
-/// An authenticated user, and the credentials that it presented.
+/// An authenticated user, and how it authenticated.
 pub(crate) struct AuthenticatedUser {
     pub(super) user: String,
     pub(super) remote: Option<SocketAddr>,
@@ -116,12 +116,12 @@ impl Caller {
             .is_some_and(|identity| identity.user == user && matches!(identity.proof, Proof::Password(_)))
     }
 
-    /// The client's address.
+    /// The client's address, if the caller is a user.
     pub(crate) fn remote(&self) -> Option<SocketAddr> {
         self.as_user().and_then(|identity| identity.remote)
     }
 
-    /// The caller's current roles.
+    /// The caller's current roles. Empty if it is not a user, or if its credentials are no longer valid.
     pub(crate) fn roles(&self) -> Vec<String> {
         let roles = self.as_user().and_then(|identity| identity.access.roles_of(identity).ok());
         roles.map(|roles| roles.to_vec()).unwrap_or_default()
@@ -241,7 +241,8 @@ impl CachedCaller {
         matches!(self.caller, Caller::Unrestricted)
     }
 
-    /// Completes when the caller must be checked again: users or roles have changed, or its token has expired.
+    /// Completes when the caller must be checked again: users or roles have changed since the last [`Self::check`] (or
+    /// since this value was created), or its token has expired.
     pub(crate) fn changed(&self) -> BoxFuture<'static, ()> {
         let (caller, revision) = (self.caller.clone(), self.revision);
         Box::pin(async move {

@@ -14,7 +14,8 @@ use tokio::time::Instant;
 /// of wrong passwords. A changed password takes effect at once, because each call compares the entry with the user's
 /// current hash.
 const PASSWORD_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
-/// How long a verified token is cached. A token stays valid for up to this long after its signing key was removed.
+/// How long a verified token is cached. After its signing key is removed, new calls accept the token for up to this
+/// long. Open streams and dashboard logins keep working until the token expires.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(60);
 /// The capacity of the cache: equal to the default limit on a node's client connections.
 const ENTRIES_MAX: usize = 10_000;
@@ -31,8 +32,8 @@ pub(super) struct CredentialCache {
     entries: Mutex<BTreeMap<Fingerprint, Entry>>,
 }
 
-/// The fingerprint of the last valid credentials that a connection used. A call that repeats them skips the login
-/// queue. Clones share the value.
+/// The fingerprint of the last valid credentials that a connection used. A call that repeats them skips the login queue
+/// while they are cached. Clones share the value.
 #[derive(Clone, Default)]
 pub(crate) struct LastLogin(Arc<Mutex<Option<Fingerprint>>>);
 

@@ -1,7 +1,8 @@
 //! Forwards the caller's identity, in a header, when one node passes a call to another.
 //!
-//! With authentication on, the peer port requires mutual TLS, so only nodes can send this header and it is trusted. The node that
-//! serves the call still checks the caller's credentials and permissions against its own users and roles.
+//! With authentication on, the peer port requires mutual TLS, so only nodes can send this header and it is trusted. The
+//! node that serves the call does not see the password or token. It checks the forwarded [`Proof`] and the permissions
+//! against its own users and roles.
 
 use super::access::AccessControl;
 use super::caller::{AuthenticatedUser, Caller, Proof};
@@ -14,7 +15,7 @@ use tonic::metadata::MetadataValue;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
-/// The name of the header. A call without it has no permissions.
+/// The name of the header. With authentication on, a call on the peer port that lacks it is [`Caller::Anonymous`].
 pub(crate) const CALLER_HEADER: &str = "quorate-caller";
 
 /// The header's value in a call that a node makes on its own behalf.

@@ -8,13 +8,14 @@ use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::{BoxFuture, Context, Poll, Service, http};
 use tower::Layer;
 
-/// Whether a method belongs to the health service. It is the only service that needs no credentials, because probes and load
-/// balancers have none.
+/// Whether a method belongs to the health service. It is the only service of the client port that needs no credentials,
+/// because probes and load balancers have none.
 pub(crate) fn is_health_check(path: &str) -> bool {
     path.starts_with("/grpc.health.v1.Health/")
 }
 
-/// Puts a [`Caller`] into the extensions of each call.
+/// Puts a [`Caller`] into the extensions of each call. On the client port it refuses a call that fails authentication,
+/// except for health checks.
 #[derive(Clone)]
 pub(crate) struct AuthLayer {
     /// `None` if authentication is off.

@@ -17,7 +17,7 @@ const LANES: u32 = 1;
 
 /// The minimum of NIST SP 800-63B §5.1.1.2.
 const BYTES_MIN: usize = 8;
-/// A longer password is probably the wrong file.
+/// A longer password probably means that the user passed the wrong password file.
 const BYTES_MAX: usize = 1_024;
 
 /// The maximum number of hashes computed concurrently. Each takes a core and 19 MiB.
@@ -60,7 +60,8 @@ impl Passwords {
     /// Hashes a new password with a new salt. All new passwords wait in one queue, like logins from one address.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the password is too short or too long.
+    /// `INVALID_ARGUMENT` if the password is too short or too long; `UNAVAILABLE` if hashing fails or the node is
+    /// stopping.
     pub(crate) async fn hash_new_password(&self, password: &str) -> Result<PasswordHash, Refusal> {
         if !(BYTES_MIN..=BYTES_MAX).contains(&password.len()) {
             let text =
@@ -85,8 +86,8 @@ pub(super) struct HashPermit {
 }
 
 impl HashPermit {
-    /// Returns whether a password matches a hash. With no hash (an unknown user) it returns `false` after the same
-    /// amount of work, so that timing does not reveal which users exist.
+    /// Returns whether a password matches a hash. With no hash (an unknown user, or one without a password) it returns
+    /// `false` after the same amount of work, so that timing does not reveal which users exist.
     ///
     /// # Errors
     /// `UNAVAILABLE` if the node is stopping.
@@ -122,7 +123,8 @@ fn stopping() -> Refusal {
 
 /// The working memory of argon2, 19 MiB once it has been used.
 ///
-/// It is reused because allocating it for each hash fragments the heap: a flood of logins grew the process by 650 MiB in 12 s.
+/// It is reused because allocating it for each hash fragments the heap: a flood of logins would grow the process by
+/// hundreds of MiB.
 pub(super) type Memory = Vec<Block>;
 
 fn argon2id(password: &[u8], salt: &[u8], params: Params, memory: &mut Memory) -> Option<phc::Output> {

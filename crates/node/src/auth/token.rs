@@ -1,8 +1,8 @@
 //! Verifies JSON Web Tokens (RFC 7519) from an external issuer against the issuer's public keys, a JWKS file (RFC
 //! 7517).
 //!
-//! The key determines the algorithm, never the token. This rules out `alg: none` and the use of a key with the wrong
-//! algorithm. Supported are EdDSA with Ed25519 (RFC 8037), ES256 and RS256 (RFC 7518).
+//! The key determines the algorithm, and the token's `alg` must match it. This rules out `alg: none` and the use of a
+//! key with the wrong algorithm. Supported are EdDSA with Ed25519 (RFC 8037), ES256 and RS256 (RFC 7518).
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -48,7 +48,7 @@ impl AccessView {
     }
 }
 
-/// The grant that permits everything. It describes the built-in admin role, and callers that need no login.
+/// The grant that permits everything. It describes the built-in admin role, and unrestricted callers.
 pub(super) fn unlimited_grant() -> Grant {
     Grant { permissions: Permission::ALL.to_vec(), namespace: None, names: Filter::all() }
 }

@@ -1,4 +1,4 @@
-//! The login of a browser, which outlives the connection on which the user signed in.
+//! The login of a dashboard user. The dashboard keeps it in a session, so it outlives the browser's connection.
 
 use super::access::AccessControl;
 use super::caller::{Caller, unauthenticated};
@@ -68,7 +68,8 @@ impl Login {
         self.0.user()
     }
 
-    /// Returns `false` once the user is deleted, the password has changed, or the token has expired.
+    /// Returns whether the login is still valid. A password login ends when the password changes or the user is
+    /// deleted, a certificate login when the user is deleted, and a token login only when the token expires.
     pub fn is_valid(&self) -> bool {
         self.0.with_cache().check_authenticated().is_ok()
     }

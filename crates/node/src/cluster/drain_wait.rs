@@ -7,7 +7,7 @@
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The prefix of `Node.unready` in the cluster status while a caller is waiting for that node to be drained.
+/// The prefix of `Node.not_ready_reason` in the cluster status while a caller is waiting for that node to be drained.
 pub const WAITING_TO_DRAIN: &str = "waiting to be drained";
 
 /// The time until which a caller counts as waiting.

@@ -1,7 +1,7 @@
 //! The identity of a data directory: which node of which cluster it belongs to.
 //!
-//! It is stored twice, so that a node still knows its cluster when one copy is damaged. Without that knowledge, nodes that all have
-//! damaged disks would form a new, empty cluster.
+//! It is stored twice, so that a node still knows its cluster when one copy is damaged. If all nodes forgot their
+//! cluster, they would form a new, empty one.
 //!
 //! The *incarnation* distinguishes the successive data directories of a node. A *boot ID* is a number that increases
 //! with every start of the node and every session that it opens, so that a group can tell the node's newer sessions
@@ -28,13 +28,15 @@ pub(crate) struct Identity {
     pub(crate) node: NodeId,
     /// A random number, chosen when the directory is created and again when its damaged data is moved aside.
     pub(crate) incarnation: Incarnation,
-    /// The ID of the latest start. Stored so that the next start gets a higher one, even if the wall clock goes back.
+    /// The first boot ID of the latest start. Stored so that the next start gets a higher one, even if the wall clock
+    /// goes back.
     pub(crate) boot: BootId,
-    /// The cluster, once it is known. Only `quorate cluster recover` changes it after that.
+    /// The cluster, once it is known. After that it changes only through `quorate cluster recover`: on the recovered
+    /// node, and on nodes without data that switch to the recovered cluster.
     pub(crate) cluster: Option<ClusterId>,
     /// The IDs that the cluster had before `quorate cluster recover` replaced them, oldest first.
     pub(crate) former_clusters: Vec<ClusterId>,
-    /// The founding nodes of the cluster. Empty if this node joined later.
+    /// The founding nodes of the cluster. Empty if this node joined later, and after a recovery.
     pub(crate) first: Vec<NodeRecord>,
     /// The last known nodes of the cluster. This node contacts them when it cannot read the replicated state.
     pub(crate) nodes: Vec<NodeRecord>,
@@ -85,7 +87,8 @@ impl Identity {
     /// return.
     ///
     /// # Errors
-    /// [`IdentityError`] when the directory belongs to another node, when it holds data and no identity, or when the disk fails.
+    /// [`IdentityError`] when the directory belongs to another node, when it holds data and no identity, or when the
+    /// disk fails.
     pub(crate) async fn open(
         disk: &dyn Disk,
         node: NodeId,
@@ -125,7 +128,8 @@ impl Identity {
     /// Reads the first intact copy. Returns `None` for a directory that never held data.
     ///
     /// # Errors
-    /// [`IdentityError::Lost`] when there is data and no copy can be read.
+    /// [`IdentityError::Lost`] when there is data and no copy can be read; [`IdentityError::Version`] when a newer
+    /// binary wrote the file.
     pub(crate) async fn read(disk: &dyn Disk) -> Result<Option<Self>, IdentityError> {
         let mut first_error = None;
         for path in COPY_PATHS {
@@ -150,11 +154,16 @@ impl Identity {
     }
 
     fn parse(bytes: &[u8]) -> Result<Self, IdentityError> {
-        let identity: Self = serde_json::from_slice(bytes)?;
-        if identity.version > VERSION {
-            return Err(IdentityError::Version { found: identity.version });
+        /// The only field that a newer format is sure to have.
+        #[derive(Deserialize)]
+        struct Versioned {
+            version: u32,
         }
-        Ok(identity)
+        let Versioned { version } = serde_json::from_slice(bytes)?;
+        if version > VERSION {
+            return Err(IdentityError::Version { found: version });
+        }
+        Ok(serde_json::from_slice(bytes)?)
     }
 
     /// Writes both copies. Durable on return. After a power cut at any moment, at least one copy is intact.
@@ -165,7 +174,7 @@ impl Identity {
         self.save_in(disk, "").await
     }
 
-    /// Writes both copies into `dir`, which must be empty or end with `/`.
+    /// Writes both copies into `dir`, a path prefix that is either `""` or ends with `/`.
     ///
     /// # Errors
     /// If writing to the disk fails.
@@ -182,7 +191,8 @@ impl Identity {
         Voter { node: self.node, incarnation: self.incarnation }
     }
 
-    /// Returns whether this incarnation is a founder of the cluster. Only a founder may vote with an empty log.
+    /// Returns whether this incarnation is a founder of the cluster. Only founders are initial voters of the system
+    /// group.
     pub(crate) fn is_founder(&self) -> bool {
         self.first.iter().any(|r| r.voter() == self.voter())
     }
@@ -193,7 +203,9 @@ async fn read_copy(disk: &dyn Disk, path: &str) -> Result<Option<Identity>, Iden
     bytes.map(|bytes| Identity::parse(&bytes)).transpose()
 }
 
-/// Issues the boot IDs of the node's sessions: strictly increasing, and above the IDs of earlier starts. Cheap to clone.
+/// Issues the boot IDs of the node's sessions: strictly increasing within one start. Cheap to clone.
+///
+/// The counter is not stored, so an earlier start may have issued higher IDs. See [`Self::raise_above`].
 #[derive(Clone, Debug)]
 pub(crate) struct BootCounter(Arc<AtomicU64>);
 
@@ -208,8 +220,8 @@ impl BootCounter {
         BootId::new(self.0.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Continues above a boot ID that the cluster has already seen from this node. This is needed if the node lost its
-    /// disk and its wall clock also went back.
+    /// Continues above a boot ID that the cluster has already seen from this node. This is needed if the wall clock
+    /// went back between two starts.
     pub(crate) fn raise_above(&self, known_boot: BootId) {
         self.0.fetch_max(known_boot.get() + 1, Ordering::Relaxed);
     }

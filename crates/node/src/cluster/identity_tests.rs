@@ -65,3 +65,13 @@ async fn power_cut_at_any_moment_leaves_an_intact_copy() {
         assert!(found == next || (!saved && found == before), "{operations}: {found:?}");
     }
 }
+
+#[tokio::test]
+async fn newer_format_with_other_fields_is_not_reported_as_damage() {
+    let disk = SimDisk::new(1);
+    for path in COPY_PATHS {
+        file::replace_checked(&*disk.mount(), path, br#"{"version": 2, "name": "one"}"#).await.unwrap();
+    }
+    let error = open(&disk).await.unwrap_err();
+    assert!(matches!(error, IdentityError::Version { found: 2 }), "{error}");
+}

@@ -1,9 +1,10 @@
 //! The clock from which a leader takes the timestamps of its batches (log entries).
 //!
-//! Once per term, the leader takes a base time: the lower median of the wall clocks of a majority of voters, as
-//! measured by heartbeats. From then on the time advances with the monotonic clock, so a jump of the leader's wall
-//! clock has no effect. The measurements also advance with the monotonic clock, so that a jump of this node's clock
-//! before its election does not distort its estimate of the other clocks.
+//! Once per term, the leader takes a base time: the lower median of the voters' wall clocks, as measured by heartbeats.
+//! If it does not know the clocks of a majority yet, it takes its own. From then on the time advances with the
+//! monotonic clock, so a jump of the leader's wall clock has no effect. The measurements also advance with the
+//! monotonic clock, so that a jump of this node's clock before its election does not distort its estimate of the other
+//! clocks.
 //!
 //! The state machine's time, the *log time*, never goes back. If the clocks of a majority were ahead for a while, the
 //! log time stays ahead of the true time. It then advances one eighth slower until the clocks have caught up: timers
@@ -111,7 +112,7 @@ impl LeaderClock {
         timestamp.max(log_time)
     }
 
-    /// How far this node's clock is from the median of the voters' clocks.
+    /// How far this node's clock is from the median of the voters' clocks. Zero until a majority of them is known.
     pub(crate) fn skew(&self, voters: &[NodeId], me: NodeId) -> Duration {
         let wall = self.clock.now();
         Duration::from_millis(self.inner.lock().median_offset(wall, voters, me).unsigned_abs())

@@ -1,8 +1,10 @@
-//! Heartbeat bookkeeping: whether this node may still deliver messages, and when it last heard from each other node.
+//! Heartbeat bookkeeping: for which groups this node may still deliver messages, and when it last heard from each other
+//! node.
 //!
-//! Both sides use monotonic time. A node stops delivering half a session timeout after it *sent* the last heartbeat
-//! that the leader answered. A leader expires a node a full session timeout after it *received* the node's last
-//! heartbeat. So whatever the network does, a node stops delivering before its leases are given to other consumers.
+//! Both sides use monotonic time. A node stops delivering for a group half a session timeout after it *sent* the last
+//! heartbeat that the group's leader answered. A leader expires a node a full session timeout after it *received* the
+//! node's last heartbeat. So whatever the network does, a node stops delivering before its leases are given to other
+//! consumers.
 
 use parking_lot::Mutex;
 use quorate_consensus::Group;
@@ -13,8 +15,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The heartbeat state of this node. Written by the heartbeat task and the peer service; read by delivery and the
-/// leader task. Cheap to clone.
+/// The heartbeat state of this node. Written by the heartbeat task and the peer service; read by delivery, the leader's
+/// tasks and the status reports. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Liveness {
     inner: Arc<Mutex<Inner>>,

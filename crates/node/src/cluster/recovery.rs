@@ -32,11 +32,12 @@ pub struct RecoverableGroup {
     pub namespace: String,
     /// Index of the last entry that is kept.
     pub last_index: u64,
-    /// The log time of the last entries. Newer messages of the group are lost. `None` if nothing was ever written.
+    /// The timestamp of the newest kept entry. Newer messages of the group are lost. `None` if nothing was ever
+    /// written.
     pub written: Option<Millis>,
-    /// Number of retained entries whose message payloads are lost.
+    /// Number of entries whose message payloads are lost although the state still needs them.
     pub damaged_entries: usize,
-    /// Number of entries that are discarded from the end of the log, because the first of them is destroyed.
+    /// Number of entries that are discarded from the end of the log, because an entry is missing or unreadable.
     pub cut_entries: u64,
 }
 

@@ -3,12 +3,13 @@
 use crate::config::ConfigError;
 use std::path::PathBuf;
 
-/// Authentication settings. Files are read at startup, and again when they change.
+/// Authentication settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthConfig {
     /// Whether callers must authenticate. Must be the same on all nodes.
     pub enabled: bool,
-    /// The token issuer's public keys, as a JWKS file (RFC 7517). If `None`, tokens are not accepted.
+    /// The token issuer's public keys, as a JWKS file (RFC 7517). Read at startup and every few seconds after that. If
+    /// `None`, tokens are not accepted.
     pub jwks_file: Option<PathBuf>,
     /// The required issuer of a token (`iss`).
     pub jwt_issuer: Option<String>,

@@ -1,4 +1,5 @@
-//! The URL of a node's dashboard, and the host names under which browsers may open it.
+//! The URL of a node's dashboard, and the host names that the node advertises. Without TLS, the dashboard's port checks
+//! the `Host` header of requests against these names.
 
 use super::{Config, ConfigError};
 use std::net::SocketAddr;

@@ -26,7 +26,7 @@ pub struct Config {
     /// The addresses at which others reach the node, if they differ from the listen addresses.
     pub advertise: AdvertiseConfig,
     /// Peer addresses (`host:port`) of all nodes of a new cluster, including this one. Empty for a single node. Once
-    /// the cluster has formed, the list is only used to find the other nodes.
+    /// the cluster has formed, the list only supplies addresses: it does not change the membership.
     pub peers: BTreeMap<NodeId, String>,
     /// Certificates of the client and peer ports. Default: none, so both use plain text.
     pub tls: TlsConfig,
@@ -34,8 +34,8 @@ pub struct Config {
     pub auth: AuthConfig,
     /// Allows listening on a non-loopback address without TLS or authentication. Default: off.
     pub insecure: bool,
-    /// If this node is not in `peers`, it joins the cluster of those nodes and never forms one. Has no effect on a node
-    /// that is listed. Default: off.
+    /// Allows this node to be added to an existing cluster that does not know its ID. If the node is not in `peers`, it
+    /// never forms a cluster. Default: off.
     pub join: bool,
     /// The node's failure domain, such as a rack or a data centre. The replicas of a group are spread over as many
     /// zones as possible. Empty means no zone.
@@ -46,7 +46,7 @@ pub struct Config {
     pub session_timeout: Duration,
     /// How long a client's operation may wait for a majority before it fails with `NO_QUORUM`. Default 10 s.
     pub operation_timeout: Duration,
-    /// Maximum bytes of in-flight publishes per connection. Default 16 MiB.
+    /// Maximum bytes of in-flight publishes per publish stream. Default 16 MiB.
     pub connection_bytes_max: usize,
     /// Maximum bytes of in-flight operations on this node, over all connections. Default 256 MiB.
     pub node_bytes_max: usize,
@@ -104,14 +104,15 @@ pub struct ListenConfig {
     pub dashboard: Option<String>,
 }
 
-/// The `host:port` addresses that the node advertises. `None` means the bound address.
+/// The addresses that the node advertises. Each defaults to the bound address, except as noted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AdvertiseConfig {
-    /// For clients.
+    /// For clients, as `host:port`.
     pub client: Option<String>,
-    /// For peers.
+    /// For peers, as `host:port`. Defaults to this node's entry in [`Config::peers`], if it has one.
     pub peer: Option<String>,
-    /// For browsers. This is a URL without a path, such as `https://quorate-1.example.com:7441`.
+    /// For browsers. This is a URL without a path, such as `https://quorate-1.example.com:7441`. See
+    /// [`Config::dashboard_url`] for the default.
     pub dashboard: Option<String>,
 }
 

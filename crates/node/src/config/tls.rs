@@ -14,15 +14,16 @@ pub struct TlsConfig {
     pub client_cert: Option<PathBuf>,
     /// The key of `client_cert`.
     pub client_key: Option<PathBuf>,
-    /// The CAs that sign client certificates. If set, a client must present a certificate unless it can authenticate in
-    /// another way.
+    /// The CAs that sign client certificates. If set, a client must present a certificate unless `auth.enabled` lets it
+    /// use a password or token instead.
     pub client_ca: Option<PathBuf>,
     /// The certificate that the node presents to other nodes, as a server and as a client. It must name this node's
     /// peer address.
     pub peer_cert: Option<PathBuf>,
     /// The key of `peer_cert`.
     pub peer_key: Option<PathBuf>,
-    /// The CAs that sign node certificates. Any holder of such a certificate is trusted as a node of this cluster.
+    /// The CAs that sign node certificates. Any holder of such a certificate is trusted as a node of this cluster,
+    /// unless `peer_names` excludes it.
     pub peer_ca: Option<PathBuf>,
     /// If not empty, a connecting peer's certificate must have one of these names. Use this if the CA also signs other
     /// certificates. The first label may be `*`.

@@ -18,8 +18,8 @@ const INBOXES_MAX: usize = 10_000;
 const REPLIES_MAX: usize = 1_000;
 /// Maximum bytes queued in one inbox. A larger reply is accepted only into an empty inbox.
 const INBOX_BYTES_MAX: usize = 4 << 20;
-/// Bytes that an inbox may queue without using the shared budget. A client that opens many inboxes and reads none can
-/// therefore exhaust neither the node's memory nor the space that other clients need.
+/// Bytes that an inbox may queue without using the shared budget. Other clients therefore still receive small replies
+/// when a client that reads none of its inboxes has used up that budget.
 const RESERVED_BYTES: usize = 16 << 10;
 /// The byte budget that all inboxes share for replies beyond `RESERVED_BYTES`.
 const SHARED_BYTES_MAX: usize = 64 << 20;

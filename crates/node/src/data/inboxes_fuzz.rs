@@ -6,14 +6,14 @@ use quorate_types::NodeId;
 
 #[test]
 fn fuzz_inbox_address() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let address = Address { node: NodeId::new(source.number()), inbox: [(); 16].map(|()| source.byte()) };
         assert_eq!(address.to_string().parse(), Ok(address));
-        seen.count_valid();
+        stats.count_valid();
         let mut bytes = address.to_string().into_bytes();
         source.damage(&mut bytes);
         let read = String::from_utf8_lossy(&bytes).parse::<Address>();
-        seen.count_damaged(read.is_ok());
+        stats.count_damaged(read.is_ok());
         if let Ok(read) = read {
             assert_eq!(read.to_string().parse(), Ok(read));
         }

@@ -1,4 +1,5 @@
-//! Extracts a message's delivery options, such as key, priority, TTL and delay, for the state machine.
+//! Extracts a message's delivery options, such as key, priority, TTL and delay, for the state machine, which never
+//! reads messages itself. Used when a message is published, and when a backfill scans it.
 
 use quorate_machine::{KeyHash, MessageOptions};
 use quorate_types::{Millis, Refusal};

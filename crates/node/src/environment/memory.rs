@@ -88,8 +88,9 @@ fn parse_kb_field(text: &str, name: &str) -> Option<u64> {
     line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// Returns the files that may hold a memory limit for this process: the files of its control group and of all ancestors. In
-/// a container, the process's control group appears as the root.
+/// Returns the files that may hold a memory limit for this process: the files of its control group and of all
+/// ancestors. `groups` is the content of `/proc/self/cgroup`. In a container, the process's control group appears as
+/// the root.
 fn limit_files(groups: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for line in groups.lines() {

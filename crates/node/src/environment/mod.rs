@@ -34,7 +34,7 @@ pub struct Environment {
     pub collector: Arc<dyn Connect>,
     /// The wall clock. Monotonic time comes from Tokio.
     pub clock: Arc<dyn Clock>,
-    /// Randomness: incarnations, cluster ids, jitter.
+    /// Randomness: incarnations, cluster IDs, password salts, keys and span IDs.
     pub entropy: Arc<dyn Entropy>,
     /// Reports the memory use and memory limit of this process.
     pub memory: Arc<dyn Memory>,

@@ -1,13 +1,13 @@
 //! Backfill: the leader finds the stored messages that match a subscription's bindings.
 //!
-//! The state machine never reads message bodies. So if a subscription starts in the past, or filters by headers, the
-//! leader reads the topic's messages and proposes which of them the subscription gets. Each *scan* covers a bounded
-//! range of one topic for one subscription. If the subscription has changed since, the state machine refuses the result
-//! and the leader scans again.
+//! The state machine never reads message bodies. So if a subscription filters by headers, or starts in the past and
+//! depends on the subjects or options of the stored messages, the leader reads the topic's messages and proposes which
+//! of them the subscription gets. Each *scan* covers a bounded range of one topic for one subscription. If the
+//! subscription has changed since, the state machine refuses the result and the leader scans again.
 //!
-//! With a header filter, every published message waits for a scan before it is delivered. Scanning therefore starts
-//! as soon as a scan is pending. One *step* runs the scans of several subscriptions and proposes their results
-//! together, so that they share one log entry.
+//! With a header filter, every published message waits for a scan before that subscription receives it. Scanning
+//! therefore starts as soon as a scan is pending. One *step* runs the scans of several subscriptions and proposes their
+//! results together, so that they share one log entry.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::data::delivery::{MessageReader, MessageSource};
@@ -33,6 +33,7 @@ pub(super) async fn run(term: &LeaderTerm) {
     let (mut reader, mut last_scan) = (MessageReader::new(Arc::clone(&term.messages)), None);
     while scan_pending.wait_for(|is_pending| *is_pending).await.is_ok() && !term.has_ended() {
         term.run_step(step(term, &mut reader, &mut last_scan)).await;
+        reader.release();
     }
 }
 

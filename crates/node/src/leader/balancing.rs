@@ -13,7 +13,7 @@ use quorate_types::{GroupId, NodeId, simulation};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Minimum time between two handovers by one node. Each costs the shard's publishers one or two round trips.
+/// Minimum time between two balancing handovers by one node. Each costs the shard's publishers one or two round trips.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(1);
 
 impl LeaderTasks {
@@ -39,8 +39,8 @@ impl LeaderTasks {
     }
 
     /// Hands the group over if this node has a shortage (low disk, high memory or a slow disk) and another voter has
-    /// none. In that case publishes are refused or slow only because this node leads. A node with a shortage receives
-    /// no handovers, so leadership does not return until this node has recovered.
+    /// none. Otherwise the group's publishes would be refused or slow on all nodes only because this node leads.
+    /// Balancing never picks a node with a shortage, so it does not hand the group back until this node has recovered.
     pub(super) async fn hand_over_on_shortage(&self, group: &Group) {
         let me = self.handover.me;
         let short = self.gateway.pressure().of_node(me);
@@ -64,7 +64,7 @@ impl LeaderTasks {
     }
 
     /// Returns whether a node is fit to lead: it is a live voter, is not leaving or draining, has caught up, has no
-    /// shortage, and has a correct clock.
+    /// shortage, and has a correct clock. No node is fit while the voters are changing.
     fn can_lead(&self, group: &Group, node: NodeId) -> bool {
         let Handover { me, state, liveness } = &self.handover;
         let status = group.status();
@@ -81,8 +81,8 @@ impl LeaderTasks {
     }
 }
 
-/// Returns a group's preferred leader. Returns `None` if the group's namespace has one shard and is the only such
-/// namespace, because moving that leader balances nothing.
+/// Returns a group's preferred leader. Returns `None` for the system group, and if the group's namespace is the only
+/// one that has a single shard, because moving that leader balances nothing.
 pub(crate) fn preferred_leader(system: &System, group: GroupId) -> Option<NodeId> {
     let namespaces: Vec<_> =
         system.namespaces().into_iter().map(|namespace| (namespace.id.get(), namespace.groups)).collect();

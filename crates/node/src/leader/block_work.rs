@@ -24,6 +24,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 pub(super) struct LeaderTerm {
     pub(super) gateway: Gateway,
     pub(super) group: Group,
+    /// The Raft term.
     pub(super) number: u64,
     /// The messages of the local replica.
     pub(super) messages: Arc<dyn MessageSource>,
@@ -35,8 +36,8 @@ impl LeaderTerm {
         !self.group.leadership().borrow().is_leader_in(self.number) || self.gateway.stopping().is_cancelled()
     }
 
-    /// Runs `step`, which reads messages, and proposes its operations together. Returns whether there were any. After
-    /// a failure it pauses and returns `None`, and the caller repeats the step.
+    /// Runs `step`, which reads messages, and proposes its operations concurrently. Returns whether there were any.
+    /// After a failure it pauses and returns `None`. Some of the operations may have been applied even then.
     pub(super) async fn run_step(&self, step: impl Future<Output = StepResult>) -> Option<bool> {
         // Reading takes the state machine's lock. Yield so that entries can be applied between steps.
         yield_now().await;

@@ -1,9 +1,10 @@
 //! Compaction by key: copies the messages that are still needed out of log entries that are mostly superseded.
 //!
-//! The newest message of a key keeps its whole log entry on disk. If little else in an entry is needed, the leader
-//! copies the needed messages into a new entry, a few entries at a time, so that the old entries can be deleted. It
-//! starts when that frees enough bytes. If retention or a backfill still needs the old entries, it tries again later.
-//! Once an hour it also rewrites the blocks that keep expired tombstones on disk, however little that frees.
+//! A compacted topic retains only the newest message of each key, but that message keeps its whole log entry on disk.
+//! If little else in an entry is needed, the leader copies the needed messages into a new entry, a few entries at a
+//! time, so that the old entries can be deleted. It starts when that frees enough bytes. If retention or a backfill
+//! still needs the old entries, it tries again later. At the start of its term and then once an hour, it also rewrites
+//! the blocks that keep expired tombstones on disk, however little that frees.
 //!
 //! A *tombstone* is a message that deletes its key. A *block* holds a topic's payloads in one entry. A *step*
 //! copies a bounded amount and makes one proposal.
@@ -23,7 +24,8 @@ const TOMBSTONE_SEARCH_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The delay when the old entries are still needed, and between two steps that rewrite tombstones.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Compacts a group's topics until the term ends, whenever that frees at least `bytes_min`.
+/// Compacts a group's topics until the term ends, whenever that frees at least `bytes_min` or releases expired
+/// tombstones.
 pub(super) async fn run(term: &LeaderTerm, bytes_min: u64) {
     let mut compactable_bytes = term.group.compactable_bytes();
     let (mut tombstone_search_at, mut last_examined) = (Instant::now() + RETRY_AFTER, None);

@@ -21,13 +21,13 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
-    /// Asks the voter that has the most entries to take over. Does nothing if this node is the only voter.
+    /// Like [`Self::to_matching`], without a filter. Does nothing if this node is the only voter.
     pub(crate) async fn to_any(&self, group: &Group) {
         self.to_matching(group, |_| true).await;
     }
 
-    /// Asks the best voter that passes the filter to take over. A silent or draining node is chosen only if there is no
-    /// other.
+    /// Of the other voters that pass the filter, asks the one with the most entries to take over. A silent or draining
+    /// node is chosen only if there is no other. Does not wait for the handover to finish.
     pub(crate) async fn to_matching(&self, group: &Group, is_eligible: impl Fn(&Voter) -> bool) {
         let status = group.status();
         let others = status.members.voters.iter().filter(|v| v.node != self.me && is_eligible(v));

@@ -18,7 +18,8 @@ use tokio::time::Instant;
 /// must continue while group 0 has no majority.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Makes one change towards the desired membership. Returns true if no change was needed.
+/// Makes one change towards the desired membership. Returns true if there was none to make, which is also the case
+/// while a learner is catching up.
 pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Handover) -> bool {
     let state = &handover.state;
     if pending_change(group, state).is_none() {
@@ -58,7 +59,8 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
     false
 }
 
-/// Returns the next change according to this node's replica of group 0, or `None` if the membership is as desired.
+/// Returns the next change according to this node's replica of group 0, or `None` if the membership is as desired, a
+/// learner must catch up first, or the placement is unknown.
 fn pending_change(group: &Group, state: &ClusterState) -> Option<Change> {
     let members = group.members();
     let desired = desired_members(state, group.id(), &members.voting_nodes())?;
@@ -112,9 +114,9 @@ struct DesiredMembers {
 
 /// Returns the next change towards one up-to-date replica on each desired node.
 ///
-/// The voters are replaced in a single change, once all new voters have caught up. So the group never has fewer voters
-/// than before, nor an even number for long. The exception is a node that lost its disk: its new incarnation replaces
-/// the old one without waiting for other learners, because the old one is gone.
+/// The voters are replaced in a single change, once all new voters have caught up. So a move does not pass through a
+/// smaller or an even number of voters. The exception is a node that lost its disk: its new incarnation replaces the
+/// old one without waiting for other learners, because the old one is gone.
 ///
 /// `is_changing` is true while a change of voters is in progress. `has_caught_up` returns whether a learner has nearly
 /// all of the leader's entries.

@@ -2,7 +2,8 @@
 //!
 //! A message that was published alone forms its own block, and every node keeps about 300 bytes in memory per block.
 //! When a group retains very many entries, its leader reads small consecutive blocks and rewrites hundreds of messages
-//! as one block. It starts with the oldest, because messages that will be consumed soon are not worth rewriting.
+//! as one block. It starts with each topic's oldest blocks, because messages that will be consumed soon are not worth
+//! rewriting.
 //!
 //! The small blocks that make up a merged block are its *parts*. A *step* merges a bounded amount and makes one
 //! proposal.
@@ -23,7 +24,7 @@ const VISITS_MAX: usize = 2_500;
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
 /// Merges a group's blocks until the term ends. `entries_min` is
-/// [`quorate_consensus::ConsensusOptions::merge_entries_min`].
+/// [`quorate_consensus::ConsensusOptions::merge_entries_min`]. A value below `PARTS_MIN` lowers that minimum.
 pub(super) async fn run(term: &LeaderTerm, entries_min: u64) {
     let parts_min = usize::try_from(entries_min.clamp(2, PARTS_MIN)).unwrap_or(usize::MAX);
     let (mut needs_merge, mut resume_at) = (term.group.needs_merge(), None);
@@ -35,8 +36,8 @@ pub(super) async fn run(term: &LeaderTerm, entries_min: u64) {
     }
 }
 
-/// Merges groups of at least `parts_min` consecutive blocks. Starts at the topic and offset `resume_at`, or at the first
-/// topic if that is `None`.
+/// Merges series of at least `parts_min` consecutive small blocks, or of fewer if they fill half of a merged block.
+/// Starts at the topic and offset `resume_at`, or at the first topic if that is `None`.
 async fn step(term: &LeaderTerm, parts_min: usize, resume_at: &mut Option<(TopicId, u64)>) -> StepResult {
     let find_blocks = |shard: &Shard| shard.find_small_blocks(*resume_at, parts_min, VISITS_MAX);
     let (candidates, next) = term.group.read(|m| m.shard().map(find_blocks)).unwrap_or_default();

@@ -11,13 +11,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time between the starts of two moves. Each copies a whole replica.
+/// Minimum time between the starts of two moves. Each copies a whole replica.
 const MOVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Deadline for reporting the end of a move to group 0. It is reported again until group 0 has recorded it.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl LeaderTasks {
-    /// Removes a leaving node that has no groups, or else starts the next move.
+    /// Removes a leaving node that has no groups, or else starts the next move. Called on the leader of group 0. Does
+    /// nothing in the first half session timeout of a term, or while the voters of group 0 are changing.
     pub(super) async fn move_groups(&self, system_group: &Group, term_start: Instant) {
         let Handover { me, state, liveness } = &self.handover;
         let session_timeout = liveness.session_timeout();
@@ -72,8 +73,8 @@ impl LeaderTasks {
     }
 }
 
-/// Returns the nodes that vote according to the group's newest log entry or its newest applied entry. Returns `None`
-/// while the voters are changing.
+/// Returns the union of the voters in the group's newest membership and in its applied membership. Returns `None` while
+/// the voters are changing.
 fn stable_voters(group: &Group) -> Option<BTreeSet<NodeId>> {
     let memberships = [group.members(), group.applied_members()];
     let is_changing = memberships.iter().any(|members| members.is_changing);

@@ -98,7 +98,11 @@ impl RewriteBatch<MergedBlock> {
 
     /// Copies all messages of the small blocks into one fragment. Skips them if one was deleted in the meantime.
     pub(super) async fn add(&mut self, small: SmallBlocks) -> Result<(), Refusal> {
-        let SmallBlocks { topic, first, parts, mut slices, .. } = small;
+        let SmallBlocks { topic, first, parts, mut slices, count, .. } = small;
+        // The state machine cannot check the copies. With a missing message, all later ones would get wrong offsets.
+        if slices.iter().map(|slice| u64::from(slice.count)).sum::<u64>() != count {
+            return Ok(());
+        }
         if simulation::bug_enabled("merging blocks mixes up messages") {
             slices.reverse();
         }
@@ -194,6 +198,14 @@ mod tests {
         let fragments = step.fragments.freeze();
         assert_eq!(block::bodies(&fragments, 0, 0, 3).unwrap(), ["a", "b", "c"]);
         assert_eq!(block::bodies(&fragments, second, 0, 2).unwrap(), ["f", "g"]);
+    }
+
+    #[tokio::test]
+    async fn blocks_are_not_merged_if_a_message_has_no_location() {
+        let (mut step, mut incomplete) = (merge_batch(), small_blocks(0..3, 3));
+        incomplete.slices.remove(1);
+        step.add(incomplete).await.unwrap();
+        assert!(step.blocks.is_empty() && step.fragments.is_empty());
     }
 
     #[tokio::test]

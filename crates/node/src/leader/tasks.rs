@@ -20,7 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Minimum time between two checks of the state machine's timers. Timers fire at most this late.
+/// The shortest pause between two checks of the state machine's timers, so a timer can fire this much later than it is
+/// due. There is no pause after a successful tick.
 const TIMER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Time between two checks of nodes, membership and leadership. These change only through operators and failures.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
@@ -66,7 +67,7 @@ impl LeaderTasks {
                 sparse_compaction::run(&term, *compaction_interval, *compaction_bytes_min),
                 merging::run(&term, consensus.merge_entries_min),
             );
-            // Only `lead` returns, when the term ends. That drops the others.
+            // `background` never finishes. It is dropped when `lead` returns at the end of the term.
             tokio::select! {
                 biased;
                 () = self.lead(&term) => {}
@@ -150,7 +151,8 @@ impl LeaderTasks {
         Some(if is_applied { Duration::ZERO } else { TIMER_CHECK_INTERVAL })
     }
 
-    /// Ends the sessions of nodes that have sent no heartbeat for a full session timeout during this term.
+    /// Ends the sessions of other nodes that have sent no heartbeat, or have had no replica of the group, for a full
+    /// session timeout during this term.
     async fn expire_nodes(&self, group: &Group, term_start: Instant, without_replica: &NoticedAt) {
         let (me, liveness) = (self.handover.me, &self.handover.liveness);
         for session in group.read(|m| m.node_sessions()) {
@@ -190,7 +192,7 @@ impl LeaderTasks {
         }
     }
 
-    /// Hands over if this node is draining. A draining node can still be elected when no other node is eligible.
+    /// Hands over if this node is draining. A draining node campaigns like any other, so it can win an election.
     async fn hand_over_if_draining(&self, group: &Group) {
         let is_draining = self.gateway.is_draining() && !self.gateway.is_shutting_down();
         if is_draining && self.handover.state.is_draining(self.handover.me) {

@@ -1,7 +1,8 @@
 //! The table of a port's connections, and the rules for closing one when a limit is reached.
 //!
-//! At every limit the node closes a connection of the owner that uses the most. So a client that takes too much loses its own
-//! connections, and other clients are still served. The owner is the user, or the source address if there is no user.
+//! At a limit the node closes a connection of the owner that uses the most, or refuses to establish another one for
+//! that owner. So a client that takes too much loses its own connections, and other clients are still served. The owner
+//! is the user, or the source address if there is no user.
 //!
 //! A connection is *anonymous* until its protocol has identified the client, and *established* after that. Each kind
 //! has its own limit. To *evict* a connection is to close it to make room for others.
@@ -24,7 +25,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// At 64 KiB each, this many anonymous connections take 128 MiB.
+/// Maximum number of anonymous connections per port. At 64 KiB each, they take 128 MiB.
 const ANONYMOUS_MAX: usize = 2_048;
 
 /// Bytes that a client may send before it is identified. This bounds every buffer of TLS and of the protocol above it.
@@ -81,8 +82,8 @@ impl ConnectionTable {
         Arc::new(Self { limits, metrics, table: Mutex::default(), bytes: AtomicUsize::new(0) })
     }
 
-    /// Registers a new connection as anonymous. At the limit, this evicts the oldest anonymous connection of the source that has the
-    /// most.
+    /// Registers a new connection as anonymous. At the limit, this evicts the oldest anonymous connection of the source
+    /// that has the most.
     pub(crate) fn admit(self: &Arc<Self>, source: IpAddr, origin: Origin) -> Arc<Admission> {
         let source = source.to_string();
         let mut table = self.table.lock();
@@ -217,12 +218,14 @@ impl Admission {
         admission
     }
 
-    /// Makes this an established connection of `user`, or of its source address if there is no user.
+    /// Makes this an established connection of `user`, or of its source address if there is no user. Call it only while
+    /// the connection is anonymous.
     ///
-    /// At the connection limit, this evicts the newest connection of the owner that has the most, if that makes the shares more equal.
+    /// At the connection limit, this evicts the newest connection of the owner that has the most, if that owner has at
+    /// least two more than this one.
     ///
     /// # Errors
-    /// `UNAVAILABLE` at the limit, if this owner already has its share.
+    /// `UNAVAILABLE` if no connection can be evicted at the limit, or if this connection was itself evicted.
     pub(crate) fn establish(&self, user: Option<&str>) -> Result<(), Refusal> {
         let owner = user.unwrap_or(&self.source);
         let limit_reached = || {
@@ -327,7 +330,8 @@ impl Admission {
         }
     }
 
-    /// Counts memory of this connection against the port's limit, until the returned guard is dropped.
+    /// Counts memory of this connection against the port's limit, until the returned guard is dropped. A guard that is
+    /// created while the connection is anonymous never counts anything.
     pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
         Charge::new(self, bytes, false)
     }
@@ -396,7 +400,7 @@ impl Charge {
         self.set(bytes.max(self.bytes));
     }
 
-    /// Changes the amount. If the port exceeds its limit, a connection is evicted, which may be this one.
+    /// Changes the amount. If the port then exceeds its limit, connections are evicted, possibly including this one.
     pub(crate) fn set(&mut self, bytes: usize) {
         let previous_bytes = std::mem::replace(&mut self.bytes, bytes);
         if bytes == previous_bytes || !self.is_established {

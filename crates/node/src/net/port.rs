@@ -26,7 +26,7 @@ pub(crate) struct Port {
 impl Port {
     /// Runs `handler` in a task for each connection, after the TLS handshake. The task is cancelled if the connection
     /// is evicted (closed to make room for others) or closed by an operator, or if the handler does not call
-    /// [`Admission::note_request`] in time.
+    /// [`Admission::note_request`] within [`FIRST_REQUEST_TIMEOUT`]. Establishing the connection counts as that call.
     ///
     /// When `stop` is cancelled, this closes the port and waits for the tasks. Dropping the future cancels them.
     pub(crate) async fn serve<P, F>(self, stop: CancellationToken, handler: P)

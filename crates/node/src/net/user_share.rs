@@ -1,8 +1,8 @@
 //! Keeps one user's requests from delaying everybody else's.
 //!
-//! Tokio runs ready tasks in order, so a user who makes thousands of tasks ready would delay all other tasks of the node,
-//! including Raft's. A task of a user therefore needs one of that user's few *turns* to run. A task that has no turn waits
-//! here instead of in Tokio's queue.
+//! Tokio runs ready tasks in order, so a user who makes thousands of tasks ready would delay all other tasks of the
+//! node, including Raft's. A task of a user therefore needs one of that user's few *turns* to run. A task that has no
+//! turn waits here instead of in Tokio's queue. Without authentication, each source address counts as a user.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

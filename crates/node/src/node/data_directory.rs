@@ -1,9 +1,9 @@
 //! Opens the data directory, and handles damaged data.
 //!
-//! A node with damaged data never resets itself on its own. It keeps its data and its cluster ID, and asks the other
-//! nodes to rebuild it. Only after a majority has agreed does it move its data aside and rejoin with a new
-//! *incarnation*, which makes it a new Raft voter. If no majority agrees, it stops and leaves the data directory
-//! unchanged.
+//! A member of a cluster never resets its damaged data on its own. It keeps its data and its cluster ID, and asks the
+//! other nodes to rebuild it. Only after a majority has agreed does it move its data aside and rejoin with a new
+//! *incarnation*, which makes it a new Raft voter. If no majority agrees, it stops and leaves its data in place. A node
+//! that belongs to no cluster yet moves its data aside without asking.
 
 use super::registration::register_request;
 use super::startup::own_record;
@@ -29,11 +29,12 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of one rebuild request. A node that takes longer currently has no majority.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Opens the identity and the storage. If the data is damaged, it is moved aside after a majority of the cluster has agreed to
-/// rebuild this node.
+/// Opens the identity and the storage. If the data is damaged, it is moved aside after the node's cluster, if it has
+/// one, has agreed to rebuild this node.
 ///
 /// # Errors
-/// [`StartError::Damaged`] if the cluster cannot rebuild the node. The data directory is then unchanged.
+/// [`StartError::Damaged`] if the cluster cannot rebuild the node. The data and the incarnation are then unchanged.
+/// Other errors if the identity or the storage cannot be read or written.
 pub(super) async fn open(
     config: &Config,
     environment: &Environment,
@@ -131,8 +132,9 @@ async fn request_rebuild(request: RegisterRequest, peers: PeerList, pool: PeerPo
     Err(reason)
 }
 
-/// Switches a node without data to the recovered cluster, effective at its next start. Returns whether it switched. A
-/// node with data must not switch, because its data is not part of the recovered cluster.
+/// Switches a node without data to `cluster`, the ID that `quorate cluster recover` gave to its cluster. This takes
+/// effect at the next start. Returns false if the node has data or the identity cannot be saved. A node with data must
+/// not switch, because its data is not part of the recovered cluster.
 pub(super) async fn join_recovered(
     mut identity: Identity,
     cluster: ClusterId,
@@ -144,7 +146,8 @@ pub(super) async fn join_recovered(
     }
     identity.former_clusters.extend(identity.cluster.replace(cluster));
     identity.first.clear();
-    identity.save(disk).await.is_ok()
+    let saved = identity.save(disk).await;
+    saved.inspect_err(|error| tracing::error!(%error, "cannot save the ID of the recovered cluster")).is_ok()
 }
 
 /// Keeps the list of nodes in the identity file current, until the node stops.

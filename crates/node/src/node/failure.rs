@@ -49,7 +49,7 @@ pub enum Failure {
         "this node was removed from the cluster: leave it stopped, or move its data directory away and start it with --join to add it again"
     )]
     Removed,
-    /// A group cannot start, or the identity could not be written.
+    /// The node could not join its cluster or start a group, for example because the identity could not be written.
     #[error("{0}")]
     Start(String),
 }

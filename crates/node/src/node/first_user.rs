@@ -1,4 +1,5 @@
-//! Creates `admin`, the first user of a cluster. Without it, no other user could be created.
+//! Creates `admin`, the first user of a cluster. Only an administrator can create users, so the node creates the first
+//! one itself. Runs at startup if authentication is enabled.
 
 use crate::auth::Passwords;
 use crate::cluster::state::ClusterState;
@@ -12,8 +13,8 @@ use tokio::time::sleep;
 /// The pause between attempts. The cluster may have no leader yet, or nodes with an older version.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Creates the user `admin` with the password from `file`, unless the cluster already has users. Every node of a new
-/// cluster tries, and one succeeds.
+/// Creates the user `admin` with the password from `file`, unless the cluster already has users. Every node that has a
+/// `file` tries, and only one succeeds. A node without it only logs a warning.
 pub(super) async fn create_first_user(
     gateway: Gateway,
     state: ClusterState,

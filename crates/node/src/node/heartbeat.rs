@@ -1,8 +1,9 @@
 //! Sends heartbeats to the other nodes.
 //!
 //! A heartbeat tells the leaders that this node is alive, so that they keep its sessions and consumers. It also reports
-//! whether the node is short of disk or memory. A leader's response allows this node to deliver that group's messages for
-//! another half of the session timeout (see `cluster::liveness`). Every response also reports the peer's clock.
+//! whether the node is short of disk or memory. A leader's response allows this node to deliver that group's messages
+//! until half a session timeout after the heartbeat was sent (see `cluster::liveness`). Every response also reports the
+//! peer's clock.
 
 use super::failure::{Failure, FailureSignal};
 use crate::cluster::liveness::quorum_age;
@@ -19,8 +20,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// Heartbeats per session timeout: several may be lost before a node counts as dead.
 const HEARTBEATS_PER_SESSION_TIMEOUT: u32 = 10;
-/// Until all leaders have answered, heartbeats are this many times as frequent, so that a start takes well under a second.
-const STARTUP_SPEEDUP: u32 = 20;
+/// While this node may not deliver for some group, as after a start, heartbeats are this many times as frequent.
+const UNANSWERED_SPEEDUP: u32 = 20;
 
 /// Sends heartbeats to all other nodes.
 pub(super) struct Heartbeats {
@@ -44,9 +45,9 @@ impl Heartbeats {
             let nodes = self.state.read(|system| system.nodes()).unwrap_or_default();
             let peers = nodes.iter().filter(|node| node.node != me);
             join_all(peers.map(|node| self.send_heartbeat(node, &groups))).await;
-            // Until all leaders have answered, this node serves no consumers.
-            let is_serving = !groups.is_empty() && groups.iter().all(|g| liveness.may_deliver(g.id()));
-            let next = if is_serving { next } else { schedule.next(interval / STARTUP_SPEEDUP) };
+            // A group's consumers wait until its leader answers, so retry sooner if an answer is missing.
+            let may_deliver_all = !groups.is_empty() && groups.iter().all(|g| liveness.may_deliver(g.id()));
+            let next = if may_deliver_all { next } else { schedule.next(interval / UNANSWERED_SPEEDUP) };
             if self.gateway.stopping().run_until_cancelled(sleep_until(next)).await.is_none() {
                 return;
             }
@@ -69,21 +70,21 @@ impl Heartbeats {
             let leadership = g.leadership().borrow().clone();
             !leadership.is_leader && leadership.leader.is_some_and(|leader| leader.node == peer.node)
         });
-        // Read before the request is sent: the answer does not cover sessions that are opened later.
-        let session_of = |id| Some((id, (*gateway.local_group(id).ok()?.forwarder.session().borrow())?));
+        // Read before the request is sent, so that the response cannot end a session that was opened after the request.
+        let session_of = |id| {
+            let session = *gateway.local_group(id).ok()?.forwarder.session().borrow();
+            Some((id, session?))
+        };
         let sessions: BTreeMap<GroupId, SessionId> =
             groups.iter().map(Group::id).filter_map(session_of).collect();
         let shortage = pressure.own();
         let request = HeartbeatRequest {
             link: Some(gateway.link(peer.voter())),
-            boot: 0,
             disk_low: shortage.disk,
             memory_high: shortage.memory,
             disk_slow: shortage.slow,
             machine_version: Machine::VERSION,
-            groups: led_by_peer
-                .map(|g| HeartbeatGroup { group: g.id().get(), applied_index: *g.applied().borrow() })
-                .collect(),
+            groups: led_by_peer.map(|g| HeartbeatGroup { group: g.id().get() }).collect(),
         };
         let Ok(mut client) = gateway.peer(&peer.peer_address) else { return };
         let sent_at = Instant::now();
@@ -96,10 +97,10 @@ impl Heartbeats {
         for led_group in answer.led {
             let id = GroupId::new(led_group.group);
             liveness.record_answer(id, sent_at);
-            liveness.record_leader_index(id, led_group.commit_index, sent_at);
+            liveness.record_leader_index(id, led_group.applied_index, sent_at);
             let shortage = Shortage { disk: led_group.disk_low, memory: led_group.memory_high, slow: false };
             pressure.record_leader(id, shortage);
-            if !led_group.session
+            if !led_group.has_session
                 && let Some(session) = sessions.get(&id)
                 && let Ok(local_group) = gateway.local_group(id)
             {

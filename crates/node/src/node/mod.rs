@@ -94,7 +94,8 @@ pub struct Addresses {
 /// A running node. Dropping it stops nothing: call [`Node::shutdown`].
 pub struct Node {
     addresses: Addresses,
-    /// The handles that a shutdown needs. Set once the node belongs to a cluster.
+    /// The handles for the readiness check and for a shutdown. Set once the node belongs to a cluster and has started
+    /// its replica of group 0.
     serving: Arc<OnceLock<ClusterService>>,
     clients: ClientServices,
     /// Passes the router to the task of the dashboard port. `None` once it is used.
@@ -106,11 +107,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// Binds the ports and opens the data directory, then returns. The node finds or forms its cluster in the background. If the data
-    /// is damaged, it is moved aside as soon as a majority of the other nodes has agreed to rebuild this node.
+    /// Binds the ports and opens the data directory, then returns. The node finds or forms its cluster in the
+    /// background. If the data is damaged, this call first asks the cluster to rebuild this node, and moves the data
+    /// aside once the cluster has agreed.
     ///
     /// # Errors
-    /// [`StartError`] if the configuration is invalid, a port cannot be bound, or the data directory is unusable.
+    /// [`StartError`] if the configuration is invalid or leaves a port unprotected, a port cannot be bound, or the data
+    /// directory is unusable.
     pub fn start(config: Config, environment: Environment) -> BoxFuture<'static, Result<Self, StartError>> {
         // Boxed, so that each caller links this code instead of compiling it again.
         Box::pin(startup::start(config, environment))
@@ -164,7 +167,8 @@ impl Node {
     async fn stop(self, time_limit: Duration) {
         let deadline = Instant::now() + time_limit;
         if let Some(serving) = self.serving.get() {
-            serving.local.gateway.drain(Instant::now() + time_limit / CLIENT_DRAIN_DIVISOR).await;
+            let clients_deadline = Instant::now() + time_limit / CLIENT_DRAIN_DIVISOR;
+            serving.local.gateway.pause_for_shutdown(clients_deadline).await;
             hand_over_all(serving, deadline.min(Instant::now() + HANDOVER_TIMEOUT)).await;
         }
         self.stop.cancel();

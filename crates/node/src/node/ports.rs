@@ -55,7 +55,7 @@ pub(super) async fn bind(
     }
     if let Some(address) = &listen.dashboard {
         let tls = environment.client_tls.as_ref().map(ServerTls::for_http1);
-        // A user has one share of the node, whichever port it connects to.
+        // Share the client port's table, so that a user's connections to both ports count against the same limits.
         let table = Arc::clone(&ports.client.connection_table);
         ports.dashboard = Some(open("the dashboard", address, Protocol::Dashboard, tls, table).await?);
     }

@@ -15,14 +15,15 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// Time between two attempts.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Registers this node with the cluster, after it lost its disk or got a new address.
+/// Registers this node at startup if group 0 lacks its current record: the node is new, has lost its disk, or has a new
+/// address or zone.
 pub(super) struct Registration {
     pub(super) me: NodeRecord,
     pub(super) zone: String,
     /// [`crate::Config::join`].
     pub(super) join: bool,
     /// True if this node was present when the cluster formed, and so knows the founding nodes.
-    pub(super) is_founder: bool,
+    pub(super) knows_founders: bool,
     /// Peer addresses from the configuration.
     pub(super) peers: PeerList,
     pub(super) gateway: Gateway,
@@ -35,15 +36,14 @@ impl Registration {
     pub(super) async fn run(self) {
         let started = Instant::now();
         while !self.gateway.stopping().is_cancelled() {
-            // This node's replica of group 0 may be stale, but it never has a newer record of this node than the
-            // cluster.
+            // The local replica of group 0 may lag. If it has this record, the registration has been committed.
             let me = self.me.node;
             if self.state.read(|s| s.node(me) == Some(&self.me) && s.zone(me) == self.zone) == Some(true) {
                 return;
             }
-            // A founder need not register: the first entry of group 0 contains its record. But if its replica of group
-            // 0 is still empty after a session timeout, the others may have continued without this node and removed it.
-            let is_forming = self.is_founder && self.state.read(|s| s.nodes().is_empty()) != Some(false);
+            // Group 0's first leader records the founders, so a founder waits for that. But if its replica of group 0
+            // is still empty after a session timeout, the others may have continued without this node and removed it.
+            let is_forming = self.knows_founders && self.state.read(|s| s.nodes().is_empty()) != Some(false);
             let should_wait = is_forming && started.elapsed() < self.gateway.liveness().session_timeout();
             if !should_wait {
                 self.register_through_peers().await;
@@ -79,5 +79,5 @@ pub(super) fn register_request(
     join: bool,
 ) -> RegisterRequest {
     let node = Some(record_to_proto(me));
-    RegisterRequest { cluster_id: cluster.to_string(), node, boot: 0, zone: zone.to_owned(), join }
+    RegisterRequest { cluster_id: cluster.to_string(), node, zone: zone.to_owned(), join }
 }

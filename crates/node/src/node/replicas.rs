@@ -44,7 +44,8 @@ impl Replicas {
     /// Starts one group with its data plane and leader tasks. `first_voters` is needed only for a new group.
     ///
     /// # Errors
-    /// When consensus cannot start the group. The node must stop.
+    /// `Damaged` until other nodes have repaired the group's log, and `Stopping` during a shutdown. After any other
+    /// error, the node must stop.
     async fn start(&self, id: GroupId, first_voters: Option<FirstVoters>) -> Result<(), StartError> {
         let group = self.registry.start_group(id, first_voters).await?;
         self.gateway.add_group(group.clone());
@@ -74,7 +75,7 @@ impl Replicas {
         }
     }
 
-    /// Follows the placement in group 0 until the node stops.
+    /// Starts and stops replicas whenever the placement changes, until the node stops or is removed from the cluster.
     ///
     /// # Errors
     /// When a group cannot start.
@@ -138,11 +139,11 @@ impl Replicas {
         }
     }
 
-    /// Starts the groups in `placements`, which are placed on this node, and stops and deletes all others. Returns false
-    /// if some of that must be retried later.
+    /// Starts the groups in `placements`, which are placed on this node, and stops and deletes all others except group
+    /// 0. Returns false if some of that must be retried later.
     ///
-    /// `is_current` is true if the placement is not older than this start of the node. With an older placement no files
-    /// are deleted, because a group on this disk may have been placed here since.
+    /// `is_current` is true once [`Self::catch_up`] has finished. Until then the placement may be stale, so no group is
+    /// created and no files are deleted: a group on this disk may have been placed here since.
     async fn apply_placement(&self, placements: &[Placement], is_current: bool) -> Result<bool, StartError> {
         let (on_disk, mut all_intact) = (self.storage.groups(), true);
         let mut wanted = BTreeSet::from([GroupId::SYSTEM]);

@@ -336,7 +336,7 @@ impl Startup {
             me: self.me.clone(),
             zone: self.config.zone.clone(),
             join: self.config.join,
-            is_founder: !self.identity.first.is_empty(),
+            knows_founders: !self.identity.first.is_empty(),
             peers: self.peer_list.clone(),
             gateway: gateway.clone(),
             state: state.clone(),

@@ -18,7 +18,7 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 /// Deletes the copies of the row store that were set aside, as soon as they are not needed.
 ///
 /// A set-aside copy may hold the only good version of some data. So it is retained until each replica on this node has
-/// had the same state as a replica on another node.
+/// had the same state hash as a replica on another node. A cluster of one node therefore keeps its copies.
 pub(super) async fn clean_up_stores(
     local: Arc<NodeStatus>,
     stores: Arc<dyn OpenStore>,
@@ -45,7 +45,7 @@ pub(super) async fn clean_up_stores(
     }
 }
 
-/// Whether another node has applied as many entries of the group as `me`, and has the same state.
+/// Whether another node has applied as many entries of the group as `me`, and has the same state hash.
 fn matches_another_replica(reports: &Reports, me: NodeId, group: GroupId) -> bool {
     let Some(own) = reports.replica(me, group).filter(|own| own.applied_index > 0) else { return false };
     let others = reports.nodes().filter(|node| **node != me);

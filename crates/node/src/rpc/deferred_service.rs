@@ -1,4 +1,4 @@
-//! A gRPC service that accepts connections before its implementation exists.
+//! A placeholder that lets a gRPC service be routed before its implementation exists.
 //!
 //! A node binds its ports at startup, so that a port conflict is detected immediately and peers can ask for its
 //! identity. It cannot create its services until it belongs to a cluster. Until then, calls are refused with

@@ -33,7 +33,7 @@ pub(crate) struct Endpoints {
     pub(crate) metrics: DataMetrics,
     /// The name of each port that uses TLS, and its certificate.
     pub(crate) tls: Vec<(&'static str, ServerTls)>,
-    /// Set once the node belongs to a cluster.
+    /// Set once the node belongs to a cluster and has started its replica of group 0.
     pub(crate) status: Arc<OnceLock<Arc<NodeStatus>>>,
     /// Whether the data directory already belonged to a cluster when this process started, so that there is state to
     /// recover.
@@ -96,8 +96,9 @@ async fn metrics(endpoints: Endpoints, latest: Arc<Mutex<LatestMetrics>>) -> Res
     ([(header::CONTENT_TYPE, kind)], Bytes::from_owner(SharedText(text))).into_response()
 }
 
-/// `/startupz`: 200 once the node has recovered the data on its disk, otherwise 503 with the reason. This does not
-/// depend on other nodes, because restarting this process would not help a cluster that cannot form or has no majority.
+/// `/startupz`: 200 once the node has recovered the data on its disk, otherwise 503 with the reason. Unless damaged log
+/// entries must be repaired first, this does not depend on other nodes, because restarting this process would not help
+/// a cluster that cannot form or has no majority.
 async fn started(State(endpoints): State<Endpoints>) -> Response {
     let problem = match endpoints.status.get() {
         Some(status) => status.recovering(),
@@ -107,7 +108,8 @@ async fn started(State(endpoints): State<Endpoints>) -> Response {
     probe_response("started", problem)
 }
 
-/// `/readyz`: 200 if this node serves as a voter of all its groups, otherwise 503 with the reason.
+/// `/readyz`: 200 if this node is ready, otherwise 503 with the reason. [`NodeStatus::unready_reason`] has the
+/// conditions.
 async fn ready(State(endpoints): State<Endpoints>) -> Response {
     let unready = match endpoints.status.get() {
         Some(status) => status.unready_reason(),

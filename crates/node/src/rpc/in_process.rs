@@ -12,7 +12,7 @@ use tonic::codegen::http::{HeaderValue, Request};
 use tonic::service::Routes;
 use tower::util::MapRequest;
 
-/// The owner of the node's own calls, in place of a user.
+/// The user name under which the limits on connections count the node's own calls.
 const OWNER: &str = "(this node)";
 
 /// Returns the services with all permissions, for the program that runs the node.
@@ -31,7 +31,7 @@ pub(crate) fn unrestricted(services: ClientServices) -> InProcess {
 #[derive(Clone)]
 pub(super) struct InProcessCaller {
     pub(super) caller: Caller,
-    /// Names a caller that is not a user to the node to which a call is passed on.
+    /// Identifies the caller to another node if the call is proxied. `None` for a user, whose header the proxy adds.
     pub(super) proxy_header: Option<HeaderValue>,
     pub(super) connection: ConnectionInfo,
     pub(super) admission: Arc<Admission>,

@@ -57,14 +57,14 @@ impl NodeStatus {
         self.gateway.leader_clock().wall()
     }
 
-    /// When the first of this node's certificates expires. `None` without TLS.
+    /// The earliest expiry time of this node's certificates. `None` without TLS.
     pub(crate) fn certificate_expires_at_ms(&self) -> Option<u64> {
         let seconds = self.tls.iter().filter_map(ServerTls::expiry).min()?;
         Some(u64::try_from(seconds).unwrap_or_default().saturating_mul(1_000))
     }
 
-    /// Describes the groups that are on this node's disk but not running yet. `None` when all have been recovered.
-    /// Groups that must be copied from other nodes do not count.
+    /// Says how many groups are on this node's disk but not running yet. `None` when all have been recovered, or while
+    /// their placement is unknown. Groups that must be copied from other nodes do not count.
     pub(crate) fn recovering(&self) -> Option<String> {
         let mut groups = self.storage.groups();
         self.state.read(|system| groups.retain(|group| system.has_replica_on(*group, self.me())))?;
@@ -72,8 +72,9 @@ impl NodeStatus {
         (!groups.is_empty()).then(|| format!("{} groups on the disk are not running yet", groups.len()))
     }
 
-    /// Why this node is not ready to serve. `None` when it votes in all its groups, has nearly caught up with their leaders, and has
-    /// heard from them recently. A node without groups is ready: it forwards calls to other nodes.
+    /// Why this node is not ready to serve. `None` if it is not draining, runs all its groups, votes where it should,
+    /// has nearly caught up with the leaders, and has heard from them recently. A node without shards needs only group
+    /// 0: it forwards calls to other nodes.
     pub(crate) fn unready_reason(&self) -> Option<String> {
         if self.gateway.is_draining() {
             let why = if self.gateway.is_shutting_down() { "stopping" } else { "being drained" };
@@ -178,8 +179,8 @@ impl NodeStatus {
     }
 }
 
-/// Whether a node should vote in a group of which it has a replica. In group 0 most nodes are learners, and so is a node to which a
-/// group is moving.
+/// Whether a node should vote in a group of which it has a replica. Group 0 has a limited number of voters, and all
+/// other nodes are learners. A node to which a group is moving is a learner too.
 fn should_vote(system: &System, group: &Group, node: NodeId) -> bool {
     match group.id() {
         GroupId::SYSTEM => system.system_voters(&group.members().voting_nodes()).contains(&node),

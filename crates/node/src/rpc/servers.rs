@@ -85,8 +85,10 @@ impl ClientServices {
     }
 }
 
-/// Serves other nodes until stopped. A connection that carries proxied client calls counts as a connection of their user in
-/// `client_table`, so the limits on memory and CPU time are the same as for a client that is connected directly.
+/// Serves the peer port until stopped. One server handles Raft, `Peers`, and the `Admin` and `Cluster` calls that nodes
+/// make to each other. A second server handles the connections that carry proxied client calls. Each of those counts as
+/// a connection of its user in `client_table`, so the limits on memory and CPU time are the same as for a client that
+/// is connected directly.
 pub(crate) async fn serve_peers(
     (port, client_table): (Port, Arc<ConnectionTable>),
     peers: PeersService,
@@ -120,7 +122,7 @@ pub(crate) async fn serve_peers(
         Port { listener, protocol: Protocol::Proxy, tls: None, connection_table: client_table }
             .serve(stop.clone(), move |connection, admission| proxied.serve(connection, admission));
 
-    // Every connection to this port is from a node: it has passed mutual TLS, or the port is trusted without TLS.
+    // A connection that gets this far is from a node: it has passed mutual TLS, or the port is trusted without TLS.
     let dispatch = move |mut connection: Connection, admission: Arc<Admission>| async move {
         let sender = match connection.is_from_proxy().await {
             // Clients decide how many of these exist, so they must not take the places of Raft's connections.

@@ -1,5 +1,6 @@
-//! The implementation of a *commit*: an append to a file followed by a sync. Commits write whole device blocks, and
-//! small commits bypass the page cache.
+//! The implementation of a *commit*: an append to a file followed by a sync (unrelated to a Raft commit).
+//! [`super::OsDisk`] uses it for writes to the log. Commits write whole device blocks, and small commits bypass the
+//! page cache if the file system supports that.
 //!
 //! For a small commit, dirtying a page and writing it back costs the kernel as much as the rest of the commit. A
 //! partial write to an uncached page also has to read the page first. A direct write avoids both: it is one request

@@ -54,7 +54,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns the free space in bytes.
     fn free_bytes(&self) -> DiskFuture<u64>;
 
-    /// Returns a random number that clients cannot guess. A simulated disk derives it from its seed.
+    /// Returns an unguessable random number for the salt of a log segment. A simulated disk derives it from its seed.
     fn random(&self) -> u64;
 }
 
@@ -80,8 +80,8 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Makes the content of the file durable (`fdatasync`).
     ///
     /// # Errors
-    /// The error kind is never `StorageFull`, because that kind means that a write did not happen. A sync that runs out
-    /// of space (on a thin volume, NFS or btrfs) has lost earlier writes. The same applies to the sync of a commit.
+    /// The error kind is never `StorageFull`, which callers may treat as harmless. A sync that runs out of space (on a
+    /// thin volume, NFS or btrfs) has lost earlier writes. The same applies to the sync of a commit.
     fn sync(&self) -> DiskFuture<()>;
 
     /// Shortens the file to `len` bytes, or extends it with zeros.

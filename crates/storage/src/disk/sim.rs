@@ -80,6 +80,7 @@ impl SimDisk {
     }
 
     /// Simulates the death of the process and invalidates all mounts. Unsynced data stays in the simulated page cache.
+    /// Cancels a scheduled power cut or sync failure.
     pub fn kill(&self) {
         let mut state = self.state.lock();
         state.epoch += 1;
@@ -106,8 +107,8 @@ impl SimDisk {
         self.state.lock().files.inode_at(path).map(|inode| inode.truncate_durably(len))
     }
 
-    /// Cuts the power after `operations` more calls: all later calls fail. Call [`SimDisk::crash`] afterwards to
-    /// discard the unsynced data.
+    /// Cuts the power after `operations` more calls: all later calls fail. A commit counts as two calls. Call
+    /// [`SimDisk::crash`] afterwards to discard the unsynced data.
     pub fn cut_power_after(&self, operations: u64) {
         self.state.lock().operations_left = Some(operations);
     }
@@ -139,7 +140,7 @@ impl SimDisk {
         self.state.lock().latency_max = max;
     }
 
-    /// Stalls or resumes the disk. While it is stalled, calls neither take effect nor return.
+    /// Stalls or resumes the disk. While it is stalled, new calls neither take effect nor return.
     pub fn stall(&self, stalled: bool) {
         self.stalled.send_replace(stalled);
     }
@@ -157,7 +158,7 @@ impl SimDisk {
         self.state.lock().files.inode_at(path).map(|inode| inode.flip_bit(offset, bit))
     }
 
-    /// Makes a sector of a file unreadable until it is written again.
+    /// Makes the 4,096-byte page that contains `offset` unreadable, until a write covers that whole page.
     ///
     /// # Errors
     /// `NotFound` if the file does not exist.

@@ -158,7 +158,7 @@ struct Failures {
 /// Paths and their new inodes. `None` removes the path.
 type NameChange = Vec<(String, Option<u64>)>;
 
-/// The files of one simulated directory.
+/// The files of one simulated data directory and its subdirectories. Directories are durable once created.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Files {
     inodes: BTreeMap<u64, Inode>,
@@ -240,7 +240,8 @@ impl Files {
         if !self.dirs.contains(from) {
             return Err(not_found_error(from));
         }
-        // A directory rename is atomic and immediately durable. No tested property depends on it being interrupted.
+        // A directory rename is atomic, and makes itself and all unsynced name changes durable at once. No tested
+        // property depends on it being interrupted.
         for name_change in std::mem::take(&mut self.unsynced_names) {
             apply_name_change(&mut self.durable_names, &name_change);
         }

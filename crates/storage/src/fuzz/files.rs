@@ -37,7 +37,7 @@ fn segment_of(source: &mut Source<'_>, segment: SegmentId) -> Vec<u8> {
     let start = SegmentStart { previous: (number > 1).then_some((number - 1, source.number())) };
     let start = Bytes::from(start.encode());
     let first = Header {
-        kind: Kind::Header,
+        kind: Kind::SegmentStart,
         group: GroupId::SYSTEM,
         id: LogId::default(),
         has_block: false,
@@ -161,7 +161,7 @@ fn snapshot_of(source: &mut Source<'_>) -> StoredSnapshot {
     }
 }
 
-/// Damages one frame of a snapshot file, and then fixes its length and checksum.
+/// Damages one frame of a snapshot file, and then fixes its length and checksum. Sometimes removes it instead.
 fn damage_frame(source: &mut Source<'_>, bytes: &mut Vec<u8>) {
     let mut frames = Vec::new();
     let mut rest = &bytes[..];

@@ -28,7 +28,7 @@ pub(super) fn metadata(source: &mut Source<'_>) -> GroupMetadata {
 
 pub(super) fn header(source: &mut Source<'_>, body: &[u8]) -> Header {
     let kinds = [
-        Kind::Header,
+        Kind::SegmentStart,
         Kind::State,
         Kind::Entry,
         Kind::Vote,

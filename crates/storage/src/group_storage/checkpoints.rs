@@ -35,7 +35,7 @@ pub struct Recovered {
 }
 
 impl GroupStorage {
-    /// Returns the `applied` and `meta` of the last checkpoint, without reading any rows.
+    /// Returns the `applied` and `meta` of the last checkpoint or installed snapshot, without reading any rows.
     pub async fn checkpoint_metadata(&self) -> (Option<LogId>, Option<Vec<u8>>) {
         let group_rows = self.group_rows.lock().await;
         (group_rows.applied, group_rows.meta.clone())
@@ -45,7 +45,7 @@ impl GroupStorage {
     /// checkpoint is newer.
     ///
     /// # Errors
-    /// A refusal if a key or `meta` is too large. All other errors are fatal.
+    /// A refusal if a key or `meta` is too large, and `Closed` if the group was removed. All other errors are fatal.
     pub async fn checkpoint(&self, checkpoint: Checkpoint) -> Result<()> {
         self.run_to_completion(self.clone().try_checkpoint(checkpoint)).await
     }

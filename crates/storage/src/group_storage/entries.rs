@@ -13,7 +13,7 @@ impl GroupStorage {
     /// Appends entries, which must directly follow the last entry. They are readable on return. The writer task calls
     /// `done` when they and all records queued before them are durable.
     ///
-    /// The write queue has no limit of its own. It stays bounded because openraft waits for `done`.
+    /// The write queue has no limit of its own. Callers must limit how much they append before `done` is called.
     ///
     /// # Errors
     /// A refusal if an entry has the wrong index or is too large. In that case nothing is appended and `done` is not
@@ -25,7 +25,7 @@ impl GroupStorage {
     /// Replaces the group's vote. Durable on return, and ordered with the appends.
     ///
     /// # Errors
-    /// All errors are fatal.
+    /// A refusal if the vote is too large. All other errors are fatal.
     pub async fn save_vote(&self, vote: Vec<u8>) -> Result<()> {
         check_len(self.id, "a vote", vote.len(), BODY_BYTES_MAX)?;
         let saved = self.shared.log.change(|state| {
@@ -65,7 +65,8 @@ impl GroupStorage {
         self.inspect(GroupLog::first_index).unwrap_or(0)
     }
 
-    /// Returns the last ID of each term among the unpurged entries in `from..=to`. Does not read from disk.
+    /// Returns the last ID of each term among the unpurged entries in `from..=to`, or nothing if `from` is purged. Does
+    /// not read from disk.
     pub fn last_of_terms(&self, from: u64, to: u64) -> Vec<LogId> {
         self.inspect(|group| group.last_of_terms(from, to)).unwrap_or_default()
     }
@@ -103,7 +104,7 @@ impl GroupStorage {
     }
 
     /// Reads consecutive unpurged entries in `from..to_exclusive`, up to a total of `bytes_max` bytes. If the first
-    /// entry exists, it is returned even if it is larger than that.
+    /// entry exists, it is returned even if it is larger than that. Waits for the repair of damaged entries.
     ///
     /// # Errors
     /// All errors are fatal.
@@ -111,7 +112,8 @@ impl GroupStorage {
         self.shared.log.read(self.id, from, to_exclusive, bytes_max).await
     }
 
-    /// Reads the bytes of an entry. This also works for a purged entry whose block is live.
+    /// Reads the bytes of an entry. This also works for a purged entry whose block is live. Waits for a repair if the
+    /// entry is damaged.
     ///
     /// # Errors
     /// All errors are fatal.
@@ -124,7 +126,7 @@ impl GroupStorage {
     /// # Errors
     /// All errors are fatal.
     pub async fn entry_record(&self, index: u64) -> Result<Option<Record>> {
-        self.shared.log.entry(self.id, index).await
+        self.shared.log.retained_entry(self.id, index).await
     }
 
     /// Like [`GroupStorage::entry`], but returns `None` instead of reading from disk.
@@ -132,7 +134,8 @@ impl GroupStorage {
         self.shared.log.cached_entry(self.id, index)
     }
 
-    /// Reads one unpurged entry without waiting for a repair. Returns `None` if the entry does not exist or is damaged.
+    /// Reads one unpurged entry without waiting for a repair. Returns `None` if the entry does not exist, is damaged,
+    /// or was moved to another segment during the read.
     ///
     /// # Errors
     /// All errors are fatal.
@@ -140,8 +143,8 @@ impl GroupStorage {
         self.shared.log.readable_entry(self.id, index).await
     }
 
-    /// Verifies the checksums of all entries after `index`, or of the whole log if `index` is `None`. Damaged entries
-    /// are then listed by [`Log::damaged`](crate::Log::damaged).
+    /// Verifies the checksums of the entries after `index`, or of the whole log if `index` is `None`. Skips entries
+    /// that are cached in memory. Damaged entries are then listed by [`Log::damaged`](crate::Log::damaged).
     ///
     /// # Errors
     /// All errors are fatal.

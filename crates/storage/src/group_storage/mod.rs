@@ -1,7 +1,8 @@
 //! The storage of one Raft group: its log entries, its rows and its snapshots.
 //!
 //! A *checkpoint* writes the changed rows of the state machine to the row store. A *block* is the message payloads of
-//! one log entry. A block stays *live*, and readable, after Raft has purged its entry, until a checkpoint drops it.
+//! one log entry. A block stays *live*, and readable, after Raft has purged its entry, until a checkpoint or an
+//! installed snapshot drops it.
 
 mod checkpoints;
 mod entries;
@@ -21,7 +22,8 @@ use tokio::task::JoinError;
 /// A handle to a group's log, rows and snapshots. Clones share the same storage.
 ///
 /// All async methods are cancel safe. A cancelled checkpoint, snapshot or install runs to completion in the background.
-/// Any other cancelled call either takes full effect or has no effect.
+/// A cancelled [`Self::purge_to_checkpoint`] may write its snapshot without purging. Any other cancelled call either
+/// takes full effect or has no effect.
 ///
 /// After the group is removed, checkpoints, snapshots and installs through older handles fail with
 /// [`StorageError::Closed`].

@@ -18,7 +18,7 @@ impl GroupStorage {
     /// Writes a snapshot file and deletes the group's older ones. Durable on return.
     ///
     /// # Errors
-    /// All errors are fatal.
+    /// [`StorageError::Closed`] if the group was removed. All other errors are fatal.
     pub async fn write_snapshot(&self, meta: Vec<u8>, last: LogId, rows: Vec<Row>) -> Result<()> {
         let live =
             self.inspect(|group| group.blocks_between(None, last.index).map(|(index, _)| index).collect());
@@ -35,8 +35,8 @@ impl GroupStorage {
         snapshot::remove(&*self.shared.disk, self.id, Some(snapshot.last)).await
     }
 
-    /// Writes the last checkpoint as a snapshot, and purges the log up to it. Durable on return. Only for a group that
-    /// is not running.
+    /// Writes the last checkpoint as a snapshot, and purges the log up to it. Durable on return. Does nothing if there
+    /// is no checkpoint. Only for a group that is not running.
     ///
     /// # Errors
     /// All errors are fatal.
@@ -92,7 +92,8 @@ impl GroupStorage {
     /// the snapshot at `last`.
     ///
     /// # Errors
-    /// [`StorageError::MissingBlock`], in which case nothing is changed. All errors that are not refusals are fatal.
+    /// A refusal if a block is missing or a key or `meta` is too large, and [`StorageError::Closed`] if the group was
+    /// removed. Nothing is changed in these cases. All other errors are fatal.
     pub async fn install(&self, meta: Vec<u8>, last: LogId, rows: Vec<Row>, live: Vec<u64>) -> Result<()> {
         let mut snapshot = StoredSnapshot { last, meta, rows, live_blocks: live };
         snapshot.live_blocks.sort_unstable();

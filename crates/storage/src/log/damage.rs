@@ -1,9 +1,8 @@
 //! Detection and repair of log entries that are damaged on disk.
 //!
-//! The log knows the ID, length and checksum of every entry, so any replica that has the same entry can supply the
-//! bytes. They are appended to the log again. Reads of a damaged entry wait until then.
-//!
-//! The log keeps this data in a [`Slot`] for each entry.
+//! The log keeps the term, length and checksum of every entry in memory (in its [`Slot`]), so any replica that has the
+//! same entry can supply the bytes. They are appended to the log again. Ordinary reads of a damaged entry wait until
+//! then. The consensus crate lists the damaged entries and fetches their bytes.
 
 use super::Log;
 use super::flipped_bit;
@@ -20,7 +19,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How often a read that waits for a repair checks its entry again. There is no notification if the entry is purged.
+/// How often a read that waits for a repair checks its entry again. There is no notification if the entry is purged, or
+/// when its rewrite from the cache completes.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// An entry of the log whose bytes on this disk are damaged or unreadable.
@@ -70,7 +70,7 @@ impl State {
         let Some(&mut Slot { has_block, append_id, .. }) = self.slot_at(group, id.index, from) else {
             return false;
         };
-        let log_slot = self.groups.get(&group).and_then(|group| group.slot(id.index));
+        let log_slot = self.groups.get(&group).and_then(|group| group.retained_slot(id.index));
         let is_in_log = log_slot.is_some_and(|slot| slot.location == Some(from));
         // Otherwise the slot holds a block that was received with a snapshot and is not installed yet.
         let (kind, has_block) = if is_in_log { (Kind::Relocated, has_block) } else { (Kind::Received, true) };
@@ -115,7 +115,7 @@ impl Log {
         entries
     }
 
-    /// Returns a channel that changes whenever damage is found or repaired.
+    /// Returns a channel that changes whenever damage is found or [`Log::repair`] repairs an entry.
     pub fn watch_damage(&self) -> watch::Receiver<u64> {
         self.damage_changes.subscribe()
     }
@@ -150,7 +150,7 @@ impl Log {
     }
 
     /// Returns the bytes of a damaged entry as they are on disk, with zeros for unreadable pages. Returns `None` if the
-    /// segment file is missing.
+    /// entry is not marked as damaged, its segment is gone, or the read fails.
     pub async fn read_damaged(&self, entry: &DamagedEntry) -> Option<Bytes> {
         let (file, offset) = self.body_location(entry)?;
         unreadable::read(&*file, offset, entry.len as usize).await.ok()
@@ -186,7 +186,7 @@ impl Log {
             let state = self.lock_if_usable()?;
             let Some(group) = state.groups.get(&entry.group) else { return Ok(FoundEntry::Absent) };
             let is_same = |slot: &&Slot| slot.term == entry.id.term && slot.crc == entry.crc;
-            match group.slot(index).filter(is_same) {
+            match group.retained_slot(index).filter(is_same) {
                 Some(slot) => PendingRead::new(index, slot),
                 None if group.metadata.purged.is_some_and(|purged| purged.index >= index) => {
                     return Ok(FoundEntry::Purged);

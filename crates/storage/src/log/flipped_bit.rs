@@ -1,4 +1,4 @@
-//! Correction of a single flipped bit, the most common kind of damage.
+//! Correction of a single flipped bit in a log record, for the segment scan and for entries that no replica can repair.
 //!
 //! Each bit of a record changes the CRC-32C in a different way, so the checksum identifies the flipped bit. Larger
 //! damage is mistaken for a single flipped bit with a probability of 2^-32 per bit of the record.
@@ -15,7 +15,8 @@ fn after_bit(difference: u32) -> u32 {
     if difference & 1 == 1 { (difference >> 1) ^ POLYNOMIAL } else { difference >> 1 }
 }
 
-/// Restores the bytes that had the checksum `crc` before one bit flipped. Returns `None` if more than one bit is wrong.
+/// Restores the bytes that had the checksum `crc` before one bit flipped. Returns `None` if no single bit explains the
+/// difference.
 pub(crate) fn correct(damaged: &[u8], crc: u32) -> Option<Vec<u8>> {
     let difference = crc32c::crc32c(damaged) ^ crc;
     let mut bytes = damaged.to_vec();

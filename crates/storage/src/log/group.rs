@@ -9,7 +9,8 @@ use bytes::Bytes;
 use quorate_types::LogId;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The index data of one entry. At least one of `bytes` (cached) and `location` (on disk) is set.
+/// The index data of one entry. At least one of `bytes` (cached) and `location` (on disk) is set, except in
+/// [`Slot::unknown`].
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
     pub(crate) term: u64,
@@ -19,7 +20,8 @@ pub(crate) struct Slot {
     pub(crate) has_block: bool,
     pub(crate) location: Option<Location>,
     pub(crate) bytes: Option<Bytes>,
-    /// Identifies this append of the entry while it is queued. The same index can be appended again after a truncation.
+    /// Tells this append apart from others at the same index, which can be appended again after a truncation. 0 for an
+    /// entry that was loaded at startup.
     pub(crate) append_id: u64,
 }
 
@@ -57,7 +59,7 @@ pub(crate) struct GroupLog {
 }
 
 impl GroupLog {
-    /// Returns the index of the first unpurged entry.
+    /// Returns the index of the first unpurged entry, or the next index if there is none.
     pub(crate) fn first_index(&self) -> u64 {
         self.metadata.last.map_or(0, |last| last.index + 1) - self.entries.len() as u64
     }
@@ -78,13 +80,13 @@ impl GroupLog {
     }
 
     /// Returns an unpurged entry.
-    pub(crate) fn entry(&self, index: u64) -> Option<&Slot> {
+    pub(crate) fn unpurged_slot(&self, index: u64) -> Option<&Slot> {
         self.entries.get(self.position_of(index)?)
     }
 
     /// Returns an unpurged entry, or a purged entry whose block is live.
-    pub(crate) fn slot(&self, index: u64) -> Option<&Slot> {
-        self.entry(index).or_else(|| self.blocks.get(&index))
+    pub(crate) fn retained_slot(&self, index: u64) -> Option<&Slot> {
+        self.unpurged_slot(index).or_else(|| self.blocks.get(&index))
     }
 
     /// Returns the slot at `index` that satisfies `predicate`. Searches the log first and then the received blocks.
@@ -102,7 +104,7 @@ impl GroupLog {
     fn id_at(&self, index: u64) -> Option<LogId> {
         match self.metadata.purged {
             Some(purged) if purged.index == index => Some(purged),
-            _ => self.entry(index).map(|slot| LogId { term: slot.term, index }),
+            _ => self.unpurged_slot(index).map(|slot| LogId { term: slot.term, index }),
         }
     }
 
@@ -145,7 +147,9 @@ impl GroupLog {
 
     /// Returns the first index in `live` that is neither in the log nor among the received blocks.
     pub(crate) fn first_missing_block(&self, live: &[u64]) -> Option<u64> {
-        live.iter().copied().find(|index| self.slot(*index).is_none() && !self.received.contains_key(index))
+        live.iter()
+            .copied()
+            .find(|index| self.retained_slot(*index).is_none() && !self.received.contains_key(index))
     }
 
     /// Installs a snapshot: purges up to `last` and retains exactly the blocks in `live`, which must be sorted. Entries
@@ -208,19 +212,19 @@ impl GroupLog {
     /// are not installed.
     pub(crate) fn slots_from(&self, from: u64) -> impl Iterator<Item = (u64, &Slot)> {
         let unpurged = from.max(self.first_index())..self.next_index().unwrap_or(0);
-        self.blocks_from(from).chain(unpurged.filter_map(|index| Some((index, self.entry(index)?))))
+        self.blocks_from(from).chain(unpurged.filter_map(|index| Some((index, self.unpurged_slot(index)?))))
     }
 
-    /// Returns the live blocks after `from` (from the start if `None`) and up to `to`, in order.
+    /// Returns the live blocks, purged or not, after `from` (from the start if `None`) and up to `to`, in order.
     pub(crate) fn blocks_between(&self, from: Option<u64>, to: u64) -> impl Iterator<Item = (u64, &Slot)> {
         let slots = self.slots_from(from.map_or(0, |from| from + 1));
         slots.take_while(move |(index, _)| *index <= to).filter(|(_, slot)| slot.has_block)
     }
 
-    /// Returns the last ID of each term among the unpurged entries in `from..=to`.
+    /// Returns the last ID of each term among the entries in `from..=to`. The result is empty if `from` is purged.
     pub(crate) fn last_of_terms(&self, from: u64, to: u64) -> Vec<LogId> {
         let mut last_ids: Vec<LogId> = Vec::new();
-        for (index, slot) in (from..=to).map_while(|index| Some((index, self.entry(index)?))) {
+        for (index, slot) in (from..=to).map_while(|index| Some((index, self.unpurged_slot(index)?))) {
             let id = LogId { term: slot.term, index };
             match last_ids.last_mut().filter(|last| last.term == id.term) {
                 Some(last) => *last = id,
@@ -249,7 +253,7 @@ impl GroupLog {
         self.entries.iter().chain(self.blocks.values()).chain(self.received.values())
     }
 
-    /// Returns the total size in bytes of the entries after `index`.
+    /// Returns the total size in bytes of the unpurged entries after `index`.
     pub(crate) fn bytes_since(&self, index: u64) -> u64 {
         let skip = usize::try_from((index + 1).saturating_sub(self.first_index())).unwrap_or(usize::MAX);
         self.entries.iter().skip(skip).map(|slot| u64::from(slot.len)).sum()
@@ -258,7 +262,8 @@ impl GroupLog {
     /// Builds the index from the result of a replay.
     ///
     /// # Errors
-    /// A description of the problem if the entries after the purge point are incomplete.
+    /// A description of the problem if the entries after the purge point are incomplete, or do not end with
+    /// `metadata.last`.
     pub(crate) fn from_replay(
         metadata: GroupMetadata,
         mut entries: BTreeMap<u64, Slot>,

@@ -1,7 +1,8 @@
 //! Segment index files. An index lists the records of one sealed (full) segment, so that startup need not read the
 //! whole log.
 //!
-//! An index is a stored [`Scan`] without the bodies of entries.
+//! An index is a stored [`Scan`] without the bodies of entries and without their damage marks. The maintenance task
+//! writes it, and uses it to list the entries that it copies out of the segment.
 
 use super::record::Header;
 use super::scan::{Scan, ScannedRecord};
@@ -28,8 +29,8 @@ pub(crate) async fn write(disk: &dyn Disk, segment: SegmentId, scan: &Scan) -> R
     file::replace_checked(disk, &index_path(segment.number), &encoder.seal()).await
 }
 
-/// Reads the index of a segment. Returns `None` if the index is missing or damaged; the caller must then scan the
-/// segment.
+/// Reads the index of a segment. Returns `None` if the index is missing, damaged or has another version; the caller
+/// must then scan the segment.
 pub(crate) async fn read(disk: &dyn Disk, segment: SegmentId) -> Result<Option<Scan>> {
     match file::read_checked(disk, &index_path(segment.number)).await {
         Ok(Some(bytes)) => Ok(decode(segment, &bytes).ok()),

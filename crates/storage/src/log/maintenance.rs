@@ -22,7 +22,7 @@ use bytes::Bytes;
 use quorate_types::simulation;
 use std::sync::Arc;
 
-/// The entries of a sealed segment are relocated when less than 1/N of its bytes are live.
+/// The entries of a sealed segment are relocated when less than 1/N of its bytes are live, or when it is damaged.
 const RELOCATE_LIVE_DIVISOR: u64 = 4;
 /// This many of the newest sealed segments are not relocated, because Raft will soon purge their entries.
 const RELOCATE_SKIP_NEWEST: usize = 2;
@@ -74,8 +74,8 @@ impl MaintenanceTask {
     fn next_work(&self) -> Option<Work> {
         let mut state = self.log.state.lock();
         if state.is_salvaged {
-            // The log was opened for a cluster recovery. Segments with discarded entries must stay until the operator
-            // has accepted the loss.
+            // The log was opened for a cluster recovery. The operator may still decline the loss, so segments with
+            // discarded entries must stay. Maintenance resumes with the next normal start.
             return None;
         }
         let sealed = || state.segments.values().filter(|segment| segment.is_sealed);
@@ -170,8 +170,8 @@ impl MaintenanceTask {
             (state.segments.remove(&number), needs_spare)
         };
         let Some(segment) = segment else { return Ok(()) };
-        // Damage that an earlier process repaired is not recorded anywhere, so only segments that this process started
-        // are reused.
+        // Damage that an earlier process repaired is not recorded anywhere, so a segment that already had records at
+        // startup is never reused.
         let is_reusable = needs_spare && !segment.is_damaged && number > self.newest_at_start;
         self.prefill_file.take_if(|(zeroed, _)| *zeroed == segment.id);
         let (disk, path) = (&self.log.disk, segment.id.path());

@@ -196,7 +196,7 @@ impl Log {
             next_index = Some(index + 1);
         }
         for mut record in queued {
-            let slot = state.cache_entry(&mut record);
+            let slot = state.register_append(&mut record);
             state.groups.entry(group_id).or_default().push(record.header.id, slot);
             state.enqueue(Op::Record(record));
         }
@@ -217,7 +217,7 @@ impl Log {
         let mut record = QueuedRecord::new(Kind::Received, group_id, entry_id, copy_if_small(bytes));
         record.header.has_block = true;
         let mut state = self.lock_if_usable()?;
-        let slot = state.cache_entry(&mut record);
+        let slot = state.register_append(&mut record);
         record.released = state.groups.entry(group_id).or_default().receive(entry_id.index, slot);
         state.enqueue(Op::Record(record));
         drop(state);
@@ -286,7 +286,8 @@ impl Log {
         {
             let mut state = self.state.lock();
             if state.active_has_records() && state.check_usable().is_ok() {
-                // Add an empty write, so that damage in the last real write cannot be mistaken for a torn write.
+                // Add an empty write, so that the next start cannot mistake damage in the last real write for a write
+                // that a crash interrupted.
                 state.enqueue(Op::Record(QueuedRecord::noop()));
             }
             state.is_closed = true;

@@ -2,6 +2,8 @@
 //!
 //! During a read, the maintenance task may *relocate* an entry (copy it to the end of the log) and *retire* its old
 //! segment (delete or reuse the file). The read then looks up the new location.
+//!
+//! To *repair* a damaged entry is to rewrite it from the cache or from another replica. See [`Log::repair`].
 
 use super::group::{GroupLog, Slot};
 use super::record::Location;
@@ -17,7 +19,7 @@ const READ_BYTES_MAX: u64 = 1 << 20;
 /// Maximum gap between two entries of one read. The gap holds records of other groups.
 const GAP_BYTES_MAX: u64 = 64 << 10;
 
-/// [`GroupLog::entry`] or [`GroupLog::slot`].
+/// Either [`GroupLog::unpurged_slot`] or [`GroupLog::retained_slot`], which also finds retained purged entries.
 type FindSlot = fn(&GroupLog, u64) -> Option<&Slot>;
 
 /// An entry to be read. `bytes` is set if the entry is cached or has been read.
@@ -47,7 +49,7 @@ impl PendingRead {
 
 impl Log {
     /// Reads consecutive unpurged entries in `from..to`, up to a total of `bytes_max` bytes. If the first entry exists,
-    /// it is returned even if it is larger than that.
+    /// it is returned even if it is larger than that. Waits for the repair of damaged entries.
     pub(crate) async fn read(
         &self,
         group: GroupId,
@@ -57,7 +59,7 @@ impl Log {
     ) -> Result<Vec<Record>> {
         let (mut reads, mut bytes) = (Vec::new(), 0_u64);
         if let Some(group) = self.lock_if_usable()?.groups.get(&group) {
-            for (index, slot) in (from..to).map_while(|index| Some((index, group.entry(index)?))) {
+            for (index, slot) in (from..to).map_while(|index| Some((index, group.unpurged_slot(index)?))) {
                 bytes += u64::from(slot.len);
                 if bytes > bytes_max as u64 && !reads.is_empty() {
                     break;
@@ -70,22 +72,24 @@ impl Log {
         Ok(reads.into_iter().map_while(PendingRead::into_record).collect())
     }
 
-    /// Reads an unpurged entry, or a purged entry that is retained for its message payloads.
-    pub(crate) async fn entry(&self, group: GroupId, index: u64) -> Result<Option<Record>> {
-        let mut read = self.begin_read(group, index, GroupLog::slot)?;
+    /// Reads an unpurged entry, or a purged entry that is retained for its message payloads. If the entry is damaged,
+    /// waits for its repair.
+    pub(crate) async fn retained_entry(&self, group: GroupId, index: u64) -> Result<Option<Record>> {
+        let mut read = self.begin_read(group, index, GroupLog::retained_slot)?;
         self.fetch(group, read.as_mut_slice()).await?;
         Ok(read.and_then(PendingRead::into_record))
     }
 
-    /// Reads one unpurged entry without waiting for a repair. Returns `None` if the entry does not exist or is damaged.
+    /// Reads one unpurged entry without waiting for a repair. Returns `None` if the entry does not exist, is damaged,
+    /// or was relocated and its segment retired during the read.
     pub(crate) async fn readable_entry(&self, group: GroupId, index: u64) -> Result<Option<Record>> {
-        let Some(read) = self.begin_read(group, index, GroupLog::entry)? else { return Ok(None) };
+        let Some(read) = self.begin_read(group, index, GroupLog::unpurged_slot)? else { return Ok(None) };
         self.try_read(group, read).await
     }
 
     /// Returns the bytes of an entry if they are in memory.
     pub(crate) fn cached_entry(&self, group: GroupId, index: u64) -> Option<Bytes> {
-        self.lock_if_usable().ok()?.groups.get(&group)?.slot(index)?.bytes.clone()
+        self.lock_if_usable().ok()?.groups.get(&group)?.retained_slot(index)?.bytes.clone()
     }
 
     /// Prepares to read the entry that `find` returns for `index`.
@@ -95,7 +99,7 @@ impl Log {
         Ok(slot.map(|slot| PendingRead::new(index, slot)))
     }
 
-    /// Reads an entry once. Returns `None` if it is damaged or has just been relocated.
+    /// Reads an entry without retrying. Returns `None` if it is damaged or its segment was retired during the read.
     pub(super) async fn try_read(&self, group: GroupId, mut read: PendingRead) -> Result<Option<Record>> {
         if let Some(location) = read.unread_location() {
             let bodies = self.read_adjacent(location.segment, &[(location.offset, read.len)]).await?;
@@ -135,8 +139,8 @@ impl Log {
         Ok(())
     }
 
-    /// Reads nearby entries of one segment with a single read. The result has `None` for each damaged entry. Returns
-    /// `Ok(None)` if the segment has been retired.
+    /// Reads nearby entries of one segment with a single read. `extents` has the record offset and body length of each.
+    /// The result has `None` for each damaged entry. Returns `Ok(None)` if the segment has been retired.
     pub(super) async fn read_adjacent(
         &self,
         segment: u64,
@@ -161,9 +165,10 @@ impl Log {
     ) -> Result<()> {
         let state = self.lock_if_usable()?;
         for read in reads.iter_mut().filter(|wanted| wanted.bytes.is_none()) {
-            let slot = state.groups.get(&group).and_then(|group| group.slot(read.id.index));
+            let slot = state.groups.get(&group).and_then(|group| group.retained_slot(read.id.index));
             let location = slot.filter(|slot| slot.term == read.id.term).and_then(|slot| slot.location);
-            // An entry that still points into a retired segment has just been dropped.
+            // If the slot still points to `old_location` and that segment is gone, treat the entry as missing. The
+            // caller would otherwise retry the same location forever.
             read.location = location.filter(|location| {
                 *location != old_location || state.segments.contains_key(&location.segment)
             });

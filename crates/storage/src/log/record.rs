@@ -18,7 +18,7 @@ pub(crate) const ALIGN: u64 = 8;
 /// Maximum length of a record body. It is far above the 4 MiB of a batch, and still small enough to allocate safely.
 pub const BODY_BYTES_MAX: usize = 32 << 20;
 
-/// The offset of the salt field in a record header. See [`SegmentId::salt`].
+/// The offset of the segment's random salt in a record header. See [`SegmentId::salt`].
 const SALT_OFFSET: usize = 18;
 const SALT_LEN: usize = 6;
 
@@ -32,9 +32,9 @@ const BLOCK_FLAG: u8 = 2;
 pub(crate) enum Kind {
     /// The first record of a segment. It holds the format version, and the number and end offset of the previous
     /// segment.
-    Header = 1,
-    /// A group's vote, purge point and last log ID. Repeated at the start of each segment, so that earlier segments
-    /// need not be retained for them.
+    SegmentStart = 1,
+    /// A group's vote, purge point and last log ID. Written for every group at the start of each segment, so that
+    /// earlier segments need not be retained for them.
     State = 2,
     /// A Raft entry.
     Entry = 3,
@@ -44,7 +44,7 @@ pub(crate) enum Kind {
     Truncate = 5,
     /// Sets the group's purge point.
     Purge = 6,
-    /// A new copy of an existing entry. Unlike [`Kind::Entry`], it does not set the end of the log.
+    /// A new copy of an existing entry. Unlike [`Kind::Entry`], it does not set the end of the group's log.
     Relocated = 7,
     /// A block that was received with a snapshot. It takes effect with the next [`Kind::Install`].
     Received = 8,
@@ -52,15 +52,15 @@ pub(crate) enum Kind {
     Install = 9,
     /// The group was removed.
     Remove = 10,
-    /// An empty record. It proves that the previous write was complete. Recovery also appends one after the valid part
-    /// of a torn write, to mark where that write ends.
+    /// An empty record. As a write of its own, it proves that the previous write was complete. A replay also appends
+    /// one after the valid part of a torn write, to mark where that write ends.
     Noop = 11,
 }
 
 impl Kind {
     fn parse(byte: u8) -> Option<Self> {
         Some(match byte {
-            1 => Self::Header,
+            1 => Self::SegmentStart,
             2 => Self::State,
             3 => Self::Entry,
             4 => Self::Vote,
@@ -97,8 +97,7 @@ pub(crate) struct Header {
     /// Whether the entry contains a block of payloads, which may be needed after Raft purges the entry.
     pub(crate) has_block: bool,
     pub(crate) len: u32,
-    /// The plain CRC-32C of the body. The header's own checksum covers this field and is seeded with the record's
-    /// location.
+    /// The CRC-32C of the body alone. Unlike the header's checksum, it does not depend on the record's location.
     pub(crate) body_crc: u32,
     /// The number of the write that contains this record. Starts at 1 in each segment.
     pub(crate) write_number: u32,
@@ -199,9 +198,10 @@ pub(crate) fn put(parts: &mut Parts, segment: SegmentId, start: u64, header: &He
     header_offset
 }
 
+/// The format version of [`SegmentStart`] and [`GroupMetadata`].
 const FORMAT: u8 = 1;
 
-/// Body of a [`Kind::Header`].
+/// Body of a [`Kind::SegmentStart`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentStart {
     /// The number and end offset of the previous segment, or `None` for the first segment of the log.
@@ -224,7 +224,7 @@ impl SegmentStart {
 }
 
 /// A group's purge point, last log ID and vote. This is the body of [`Kind::State`], [`Kind::Truncate`],
-/// [`Kind::Purge`] and [`Kind::Install`].
+/// [`Kind::Purge`], [`Kind::Install`] and [`Kind::Remove`]. Only [`Kind::State`] stores `vote` and `last_install`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupMetadata {
     pub(crate) purged: Option<LogId>,

@@ -1,8 +1,8 @@
 //! Replay: rebuilds the log's in-memory state from the segment files at startup.
 //!
-//! Sealed (full) segments are read from their index files where possible. The newest segment is scanned, and a *torn*
-//! last write (one that a crash interrupted) is discarded. The *head* of a segment is its header record followed by the
-//! metadata of every group, in [`Kind::State`] records.
+//! Sealed (full) segments are read from their index files where possible. The newest segment is scanned. If its last
+//! write is *torn* (a crash interrupted it), that write is discarded from its first invalid record on. The *head* of a
+//! segment is its [`Kind::SegmentStart`] record followed by the metadata of every group, in [`Kind::State`] records.
 //!
 //! Older segments may be missing because they were *retired*: deleted, or kept as *spare* files for reuse. A *block* is
 //! the message payloads of an entry, and is *live* while the state machine needs it. Blocks that were *received* with a
@@ -136,7 +136,7 @@ impl Replay {
             _ => self.finish_head(),
         }
         match kind {
-            Kind::Header => self.groups_in_head = Some(BTreeSet::new()),
+            Kind::SegmentStart => self.groups_in_head = Some(BTreeSet::new()),
             Kind::Noop => {}
             Kind::Remove => drop(self.groups.remove(&group)),
             _ => self.groups.entry(group).or_default().apply(record, location)?,
@@ -173,7 +173,7 @@ impl ReplayedGroup {
                 self.metadata.update(kind, &GroupMetadata::decode(&record.body)?, location);
                 self.apply_metadata();
             }
-            Kind::Header | Kind::Remove | Kind::Noop => {}
+            Kind::SegmentStart | Kind::Remove | Kind::Noop => {}
         }
         Ok(())
     }
@@ -234,10 +234,13 @@ pub(super) async fn open_file(disk: &dyn Disk, path: &str, create: bool) -> Resu
 /// The chunk size for rewriting a segment.
 const REWRITE_BYTES: usize = 1 << 20;
 
-/// Replays the log and discards a torn last write. On return, everything that was read is durable.
+/// Replays the log and cuts off a torn last write at its first invalid record. On return, everything that was read is
+/// durable.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`](crate::StorageError::Corrupt) if a record before the last write is damaged beyond repair.
+/// [`StorageError::Corrupt`](crate::StorageError::Corrupt) if a record that cannot be torn is damaged and cannot be
+/// corrected. Damage to the body of an entry is not an error: the entry is marked for repair. [`OpenError::Version`] if
+/// a record has an unknown format.
 pub(crate) async fn replay(disk: &dyn Disk, options: &StorageOptions) -> Result<Replay, OpenError> {
     let mut listing = list(disk).await?;
     let (segment, file, newest_scan) = match last_segment(disk, &mut listing).await? {
@@ -307,7 +310,7 @@ async fn read_sealed_segments(
     segments: &BTreeSet<SegmentId>,
     newest_scan: &Scan,
 ) -> Result<(), OpenError> {
-    // The end offset of each segment is recorded in the header of the next one.
+    // The end offset of each segment is recorded in the first record of the next one.
     let mut previous_end: Option<(SegmentId, u64)> = None;
     let mut next_segments = segments.iter().copied().skip(1);
     for id in segments.iter().copied() {
@@ -333,17 +336,17 @@ async fn read_sealed_segments(
     Ok(check_end(previous_end, newest_scan)?)
 }
 
-/// Decodes the segment's header record, if the scan found one.
+/// Decodes the segment's [`Kind::SegmentStart`] record, if the scan found one.
 fn segment_start(scan: &Scan) -> Option<SegmentStart> {
-    let first = scan.records.first().filter(|record| record.header.kind == Kind::Header)?;
+    let first = scan.records.first().filter(|record| record.header.kind == Kind::SegmentStart)?;
     SegmentStart::decode(&first.body).ok()
 }
 
-/// Checks that the previous segment ends at the offset that the header record in `scan` states.
+/// Checks that the previous segment ends at the offset that the first record in `scan` states.
 fn check_end(previous_end: Option<(SegmentId, u64)>, scan: &Scan) -> Result<()> {
     let Some((segment, end)) = previous_end.filter(|_| !scan.is_salvaged) else { return Ok(()) };
     let corrupt = |reason| corrupt(&segment.path(), end, reason);
-    let first = scan.records.first().filter(|record| record.header.kind == Kind::Header);
+    let first = scan.records.first().filter(|record| record.header.kind == Kind::SegmentStart);
     let first = first.ok_or_else(|| corrupt(Malformed::Field))?;
     match SegmentStart::decode(&first.body).map_err(corrupt)?.previous {
         // A segment between the two was retired, so no record of the end offset exists.
@@ -417,7 +420,7 @@ async fn repair_tail(tail: &mut Tail, scan: &Scan) -> Result<()> {
     tail.file.sync().await.map_err(io("syncing", &path))
 }
 
-/// Keeps up to the configured number of spare files and deletes the others.
+/// Keeps up to the configured number of spare files that have the full segment size, and deletes the others.
 async fn load_spares(disk: &dyn Disk, paths: Vec<String>, options: &StorageOptions) -> Result<Vec<Spare>> {
     let mut spares = Vec::new();
     for path in paths {

@@ -1,9 +1,9 @@
 //! Salvage: reads the remaining records of a log with destroyed headers or missing files, for `quorate cluster
 //! recover`.
 //!
-//! A salvage treats every existing segment as sealed (full), and continues the log in a new one. It writes no record
-//! until the operator has accepted the loss. Then each segment gets an index of the records that were found, so later
-//! starts never scan the destroyed bytes.
+//! A salvage treats every existing segment as sealed (full), and continues the log in a new one. It adds no record
+//! until the operator has accepted the loss. Then each segment that lacks an index gets one that lists the records
+//! found, so later starts never scan the destroyed bytes.
 //!
 //! A *live block* is the message payloads of an applied entry that the state machine still needs.
 
@@ -80,8 +80,8 @@ async fn empty_newest_segment(
     Ok((id, file))
 }
 
-/// Drops the segment's header record if its head (the list of all groups that follows that record) may be incomplete. A
-/// replay would otherwise remove the groups that are missing from the list.
+/// Drops the [`Kind::SegmentStart`] record if its head (the list of all groups that follows that record) may be
+/// incomplete. A replay would otherwise remove the groups that are missing from the list.
 fn without_broken_head(mut scan: Scan) -> Scan {
     let mut end = 0;
     let mut adjacent = scan.records.iter().take_while(|record| {
@@ -89,8 +89,8 @@ fn without_broken_head(mut scan: Scan) -> Scan {
         end += record.header.size();
         is_adjacent
     });
-    if adjacent.all(|record| matches!(record.header.kind, Kind::Header | Kind::State)) {
-        scan.records.retain(|record| record.header.kind != Kind::Header);
+    if adjacent.all(|record| matches!(record.header.kind, Kind::SegmentStart | Kind::State)) {
+        scan.records.retain(|record| record.header.kind != Kind::SegmentStart);
     }
     scan
 }

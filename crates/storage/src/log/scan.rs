@@ -1,4 +1,5 @@
-//! Sequential reading of a segment, and the distinction between a torn write and damage.
+//! Reads the records of a segment file, and tells a torn write from damage. Startup, indexing and salvage scan whole
+//! segments; other readers fetch known records with [`read_bodies`].
 //!
 //! A *write* is the sequence of records that the writer syncs together. A write is *torn* if a crash interrupted it.
 //! Only the last write can be torn, because a write starts only after the previous one is durable. So an invalid record
@@ -209,8 +210,9 @@ enum AfterInvalid {
 
 /// Scans `segment` up to `end` if that is known, and otherwise up to the first missing or torn record.
 ///
-/// If an entry with an intact header is damaged, the scan marks it and continues, because another replica may have the
-/// bytes. A record that the device cannot read is never treated as torn, because it may have been confirmed.
+/// If an entry that cannot be torn has an intact header and a damaged body, the scan marks it and continues, because
+/// another replica may have the bytes. A record that the device cannot read is never treated as torn, because it may
+/// have been confirmed.
 ///
 /// # Errors
 /// With [`OnDestroyed::Fail`], `StorageError::Corrupt` for any other damage that cannot be corrected. The lost record
@@ -265,11 +267,11 @@ pub(crate) async fn scan(
     Ok(scan)
 }
 
-/// Reads the header record of a segment, which describes the previous segment. Returns `None` if it is missing or
-/// damaged.
+/// Reads the [`Kind::SegmentStart`] record of a segment, which describes the previous segment. Returns `None` if it is
+/// missing or damaged.
 pub(crate) async fn read_start(file: &Arc<dyn DiskFile>, segment: SegmentId) -> Result<Option<SegmentStart>> {
     let mut reader = SegmentReader::open(file, segment).await?;
-    let Some(header) = reader.header(0).await?.filter(|header| header.kind == Kind::Header) else {
+    let Some(header) = reader.header(0).await?.filter(|header| header.kind == Kind::SegmentStart) else {
         return Ok(None);
     };
     let record = reader.body(header, 0).await?;
@@ -285,11 +287,11 @@ fn find_header(segment: SegmentId, offset: u64, chunk: &[u8]) -> Option<u64> {
     })
 }
 
-/// Reads the records at the given offsets and lengths with a single read. The result has `None` for each damaged
-/// record.
+/// Reads the records in `extents` (record offset and body length, in ascending order) with a single read. The result
+/// has `None` for each damaged record.
 ///
 /// # Errors
-/// Fails if the read fails.
+/// Any disk error except an unreadable sector (`EIO`), which only makes its records damaged.
 pub(crate) async fn read_bodies(
     file: &Arc<dyn DiskFile>,
     segment: SegmentId,

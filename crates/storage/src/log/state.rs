@@ -2,10 +2,10 @@
 //!
 //! One mutex protects all of it and is never held across an await.
 //!
-//! A *segment* is one file of the log, and a [`Slot`] is the index data of one entry. A record is *live* until a later
-//! durable record *releases* it. To *relocate* an entry is to copy it to the end of the log. A *block* is the message
-//! payloads of an entry, and a *received block* is one that arrived with a snapshot. To *retire* a segment is to delete
-//! its file or keep it as a [`Spare`].
+//! A *segment* is one file of the log, and a [`Slot`] is the index data of one entry. An entry's record is *live* until
+//! a later durable record or a checkpoint *releases* it. To *relocate* an entry is to copy it to the end of the log. A
+//! *block* is the message payloads of an entry, and a *received block* is one that arrived with a snapshot. To *retire*
+//! a segment is to delete its file or keep it as a [`Spare`].
 
 use super::group::{GroupLog, Released, ReleasedRecord, Slot};
 use super::record::{GroupMetadata, Header, Kind, Location, record_size};
@@ -45,7 +45,7 @@ impl QueuedRecord {
         Self { header, body, metadata: None, released: Vec::new(), old_location: None, append_id: 0 }
     }
 
-    /// Creates an empty record. After a restart, it proves that the write before it was complete.
+    /// Creates an empty record. After a restart, it proves that the writes before its own were complete.
     pub(crate) fn noop() -> Self {
         Self::new(Kind::Noop, GroupId::SYSTEM, LogId::default(), Bytes::new())
     }
@@ -93,15 +93,17 @@ pub(crate) struct Segment {
     pub(crate) file: Arc<dyn DiskFile>,
     /// The offset at which the durable records end.
     pub(crate) end: u64,
-    /// Bytes of records that are still needed.
+    /// Bytes of entries that are still needed. Votes and other metadata do not count, because each new segment repeats
+    /// them.
     pub(crate) live_bytes: u64,
-    /// Whether the segment is full and accepts no more writes.
+    /// Whether a newer segment exists, so that this one accepts no more writes.
     pub(crate) is_sealed: bool,
     /// Whether the segment has an index file.
     pub(crate) is_indexed: bool,
     /// The content for the index file, if the writer collected it. Otherwise indexing has to scan the segment.
     pub(crate) pending_index: Option<Scan>,
-    /// Whether damage was found in the segment. If so, its live entries are relocated and its file is not reused.
+    /// Whether damage was found in the segment. If so, its file is not reused, and its live entries are relocated once
+    /// it is no longer among the newest segments.
     pub(crate) is_damaged: bool,
     /// Whether live bytes remained after a relocation. If so, relocation is not attempted again.
     pub(crate) relocation_failed: bool,
@@ -123,7 +125,7 @@ impl Segment {
     }
 }
 
-/// The fully written file of a segment that is no longer needed, kept for reuse as a new segment.
+/// The file of a retired segment, extended to the full segment size and kept for reuse as a new segment.
 pub(crate) struct Spare {
     pub(crate) path: String,
     pub(crate) file: Arc<dyn DiskFile>,
@@ -162,6 +164,7 @@ pub(crate) struct State {
     /// The cached entries, oldest first.
     cache: VecDeque<CachedEntry>,
     pub(super) cache_bytes: u64,
+    /// The newest *append ID*: a counter that tells apart appends at the same index, before and after a truncation.
     last_append_id: u64,
     /// The locations, by append ID, of entries that a later record removed while they were still in the write queue.
     /// They stay live until the removing record is durable, because a crash before that would make them valid again.
@@ -219,7 +222,7 @@ impl State {
 
     /// Assigns an append ID to a new entry or received block, and registers its bytes with the cache so that they are
     /// evicted later. Returns the slot that the caller must add to the [`GroupLog`].
-    pub(crate) fn cache_entry(&mut self, record: &mut QueuedRecord) -> Slot {
+    pub(crate) fn register_append(&mut self, record: &mut QueuedRecord) -> Slot {
         self.last_append_id += 1;
         record.append_id = self.last_append_id;
         let Header { group, id, has_block, len, body_crc: crc, .. } = record.header;
@@ -279,8 +282,9 @@ impl State {
                 self.add_live_bytes(location, len);
                 self.release(old_location.map(|_| old_record).into_iter().collect());
             }
-            // The entry was removed during its relocation. Its old record is still counted, so the new copy is not.
+            // The entry was removed during its relocation. Only its old record stays live until the removal is durable.
             None if kind == Kind::Relocated || old_location.is_some() => {}
+            // The entry was removed while it was queued. See `superseded`.
             None => {
                 self.add_live_bytes(location, len);
                 self.superseded.insert(append_id, location);
@@ -324,6 +328,6 @@ mod tests {
         assert!(in_memory(&log) <= 8 << 10, "{} bytes", in_memory(&log));
         let cache_bytes = log.state.lock().cache_bytes;
         assert_eq!(cache_bytes, in_memory(&log));
-        assert_eq!(log.entry(G, 77).await.unwrap().unwrap().bytes, vec![1; 1024]);
+        assert_eq!(log.retained_entry(G, 77).await.unwrap().unwrap().bytes, vec![1; 1024]);
     }
 }

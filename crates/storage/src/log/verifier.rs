@@ -1,5 +1,6 @@
-//! The background task that slowly rereads all entries that are still needed, so that damage is found while other
-//! replicas can still repair it. This includes *live blocks*: purged entries that are retained for their payloads.
+//! The background task that slowly rereads the entries that are still needed and not cached, so that damage is found
+//! while other replicas can still repair it. This includes *live blocks*: purged entries that are retained for their
+//! payloads.
 
 use super::Log;
 use super::read::{PendingRead, adjacent_entries};
@@ -9,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Bytes verified in one step. With [`STEP_PAUSE`] this gives 4 MiB per second, which leaves the disk free for other
-/// work.
+/// Bytes verified in one step. With [`STEP_PAUSE`] this gives about 4 MiB per second at most, which leaves the disk
+/// free for other work.
 const STEP_BYTES: u64 = 1 << 20;
 /// Maximum number of entries in one step. It bounds how long the log's state is locked.
 const STEP_ENTRIES: usize = 4096;
@@ -50,7 +51,6 @@ impl Log {
                     next = Some(index);
                     break;
                 }
-                // Cached entries are skipped.
                 if slot.bytes.is_none() && slot.location.is_some() {
                     bytes += u64::from(slot.len);
                     reads.push(PendingRead::new(index, slot));

@@ -1,5 +1,6 @@
-//! The writer task, which implements group commit. It takes the queued records of all groups, appends them with one
-//! write and one sync, and then calls the callbacks in order. When a segment is full, it starts the next one.
+//! The writer task, which implements group commit. It takes the queued records of all groups, up to a size limit,
+//! appends them with one write and one sync, and then calls the callbacks in order. When a segment is full, it starts
+//! the next one.
 //!
 //! The maintenance task pre-fills the same (*active*) segment with zeros; [`Prefill`] keeps the two tasks apart. That
 //! task also *retires* segments that are no longer needed: it deletes their files or keeps them as *spares* for reuse.
@@ -18,9 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// The writer adds an empty write after this much idle time. An invalid record in the last write looks like a torn
-/// write and is discarded, so this limits unnoticed damage to the last second before a crash. It costs one sync each
-/// time the log becomes idle.
+/// The writer adds an empty write after this much idle time. At startup, a damaged record in the last write looks as if
+/// a crash had interrupted (*torn*) the write, and is discarded, so this limits unnoticed damage to the last second
+/// before a crash. It costs one sync each time the log becomes idle.
 const IDLE_WRITE_AFTER: Duration = Duration::from_secs(1);
 
 /// A write buffer larger than this is freed after the write, so that an idle node uses little memory.
@@ -91,7 +92,8 @@ pub(crate) struct Writer {
     tail: Tail,
     /// The buffer for the next write. Only bodies smaller than a page are copied into it.
     parts: Parts,
-    /// The records of the active segment in order, for its index. `None` if the list would be incomplete.
+    /// The records of the active segment in order, for its index. `None` if there are too many, and for the segment
+    /// that was active at startup.
     index_records: Option<Vec<ScannedRecord>>,
     /// Whether the last write may contain more than empty records. See [`IDLE_WRITE_AFTER`].
     ends_with_content: bool,
@@ -140,6 +142,7 @@ impl Writer {
         }
     }
 
+    /// Writes and syncs `ops`, and calls their callbacks. Takes several writes if the active segment fills up.
     async fn commit(&mut self, ops: &mut VecDeque<Op>) -> Result<()> {
         while !ops.is_empty() {
             let mut write = self.build_write(ops);
@@ -184,12 +187,12 @@ impl Writer {
         write
     }
 
-    /// Adds the segment's header record and the metadata of every group, so that no earlier segment has to be retained
-    /// for that metadata.
+    /// Adds the [`Kind::SegmentStart`] record and the metadata of every group, so that no earlier segment has to be
+    /// retained for that metadata.
     fn begin_segment(&mut self, write: &mut Write) {
         let start = SegmentStart { previous: self.tail.previous }.encode();
         let no_id = LogId::default();
-        self.put(write, &QueuedRecord::new(Kind::Header, GroupId::SYSTEM, no_id, start.into()));
+        self.put(write, &QueuedRecord::new(Kind::SegmentStart, GroupId::SYSTEM, no_id, start.into()));
         for (group, metadata) in self.tail.group_metadata.clone() {
             self.put(write, &QueuedRecord::new(Kind::State, group, no_id, metadata.encode().into()));
         }

@@ -7,7 +7,8 @@ use super::VALUE_BYTES_MAX;
 use crate::envelope::ENVELOPE_LEN;
 use quorate_types::GroupId;
 
-/// Maximum bytes of a row in one value. The rest of the value limit is reserved for the envelope and the part count.
+/// Maximum bytes of a row in one value. The rest of the value limit is reserved for the version, the checksum, the part
+/// count and the length.
 const PART_BYTES_MAX: usize = VALUE_BYTES_MAX - ENVELOPE_LEN - 16;
 
 // The first byte of a key: either a key of a group or a key of the store as a whole.
@@ -17,7 +18,8 @@ const META: u8 = b'm';
 /// All keys and key range bounds, except the keys of state machine rows, which [`row_key`] builds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
-    /// Records whether the store is complete or is being rebuilt. A store without this key is rebuilt.
+    /// Records whether the store is complete or is being rebuilt. A store without this key is rebuilt, unless the data
+    /// directory is new.
     Complete,
     /// The checkpoint metadata of a group: its last applied entry and its generation.
     Applied(GroupId),

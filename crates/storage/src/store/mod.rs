@@ -14,7 +14,8 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 use thiserror::Error;
 
-/// Maximum length of a value. sled would put larger values in blob files, which it never syncs.
+/// Maximum length of a value. It keeps sled's tree nodes small: sled puts large nodes in blob files, which it never
+/// syncs.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 /// Maximum length of a key.
 pub const KEY_BYTES_MAX: usize = 4 << 10;
@@ -46,7 +47,7 @@ pub enum StoreError {
     Closed,
 }
 
-/// The result of a store operation. Dropping the future does not cancel the operation.
+/// The result of a store operation. If the future is dropped, the operation may or may not take effect.
 pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
 
 /// A key and its new value. `None` deletes the key.

@@ -52,7 +52,7 @@ impl Pages {
     }
 
     /// Applies the changes atomically, without syncing. The last change of a key wins. Returns the number of pages
-    /// written.
+    /// written or deleted.
     pub(super) fn apply(&self, changes: Vec<Change>) -> Result<usize, StoreError> {
         let mut changes = changes.into_iter().collect::<BTreeMap<_, _>>().into_iter().peekable();
         let mut batch = Batch::default();

@@ -84,7 +84,7 @@ impl SimStore {
         self.state.lock().applies_left = Some(applies);
     }
 
-    /// Gives every call a random latency of at most `max`.
+    /// Delays opening, reading and moving aside by a random time of at most `max`. A batch is delayed three times.
     pub fn set_latency(&self, max: Duration) {
         self.state.lock().latency_max = max;
     }

@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// A certificate with names of several kinds, and its key.
+/// A certificate with names of several kinds: (certificate as DER, certificate as PEM, private key as PEM).
 static CERTIFICATE: LazyLock<(Vec<u8>, String, String)> = LazyLock::new(|| {
     let mut params =
         CertificateParams::new(vec!["n1.quorate.internal".to_owned(), "10.0.0.1".to_owned()]).unwrap();
@@ -22,15 +22,15 @@ static CERTIFICATE: LazyLock<(Vec<u8>, String, String)> = LazyLock::new(|| {
 
 #[test]
 fn fuzz_certificate() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let mut der = CERTIFICATE.0.clone();
         let names = CertifiedNames::from_der(&CertificateDer::from(der.clone())).unwrap();
         assert_eq!((names.common_name.as_deref(), names.alt_names.len()), (Some("shop"), 4));
-        seen.count_valid();
+        stats.count_valid();
         source.damage(&mut der);
         let damaged = CertificateDer::from(der);
         let (read, peak) = peak_bytes(|| CertifiedNames::from_der(&damaged));
-        seen.count_damaged(read.is_some());
+        stats.count_damaged(read.is_some());
         assert!(peak <= (64 << 10) + 64 * damaged.len(), "{peak} bytes");
         assert_eq!(expiry(&[damaged]).is_some(), read.is_some());
         if let Some(read) = read {
@@ -39,7 +39,8 @@ fn fuzz_certificate() {
     });
 }
 
-fn damaged(source: &mut Source<'_>, pem: &str) -> Contents {
+/// Returns a damaged copy of `pem` as the contents of a file named `file`.
+fn damaged_file(source: &mut Source<'_>, pem: &str) -> Contents {
     let mut bytes = pem.as_bytes().to_vec();
     source.damage(&mut bytes);
     [(Path::new("file").to_owned(), bytes)].into()
@@ -47,16 +48,16 @@ fn damaged(source: &mut Source<'_>, pem: &str) -> Contents {
 
 #[test]
 fn fuzz_pem() {
-    run!(|source, seen| {
+    run!(|source, stats| {
         let (_, certificate, private) = &*CERTIFICATE;
-        seen.count_valid();
+        stats.count_valid();
         let path = Path::new("file");
-        let contents = damaged(source, certificate);
+        let contents = damaged_file(source, certificate);
         let read = certificates(&contents, path);
-        seen.count_damaged(read.is_ok());
+        stats.count_damaged(read.is_ok());
         let trusted = authorities(&contents, path);
         assert!(read.is_ok() || trusted.is_err());
-        let wrong = key(&damaged(source, private), path);
-        seen.count_damaged(wrong.is_ok());
+        let parsed_key = key(&damaged_file(source, private), path);
+        stats.count_damaged(parsed_key.is_ok());
     });
 }

@@ -39,7 +39,7 @@ impl ServerTls {
         Self { is_http1: true, ..self.clone() }
     }
 
-    /// When the port's certificate expires, in seconds since 1970.
+    /// The earliest expiry time in the port's certificate chain, in seconds since the Unix epoch.
     pub fn expiry(&self) -> Option<i64> {
         self.loaded.borrow().expiry
     }

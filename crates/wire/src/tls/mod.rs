@@ -31,7 +31,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// The ALPN protocols: only HTTP/2, which gRPC requires.
+/// The ALPN protocols of gRPC connections: only HTTP/2. [`ServerTls::for_http1`] overrides them.
 fn protocols() -> Vec<Vec<u8>> {
     vec![b"h2".to_vec()]
 }

@@ -8,7 +8,8 @@ use tokio::time::timeout;
 
 /// First byte of a TLS handshake (RFC 8446 §5.1, RFC 5246 §6.2.1).
 const HANDSHAKE: u8 = 0x16;
-/// First byte of the HTTP/2 preface, "PRI * HTTP/2.0" (RFC 9113 §3.4).
+/// First byte of the HTTP/2 preface, "PRI * HTTP/2.0" (RFC 9113 §3.4). An HTTP/1.1 `POST` or `PUT` starts with the same
+/// byte, and so gets the HTTP/2 error too.
 const PREFACE: u8 = b'P';
 
 const TEXT: &str = "this port requires TLS: connect with the cluster's CA certificate";
@@ -16,6 +17,7 @@ const TEXT: &str = "this port requires TLS: connect with the cluster's CA certif
 /// Up to this many bytes are read and discarded before closing. Closing a socket with unread data resets the
 /// connection, and the client could lose the error response.
 const LINGER_BYTES_MAX: u64 = 64 << 10;
+/// Maximum time spent discarding those bytes.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// Returns the connection if it starts with a TLS handshake. Otherwise sends an error response and closes it.

@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 /// Missing messages count as lost when there has been no delivery for this long.
 const LOST_AFTER: Duration = Duration::from_secs(60);
 
-/// A consumer switches to the next node after this long without a delivery. Longer than a leader's pause and than any
-/// election.
+/// The consumer of a third-party broker switches to the next node after this long without a delivery. Longer than a
+/// leader's pause and than any election.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The delay before the next node is tried after a failed connection attempt.
@@ -57,8 +57,8 @@ impl DeliveryTracker {
         Ok(number)
     }
 
-    /// Whether the consumer can stop: publishing has finished, and either all messages have arrived or the last
-    /// delivery was so long ago that the rest count as lost.
+    /// Whether the consumer can stop: publishing has finished (`published_total` is set), and either all messages have
+    /// arrived or the last delivery was so long ago that the rest count as lost.
     fn is_finished(&self, published_total: Option<u64>, last_delivery: Instant) -> bool {
         published_total
             .is_some_and(|published| self.missing(published) == 0 || last_delivery.elapsed() > LOST_AFTER)
@@ -125,7 +125,7 @@ pub(super) async fn consume_peer<T: Target + 'static>(
                 Err(_) => {}
             }
         }
-        // A paused node does not respond.
+        // Limit the wait, because a paused node does not respond.
         let _ = timeout(QUIET_PERIOD, consumer.close()).await;
     }
     Ok(tracker)

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 const TOPIC: &str = "failover";
 /// The only subscription, under the name that [`Layout`] gives it.
 const SUBSCRIPTION: &str = "failover.1";
-/// The timeout for each recovery step, after which the benchmark fails.
+/// The timeout for connecting a client, for sending a message, and for confirms to resume after a fault.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The wait between recovery and the next fault, so that each fault hits a stable cluster. Consumers also use it as
 /// their poll timeout.
@@ -38,7 +38,7 @@ pub(crate) struct Plan {
     /// Number of times that the leader is killed.
     #[arg(long, default_value_t = 20)]
     kills: u32,
-    /// Number of times that the leader is paused for five seconds.
+    /// Number of leader pauses, each lasting at least five seconds.
     #[arg(long, default_value_t = 5)]
     pauses: u32,
     /// Messages published per second.
@@ -117,7 +117,8 @@ pub(crate) async fn measure(broker: Broker, plan: Plan, paths: &Paths) -> Result
     outcome.with_context(|| format!("failover of {}", broker.title())).map(Some)
 }
 
-/// Injects the faults under load. `quorate_client` is `None` for a third-party broker.
+/// Kills the leader `plan.kills` times and then pauses it `plan.pauses` times, under load. `quorate_client` is `None`
+/// for a third-party broker.
 async fn run_failover(
     cluster: &mut Cluster,
     plan: Plan,

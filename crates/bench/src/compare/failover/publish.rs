@@ -61,8 +61,8 @@ struct Connection<T: Target> {
 }
 
 impl<T: Target + 'static> RetryingPublisher<T> {
-    /// Publishes until stopped and until every message is confirmed. Returns the number of messages.
-    /// `target_node` is the index of the node to publish to.
+    /// Publishes until stopped and until every message is confirmed. Returns the number of messages. Starts with the
+    /// first node, and switches when a message fails or `target_node` receives the index of another node.
     pub(super) async fn run(
         self,
         per_second: u32,

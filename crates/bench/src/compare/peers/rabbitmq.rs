@@ -61,7 +61,7 @@ pub(crate) async fn start_rabbitmq(cluster: &mut Cluster, root: Option<&Path>) -
     }
     cluster.start_listening(&cluster.addresses.clone(), READY_TIMEOUT).await?;
     cluster.rabbitmq.insert(installation).wait_formed().await?;
-    Ok(cluster.processes.iter_mut().try_for_each(Process::check)?)
+    Ok(cluster.processes.iter_mut().try_for_each(Process::check_not_exited)?)
 }
 
 impl Installation {
@@ -92,6 +92,7 @@ impl Installation {
         let log = self.log(RABBITMQCTL);
         // Discard the output of the previous call.
         let _ = std::fs::remove_file(&log);
+        // rabbitmqctl is an Erlang node too and needs a port. It takes the last node's unused HTTP port.
         let (node, port) = (node_name(1), self.ports.last().map_or(0, |ports| ports.http).to_string());
         let line = self.command_line(&self.rabbitmqctl_path, &[&["--node", &node], arguments].concat());
         let variables = [

@@ -30,11 +30,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of leading payload bytes that form the message ID, if IDs are enabled.
 const ID_BYTES: usize = 8;
 
-/// A cluster of NATS servers. Producers and consumers are spread over its nodes.
+/// A cluster of NATS servers. Consumers are spread over its nodes, and so are producers unless
+/// [`JetStream::publishing_to_leader`] is used.
 #[derive(Debug, Default)]
 pub(crate) struct JetStream {
     addresses: Vec<String>,
-    /// The total credit (maximum number of unacked deliveries) of the consumers of each subscription.
+    /// The total credit (maximum number of unacked deliveries) of all consumers that have connected to each
+    /// subscription, including closed ones.
     credits: Mutex<BTreeMap<String, i64>>,
     /// Whether each message is published with an ID.
     use_message_ids: bool,

@@ -30,7 +30,7 @@ use tokio::sync::Semaphore;
 /// consumer.
 const ACK_BATCH_MAX: u32 = 64;
 
-/// The delivery mode for messages that survive a broker restart (AMQP 0-9-1 §1.8.3.2).
+/// The value of AMQP's `delivery-mode` property for messages that survive a broker restart.
 const PERSISTENT: u8 = 2;
 
 /// The RabbitMQ queue type that stores the messages.
@@ -75,8 +75,9 @@ impl RabbitMq {
         }
     }
 
-    /// Returns the queue that holds a subscription's messages. For a stream, also registers its only consumer.
-    fn queue<'a>(&self, subscription: &'a str) -> Result<&'a str> {
+    /// Returns the queue that holds a subscription's messages. For a stream, fails on the second call for the same
+    /// subscription, because two consumers would each receive all messages instead of sharing them.
+    fn claim_queue<'a>(&self, subscription: &'a str) -> Result<&'a str> {
         if self.kind == RabbitMqKind::Quorum {
             return Ok(subscription);
         }
@@ -124,7 +125,7 @@ impl Target for RabbitMq {
     }
 
     async fn consumer(&self, subscription: &str, index: u32, credit: u32) -> Result<RabbitMqConsumer> {
-        let queue = self.queue(subscription)?;
+        let queue = self.claim_queue(subscription)?;
         let link = self.connect(index).await?;
         // AMQP's prefetch count has 16 bits.
         let prefetch = u16::try_from(credit).unwrap_or(u16::MAX);
@@ -214,7 +215,7 @@ pub(crate) struct RabbitMqConsumer {
 }
 
 impl RabbitMqConsumer {
-    /// Acks all deliveries so far with one frame. If the ack fails, the stream of deliveries ends.
+    /// Acks all deliveries so far with one frame. If the ack fails, `deliveries` ends.
     fn ack(&mut self) {
         if std::mem::take(&mut self.unacked_count) > 0 {
             // The first poll queues the ack.

@@ -39,7 +39,7 @@ pub(crate) struct BenchArgs {
     /// Start and measure a temporary three-node cluster (the default).
     #[arg(long)]
     cluster: bool,
-    /// Data directory of the temporary cluster [default: the system's temporary directory].
+    /// Where to create the cluster's directory [default: the system's temporary directory].
     #[arg(long, value_name = "PATH")]
     dir: Option<PathBuf>,
     /// Measure the startup time and resource use of an idle cluster.

@@ -45,7 +45,7 @@ struct Memory {
     before: f64,
     /// Maximum in the first half of the overload.
     first_half_max: f64,
-    /// Maximum in the second half. If memory use is bounded, it does not exceed that of the first half.
+    /// Maximum in the second half. A value well above that of the first half shows that memory use keeps growing.
     second_half_max: f64,
 }
 

@@ -11,8 +11,11 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Time limit of the first attempt to connect. A certificate error is reported when the attempt ends.
+/// Time limit of the first attempt to connect. It is short, because the client retries a certificate error until the
+/// limit.
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The drain gets at least this long, even if connecting has used up `--timeout`.
+const DRAIN_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Time between two checks whether the whole cluster is stopping.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Consecutive checks that must agree. A busy node that misses one check must not count as stopped.
@@ -49,7 +52,7 @@ pub(crate) struct DrainArgs {
 pub(super) async fn drain(args: DrainArgs, output: Output) -> Result<(), Failure> {
     let deadline = Instant::now() + args.client.timeout;
     let (cluster, node) = connect_to(&args.target, args.client).await?;
-    let time_limit = deadline.saturating_duration_since(Instant::now()).max(FIRST_CONNECT_TIMEOUT);
+    let time_limit = deadline.saturating_duration_since(Instant::now()).max(DRAIN_TIMEOUT_MIN);
     tokio::select! {
         biased;
         drained = cluster.drain(node, time_limit, args.expires_after) => {
@@ -85,8 +88,8 @@ async fn connect_to(target: &Target, mut client: ClientArgs) -> Result<(Client, 
     Ok((cluster, node))
 }
 
-/// Connects in attempts of growing length, up to `--timeout`. A drain often has a timeout of many minutes, and retrying a
-/// certificate error for that long would only delay the stop and hide the reason.
+/// Connects in attempts of growing length, up to `--timeout`. A drain often has a timeout of many minutes, and retrying
+/// a certificate error for that long would only delay the stop and hide the reason.
 async fn wait_until_reachable(mut client: ClientArgs) -> Result<(), Failure> {
     let (timeout, started) = (client.timeout, Instant::now());
     let mut attempt_timeout = FIRST_CONNECT_TIMEOUT;
@@ -111,6 +114,8 @@ fn is_certificate_error(refusal: &Refusal) -> bool {
     ["invalid peer certificate", "received fatal alert"].iter().any(|text| refusal.message.contains(text))
 }
 
+/// Returns once all other nodes are down or waiting to be drained. A drain could then never finish, and there is no
+/// majority left to protect.
 async fn wait_until_all_stop(cluster: &Client, node: u64) {
     let mut agreeing_checks = 0;
     while agreeing_checks < CHECKS_TO_AGREE {

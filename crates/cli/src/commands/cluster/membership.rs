@@ -1,7 +1,7 @@
 //! `quorate cluster join`, `remove`, `replace` and `rebalance`.
 //!
-//! The cluster moves replicas in the background. These functions start a change and poll until it is complete. A
-//! *group* is a Raft group: one replicated log, with replicas on several nodes.
+//! The cluster moves replicas in the background, and these functions poll its status until it has finished. A *group*
+//! is a Raft group: one replicated log, with replicas on several nodes.
 
 use crate::failure::Failure;
 use quorate_client::{Client, v1};
@@ -65,8 +65,8 @@ pub(super) async fn remove(client: &Client, id: u64, time_limit: Duration) -> Re
     .await
 }
 
-/// Rebalances leaders and replicas. Repeats the request whenever no Raft group is moving, until the cluster plans
-/// no further move. Returns all moves.
+/// Rebalances the leaders, and waits for the replica moves, which the cluster starts by itself. Repeats the request
+/// whenever no group is moving, until the cluster plans no further move. Returns all moves.
 pub(super) async fn rebalance(
     client: &Client,
     time_limit: Duration,

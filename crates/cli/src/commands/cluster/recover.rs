@@ -19,7 +19,8 @@ empty data directories.
 Confirmed messages that did not reach this disk are lost. Messages whose acks did not reach this disk are delivered
 again. If a majority of the disks still exists, start those nodes instead, which loses no data.
 
-Without --yes the command shows what it would do, and changes nothing.";
+Without --yes the command only shows its plan, and the stored data stays the same. It does write to the directory, so
+if the disk is failing, copy the directory first.";
 
 #[derive(Args, Debug)]
 #[command(after_help = DETAILS)]

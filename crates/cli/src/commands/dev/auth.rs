@@ -61,7 +61,7 @@ impl AuthFiles {
     }
 
     /// Waits until every node accepts the newly created password. Returns false if a node does not accept it in time,
-    /// as happens when the cluster already had users.
+    /// as happens when the cluster already had users. Returns true at once if the password file already existed.
     pub(super) async fn wait_for_admin(&self, addresses: &[String]) -> Result<bool, Failure> {
         if !self.is_password_new {
             return Ok(true);

@@ -152,8 +152,8 @@ async fn supervise(
     }
 }
 
-/// Restarts a node that has exited, as a supervisor would. `restart_times` holds the time of each node's last
-/// restart, by the name of its process.
+/// Restarts a node that has exited, unless its last restart was less than [`UPTIME_TO_RESTART_MIN`] ago.
+/// `restart_times` holds the time of each node's last restart, by the name of its process.
 fn restart(
     processes: &mut LocalCluster,
     exit_error: &ProcessError,

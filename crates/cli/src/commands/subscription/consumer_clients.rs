@@ -6,13 +6,15 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The nodes have one second to answer. `describe` waits a little longer, and then prints the consumers without clients.
+/// Time limit for listing the connections, after which `describe` prints the consumers without their clients. It is
+/// longer than the one second that the called node waits for the other nodes.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The users, addresses and last acks of the consumers of one subscription. A consumer is missing if its node did not answer.
+/// The users, addresses and last acks of the consumers of one subscription. A consumer is missing if its node did not
+/// answer.
 #[derive(Default)]
 pub(super) struct ConsumerClients {
-    /// By shard and consumer ID: the ID of the connection, and the consumer.
+    /// Maps (shard, consumer ID) to the ID of the connection and the details that its node reported.
     by_consumer: BTreeMap<(u32, String), (String, v1::ConnectedConsumer)>,
 }
 
@@ -46,7 +48,7 @@ impl ConsumerClients {
         self.by_consumer.get(&(consumer.shard, consumer.consumer.clone()))
     }
 
-    /// The end of a consumer's line. Empty if its client is unknown.
+    /// Returns the text to append to a consumer's line in the output. Empty if its client is unknown.
     pub(super) fn text(&self, consumer: &v1::AttachedConsumer) -> String {
         let Some((_, client)) = self.get(consumer) else { return String::new() };
         let user = if client.user.is_empty() { String::new() } else { format!("user {} ", client.user) };
@@ -54,7 +56,7 @@ impl ConsumerClients {
         format!("; {user}from {}, {}", client.address, last_ack.as_deref().unwrap_or("no ack yet"))
     }
 
-    /// Adds the client's fields to a consumer's document. They are null if the client is unknown.
+    /// Adds the client's fields to a consumer's JSON object. They are null if the client is unknown.
     pub(super) fn add_fields(&self, consumer: &v1::AttachedConsumer, mut document: Value) -> Value {
         let (connection, client) = self.get(consumer).map(|(id, client)| (id, client)).unzip();
         document["connection"] = json!(connection);

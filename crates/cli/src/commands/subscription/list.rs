@@ -53,7 +53,8 @@ pub(super) async fn run(client: &Client, args: ListArgs, output: Output) -> Resu
 /// Returns the first `request.limit` subscriptions in the requested order. `list` fetches one page.
 ///
 /// Only paging by name is reliable: any other order can change between two calls, and then subscriptions are skipped.
-/// A longer list in such an order is therefore fetched by name and sorted here.
+/// If the result needs more than one page in such an order, all subscriptions are therefore fetched by name and sorted
+/// here.
 async fn fetch<E, F: Future<Output = Result<v1::ListSubscriptionsResponse, E>>>(
     mut request: v1::ListSubscriptionsRequest,
     list: impl Fn(v1::ListSubscriptionsRequest) -> F,

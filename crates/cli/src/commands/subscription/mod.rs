@@ -69,7 +69,7 @@ pub(crate) enum SubscriptionCommand {
     Delete {
         /// Name of the subscription.
         subscription: String,
-        /// Also delete the subscription's dead letters.
+        /// Delete the subscription even if it has dead letters.
         #[arg(long)]
         yes: bool,
     },

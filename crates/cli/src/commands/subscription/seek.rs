@@ -56,7 +56,8 @@ pub(super) async fn run(
 struct Goal {
     /// The number of messages that were routed before the seek. The seek removes the unsettled ones.
     routed_before: u64,
-    /// The ends of the topics right after the seek. Later publishes must not prolong the wait.
+    /// The backfills right after the seek. Their `next_offset` is the goal, so that later publishes do not prolong the
+    /// wait.
     backfill_ends: Vec<v1::Backfill>,
 }
 

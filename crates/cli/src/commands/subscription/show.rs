@@ -1,4 +1,4 @@
-//! `quorate subscription list` and `describe`: format subscriptions as text and JSON.
+//! `quorate subscription describe`, and the text and JSON forms of a subscription that `list` also uses.
 
 use super::binding::bindings_document;
 use super::consumer_clients::ConsumerClients;

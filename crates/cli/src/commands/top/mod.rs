@@ -37,7 +37,8 @@ pub(crate) struct TopArgs {
     client: ClientArgs,
 }
 
-/// Maximum number of topics and subscriptions to request from each node. Only the first `--rows` are shown.
+/// Maximum number of topics and subscriptions to request from each node: the most that nodes allow. A node with more
+/// topics reports the oldest ones, so the busiest may be missing.
 const ROWS_REQUESTED: u32 = 1_000;
 
 pub(crate) async fn run(args: TopArgs, output: Output) -> Result<(), Failure> {

@@ -1,4 +1,4 @@
-//! Computes rates from two samples of the cluster's statistics. All rates are per second.
+//! Computes the rows of `quorate top` from two samples of the cluster's statistics. All rates are per second.
 //!
 //! A *group* is a Raft group. Every `f64` field of a row is a rate, except `fsync_ms`. The `stats` fields hold the
 //! newer sample.
@@ -35,7 +35,7 @@ pub(super) struct NodeRow {
     pub(super) fsync_ms: f64,
 }
 
-/// The field names are also the keys of the JSON output.
+/// One Raft group. Also serialized as the JSON output.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct GroupRow {
     pub(super) group: u64,
@@ -45,7 +45,7 @@ pub(super) struct GroupRow {
     pub(super) term: u64,
     #[serde(rename = "entries_per_second")]
     pub(super) entries: f64,
-    /// Number of committed entries that the slowest replica has not applied.
+    /// Number of committed entries that the slowest reachable replica has not applied.
     pub(super) lag: u64,
     pub(super) unsettled: u64,
     pub(super) consumers: u64,
@@ -67,7 +67,8 @@ pub(super) struct SubscriptionRow {
     pub(super) routed: f64,
     pub(super) acked: f64,
     pub(super) redelivered: f64,
-    /// Age of the oldest ready or leased message. `None` without such a message, or if the subscription holds dead letters.
+    /// Age of the oldest ready or leased message. `None` without such a message, or if the subscription only collects
+    /// messages from dead-letter topics (`holds_dead_letters`), which are expected to wait.
     pub(super) age_ms: Option<u64>,
 }
 
@@ -76,7 +77,8 @@ impl SubscriptionRow {
         self.stats.ready + self.stats.leased + self.stats.delayed
     }
 
-    /// The subscription's own dead letters, plus the waiting messages from dead-letter topics.
+    /// The subscription's own dead letters, plus its waiting messages if it only collects messages from dead-letter
+    /// topics.
     pub(super) fn dead_letters(&self) -> u64 {
         let stats = &self.stats;
         stats.dead + if stats.holds_dead_letters { stats.ready + stats.delayed } else { 0 }
@@ -87,7 +89,8 @@ impl SubscriptionRow {
     }
 }
 
-/// Returns the rate of a counter, or 0 if the counter was reset because its node restarted or its object was recreated.
+/// Returns the rate of a counter. It is 0 if there is no earlier value, or if the counter has decreased because its
+/// node restarted or its object was recreated.
 fn rate(before: Option<u64>, current: u64, seconds: f64) -> f64 {
     let increase = before.and_then(|before| current.checked_sub(before)).unwrap_or(0);
     if seconds > 0.0 { increase as f64 / seconds } else { 0.0 }
@@ -149,7 +152,8 @@ impl Frame {
     }
 }
 
-/// Returns the seconds between two samples of a node, or 0 if the node restarted between them.
+/// Returns the increase of a node's uptime in seconds, or 0 if there is no earlier sample or a restart lowered the
+/// uptime.
 fn elapsed_seconds(before: Option<&NodeStats>, current: &NodeStats) -> f64 {
     let ms = before.and_then(|before| current.uptime_ms.checked_sub(before.uptime_ms)).unwrap_or(0);
     ms as f64 / 1_000.0

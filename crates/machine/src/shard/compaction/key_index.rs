@@ -1,5 +1,5 @@
 //! The key index of a compacted topic. The newest message of each key is retained, settled or not, until a newer one
-//! supersedes it. A *tombstone* is a message that deletes its key.
+//! supersedes it. A *tombstone* is a message that deletes its key; it is removed after a retention period.
 //!
 //! Superseded messages leave the index immediately, so its size depends only on the number of keys: about 100 bytes
 //! each. The index is stored in *pages*: rows that each cover [`OFFSETS_PER_PAGE`] offsets. A [`Block`] is a range of
@@ -19,10 +19,11 @@ use std::time::Duration;
 
 /// How long a tombstone is retained if the topic has no retention age: one day, like Kafka's `delete.retention.ms`.
 const TOMBSTONE_RETENTION_DEFAULT: Duration = Duration::from_secs(24 * 60 * 60);
-/// The most superseded blocks that one search visits. Later searches find the others once these are compacted.
+/// The most superseded blocks (blocks with a superseded message) that one search visits. Later searches find the others
+/// once these are compacted.
 const SUPERSEDED_VISITS_MAX: usize = 10_000;
-/// Above this count, the oldest tombstone is removed by age alone, even if the value that it deletes is still retained.
-/// Otherwise one long-lived block could fill the key limit with tombstones.
+/// While a topic has more tombstones than this, the oldest is removed by age alone, even if the value that it deletes
+/// is still retained. Otherwise one long-lived block could fill the key limit with tombstones.
 const TOMBSTONES_WAITING_MAX: usize = 100_000;
 
 /// The newest message of a key.
@@ -51,7 +52,7 @@ impl KeyIndex {
         self.by_offset.is_empty()
     }
 
-    /// Number of keys.
+    /// Number of keys, including those whose newest message is a tombstone.
     pub(crate) fn count(&self) -> u64 {
         self.by_offset.len() as u64
     }
@@ -205,7 +206,7 @@ impl Topic {
     }
 
     /// The offset of the next message to remove from the index, and when; time 0 means immediately. A tombstone stays
-    /// until all messages that it may delete have been removed.
+    /// until all messages that it may delete have been removed, unless there are more than [`TOMBSTONES_WAITING_MAX`].
     pub(crate) fn next_expiring_key(&self) -> Option<(u64, Millis)> {
         if !self.is_compacted() {
             return self.key_index.by_offset.keys().next().map(|offset| (*offset, Millis::new(0)));
@@ -241,8 +242,8 @@ impl Topic {
 }
 
 impl Shard {
-    /// Removes expired tombstones that no longer delete anything, within the entry's budget. Removes all keys of a
-    /// topic that is no longer compacted.
+    /// Removes expired tombstones from the index, or all keys if the topic is deleted or no longer compacted. Stops
+    /// when the entry's budget is exhausted.
     pub(crate) fn expire_keys(&mut self, id: TopicId, ctx: &mut Context) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         while let Some((offset, expiry)) = topic.next_expiring_key()

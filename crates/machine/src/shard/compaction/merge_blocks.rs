@@ -21,8 +21,8 @@ const PART_BYTES_MAX: u32 = 4 << 10;
 /// the whole block.
 const MESSAGES_MAX: u64 = 512;
 const BYTES_MAX: u64 = 256 << 10;
-/// The minimum number of blocks in a group that fills half of a merged block. Equals
-/// `MESSAGES_MAX / PART_MESSAGES_MAX`.
+/// A group that reaches half of a size limit is merged if it has this many blocks, even if the caller asks for more.
+/// Equals `MESSAGES_MAX / PART_MESSAGES_MAX`.
 const FULL_PARTS_MIN: usize = 8;
 
 /// Adjacent small blocks of a topic that are worth merging.
@@ -86,8 +86,8 @@ impl Topic {
         true
     }
 
-    /// Combines the metadata of the blocks. The result is retained as long as the last of them would be. `None` if the
-    /// blocks have changed.
+    /// Combines the metadata of the parts. Retention treats the result like the last part. `None` if the parts have
+    /// changed, or if there are fewer than two.
     fn merged_block(&self, first: u64, parts: &[MergeSource]) -> Option<Block> {
         let (mut count, mut unsettled, mut last) = (0u32, 0, None);
         let mut timestamps = Vec::with_capacity(parts.len());
@@ -130,8 +130,8 @@ impl Shard {
         self.blocks_per_entry.len() as u64
     }
 
-    /// Finds groups of blocks to merge. A group has at least `parts_min` blocks, or fewer if it fills half of a merged
-    /// block.
+    /// Finds groups of blocks to merge. A group has at least `parts_min` blocks; eight are enough if they fill half of
+    /// a merged block.
     ///
     /// Visits at most `visits_max` blocks starting at `from`. Also returns where to continue, or `None` if the search
     /// reached the end.

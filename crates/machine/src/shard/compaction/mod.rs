@@ -1,12 +1,12 @@
 //! Compaction: replacing a [`Block`] (consecutive messages of a topic in one log entry) by copies of its needed
 //! messages, so that its log entry can be deleted.
 //!
-//! A message is needed while it is unsettled, a dead letter, or the newest of its key. A needed message keeps its whole
-//! entry on disk. An entry is *sparse* if less than half of it is needed; the leader then reads the needed messages and
-//! proposes copies. Each range of copies becomes a new block, called a *part*. Offsets, timestamps and origins stay the
-//! same.
+//! A block is not compacted while retention or a backfill covers it. After that, a message is needed while it is
+//! unsettled, a dead letter, or the newest of its key. A needed message keeps its whole entry on disk. An entry is
+//! *sparse* if less than half of it is needed; the leader then reads the needed messages and proposes copies. Each
+//! range of copies becomes a new block, called a *part*. Offsets, timestamps and origins stay the same.
 //!
-//! This module tracks the sparse entries whose needed messages are all settled and only the newest of their key.
+//! This module replaces blocks, and tracks the sparse entries that are needed only for the newest messages of keys.
 //! [`super::SparseSearch`] finds the sparse entries with unsettled messages.
 
 pub(super) mod key_index;
@@ -127,7 +127,8 @@ impl Topic {
         let mut superseded_since = self.superseded.since(first);
         if block.unsettled > 0 {
             simulation::reached("unsettled messages compacted");
-            // An unsettled message may be superseded within its block. After the split, tombstones must wait for its part.
+            // A message that was superseded within its own block is not recorded as superseded. If it is unsettled, it
+            // may end up in another part than its tombstone, so tombstones must wait for that part.
             superseded_since =
                 superseded_since.into_iter().chain((!self.key_index.is_empty()).then_some(first)).min();
         }
@@ -194,7 +195,8 @@ impl Topic {
 }
 
 impl Shard {
-    /// Bytes of log entries that compaction would free, including entries that retention still covers.
+    /// Bytes that compaction would free in log entries that are needed only for the newest messages of keys. Includes
+    /// entries that retention still covers.
     pub fn compactable_bytes(&self) -> u64 {
         self.compaction.wasted_bytes
     }
@@ -221,7 +223,8 @@ impl Shard {
     }
 
     /// Returns up to `max` blocks that prevent the removal of tombstones that have expired at `now`. They are worth
-    /// compacting no matter how few bytes that frees.
+    /// compacting no matter how few bytes that frees. Skips blocks that have unsettled messages, or that retention or a
+    /// backfill covers.
     pub fn blocks_delaying_tombstones(&self, max: usize, now: Millis) -> Vec<CompactableBlock> {
         let topics = self.compacted_topics.iter().filter_map(|id| self.topics.get(id));
         let delaying = topics
@@ -229,7 +232,8 @@ impl Shard {
         delaying.filter_map(|block| self.compactable_block(block, Vec::new(), now)).take(max).collect()
     }
 
-    /// The needed messages of a block. `None` if it cannot be compacted now, or if `unsettled` lacks a run with its messages.
+    /// The needed messages of a block. `None` if it cannot be compacted now, has no needed message, or has unsettled
+    /// messages that are in none of the runs in `unsettled`.
     pub(super) fn compactable_block(
         &self,
         (topic, first): (TopicId, u64),

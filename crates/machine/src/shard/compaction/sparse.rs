@@ -90,7 +90,7 @@ impl SparseSearch {
                 let waste = u64::from(block.entry_bytes).saturating_sub(needed_bytes);
                 waste > needed_bytes && waste >= waste_bytes_min
             };
-            // Too high if several subscriptions need the same message.
+            // An overestimate if a message is unsettled in several subscriptions, or is also the newest of its key.
             let needed_bytes = block.byte_share(0, block.unsettled + u64::from(block.newest_count));
             if !is_sparse(needed_bytes)
                 || block.timestamp > self.stored_until
@@ -161,8 +161,8 @@ impl Shard {
     /// The backlog bytes that subscriptions with a byte limit will have when a block is replaced by copies.
     /// `copy_bytes` returns the size of the copies of a range of messages.
     ///
-    /// A message's size is its share of its block, so a copy can count for a different size. `None` if that would take
-    /// a subscription beyond its limit, where it would drop messages.
+    /// A message's size is its share of its block, so a copy can count for a different size. `None` if a backlog would
+    /// grow and end up above its limit, which would evict messages or refuse publishes.
     pub(crate) fn backlogs_after_copy(
         &self,
         id: BlockId,

@@ -38,7 +38,8 @@ pub(crate) struct Consumer {
     pub(crate) holding: Holding,
     /// Consumers with a higher priority are served first.
     pub(crate) priority: i32,
-    /// Order in which the consumer attached to the subscription. A consumer that reconnects keeps its number.
+    /// Order in which the consumer attached to the subscription. A consumer that replaces one with the same identity
+    /// inherits its number.
     pub(crate) attach_order: u64,
     pub(crate) identity: Option<ConsumerIdentity>,
     /// Number of messages that the consumer holds. Rebuilt on load.

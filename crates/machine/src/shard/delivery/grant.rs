@@ -1,9 +1,9 @@
 //! Granting: leases a subscription's ready messages to consumers that have credit, and returns the credit when a lease
 //! ends.
 //!
-//! A message that has no attempts left is *isolated*: it is granted alone to an idle consumer, so that a crash or a
-//! timeout can be attributed to it. A consumer is *idle* if it holds no message. A *run* is a range of consecutive
-//! messages in the same state.
+//! A message that has used all its attempts, but could not be blamed for the last failure, is *isolated*: it is granted
+//! once more, alone, to an idle consumer, so that a crash or a timeout can be attributed to it. A consumer is *idle* if
+//! it holds no message. A *run* is a range of consecutive messages in the same state.
 
 use super::consumer::{Consumer, Holding};
 use super::requeue::LeaseEndReason;
@@ -38,8 +38,9 @@ impl Shard {
         }
     }
 
-    /// Leases ready messages to consumers with credit, in order of position. Each round-robin pass divides the ready
-    /// messages evenly, so that one consumer does not receive a whole burst and none starves.
+    /// Leases ready messages to consumers with credit, in order of position, or by priority first if the subscription
+    /// has priorities. Each round-robin pass divides the ready messages evenly, so that one consumer does not receive a
+    /// whole burst and none starves.
     fn grant_in_passes(&mut self, id: SubscriptionId, ctx: &mut Context) {
         // Found once, because no consumer becomes idle during a grant.
         let mut idle = None;
@@ -93,7 +94,7 @@ impl Shard {
         self.consumers.get(&consumer).is_some_and(|consumer| consumer.outstanding == 0)
     }
 
-    /// Whether a ready message could be leased now.
+    /// Whether a consumer could take a ready message. Ignores whether grants are blocked, for example by a pause.
     pub(crate) fn can_grant(&self, subscription: &Subscription) -> bool {
         if subscription.config.kind.has_sticky_keys() {
             return self.can_grant_by_key(subscription);
@@ -148,8 +149,8 @@ impl Shard {
         true
     }
 
-    /// Removes a consumer and requeues all its leases. Only the first `written` messages ever granted to it count as
-    /// delivery attempts.
+    /// Removes a consumer and requeues all its leases. `written` is the number of messages that its node has sent to it
+    /// in total; messages granted after those do not use up a delivery attempt.
     pub(crate) fn detach(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) {
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
         ctx.touch(consumer.row_key());
@@ -213,7 +214,7 @@ impl Shard {
         let consumer = self.consumers.get_mut(&part.lease.consumer);
         let Some(consumer) = consumer.filter(|c| c.subscription == subscription) else { return };
         consumer.lease_starts.remove(&part.position);
-        consumer.lease_starts.extend(part.added_start);
+        consumer.lease_starts.extend(part.remainder_start);
         consumer.outstanding = consumer.outstanding.saturating_sub(part.lease.count);
         if consumer.available_credit() > 0
             && let Some(subscription) = self.subscriptions.get_mut(&subscription)
@@ -282,7 +283,7 @@ pub(crate) fn lease_run(
 }
 
 impl Lease {
-    /// The lease in the form that the delivery code uses.
+    /// The lease in the form that effects and queries report to the node.
     pub(crate) fn to_lease_run(self, position: u64) -> LeaseRun {
         let Self { topic, offset, count, attempt, granted_before, .. } = self;
         LeaseRun { position, topic, offset, count, attempt, granted_before }

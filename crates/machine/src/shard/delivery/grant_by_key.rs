@@ -29,8 +29,7 @@ impl Shard {
     }
 
     /// Grants a consumer one run, limited by its credit. A run without a key is divided among `consumer_count`
-    /// consumers.
-    /// Returns whether the consumer may be granted more.
+    /// consumers. Returns whether the consumer may be granted more.
     fn grant_run_by_key(
         &mut self,
         id: SubscriptionId,

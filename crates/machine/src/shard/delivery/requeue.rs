@@ -17,7 +17,8 @@ pub(crate) enum LeaseEndReason {
     TimedOut,
     /// The consumer nacked the message with an explicit delay.
     FailedWithDelay(Duration),
-    /// The consumer detached or its session ended. The message did not fail and is ready immediately.
+    /// The consumer detached or released the message, or its session ended. There is no backoff. A message that was
+    /// sent and not released still uses up an attempt, because it may have crashed the consumer.
     Detached,
     /// An earlier message with the same key was requeued. This message did not fail: it is ready immediately and is
     /// never dead-lettered for this attempt.
@@ -28,8 +29,8 @@ impl Shard {
     /// Returns the messages of an ended lease to their positions. Only the first `sent_count` of them use up a delivery
     /// attempt.
     ///
-    /// After its last attempt a message is dead-lettered, but only if it caused the failure. Otherwise it is delivered
-    /// once more, alone.
+    /// After its last attempt a message is dead-lettered, but only if it can be blamed for the failure: it was nacked,
+    /// or its consumer held no other message. Otherwise it is delivered once more, alone.
     pub(crate) fn requeue(
         &mut self,
         (id, position): (SubscriptionId, u64),
@@ -86,8 +87,9 @@ impl Shard {
         }
     }
 
-    /// When a message is requeued, revokes and requeues later messages with the same key, to preserve per-key order.
-    /// Their holder finds out when its settlement is reported as stale.
+    /// For each message that was requeued since the last call, revokes and requeues the leases of later messages with
+    /// the same key, to preserve per-key order. Only key-shared subscriptions do this. Their holder finds out when its
+    /// settlement is reported as stale.
     pub(crate) fn revoke_out_of_order_leases(&mut self, id: SubscriptionId, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         if !subscription.config.kind.has_sticky_keys() {

@@ -1,4 +1,5 @@
-//! The order in which a subscription's consumers are served: by priority, then round-robin or by order of attaching.
+//! The order in which a subscription's consumers are served: highest priority first. Equal priorities take turns
+//! ([`RoundRobin`]), or follow the order of attaching if only one consumer is active at a time ([`Rank`]).
 
 use super::consumer::Consumer;
 use quorate_types::ConsumerId;
@@ -25,8 +26,8 @@ impl Consumer {
     }
 }
 
-/// The consumers that have credit. Those with the highest priority take turns; lower priorities are served only when
-/// no consumer with a higher priority has credit left.
+/// The consumers that have credit. Those with the highest priority take turns; a lower priority receives only the
+/// messages that no higher one can take, usually for lack of credit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RoundRobin(BTreeSet<(Reverse<i32>, ConsumerId)>);
 

@@ -19,7 +19,7 @@ pub struct ShardStats {
     pub unsettled: u64,
     /// Number of subscriptions whose counters do not add up. Anything but 0 indicates a bug.
     pub violations: usize,
-    /// Number of consumers on all nodes.
+    /// Number of consumers on all nodes, including those of ended sessions that have not been removed yet.
     pub consumers: usize,
     /// Number of log entries whose payloads are still needed.
     pub live_blocks: usize,
@@ -32,13 +32,13 @@ pub struct ShardStats {
 pub struct TopicStats {
     /// The topic's name.
     pub name: TopicName,
-    /// Total number of messages ever published.
+    /// Total number of messages that the topic ever received: published, forwarded or dead-lettered.
     pub published: u64,
     /// Number of messages in retained blocks.
     pub messages: u64,
     /// Bytes in retained blocks.
     pub bytes: u64,
-    /// Number of messages that matched no binding and were not retained.
+    /// See [`crate::TopicView::unrouted`].
     pub unrouted: u64,
     /// For a compacted topic: the number of keys, and the approximate bytes of their newest messages.
     pub compacted: Option<(u64, u64)>,
@@ -97,7 +97,7 @@ impl Shard {
         self.live_topics().take(max).map(topic_stats).collect()
     }
 
-    /// Number of messages that were ever published to the current topics.
+    /// The sum of [`TopicStats::published`] over all topics that are not deleted.
     pub fn published(&self) -> u64 {
         self.live_topics().map(|topic| topic.next_offset).sum()
     }

@@ -41,7 +41,7 @@ impl SubscriptionSummary {
         self.leased += other.leased;
         self.dead += other.dead;
         self.oldest_due = self.oldest_due.into_iter().chain(other.oldest_due).min();
-        // One shard with an ordinary topic or an ordinary first message is enough to make the backlog a real one.
+        // The backlog counts as dead letters only if it does so on every shard.
         self.holds_dead_letters &= other.holds_dead_letters;
         self.has_consumers |= other.has_consumers;
         self.is_paused |= other.is_paused;
@@ -52,7 +52,7 @@ impl SubscriptionSummary {
         self.unleased + self.leased
     }
 
-    /// Number of ready and delayed messages, unless they are dead letters.
+    /// Number of ready and delayed messages; 0 if they are dead letters ([`Self::holds_dead_letters`]).
     pub fn waiting(&self) -> u64 {
         if self.holds_dead_letters { 0 } else { self.unleased }
     }
@@ -111,7 +111,7 @@ impl Shard {
         ready.into_iter().chain(leased).min()
     }
 
-    /// The earliest due time in the first runs, which must be in order of position.
+    /// The earliest due time among the first few runs (consecutive messages). `runs` must be in order of position.
     fn earliest_due(&self, runs: impl Iterator<Item = ReadyRun>) -> Option<Millis> {
         let mut earliest: Option<Millis> = None;
         for run in runs.take(RUNS_EXAMINED_MAX) {

@@ -20,8 +20,8 @@ pub struct TraceRoute {
     /// Whether the subscription's backfill (the routing of the topic's older messages) has yet to reach the message.
     pub awaits_backfill: bool,
     /// The copies of the message that the subscription still holds, either unsettled or as a dead letter. There are
-    /// several only if the message was routed more than once. If this and `outcomes` are empty, the message was never
-    /// routed here or its outcome is no longer remembered.
+    /// several only if the message was routed more than once. If this and `outcomes` are empty and the search is
+    /// complete, the message has not been routed here or its outcome is no longer remembered.
     pub occurrences: Vec<PeekedRun>,
     /// The message's outcomes, oldest first. There are several if it was routed more than once.
     pub outcomes: Vec<FinishedRun>,
@@ -31,7 +31,8 @@ pub struct TraceRoute {
 
 impl Shard {
     /// Traces a message through the subscriptions that are bound to its topic, have it unsettled, or have an outcome
-    /// for it, ordered by name. Visits up to 100,000 runs. `outcomes` are the remembered outcomes of the message.
+    /// for it, ordered by name. Visits up to 100,000 runs, and also lists the subscriptions that it could not search
+    /// completely. `outcomes` are the remembered outcomes of the message.
     pub fn trace(
         &self,
         topic: TopicId,

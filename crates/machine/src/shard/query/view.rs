@@ -1,7 +1,8 @@
 //! Read-only queries on a shard, and the point-in-time views of topics, subscriptions and consumers that they return.
 //!
-//! A topic numbers its messages by *offset*, and a subscription by *position*. A *block* is consecutive messages of a topic in
-//! one log entry, and a *run* is consecutive messages that are leased together. *Log time* is the timestamp of the latest entry.
+//! A topic numbers its messages by *offset*, and a subscription by *position*. A *block* is consecutive messages of a
+//! topic in one log entry, and a *run* is consecutive messages that are leased together. *Log time* is the highest
+//! timestamp of all applied entries.
 
 use crate::config::{SubscriptionConfig, TopicConfig};
 use crate::message::counters::MessageCounters;
@@ -48,14 +49,14 @@ pub struct TopicView {
     pub config: TopicConfig,
     /// The oldest retained offset, or `next_offset` if no message is retained.
     pub first_offset: u64,
-    /// Offset of the next message, which is also the number of messages ever published.
+    /// Offset of the next message, which is also the number of messages that the topic ever received.
     pub next_offset: u64,
     /// Number of messages in retained blocks.
     pub messages: u64,
     /// Bytes in retained blocks.
     pub bytes: u64,
-    /// Number of messages that matched no binding, were not forwarded, and were not retained for retention or a
-    /// backfill.
+    /// Number of messages that matched no binding, were not forwarded, and were not retained for retention or as the
+    /// newest of their key.
     pub unrouted: u64,
     /// Number of keys whose newest message is retained.
     pub keys: u64,
@@ -65,9 +66,9 @@ pub struct TopicView {
     pub message_ids: u64,
     /// Number of the topic's messages that subscriptions retain as dead letters. They are deleted with the topic.
     pub dead_letters: u64,
-    /// Bindings to subscriptions, ordered by subscription and selector.
+    /// Bindings to subscriptions, ordered by subscription ID and selector.
     pub bindings: Vec<BindingView>,
-    /// Bindings to other topics, ordered by topic and filter.
+    /// Bindings to other topics, ordered by topic ID and filter.
     pub topic_bindings: Vec<TopicBindingView>,
 }
 
@@ -95,8 +96,8 @@ pub struct SubscriptionView {
     pub pause: Option<Pause>,
     /// Number of attached consumers.
     pub consumers: u32,
-    /// The active consumer, if the subscription's kind has one: the highest-ranked consumer, or its predecessor while
-    /// that still holds messages.
+    /// The active consumer, if the subscription's kind has one: the highest-ranked consumer, or the previously active
+    /// one while that is attached and still holds messages.
     pub active: Option<ConsumerId>,
     /// Message counts by state and outcome.
     pub counters: MessageCounters,
@@ -124,7 +125,7 @@ pub struct SubscriptionView {
     pub next_dead_letter: u64,
     /// The dead letters retained in the subscription.
     pub dead_letters: DeadLettersView,
-    /// The subscription's bindings, ordered by topic and selector.
+    /// The subscription's bindings, ordered by topic ID and selector.
     pub bindings: Vec<BindingView>,
     /// Backfills that have not reached the end of their topic.
     pub backfills: Vec<BackfillView>,
@@ -139,7 +140,8 @@ pub struct MarkView {
     pub name: MarkName,
     /// Log time at which the mark was created.
     pub at: Millis,
-    /// The oldest offset that was unsettled in each topic that was bound at that time and still exists.
+    /// For each topic that was bound at that time and still exists, the offset at which a seek resumes. It is at or
+    /// before the oldest message that was unsettled or not yet routed.
     pub offsets: Vec<(TopicName, u64)>,
 }
 
@@ -330,13 +332,13 @@ impl Shard {
         leases.filter_map(part).collect()
     }
 
-    /// The lease timeout of a consumer's subscription. `None` if the consumer is not attached.
+    /// The lease timeout of a consumer's subscription. `None` if the consumer does not exist.
     pub fn lease_timeout(&self, consumer: ConsumerId) -> Option<std::time::Duration> {
         let subscription = self.subscriptions.get(&self.consumers.get(&consumer)?.subscription)?;
         Some(subscription.config.lease_timeout)
     }
 
-    /// The number of messages that a consumer holds. 0 if the consumer is not attached.
+    /// The number of messages that a consumer holds. 0 if the consumer does not exist.
     pub fn outstanding_of(&self, consumer: ConsumerId) -> u64 {
         self.consumers.get(&consumer).map_or(0, |consumer| consumer.outstanding)
     }

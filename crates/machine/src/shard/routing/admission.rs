@@ -1,10 +1,10 @@
 //! Admission control: refuses a publish if it would exceed the backlog limit of a subscription that rejects publishes
-//! when full.
+//! when full, or if it reaches a subscription whose automatic dead letters are at their limit.
 //!
 //! The check runs before anything is stored and covers every topic to which the publish is forwarded. A *commit* is an
-//! operation that settles and publishes atomically. Its acks and rejects free up room first, and the dead letters that
-//! they create take up room, as they will when the commit is applied. To *project* is to compute these changes without
-//! making them.
+//! operation that settles and publishes atomically. Its acks, rejects and nacks of a last attempt free up room first,
+//! and the dead letters that they create take up room, as they will when the commit is applied. To *project* is to
+//! compute these changes without making them.
 
 use crate::message::provenance::DeathReason;
 use crate::op::publishes::PublishView;
@@ -61,8 +61,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Refuses a publish that reaches a subscription whose dead letters are at their limit. Otherwise they could keep
-    /// growing.
+    /// Refuses a publish that reaches a subscription whose dead letters are at their limit, if that subscription
+    /// dead-letters expired or evicted messages. Those are retained even beyond the limit, so they could keep growing.
     fn check_dead_letter_limits(&self, routing: &Routing) -> Result<(), OpError> {
         let routes = routing.topics.iter().flat_map(|reached| &reached.routes);
         let full = routes

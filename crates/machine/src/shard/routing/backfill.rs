@@ -5,11 +5,13 @@
 //! prevents duplicates. When the cursor reaches the end, publishes route directly again. Until then the topic retains
 //! all blocks from the cursor on.
 //!
-//! If a filter matches every message, the state machine advances the cursor by itself in ticks. Other filters need the
-//! subjects, and some subscriptions and messages need the message options. Only the payloads have those, so the leader
-//! *scans* them and proposes the matches ([`crate::Op::Backfill`]).
+//! If a filter matches every message, the state machine advances the cursor by itself, within the budget of each entry.
+//! Other filters need the subjects. Priorities, key order, and messages with their own delay or TTL need the message
+//! options. Only the payloads have those, so the leader *scans* them and proposes the matches
+//! ([`crate::Op::Backfill`]).
 //!
-//! A selector on headers always needs the payloads, so its backfill never ends: the cursor waits at the end of the
+//! A *selector* is the condition of a binding. One that compares headers needs the payloads even of new messages.
+//! Unless another selector matches every message, the backfill then never ends: the cursor waits at the end of the
 //! topic, and the leader is notified of each new publish. The subscription's other selectors use the same cursor, to
 //! preserve order.
 
@@ -140,8 +142,9 @@ impl Shard {
         Some(Scan { topic, subscription, version, from, to, selectors })
     }
 
-    /// Starts a backfill for selectors that were bound from offset `from`. If one is already running, invalidates its
-    /// scans in flight.
+    /// Starts a backfill for selectors that were bound from offset `from`. If one is already running, only invalidates
+    /// its scans in flight. Starts none if `from` is at the end of the topic, unless the subscription selects by
+    /// headers.
     pub(crate) fn start_backfill(&mut self, pair: BackfillId, from: u64, ctx: &mut Context) {
         let (topic, subscription) = pair;
         let Some(state) = self.topics.get_mut(&topic) else { return };
@@ -160,7 +163,7 @@ impl Shard {
             }
         }
         ctx.touch(RowKey::Backfill(topic, subscription));
-        // The cursor now holds blocks that retention would have removed.
+        // The cursor keeps blocks from being removed, so the topic's retention timer must be rescheduled.
         ctx.changed_topics.insert(topic);
         self.resume_backfill(pair, ctx);
     }
@@ -217,7 +220,7 @@ impl Shard {
         }
     }
 
-    /// Returns whether the state machine has work for this backfill, and whether the leader has.
+    /// Returns whether this backfill needs a tick, and whether it needs a scan by the leader.
     pub(crate) fn pending_backfill_work(&self, pair: BackfillId) -> (bool, bool) {
         match self.next_backfill_step(pair) {
             None => (false, false),

@@ -1,5 +1,6 @@
-//! Forwarding between topics. A topic forwards messages that match its bindings to other topics, and sends messages
-//! that match no binding to its *alternate topic*.
+//! Forwarding between topics. A topic forwards a message to each topic whose binding matches it, and sends messages
+//! that match no binding to its *alternate topic*. Only subjects decide this: a binding that also compares headers
+//! counts as a match if its filter matches.
 //!
 //! Forwarding happens in the same log entry that stores the messages. [`Routing`] says which topic receives which
 //! messages. A downstream topic gets a [`Block`] that refers to the original payloads, which are not copied.
@@ -117,8 +118,8 @@ impl Shard {
         dead_letters.is_some_and(|block| self.subscriptions.get(&id).is_some_and(|s| block.is_cycle(&s.name)))
     }
 
-    /// Refuses a publish if one of its messages would be discarded. `routing` is `None` if the topic does not exist
-    /// yet.
+    /// Refuses a publish unless each of its messages is certain to be retained. `routing` is `None` if the topic does
+    /// not exist yet.
     pub(crate) fn check_stored(
         &self,
         publish: &PublishView<'_>,
@@ -248,7 +249,7 @@ impl Shard {
     }
 }
 
-/// The messages of a range that were not discarded.
+/// The messages of a range that were not discarded. `discarded` counts from the start of the range.
 fn not_discarded((start, count): MessageRange, discarded: &[Discarded]) -> Vec<MessageRange> {
     let discarded = discarded.iter().map(|d| (start + u64::from(d.first), u64::from(d.count)));
     difference(&[(start, count)], &discarded.collect::<Vec<MessageRange>>())

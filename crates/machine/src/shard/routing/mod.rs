@@ -37,7 +37,8 @@ pub(crate) struct TopicRouting {
     pub(crate) topic: TopicId,
     /// The messages that the topic receives.
     pub(crate) received: Vec<MessageRange>,
-    /// The messages for each subscription, ordered by subscription. Includes subscriptions that are being backfilled.
+    /// The messages for each subscription, ordered by subscription. Includes subscriptions that are being backfilled,
+    /// and those whose binding compares headers, which are checked later.
     pub(crate) routes: Vec<Route>,
     /// The routes from bindings that have no header condition. `None` if these are all of `routes`.
     certain: Option<Vec<Route>>,
@@ -86,7 +87,7 @@ impl Routing {
         Self { topics: vec![TopicRouting::new(topic, vec![(0, count)], &[], Vec::new())] }
     }
 
-    /// All messages that go to a subscription.
+    /// All messages that go to at least one subscription, or may do so depending on their headers.
     pub(crate) fn routed(&self) -> Vec<MessageRange> {
         union(self.topics.iter().flat_map(|reached| &reached.routes).map(|(_, range)| *range).collect())
     }
@@ -171,8 +172,8 @@ impl Shard {
         Some(TopicRouting::new(state.id, received, &selected, union(forwarded)))
     }
 
-    /// Counts the steps for storing the messages. A route costs once per run if the messages have options that matter
-    /// to the subscription.
+    /// Counts the steps for storing the messages. A route is counted once, or once for each of its runs if the messages
+    /// have options that matter to the subscription.
     fn count_storage_steps(
         &self,
         topics: &[TopicRouting],

@@ -26,7 +26,7 @@ pub(crate) struct SubjectIndex {
     literal: BTreeMap<Box<str>, Targets>,
     /// Targets of all other filters.
     patterns: Node,
-    /// Number of filters in `literal` and `patterns`.
+    /// Number of bindings in `literal` and `patterns`. Several of them may have the same filter.
     subject_filters: u64,
 }
 
@@ -95,14 +95,14 @@ impl SubjectIndex {
         self.all.0.iter().map(|(target, _)| *target)
     }
 
-    /// Number of filters that depend on the subject.
+    /// Number of bindings whose filter depends on the subject.
     pub(crate) fn subject_filters(&self) -> u64 {
         self.subject_filters
     }
 
-    /// Adds the targets of all filters that match the subject to `matches`, except the targets of `#`. A target is added once
-    /// for each matching filter. Returns the number of steps (nodes visited and targets added), and stops early after
-    /// about `steps_max`.
+    /// Adds the targets of all filters that match the subject to `matches`, except the targets of `#`. A target is
+    /// added once for each matching filter. Returns the number of steps (nodes visited and targets added), and stops
+    /// early after about `steps_max`, in which case `matches` is incomplete.
     pub(crate) fn search<'a>(
         &'a self,
         subject: &str,

@@ -1,13 +1,15 @@
-//! Backlog limits: evicts the oldest messages from subscriptions that have too many unsettled messages or bytes.
+//! Backlog limits: evicts the oldest messages from subscriptions that have too many unsettled messages or bytes. A
+//! subscription that rejects publishes instead is handled in `routing/admission.rs`.
 //!
 //! Eviction runs at the end of each log entry, in order of position, and includes leased messages. So the newest
 //! messages remain, however the operations were batched into entries. One large publish can displace millions of
 //! small blocks from many subscriptions, so eviction has a budget of its own, and ticks continue where it ran out.
 //!
 //! Evicted messages can be dead-lettered, and dead letters can overflow other subscriptions. Two rules keep
-//! subscriptions that dead-letter into each other's topics from stalling an entry. An evicted message is sent to a
-//! dead-letter topic at most once. A subscription that overflows again in the same entry sends messages there only
-//! within a budget. Messages that these rules exclude stay in the subscription as dead letters.
+//! subscriptions that dead-letter into each other's topics from stalling an entry. A message that arrived as an evicted
+//! dead letter is not sent to a dead-letter topic when it is evicted again. A subscription that overflows again in the
+//! same entry sends messages there only within a budget. Messages that these rules exclude stay in the subscription as
+//! dead letters, or are dropped if it retains none.
 
 use crate::config::backlog::WhenFull;
 use crate::message::finished::Outcome;
@@ -33,8 +35,8 @@ impl Subscription {
         self.backlog_bytes = self.backlog_bytes.saturating_add(topic.bytes_in_range(offset, count, u32::MAX));
     }
 
-    /// The number of messages and bytes that must be evicted. `None` for a deleted subscription, which drops all
-    /// messages anyway.
+    /// The number of messages and bytes that must be evicted. `None` if the backlog is within its limit, if the
+    /// subscription rejects publishes instead, or if it is deleted and drops all messages anyway.
     pub(crate) fn excess(&self) -> Option<(u64, u64)> {
         if self.deleting || self.config.backlog.when_full == WhenFull::RejectPublish {
             return None;

@@ -58,7 +58,7 @@ pub(crate) struct DeadLetters {
     runs: BTreeMap<u64, DeadRun>,
     /// The number of the next dead letter. Numbers are never reused.
     pub(crate) next_number: u64,
-    /// Topic, size class, first offset and number of each run. Rebuilt on load.
+    /// Topic, size class, first offset and first dead-letter number of each run. Rebuilt on load.
     ///
     /// Runs can overlap, because a subscription that is bound again from an earlier offset may hold a message twice. The
     /// size class (the logarithm of the run's length) limits how far before an offset a run that contains it can start.
@@ -316,7 +316,8 @@ impl Shard {
         }
     }
 
-    /// Appends dead letters to their subscription's queue as new messages, with no attempts and no TTL.
+    /// Moves dead letters to the end of their subscription's queue, with no attempts and no TTL. They must all belong
+    /// to one run.
     pub(crate) fn requeue_dead_letters(
         &mut self,
         id: SubscriptionId,

@@ -29,7 +29,7 @@ impl Shard {
         let Some(run) = subscription.runs().next() else { return true };
         let topic = self.topics.get(&run.topic);
         let block = topic.and_then(|topic| topic.blocks_in(run.offset, run.offset + 1).next());
-        // A message that has returned to its origin is not a dead letter.
+        // A message that was redriven to the subscription in which it failed is not a dead letter.
         block
             .and_then(|(_, block)| block.death())
             .is_some_and(|death| death.subscription != subscription.name)

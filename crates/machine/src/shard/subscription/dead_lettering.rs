@@ -21,8 +21,9 @@ const RETRY_DELAY_MIN: Duration = Duration::from_secs(60);
 impl Shard {
     /// Dead-letters or drops messages that were removed from the queue at `position`.
     ///
-    /// They go to the dead-letter topic if it would store them. They stay in the subscription as dead letters if it
-    /// would not, or if the operation has too little of its work limit (its *steps*) left to route them.
+    /// Expired messages are dropped unless `dead_letter_expired` is set. The messages go to the dead-letter topic if
+    /// there is one, it is certain to store them, and the operation has enough of its work limit (its *steps*) left to
+    /// route them. Otherwise [`Self::dead_letter_in_place`] handles them.
     pub(crate) fn dead_letter_or_drop(
         &mut self,
         (id, position): (SubscriptionId, u64),
@@ -98,7 +99,8 @@ impl Shard {
         }
     }
 
-    /// Requeues failed messages at their positions, to be redelivered after the longest backoff.
+    /// Requeues failed messages at their positions, to be redelivered after the longest backoff, or after
+    /// [`RETRY_DELAY_MIN`] if that is longer.
     fn retry_later(&mut self, (id, position): (SubscriptionId, u64), removed: RemovedRun, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         if subscription.config.kind.has_sticky_keys() {
@@ -118,8 +120,8 @@ impl Shard {
         self.topic_names.get(name.as_str())
     }
 
-    /// Routes dead letters from their dead-letter topic. `None` if they are not certain to be stored, or if
-    /// `steps_left` does not suffice.
+    /// Computes where dead letters are routed if they are appended to the topic `target`. `None` if they are not
+    /// certain to be stored, or if `steps_left` does not suffice.
     pub(crate) fn route_dead_letters(
         &self,
         target: TopicId,

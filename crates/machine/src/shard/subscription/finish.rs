@@ -52,7 +52,7 @@ impl From<&Lease> for RemovedRun {
 
 impl Shard {
     /// Finishes messages that were removed from the queue: updates the counter for `outcome`, releases their blocks and
-    /// records a [`FinishedRun`] event.
+    /// records a [`FinishedRun`] event. A purge by a seek can retain some as dead letters: see [`Self::purge_unbound`].
     pub(crate) fn finish_messages(
         &mut self,
         id: SubscriptionId,

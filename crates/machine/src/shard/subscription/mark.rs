@@ -40,7 +40,8 @@ impl Subscription {
         (0u64..).zip(&used).find(|(free, used)| free != *used).map_or(used.len() as u64, |(free, _)| free)
     }
 
-    /// The first position that the current purge does not cover, for leased or for other messages.
+    /// The position below which a purge or deletion in progress removes messages; 0 if it removes none. Only a seek or
+    /// a deletion removes leased messages.
     pub(crate) fn purge_end(&self, is_leased: bool) -> u64 {
         if self.deleting {
             u64::MAX
@@ -53,7 +54,7 @@ impl Subscription {
 }
 
 impl Shard {
-    /// The topics that are bound to a subscription and not deleted, in order.
+    /// The topics that are bound to a subscription and not deleted, ordered by ID.
     pub(crate) fn bound_topics(&self, subscription: &Subscription) -> Vec<&Topic> {
         let topics = subscription.topics.iter().filter_map(|id| self.topics.get(id));
         topics.filter(|topic| !topic.is_deleting()).collect()

@@ -61,14 +61,14 @@ pub(crate) struct Subscription {
     /// A seek moved the subscription, so the purge also removes leased messages. No lease is granted until the purge
     /// ends, so this one flag makes all remaining leases stale at once.
     pub(crate) leases_revoked: bool,
-    /// The value of `next_position` when the subscription last started a backfill or redrove dead letters. Below this
-    /// position, a later position may have an earlier offset.
+    /// The value of `next_position` when the subscription last started a backfill or received redriven messages. Below
+    /// this position, a later position may have an earlier offset.
     pub(crate) last_rewind_position: u64,
     /// Dead letters retained in the subscription. They are not part of the queue.
     pub(crate) dead_letters: DeadLetters,
     /// The consumer that received the most recent grant.
     pub(crate) last_served: Option<ConsumerId>,
-    /// Number of consumers that have ever attached.
+    /// Number of times that a consumer has attached. Gives each new consumer its place in the attach order.
     pub(crate) attach_count: u64,
     /// Set while the subscription is paused. A paused subscription grants no leases.
     pub(crate) pause: Option<Pause>,
@@ -203,8 +203,8 @@ impl Subscription {
         RowKey::MessagePage(self.id, position / POSITIONS_PER_PAGE)
     }
 
-    /// Appends new messages to the queue; they are delayed until `due`. Their label must come from
-    /// [`Self::relevant_label`].
+    /// Appends new messages to the queue: delayed if `due` is in the future, otherwise ready. Their label must come
+    /// from [`Self::relevant_label`].
     pub(crate) fn enqueue(&mut self, run: ReadyRun, due: Millis, ctx: &mut Context) {
         let position = self.next_position;
         self.next_position += run.count;

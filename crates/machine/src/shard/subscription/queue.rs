@@ -4,8 +4,8 @@
 //! `account_for`, which keeps the counters and all indexes in step with the runs. Only [`Subscription::put_ready`]
 //! changes a run in place: it extends the run at its end, which affects no index.
 //!
-//! A *run* is consecutive messages in the same state, and a *position* is the number of a message in the subscription. A
-//! run's *label* holds its key, priority and expiry time.
+//! A *run* is consecutive messages in the same state, and a *position* is the number of a message in the subscription.
+//! A run's *label* holds its key, priority and expiry time.
 
 use super::Subscription;
 use super::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
@@ -29,8 +29,8 @@ pub(crate) struct RunIndexes {
     pub(crate) lease_deadlines: BTreeSet<(Millis, u64)>,
     /// Due time of each delayed run.
     pub(crate) delay_times: BTreeSet<(Millis, u64)>,
-    /// Priority of each delayed run that has failed, if only one consumer is active at a time. These runs hold back all
-    /// later messages.
+    /// Priority of each run that is delayed after a failed attempt, if only one consumer is active at a time. These
+    /// runs hold back later messages of the same priority, and all messages of a lower priority.
     backing_off: BTreeSet<(Reverse<u8>, u64)>,
     /// Topic and first offset of each scheduled run: a delayed run that was never delivered.
     scheduled: BTreeSet<(TopicId, u64, u64)>,
@@ -41,8 +41,8 @@ pub(crate) struct RunIndexes {
 pub(crate) struct LeasePart {
     pub(crate) position: u64,
     pub(crate) lease: Lease,
-    /// The position at which the remainder after the removed part now starts.
-    pub(crate) added_start: Option<u64>,
+    /// The first position of the new lease for the messages after the removed part, if there are any.
+    pub(crate) remainder_start: Option<u64>,
 }
 
 impl Subscription {
@@ -122,7 +122,8 @@ impl Subscription {
         *counter = if is_added { counter.saturating_add(count) } else { *counter - count };
     }
 
-    /// Accounts for a run that was taken out of its map, and puts back its messages outside `skipped..end`.
+    /// Accounts for a run that was taken out of its map, and puts back its messages outside `skipped..end`. That
+    /// range is relative to the start of the run.
     fn finish_removal(
         &mut self,
         position: u64,
@@ -168,7 +169,7 @@ impl Subscription {
         self.take_lease_part(position, (0, u64::MAX), ctx)
     }
 
-    /// Removes the part of the lease at `position` that lies in `first..=last`. Messages outside the range stay leased.
+    /// Removes the positions `first..=last` from the lease that starts at `position`. Its other messages stay leased.
     pub(crate) fn take_lease_part(
         &mut self,
         position: u64,
@@ -184,10 +185,11 @@ impl Subscription {
         let whole = entry.remove();
         self.finish_removal(position, QueuedRun::Leased(whole), (begin - position, end - position), ctx);
         let lease = whole.part(begin - position, end - begin);
-        Some(LeasePart { position: begin, lease, added_start: (end < lease_end).then_some(end) })
+        Some(LeasePart { position: begin, lease, remainder_start: (end < lease_end).then_some(end) })
     }
 
-    /// Position of the run that is granted next. `None` if no message is ready, or if an earlier message holds it back.
+    /// Position of the first ready run, by priority and then by position. `None` if no message is ready, or if a run in
+    /// `backing_off` holds it back.
     pub(crate) fn front(&self) -> Option<u64> {
         let front = match self.config.priorities {
             true => *self.indexes.by_priority.first()?,
@@ -196,7 +198,9 @@ impl Subscription {
         self.indexes.backing_off.first().is_none_or(|waiting| front < *waiting).then_some(front.1)
     }
 
-    /// Whether the ready messages at `position` have no attempts left, so that each must be delivered alone.
+    /// Whether the ready messages at `position` have no attempts left. That happens if their last failure could not be
+    /// attributed to them, or if there was no room to dead-letter them. Each is then delivered alone, so that its next
+    /// failure is certainly its own.
     pub(crate) fn must_isolate(&self, position: u64) -> bool {
         let is_exhausted = |max| self.ready.get(&position).is_some_and(|run| run.attempts >= max);
         self.config.max_attempts.is_some_and(is_exhausted)
@@ -212,7 +216,7 @@ impl Subscription {
         runs.filter_map(if_contained).collect()
     }
 
-    /// The first ready or delayed messages at or after `position`.
+    /// The first ready or delayed messages at or after `position`. They may start in the middle of a run.
     pub(crate) fn next_unleased(&self, position: u64) -> Option<(u64, ReadyRun)> {
         let ready = first_messages_from(&self.ready, QueuedRun::Ready, position);
         let delayed = first_messages_from(&self.delayed, QueuedRun::Delayed, position);
@@ -247,13 +251,13 @@ impl Subscription {
         std::iter::successors(self.next_run(position), |(start, _)| self.next_run(start + 1))
     }
 
-    /// All unsettled messages, oldest first.
+    /// All unsettled messages, in order of position.
     pub(crate) fn runs(&self) -> impl Iterator<Item = ReadyRun> {
         self.runs_from(0).map(|(_, queued)| queued.messages())
     }
 }
 
-/// For each run in the map of one state that overlaps the positions `from..end`, the number of its messages in that range.
+/// For each of `runs` that overlaps the positions `from..end`, the number of its messages in that range.
 fn counts_in_range<T: Copy>(
     runs: &BTreeMap<u64, T>,
     state: fn(T) -> QueuedRun,

@@ -83,6 +83,7 @@ pub(crate) struct Lease {
     pub(crate) topic: TopicId,
     pub(crate) offset: u64,
     pub(crate) count: u64,
+    /// The number of this delivery attempt, starting at 1.
     pub(crate) attempt: u32,
     pub(crate) consumer: ConsumerId,
     pub(crate) deadline: Millis,

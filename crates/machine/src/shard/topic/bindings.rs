@@ -1,7 +1,7 @@
 //! Adding and removing a topic's *bindings*, which send matching messages to a subscription or to another topic.
 //!
-//! All changes go through this module, so that the topic's index of subject filters stays consistent with the bindings.
-//! A binding's [`Selector`] is its subject filter plus an optional condition on headers.
+//! Only this module adds and removes bindings, so that the topic's index of subject filters stays consistent with the
+//! bindings. A binding's [`Selector`] is its subject filter plus an optional condition on headers.
 
 use crate::shard::routing::subject_index::Target;
 use crate::shard::{Binding, Topic};
@@ -40,6 +40,7 @@ impl Topic {
     /// Forwards messages that match the filter to another topic. `number` identifies the binding's row.
     pub(crate) fn bind_topic(&mut self, to: TopicId, filter: Filter, number: u64) {
         self.index.insert(&filter, Target::Topic(to));
+        // If the binding already existed, undo the second insertion into the index.
         if self.topic_bindings.entry(to).or_default().insert(filter.clone(), number).is_some() {
             self.index.remove(&filter, Target::Topic(to));
         }

@@ -223,7 +223,7 @@ impl Shard {
             }
         }
         if topic.is_deleting() {
-            // The IDs may have been the last state of the deleted topic.
+            // A deleted topic is removed only when it has no IDs left, so check it again at the end of the entry.
             ctx.changed_topics.insert(id);
         }
     }

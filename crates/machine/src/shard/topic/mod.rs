@@ -45,7 +45,7 @@ pub(crate) struct Block {
     /// Total bytes appended to the topic before this block.
     pub(crate) bytes_before: u64,
     pub(crate) timestamp: Millis,
-    /// Number of unsettled messages, counted once for each subscription.
+    /// Number of unsettled messages, counted once for each subscription. Includes a subscription's dead letters.
     pub(crate) unsettled: u64,
     /// Some messages have their own delay or TTL, so a backfill has to read them before routing them.
     pub(crate) has_timed_messages: bool,
@@ -152,11 +152,11 @@ impl SweepCursor {
 #[repr(C)]
 pub(crate) struct Topic {
     pub(crate) next_offset: u64,
-    /// Number of messages that matched no subscription and were not retained.
+    /// Number of messages that matched no subscription and were neither retained nor forwarded to another topic.
     pub(crate) unrouted: u64,
     /// Index of the filters in `bindings` and `topic_bindings`. Derived.
     pub(crate) index: SubjectIndex,
-    /// Bindings to each subscription. Only the methods in `bindings.rs` may change them.
+    /// Bindings to each subscription. Only the methods in `bindings.rs` may add or remove them.
     pub(crate) bindings: BTreeMap<SubscriptionId, BTreeMap<Selector, Binding>>,
     /// Forwarding filters for each destination topic, with their row numbers. Only the methods in `bindings.rs` may
     /// change them.
@@ -382,8 +382,9 @@ impl Topic {
         config.retention_age.map(|age| block.timestamp.after(age))
     }
 
-    /// The oldest settled block, and when it can be removed; 0 means immediately. `None` if only a publish (retention
-    /// by size) or a backfill can release it. `backfill_from` is [`Self::lowest_backfill_cursor`].
+    /// The oldest settled block, and when it can be removed; 0 means immediately. `None` if there is none, or if it
+    /// waits for further publishes (retention by size) or for a backfill. `backfill_from` is
+    /// [`Self::lowest_backfill_cursor`].
     ///
     /// No newer block can be removed earlier: it is younger, fewer bytes follow it, and a backfill that needs the
     /// oldest block needs it too.
@@ -458,8 +459,8 @@ impl Topic {
         begin
     }
 
-    /// The first retained offset with a timestamp at or after `time`. Timestamps never decrease, so this is a binary
-    /// search.
+    /// The first retained offset with a timestamp at or after `time`, or `next_offset` if there is none. Timestamps
+    /// never decrease, so this is a binary search.
     pub(crate) fn offset_at(&self, time: Millis) -> u64 {
         let (mut low, mut high) = (self.first_offset(), self.next_offset);
         while low < high {

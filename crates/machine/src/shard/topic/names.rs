@@ -7,7 +7,7 @@ use quorate_types::{TopicId, TopicName};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Minimum number of hash slots per name. At this load, at most one name in fifty finds both of its slots occupied.
+/// Minimum number of hash slots per name. At this load, only about one name in fifty finds both of its slots occupied.
 const SLOTS_PER_NAME: usize = 4;
 
 /// Maps topic names to IDs. Most lookups check one or two hash slots instead of comparing many names in the tree.

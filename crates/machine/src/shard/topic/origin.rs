@@ -88,7 +88,7 @@ impl Block {
         is_adjacent && self.timestamp == next.timestamp && origin.is_continued_by(next_origin, self.count)
     }
 
-    /// The most recent time that the messages were dead-lettered.
+    /// The record of the messages' most recent dead-lettering, if any.
     pub(crate) fn death(&self) -> Option<&Death> {
         self.origin.as_ref()?.provenance.death()
     }

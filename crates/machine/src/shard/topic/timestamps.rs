@@ -4,8 +4,8 @@
 use crate::codec;
 use quorate_types::Millis;
 
-/// Run-length encoded timestamps: pairs of a message count and the milliseconds since the previous pair. Messages that
-/// arrive one by one at a steady rate take two bytes each. Never empty; timestamps never decrease.
+/// Run-length encoded timestamps: pairs of a message count and the milliseconds since the previous pair. A pair takes
+/// two bytes if both numbers are at most 250. Never empty; timestamps never decrease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Timestamps(Box<[u8]>);
 

@@ -51,7 +51,7 @@ pub(crate) enum Decision {
         /// The founding nodes.
         founders: Vec<NodeRecord>,
     },
-    /// This incarnation is not a founder of the existing cluster: join as a learner.
+    /// A cluster exists, and no answer lists this incarnation as a founder: join as a learner.
     Join {
         /// The ID of the cluster.
         cluster: ClusterId,

@@ -20,10 +20,10 @@ use tokio::time::{sleep, timeout};
 
 /// The pause between polls while the node has no cluster. Short, because an operator is waiting and polls are cheap.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The pause between checks for peers of another cluster, while at least one peer has not answered.
+/// The pause between checks for peers of another cluster, if a peer did not answer the last check.
 const FOREIGN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause between those checks once all peers have answered. They continue because the cluster may be recovered
-/// without this node.
+/// The pause between those checks if all peers answered the last one. The checks continue because the cluster may be
+/// recovered without this node.
 const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A peer that does not answer within this time counts as unreachable.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,7 +32,8 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// If `may_form` is true, the node may form a new cluster with the listed peers. Otherwise it waits to join theirs.
 ///
-/// Cancel safe: a later call continues from the state in `identity`.
+/// If the call is cancelled or fails, `identity` may name a cluster that is not on disk yet. Read the identity again
+/// before another call.
 ///
 /// # Errors
 /// [`IdentityError`] if the disk fails.
@@ -128,16 +129,13 @@ pub(crate) async fn wait_for_foreign_peer(
 
 async fn identify_all(me: &NodeRecord, peer_list: &PeerList, pool: &PeerPool) -> BTreeMap<NodeId, PeerState> {
     let others = peer_list.iter().filter(|(node, _)| **node != me.node);
-    let requests = others
-        .map(|(node, address)| async move { (*node, identify_peer(me, peer_list, address, pool).await) });
+    let requests = others.map(|(node, address)| async move { (*node, identify_peer(address, pool).await) });
     join_all(requests).await.into_iter().collect()
 }
 
-async fn identify_peer(me: &NodeRecord, peer_list: &PeerList, address: &str, pool: &PeerPool) -> PeerState {
+async fn identify_peer(address: &str, pool: &PeerPool) -> PeerState {
     let Ok(mut client) = pool.client(address) else { return PeerState::Unreachable };
-    let request =
-        IdentifyRequest { source: record_to_proto(me).member, configured_peers: format_peer_list(peer_list) };
-    match timeout(IDENTIFY_TIMEOUT, client.identify(request)).await {
+    match timeout(IDENTIFY_TIMEOUT, client.identify(IdentifyRequest {})).await {
         Ok(Ok(response)) => parse_peer_state(response.into_inner()),
         Ok(Err(_)) | Err(_) => PeerState::Unreachable,
     }

@@ -1,7 +1,7 @@
 //! Collects queued operations into the next Raft entry, up to the size limit of an entry.
 //!
-//! A *settlement* is a consumer's ack, nack, reject or release. An operation's message payloads are its *fragment*, and
-//! the fragments of one entry form the entry's *block*.
+//! A *settlement* is a consumer's verdict on messages, such as an ack or a nack. An operation's message payloads are
+//! its *fragment*, and the fragments of one entry form the entry's *block*.
 
 use super::{ReplyTo, Submission};
 use crate::observe::traces::Spans;
@@ -48,10 +48,11 @@ pub(super) struct EntryBuilder {
     size: Size,
     /// Set if a queued operation is not a settlement.
     is_latency_sensitive: bool,
-    /// The first operation that did not fit. It starts the following entry.
+    /// The operation that did not fit. It is queued when [`Self::take`] makes room.
     overflow: Option<QueuedOp>,
-    /// Set if `queued` starts with operations that exceeded the previous entry's `entry_steps_max`. The next
-    /// entry then counts as full, so that these operations do not wait for more to arrive.
+    /// Set if `queued` starts with operations that the previous entry left out to stay within its limit on work
+    /// (`BatcherOptions::entry_steps_max`). The next entry then counts as full, so that these operations do not wait
+    /// for more to arrive.
     has_deferred_ops: bool,
 }
 

@@ -2,8 +2,9 @@
 //! *gateways* of all nodes, which accept the clients' requests.
 //!
 //! It proposes the next entry when the leader's own fsync of the previous entry has finished, or when enough operations
-//! for a full entry are queued. So a single operation is proposed at once, and under load each entry contains the
-//! operations that arrived during one fsync. Several entries can be waiting for a majority at the same time.
+//! for a full entry are queued. So an idle batcher proposes an operation at once, and under load each entry contains
+//! the operations that arrived during one fsync. Several entries can be waiting for a majority at the same time. An
+//! entry with only settlements (such as acks) that is not full waits until the earlier entries are applied.
 
 mod entry_builder;
 mod outcome;

@@ -20,7 +20,7 @@ pub(crate) enum Outcome {
 /// The outcome of one operation of a link, on its way back to the sender.
 #[derive(Debug)]
 pub(crate) struct LinkResponse {
-    /// The ID of the link. The receiver ignores responses for links that it has abandoned.
+    /// The ID of the link. The forwarder ignores responses for links that it has abandoned. Other receivers use 0.
     pub(crate) link: u64,
     /// The ID of the operation within the link.
     pub(crate) id: u64,

@@ -1,4 +1,5 @@
-//! The batcher's task, which builds and proposes Raft entries, and the handle through which operations are submitted.
+//! The batcher's task and its handle. While this node leads a group, the task collects the operations that all nodes
+//! submit, proposes them as Raft entries, and answers each operation when its entry has been applied.
 //!
 //! A *settlement* is a consumer's ack, nack, reject or release. An operation's message payloads are its *fragment*, and
 //! the fragments of one entry form the entry's *block*.
@@ -24,13 +25,14 @@ const LINGER_YIELDS: usize = 4;
 /// The limits of a batcher.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatcherOptions {
-    /// An entry of this size is proposed without waiting for the previous fsync. 4 MiB, because replication never
-    /// splits an entry.
+    /// An entry is full at this size, and is then proposed without waiting for the previous fsync. A larger operation
+    /// gets an entry of its own. 4 MiB, because replication never splits an entry.
     pub(crate) entry_bytes_max: usize,
     /// The same limit as a number of messages. 10,000, which bounds the time to apply one entry.
     pub(crate) entry_messages_max: u64,
-    /// The same limit in steps of work ([`quorate_types::Limits::steps_max`]). 1,000,000 steps keep a replica busy for
-    /// about 50 ms, which bounds the delay for later operations.
+    /// Maximum steps of work ([`quorate_types::Limits::steps_max`]) in an entry with several operations. The remaining
+    /// operations go into the next entry. 1,000,000 steps keep a replica busy for about 50 ms, which bounds the delay
+    /// for later operations.
     pub(crate) entry_steps_max: u64,
     /// Maximum number of entries waiting for a majority. 64 is a long queue for entries of 4 MiB, but small entries
     /// need that depth.
@@ -66,7 +68,7 @@ impl Default for BatcherOptions {
 pub(crate) struct Submission {
     /// The operation with its session and sequence number.
     pub(crate) envelope: Envelope,
-    /// The operation's payloads, which become part of the entry's block. Empty unless the operation publishes.
+    /// The operation's payloads, which become part of the entry's block. Empty if the operation stores no messages.
     pub(crate) fragment: Rope,
     /// Where to send the outcome.
     pub(crate) reply: ReplyTo,
@@ -117,9 +119,9 @@ impl Batcher {
     /// Queues an operation after all earlier ones. If this node does not lead the group, the operation is answered at
     /// once with a retryable refusal.
     ///
-    /// If the queue is full, the call waits in FIFO order instead of refusing. A refusal would overtake the replies to
-    /// earlier operations, and the sender, which must keep its session in order, would resend all of them, so they
-    /// would be written twice. The senders' in-flight limits bound the number of waiters.
+    /// If the queue is full, the call waits in FIFO order instead of refusing. A refusal would make the sender resend
+    /// all its unanswered operations to keep their order, so they would be written to the log twice. The senders'
+    /// in-flight limits bound the number of waiters.
     ///
     /// Dropping the future discards the operation if it has not been queued yet.
     pub(crate) async fn submit(&self, submission: Submission) {
@@ -161,7 +163,7 @@ struct Task {
     builder: EntryBuilder,
     /// Resolves when the leader has synced the newest entry to its own disk.
     flushing: Option<oneshot::Receiver<()>>,
-    /// Entries that are waiting for a majority. Ordered, so that the operations of a link are answered in log order.
+    /// Entries that are waiting for a majority. Ordered, so that operations are answered in log order.
     in_flight: FuturesOrdered<BoxFuture<'static, EntryResult>>,
 }
 
@@ -206,6 +208,8 @@ impl Task {
         self.builder.is_full(self.options.entry_max())
     }
 
+    /// A full entry is proposed at once. Any other entry waits for the previous fsync, and an entry of only settlements
+    /// also waits until no entry is in flight. `entries_in_flight_max` applies to all of them.
     fn should_propose(&self) -> bool {
         let may_propose_early =
             self.flushing.is_none() && (self.in_flight.is_empty() || !self.builder.can_linger());

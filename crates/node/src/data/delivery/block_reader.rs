@@ -10,9 +10,9 @@ use quorate_wire::v1;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Messages share the memory of a block up to this size, because copying them would save little.
+/// Messages are not copied out of a block of up to this size, because that would save little memory.
 const SHARED_BLOCK_BYTES_MAX: usize = 1 << 10;
-/// Messages also share the memory of a block that is at most this many times their total size.
+/// Messages are not copied out of a block that is at most this many times their total size either.
 const SHARED_BLOCK_RATIO_MAX: usize = 4;
 
 /// Returns the encoded placeholder for a message whose content was lost in `quorate cluster recover`. Consumers can
@@ -27,7 +27,7 @@ pub(crate) struct BlockReader {
     /// The replica that the blocks are read from.
     pub(super) messages: Arc<dyn MessageSource>,
     last_block: Option<(u64, Bytes)>,
-    /// The connection whose user's limit on concurrent disk reads applies.
+    /// The client's connection. Disk reads count towards its user's limit on concurrent reads. `None` means no limit.
     pub(super) admission: Option<Arc<Admission>>,
     /// Held from the first disk read until [`BlockReader::release`].
     read_permit: Option<OwnedSemaphorePermit>,

@@ -19,7 +19,8 @@ pub(crate) struct ConsumerChannel {
     pub(crate) runs: mpsc::Receiver<LeaseRun>,
     /// Receives the reason when the consumer is closed.
     pub(crate) closed: oneshot::Receiver<Refusal>,
-    /// The connection records the acks on its stream here, and the registry records the acks in commits.
+    /// The time of the last ack. The connection records acks that arrive on its stream, and the registry records acks
+    /// that are part of a commit.
     pub(crate) last_ack: Arc<LastAck>,
 }
 
@@ -32,7 +33,8 @@ struct Entry {
     runs: mpsc::Sender<LeaseRun>,
     close: Option<oneshot::Sender<Refusal>>,
     last_ack: Arc<LastAck>,
-    /// Number of messages granted to the consumer so far, as far as this node knows.
+    /// Number of granted messages that were queued in `runs`, or skipped because they were no longer leased. The next
+    /// run is expected to have this `granted_before`.
     granted_count: u64,
     /// True once the local replica has listed the consumer. If it is missing after that, it was removed; before that,
     /// the replica may just be lagging.
@@ -106,12 +108,12 @@ impl ConsumerRegistry {
     }
 
     /// Queues granted leases for a consumer. Returns true if the caller must reconcile, because an earlier grant was
-    /// missed or a run could not be queued.
+    /// missed, a run could not be queued, or the consumer is not registered.
     pub(super) fn deliver(&mut self, consumer: ConsumerId, runs: &[LeaseRun]) -> bool {
         if self.session != Some(consumer.session) {
             return false;
         }
-        // The consumer has no connection here. Reconciling detaches it.
+        // A consumer without an entry has no connection. Reconciling detaches it.
         let Some(entry) = self.entries.get_mut(&consumer.number) else { return true };
         entry.seen_in_state = true;
         entry.written_at_disconnect.is_none() && runs.iter().any(|run| !entry.queue(*run, false))
@@ -154,8 +156,8 @@ impl ConsumerRegistry {
     }
 
     /// Reconciles the connected consumers with `listed_consumers`, the consumers in the replicated state. Queues missed
-    /// leases, closes consumers that the state no longer lists, and returns the listed consumers that have no
-    /// connection, each with the number of messages written to it. They must be detached.
+    /// leases, closes consumers that the state no longer lists, and returns the current session's listed consumers that
+    /// have no connection, each with the number of messages written to it. They must be detached.
     ///
     /// The state includes every operation confirmed before `current_as_of`. So a consumer that attached before then and
     /// is not listed has been removed, even if this replica never saw it: an installed snapshot may cover both its

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Receives the events of all groups on this node. It is created before the groups, which register their deliveries as
-/// they start and stop.
+/// Receives the events of all groups on this node. It is created before the groups. The gateway adds and removes the
+/// delivery of each group.
 #[derive(Default)]
 pub(crate) struct EffectRouter {
     deliveries: Mutex<BTreeMap<GroupId, Arc<Delivery>>>,
@@ -19,8 +19,8 @@ pub(crate) struct EffectRouter {
 }
 
 impl EffectRouter {
-    /// Returns a watch that is notified when nodes, namespaces, placement, users, roles or quotas change in group 0, or
-    /// a snapshot replaces its state.
+    /// Returns a watch that is notified when the system group's state changes (not only the placement, but also nodes,
+    /// namespaces, users, roles or quotas), and when its replica catches up or installs a snapshot.
     pub(crate) fn placement_changed(&self) -> watch::Receiver<u64> {
         self.placement.subscribe()
     }

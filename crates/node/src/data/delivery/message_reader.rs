@@ -1,4 +1,4 @@
-//! Reads a range of a topic as runs of messages, ready to be sent to a client.
+//! Reads a range of a topic as runs of messages, for consumers, reads of a topic and the leader's backfill.
 //!
 //! Dead letters and forwarded messages get headers that describe their origin.
 //! Payloads are read from *blocks*: a block holds the payloads of one log entry.
@@ -15,7 +15,8 @@ use std::sync::Arc;
 /// Consecutive messages of a topic that were written together.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct MessageRun {
-    /// Offset of the first message in the topic that was read.
+    /// Offset of the first message in the topic that was read. It can differ from `run.first_offset`, see
+    /// [`MessageReader::for_subscription`].
     pub(crate) first: u64,
     /// The messages in the form that is sent to the client.
     pub(crate) run: v1::Run,
@@ -33,7 +34,7 @@ impl MessageRun {
     }
 }
 
-/// Reads messages of one group for one connection.
+/// Reads messages of one group, for one client call or background task.
 pub(crate) struct MessageReader {
     reader: BlockReader,
     subscription: Option<SubscriptionName>,
@@ -61,8 +62,8 @@ impl MessageReader {
         self
     }
 
-    /// Frees the memory and the read permit of the last reads. Call this whenever a response is complete, because the client
-    /// may take any time to read it.
+    /// Frees the memory and the read permit of the last reads. Call this whenever a response is complete, because the
+    /// client may be slow to read it.
     pub(crate) fn release(&mut self) {
         self.reader.release();
     }

@@ -56,7 +56,8 @@ pub(crate) trait Replica: MessageSource {
     /// instant is known.
     fn current_as_of(&self) -> Option<Instant>;
 
-    /// Returns whether this node may deliver now: the group's leader has answered a recent heartbeat.
+    /// Returns whether this node may deliver now: the group's leader has answered a recent heartbeat, or this node
+    /// leads and a majority has recently acknowledged it.
     fn may_deliver(&self) -> bool;
 }
 

@@ -33,7 +33,7 @@ pub(crate) struct Delivery {
     forwarder: Forwarder,
 }
 
-/// Detach operations in flight, tracked so that none is sent twice.
+/// The unanswered detach operations that reconciling has sent, so that the next reconciliation does not repeat them.
 type Detaching = BTreeMap<ConsumerId, oneshot::Receiver<Answer>>;
 
 impl Delivery {
@@ -55,7 +55,8 @@ impl Delivery {
         Arc::clone(&self.replica)
     }
 
-    /// Registers a consumer that is about to attach. Call [`Self::record_attach`] or [`Self::forget`] afterwards.
+    /// Registers a consumer that is about to attach. Call [`Self::record_attach`], [`Self::forget`] or
+    /// [`Self::record_abandoned_attach`] afterwards.
     pub(crate) fn register(&self, number: u64) -> ConsumerChannel {
         let channel = self.registry.lock().register(number);
         // Wake the task: without consumers it sleeps too long to check liveness.
@@ -71,7 +72,7 @@ impl Delivery {
         registry.record_attach(consumer);
     }
 
-    /// Removes a consumer whose attach was refused.
+    /// Removes a consumer whose attach was not submitted, or was refused with a final error.
     pub(crate) fn forget(&self, number: u64) {
         self.registry.lock().forget(number);
     }
@@ -83,8 +84,8 @@ impl Delivery {
         drop(self.detach(consumer, written));
     }
 
-    /// Records that a connection ended before its attach was answered. The attach may have succeeded, so the task
-    /// reconciles.
+    /// Records that an attach failed with a retryable refusal, such as a timeout. The attach may be applied anyway, so
+    /// the task reconciles, which detaches the consumer.
     pub(crate) fn record_abandoned_attach(&self, number: u64) {
         self.registry.lock().record_disconnect(number, 0);
         self.reconcile_needed.notify_one();

@@ -1,8 +1,8 @@
 //! The handle through which services submit operations to a group's forwarder, and the types of those operations.
 //!
-//! The forwarder sends operations to the group's leader, and resends them until they are answered. Operations that no
-//! client has numbered get their sequence numbers from the *gateway's session*, which is this node's own session with
-//! the group.
+//! The forwarder sends operations to the group's leader, and resends them until they are answered. Most operations that
+//! no client has numbered get their sequence numbers from the *gateway's session*, which is this node's own session
+//! with the group.
 
 use super::link::Routes;
 use super::task::Task;
@@ -23,7 +23,8 @@ const OP_OVERHEAD_BYTES: usize = 256;
 /// The limits and timeouts of a forwarder.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ForwarderOptions {
-    /// Maximum number of queued and in-flight operations. Further ones are refused with `OVERLOADED`.
+    /// Maximum number of operations in the task's queue, including those in flight. The same number can wait in the
+    /// channel to the task. Further ones are refused with `OVERLOADED`.
     pub(crate) ops_max: usize,
     /// Maximum bytes of queued and in-flight operations. Further ones are refused with `OVERLOADED`.
     pub(crate) bytes_max: usize,
@@ -74,14 +75,14 @@ pub(crate) struct Operation {
     /// The operation. In an `Attach`, the consumer has session 0: the forwarder fills in the session that is current
     /// when the operation is sent.
     pub(crate) op: Op,
-    /// The operation's payloads, which become part of the entry's block. Empty unless the operation publishes.
+    /// The operation's payloads, which become part of the entry's block. Empty if the operation stores no messages.
     pub(crate) fragment: Rope,
 }
 
 /// What to do with an unsent operation when its caller stops waiting for the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OnCallerGone {
-    /// Send it anyway, because it reports something that has already happened on this node.
+    /// Send it anyway, for example because it reports something that has already happened on this node.
     Send,
     /// Discard it. The caller has timed out, or has retried on another node. Applied late, the operation would act on a
     /// state that the caller has not seen.
@@ -93,7 +94,7 @@ pub(super) enum OnCallerGone {
 pub(crate) struct Answer {
     /// The gateway's session at the time of the answer, or `SessionId::NONE`.
     pub(crate) session: SessionId,
-    /// The state machine's reply, or a retryable refusal from this node.
+    /// The state machine's reply, or a reply that this node has made without the group, such as `NO_QUORUM`.
     pub(crate) reply: RenderedReply,
 }
 
@@ -166,7 +167,7 @@ impl Forwarder {
     /// Appends an operation to the queue. Calls from one task keep their order.
     ///
     /// The operation is sent even if the receiver is dropped. The exception is an operation that a client has numbered:
-    /// it may then be discarded while there is no leader.
+    /// it may then be discarded while the leader is unknown or sends no replies.
     ///
     /// # Errors
     /// `OVERLOADED` if the queue or the node's budget is full; `UNAVAILABLE` if the group has stopped on this node.

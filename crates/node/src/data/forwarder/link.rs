@@ -28,16 +28,17 @@ pub(crate) trait Routes: Send + Sync + 'static {
     /// Returns the route to the leader, or `None` while no leader is known.
     fn route(&self) -> Option<Route>;
 
-    /// Returns the highest boot ID of this node that the local replica has recorded.
+    /// Returns the highest boot ID among this node's sessions in the local replica. A new session needs a higher one.
     fn newest_boot(&self) -> Option<BootId>;
 
     /// Returns a watch that is notified whenever the route may have changed.
     fn changed(&self) -> watch::Receiver<Leadership>;
 
-    /// Opens a link without blocking. Later failures are reported through [`LinkEvents::broken`].
+    /// Opens a link without blocking. Its events carry the ID `link`. Later failures are reported through
+    /// [`LinkEvents::broken`].
     ///
     /// # Errors
-    /// A retryable refusal if no connection can be attempted.
+    /// `INVALID_ARGUMENT` if the leader's address is malformed.
     fn open(&self, route: &Route, link: u64, events: LinkEvents) -> Result<Link, Refusal>;
 }
 

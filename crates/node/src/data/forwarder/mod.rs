@@ -2,10 +2,10 @@
 //!
 //! Each group has one ordered queue. An operation stays in it until it is answered. Whenever the link to the leader is
 //! lost, all unanswered operations are resent in their original order and with the same sequence numbers. The state
-//! machine answers a retry with the original result, so no operation is applied twice.
+//! machine answers a retry with the original result, so no numbered operation is applied twice.
 //!
-//! The forwarder also maintains this node's own session with the group, the *gateway's session*, which numbers all
-//! operations that have no client session.
+//! The forwarder also maintains this node's own session with the group, the *gateway's session*, which numbers the
+//! operations that have no client session. Only operations that open or close a session have no number.
 
 mod handle;
 mod link;

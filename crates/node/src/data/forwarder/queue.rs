@@ -80,7 +80,8 @@ impl Queue {
         self.session = Some((session, 1));
     }
 
-    /// Marks the next operation as sent on the current link, and returns its ID, envelope and fragment.
+    /// Marks the next operation as sent on the current link, and returns its ID, envelope and fragment. Operations that
+    /// need not be sent are answered here and skipped. Returns `None` if no operation is left or no session is open.
     pub(super) fn send_next(&mut self) -> Option<(u64, Envelope, Rope)> {
         let (session, next_sequence) = self.session?;
         loop {
@@ -207,7 +208,8 @@ impl Queue {
         self.trim();
     }
 
-    /// Discards operations whose callers are gone, unless they are in flight on the current link.
+    /// Discards operations whose callers are gone and that are not in flight on the current link: those that a client
+    /// has numbered, and those for which [`QueuedOp::is_discardable`] is true.
     ///
     /// Clients retry with the same sequence numbers on new connections. While there is no leader, each retry would
     /// leave another copy here, until the node's budget for all groups is used up.
@@ -255,7 +257,8 @@ impl QueuedOp {
         self.caller.as_ref().is_some_and(|caller| !caller.is_closed())
     }
 
-    /// Returns whether the operation can be discarded: it was never sent, and its caller has stopped waiting.
+    /// Returns whether the operation can be discarded: it was submitted with [`OnCallerGone::Discard`], was never sent,
+    /// and its caller has stopped waiting.
     fn is_discardable(&self) -> bool {
         let was_sent = self.outcome_unknown || self.gateway_sequence.is_some();
         self.on_caller_gone == OnCallerGone::Discard && !self.is_awaited() && !was_sent

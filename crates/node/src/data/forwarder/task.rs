@@ -18,7 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The request ID of the `OpenNodeSession` that opens the gateway's session. No queued operation ever has this ID.
 const OPEN_SESSION_ID: u64 = u64::MAX;
-/// How often the backoff doubles. From 20 ms that gives up to 320 ms between attempts, well within an election.
+/// How many times the backoff doubles. From 20 ms that gives up to 320 ms between attempts, less than an election
+/// takes.
 const BACKOFF_DOUBLINGS_MAX: u32 = 4;
 /// While no answers arrive, operations whose callers are gone are discarded at this interval.
 const DISCARD_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,12 +37,13 @@ pub(super) struct Task {
     /// The ID of the current link. Events from earlier links are ignored.
     link_number: u64,
     is_session_requested: bool,
-    /// Number of consecutive failures, which determines the backoff in `wait_until`.
+    /// Number of consecutive failures, which determines the length of the backoff.
     failures: u32,
+    /// The end of the current backoff. Nothing is sent before it.
     wait_until: Option<Instant>,
-    /// When the link last answered, or when it went from idle to having an operation in flight.
+    /// When the link was opened, last answered, or went from idle to having an operation in flight.
     last_progress: Instant,
-    /// The later of the last reply and the last scan for operations whose callers are gone.
+    /// The start of the current `DISCARD_INTERVAL`. Reset by a reply, a discard, and a push to an empty queue.
     quiet_since: Instant,
     events: LinkEvents,
     answers: mpsc::UnboundedReceiver<LinkResponse>,
@@ -150,8 +152,9 @@ impl Task {
     fn on_renew(&mut self) {
         let lost_session = *self.renew.borrow_and_update();
         if lost_session.is_some() && lost_session == *self.session.borrow() {
-            // Drop the link first, which marks the outcome of the operations in flight as unknown. A refusal on the
-            // link would prove that they were not applied, but this report does not.
+            // Drop the link first, which marks the outcome of the operations in flight as unknown. Unlike a
+            // `SESSION_NOT_FOUND` reply on the link, a call of `Forwarder::renew` does not prove that they were not
+            // applied.
             self.drop_link();
             self.lose_session();
         }

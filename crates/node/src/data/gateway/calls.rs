@@ -1,7 +1,8 @@
 //! Submits one operation to a group and waits for its answer.
 //!
-//! A *call* is forwarded to the group's leader, and resent until it is answered. A *proposal* is for the leader's own
-//! background tasks, and fails if this node does not lead the group.
+//! A *call* is forwarded to the group's leader, and resent until it is answered. If this node has no replica of the
+//! group, it passes the call once to a node that has one. A *proposal* is for the leader's own background tasks, and
+//! fails if this node does not lead the group.
 
 use super::Gateway;
 use crate::data::batcher::{Outcome, ReplyTo, Submission};
@@ -12,11 +13,11 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 impl Gateway {
-    /// Submits one operation in this node's session with the group. Calls from one task keep their order.
+    /// Submits one operation that has no client session, and waits for its answer until the deadline.
     ///
     /// # Errors
-    /// The state machine's refusal, or a retryable refusal. `NO_QUORUM` means that the deadline passed and the outcome
-    /// is unknown.
+    /// The state machine's refusal, or a retryable refusal. `NO_QUORUM` means that the outcome is unknown, for example
+    /// because the deadline passed. `UNAVAILABLE` while this node is draining.
     pub(crate) fn call(
         &self,
         group: GroupId,
@@ -54,7 +55,8 @@ impl Gateway {
         self.call_local(group, Envelope { origin: Origin::Leader, op }, deadline)
     }
 
-    /// Submits one operation to a group that has a replica on this node.
+    /// Submits one operation to a group that has a replica on this node. `Origin::Leader` only means that no client has
+    /// numbered the operation: this node need not lead the group.
     pub(super) async fn call_local(
         &self,
         group: GroupId,
@@ -76,7 +78,8 @@ impl Gateway {
         local_group.forwarder.call(Operation { numbering, op, fragment: Rope::new() }, deadline).await?.reply
     }
 
-    /// Proposes one operation as the group's leader, without a session. Used for ticks, expiry and cluster formation.
+    /// Proposes one operation as the group's leader, without a session. Used by the leader's background tasks, for
+    /// example for ticks. A failed proposal is not resent.
     ///
     /// # Errors
     /// `NOT_LEADER` if this node does not lead the group; `NO_QUORUM` if the outcome is unknown; or the state machine's
@@ -94,6 +97,7 @@ impl Gateway {
     ) -> Result<Answer, Refusal> {
         let local_group = self.local_group(group)?;
         let (answers, mut responses) = mpsc::unbounded_channel();
+        // This channel carries only one answer, so the IDs do not matter.
         let reply = ReplyTo { link: 0, id: 0, answers, window_permit: None };
         let envelope = Envelope { origin: Origin::Leader, op };
         local_group.batcher.submit(Submission { envelope, fragment, reply }).await;

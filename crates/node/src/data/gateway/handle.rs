@@ -214,14 +214,14 @@ impl Gateway {
         result.map(Response::new).map_err(|refusal| self.status(&refusal))
     }
 
-    /// Like [`Self::pause`], but permanent: used when the node shuts down.
-    pub(crate) async fn drain(&self, deadline: Instant) {
+    /// Like [`Self::pause`], but [`Self::resume`] has no effect afterwards.
+    pub(crate) async fn pause_for_shutdown(&self, deadline: Instant) {
         self.inner.shutting_down.store(true, Ordering::Relaxed);
         self.pause(deadline).await;
     }
 
-    /// Stops serving clients. New operations are refused, and consumers are closed with a retryable status. Waits until
-    /// the deadline for accepted operations to finish.
+    /// Starts draining: new operations of clients are refused, and consumers are closed with a retryable status. Waits
+    /// until the deadline for accepted operations to finish.
     pub(crate) async fn pause(&self, deadline: Instant) {
         self.draining().cancel();
         let local_groups: Vec<LocalGroup> = self.inner.groups.lock().values().cloned().collect();

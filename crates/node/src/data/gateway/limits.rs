@@ -15,7 +15,7 @@ pub(crate) const CREDIT_DEFAULT: u32 = 1_000;
 pub(crate) struct GatewayLimits {
     /// How long a client's operation may wait for its answer.
     pub(crate) operation_timeout: Duration,
-    /// Maximum bytes of unanswered publishes per connection.
+    /// Maximum bytes of unanswered publishes per publish stream. A connection can have several streams.
     pub(crate) connection_bytes_max: usize,
     /// Maximum bytes of unanswered operations on this node.
     pub(crate) node_bytes_max: usize,

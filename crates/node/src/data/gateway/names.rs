@@ -96,12 +96,12 @@ impl NamespaceShards {
 }
 
 impl Gateway {
-    /// Returns the shards of a namespace. Before it refuses an unknown name, it brings the local replica of group 0 up
-    /// to date.
+    /// Returns the shards of a namespace from the local replica of the system group, which may be stale. If the
+    /// namespace is unknown there or is being restored, the replica is brought up to date first.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`, `NAMESPACE_NOT_FOUND`, or a retryable refusal if the cluster is still forming or the replica
-    /// cannot be brought up to date.
+    /// `INVALID_ARGUMENT`, `NAMESPACE_NOT_FOUND`, `NAMESPACE_RESTORING`, or a retryable refusal if the cluster is still
+    /// forming or the replica cannot be brought up to date.
     pub(crate) async fn shards(&self, namespace: &str) -> Result<NamespaceShards, Refusal> {
         let name = wire::namespace(namespace)?;
         match find_namespace(&self.local_group(GroupId::SYSTEM)?.group, &name) {
@@ -122,7 +122,8 @@ impl Gateway {
     /// Returns the given shard of a namespace. If none is given, returns the namespace's only shard.
     ///
     /// # Errors
-    /// As [`Self::shards`]; `WRONG_SHARD` if the namespace has several shards and none is given.
+    /// As [`Self::shards`]; `WRONG_SHARD` if the shard does not exist, or if the namespace has several and none is
+    /// given.
     pub(crate) async fn shard(&self, namespace: &str, shard: Option<u32>) -> Result<ShardLocation, Refusal> {
         self.shards(namespace).await?.given_or_only(shard)
     }
@@ -152,10 +153,10 @@ impl Gateway {
     }
 
     /// Returns whether a topic is spread over all shards of its namespace. If the local replica does not know the
-    /// topic, it is brought up to date first.
+    /// topic, it is brought up to date first. Returns false if the topic does not exist.
     ///
     /// # Errors
-    /// A retryable refusal if the replica cannot be brought up to date.
+    /// A retryable refusal if this node has no replica of the topic's home shard, or cannot bring it up to date.
     pub(crate) async fn is_spread(
         &self,
         shards: &NamespaceShards,
@@ -173,7 +174,7 @@ impl Gateway {
     /// Reads a namespace from group 0. The result reflects every operation that was confirmed before the call.
     ///
     /// # Errors
-    /// As [`Self::shards`]; `NAMESPACE_RESTORING` while the namespace is being restored.
+    /// As [`Self::shards`].
     pub(crate) async fn namespace(&self, namespace: &str) -> Result<NamespaceView, Refusal> {
         match self.namespace_including_restoring(namespace).await? {
             (view, false) => Ok(view),
@@ -184,7 +185,7 @@ impl Gateway {
     /// Like [`Self::namespace`], but also returns a namespace that is being restored. The flag is true in that case.
     ///
     /// # Errors
-    /// As [`Self::namespace`].
+    /// As [`Self::shards`], except for `NAMESPACE_RESTORING`.
     pub(crate) async fn namespace_including_restoring(
         &self,
         namespace: &str,

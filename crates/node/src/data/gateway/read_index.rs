@@ -1,5 +1,5 @@
-//! Linearizable reads: gets a read index from the leader and waits until the local replica has applied it (Raft thesis
-//! §6.4).
+//! Linearizable reads (Raft thesis §6.4). The leader confirms with a majority that it still leads, and returns a *read
+//! index* that covers every committed entry. The read waits until the local replica has applied that index.
 
 use super::Gateway;
 use super::calls::group_stopping;
@@ -16,7 +16,7 @@ impl Gateway {
     /// Returns the group's local replica once it has applied every operation that was confirmed before the call.
     ///
     /// # Errors
-    /// `NOT_READY` if this node has no replica; `NO_QUORUM` if the deadline passes.
+    /// `NOT_READY` if this node has no replica; `UNAVAILABLE` if the replica stops; `NO_QUORUM` if the deadline passes.
     pub(crate) async fn current_replica(&self, group: GroupId, deadline: Instant) -> Result<Group, Refusal> {
         let replica = self.local_group(group)?.group;
         let caught_up = async {

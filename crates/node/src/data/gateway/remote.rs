@@ -1,4 +1,5 @@
-//! Operations and queries for groups that have no replica on this node. They are sent to a node that has one.
+//! Operations and queries for groups that have no replica on this node. They are sent to a node that has one. The
+//! receiving node's side is in this file too.
 
 use super::Gateway;
 use crate::data::forwarder::reply_from_peer;
@@ -24,7 +25,8 @@ impl Gateway {
                 return None;
             }
             let candidates = system.nodes().into_iter().filter(|record| has_all(record.node));
-            // Prefer a live node that is not draining. Break ties by this node's ID, so that callers spread out.
+            // Prefer a live node that is not draining. Among equals, take the next ID after this node's, so that
+            // callers spread out.
             candidates.min_by_key(|record| {
                 let silence =
                     self.liveness().last_heartbeat_at(record.node).map(|at| at.elapsed().as_secs() / 2);
@@ -34,7 +36,8 @@ impl Gateway {
         })
     }
 
-    /// Picks a node that has a replica of `group`. Returns `None` if this node should serve the group itself.
+    /// Picks a node that has a replica of `group`. Returns `None` if this node runs the group or should run it, or if
+    /// the group's placement is unknown.
     pub(super) fn remote_node(&self, group: GroupId) -> Option<NodeRecord> {
         let is_local = group == GroupId::SYSTEM || self.local_group(group).is_ok();
         if is_local { None } else { self.node_with_replicas(&[group]) }

@@ -40,7 +40,8 @@ impl Gateway {
     }
 }
 
-/// Returns whether this node knows that the session was opened by a client.
+/// Returns true if a client may use the session, and false if the local replica has not applied its opening yet. An
+/// ended session passes, because IDs are never reused and the state machine refuses it.
 ///
 /// # Errors
 /// `SESSION_NOT_FOUND` if the session belongs to a node.

@@ -19,7 +19,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use watermark::Watermark;
 
-/// How often disk and memory are measured. The free space limit is larger than what can be written in this time.
+/// How often disk and memory are measured. The default free space limit is larger than what can be written in this
+/// time.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// A disk is slow if the log's syncs take this long on average, or the current sync has taken this long. Publishers
 /// notice a tenth of this, but disks that are merely busy stay well below it.
@@ -51,12 +52,13 @@ impl Shortage {
 pub(crate) struct Watermarks {
     /// The disk is low if it has fewer free bytes than this.
     pub(crate) disk_free_bytes_min: u64,
-    /// Memory is high if the process uses more bytes than this. 0 means 80% of the available memory.
+    /// Memory is high if the process uses more bytes than this. 0 means 80% of the control group's limit or of the
+    /// host's memory, whichever is lower.
     pub(crate) memory_bytes_max: u64,
 }
 
 impl Watermarks {
-    /// Returns the effective memory threshold, or `None` if none is configured and the available memory is unknown.
+    /// Returns the effective memory threshold, or `None` if none is configured and the memory limit is unknown.
     fn memory_max(self, memory: MemoryUse) -> Option<u64> {
         match (self.memory_bytes_max, memory.limit_bytes) {
             (0, 0) => None,
@@ -136,7 +138,7 @@ impl Pressure {
         self.update_state(|state| insert_or_clear(&mut state.nodes, node, shortage));
     }
 
-    /// Records the shortages because of which a group's leader refuses publishes.
+    /// Records the shortages that block publishes to a group, according to its leader.
     pub(crate) fn record_leader(&self, group: GroupId, shortage: Shortage) {
         self.update_state(|state| insert_or_clear(&mut state.leaders, group, shortage));
     }
@@ -183,13 +185,13 @@ impl Pressure {
         }
     }
 
-    /// The shortages because of which this node, as the leader of the group, must refuse publishes.
+    /// Returns the shortages that block publishes to a group that this node, `me`, leads.
     pub(crate) fn shortage_as_leader(&self, me: NodeId, group: &Group) -> Shortage {
         self.blocking_shortage(me, group.members().voters.iter().map(|v| v.node))
     }
 
-    /// The shortages because of which the leader `me` of these voters must refuse publishes: its own, and any shortage
-    /// that affects at least half of the voters.
+    /// Returns the disk and memory shortages that block publishes: those of the leader `me`, if it votes, and those
+    /// that affect at least half of the voters.
     fn blocking_shortage(&self, me: NodeId, voters: impl IntoIterator<Item = NodeId>) -> Shortage {
         let (state, voters) = (self.state.lock(), Vec::from_iter(voters));
         let lacks = |resource: fn(Shortage) -> bool| {

@@ -3,8 +3,9 @@
 //! Quotas are replicated state of group 0. Each node enforces the full quota independently, so a limit applies per node
 //! and nodes need no coordination.
 //!
-//! A publish stream that exceeds its rate is read more slowly, so flow control slows the client down. A single publish
-//! above the rate, and a stream above the stream limit, are refused with `QUOTA_EXCEEDED`.
+//! A publish stream that exceeds its rate is read more slowly, so flow control slows the client down. `QUOTA_EXCEEDED`
+//! is returned if that wait would exceed the operation timeout, for a unary publish above the rate, and for a publish
+//! or consume stream above the stream limit.
 
 mod bucket;
 

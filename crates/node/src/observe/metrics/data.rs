@@ -75,7 +75,7 @@ impl Default for Histograms {
     }
 }
 
-/// The maximum credit of a consumer. At most this many messages of one settled range are counted as stale.
+/// At most this many messages of one settled range are counted as stale. No consumer can hold more than this.
 const STALE_PER_RANGE_MAX: u64 = 10_000;
 
 impl DataMetrics {

@@ -1,9 +1,10 @@
 //! Traces individual messages and exports the spans to an OpenTelemetry collector (OTLP over gRPC).
 //!
-//! A message with a sampled `traceparent` header gets up to four kinds of spans:
+//! A message is *sampled* if its `traceparent` header has the sampled flag and its trace ID falls within the configured
+//! sampling rate. It then gets up to four kinds of spans:
 //!
 //! - `quorate publish`, on the node that received it;
-//! - `quorate commit`, on the leader, from its arrival in the batcher until a majority has it;
+//! - `quorate commit`, on the leader, from its arrival in the batcher until it is committed and applied;
 //! - `quorate deliver`, from when it was stored until it is sent to a consumer;
 //! - `quorate settle`, for its settlement.
 //!
@@ -28,8 +29,8 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum number of traced messages per request, operation or response. It limits the cost of a client that samples
-/// every message.
+/// Maximum number of traced messages per request or operation. It limits the cost of a publisher that samples every
+/// message.
 const SPANS_PER_REQUEST_MAX: usize = 32;
 /// Maximum number of spans queued for export. Further spans are dropped and counted.
 const QUEUED_SPANS_MAX: usize = 4_096;

@@ -1,5 +1,7 @@
 //! Applies changes of topics, subscriptions and bindings to the affected shards of a namespace.
 //!
+//! A change of several shards is not atomic: if one shard fails, the earlier ones keep the change.
+//!
 //! A topic lives on its *home shard*, which is derived from its name, unless it is *spread* by key over all shards.
 
 use crate::data::gateway::{Gateway, NamespaceShards, ShardLocation};
@@ -60,7 +62,7 @@ async fn change_in<Q: ShardChange>(
         None if is_sharded => None,
         shard => Some(namespace.given_or_only(shard)?),
     };
-    if single_shard.is_none() && request.number().is_some() {
+    if single_shard.is_none() && request.request_id().is_some() {
         let text =
             "sequence numbers are counted per shard: name a shard, and use a separate session for each shard";
         return Err(Refusal::new(Reason::WrongShard, text));
@@ -97,7 +99,8 @@ async fn change_shard<Q: ShardChange>(
         if let Op::Cancel { topic, offset } = &op {
             check_backfills_passed(gateway, location, topic, *offset).await?;
         }
-        let origin = match request.number() {
+        let origin = match request.request_id() {
+            // The client sent no sequence number, so the gateway numbers the operation in this node's session.
             None => Origin::Leader,
             Some(v1::RequestId { session, sequence }) => Origin::Session {
                 session: session::from_client(location.group, session)?,

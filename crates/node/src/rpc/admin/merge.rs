@@ -30,7 +30,7 @@ pub(crate) fn page<T>(
 /// Merges one page from each shard into a single page. Also returns whether more pages follow.
 ///
 /// Each input page is sorted by name and is paired with a flag that says whether its shard has more. The merged page
-/// has at most `limit` names, each with its items from all shards.
+/// has at most [`page_size`] names, each with its items from all shards.
 pub(crate) fn pages<T>(
     pages: Vec<(Vec<T>, bool)>,
     name: impl Fn(&T) -> String,
@@ -44,11 +44,10 @@ pub(crate) fn pages<T>(
     for item in pages.into_iter().flat_map(|(page, _)| page) {
         items_by_name.entry(name(&item)).or_default().push(item);
     }
-    let limit = if limit == 0 { usize::MAX } else { limit as usize };
     let count = items_by_name.len();
     let merged = items_by_name
         .into_iter()
-        .take(limit)
+        .take(page_size(limit))
         .take_while(|(name, _)| last_safe_name.as_ref().is_none_or(|k| name <= k));
     let merged: Vec<Vec<T>> = merged.map(|(_, items)| items).collect();
     let more = is_truncated || merged.len() < count;
@@ -94,7 +93,8 @@ fn topic_shard(location: ShardLocation, topic: &v1::Topic) -> v1::TopicShard {
     }
 }
 
-/// Merges the shards' descriptions of a subscription, given in shard order. The counters are summed.
+/// Merges the shards' descriptions of a subscription, given in shard order. The counters are summed, but `consumers` is
+/// the highest count of any shard.
 pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1::Subscription {
     if parts.len() < 2 {
         return parts.into_iter().next().map(|(_, only)| only).unwrap_or_default();
@@ -105,7 +105,7 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
 
     for (location, part) in parts {
         let shard_counters = part.counters.unwrap_or_default();
-        add_counters(merged.counters.get_or_insert_default(), &shard_counters);
+        merged.counters = Some(add_counters(&merged.counters.unwrap_or_default(), &shard_counters));
         merged.backlog_bytes =
             merged.backlog_bytes.into_iter().chain(part.backlog_bytes).reduce(u64::saturating_add);
         merged.consumers = merged.consumers.max(part.consumers);
@@ -141,18 +141,20 @@ pub(crate) fn subscription(parts: Vec<(ShardLocation, v1::Subscription)>) -> v1:
     merged
 }
 
-fn add_counters(sum: &mut v1::SubscriptionCounters, part: &v1::SubscriptionCounters) {
-    sum.routed += part.routed;
-    sum.ready += part.ready;
-    sum.leased += part.leased;
-    sum.delayed += part.delayed;
-    sum.acked += part.acked;
-    sum.expired += part.expired;
-    sum.dead_lettered += part.dead_lettered;
-    sum.dropped += part.dropped;
-    sum.purged += part.purged;
-    sum.redelivered += part.redelivered;
-    sum.dead += part.dead;
+fn add_counters(a: &v1::SubscriptionCounters, b: &v1::SubscriptionCounters) -> v1::SubscriptionCounters {
+    v1::SubscriptionCounters {
+        routed: a.routed + b.routed,
+        ready: a.ready + b.ready,
+        leased: a.leased + b.leased,
+        delayed: a.delayed + b.delayed,
+        acked: a.acked + b.acked,
+        expired: a.expired + b.expired,
+        dead_lettered: a.dead_lettered + b.dead_lettered,
+        dropped: a.dropped + b.dropped,
+        purged: a.purged + b.purged,
+        redelivered: a.redelivered + b.redelivered,
+        dead: a.dead + b.dead,
+    }
 }
 
 /// Merges the shards' descriptions of a subscription with its bindings, consumers and marks, given in shard order.
@@ -191,6 +193,15 @@ mod tests {
     fn location(shard: u32) -> ShardLocation {
         let place = ShardPlace { shard, shards: Shards::new(3).unwrap() };
         ShardLocation { group: GroupId::new(u64::from(shard) + 10), place }
+    }
+
+    #[test]
+    fn merged_page_is_no_larger_than_the_page_of_one_shard() {
+        let page = |first: u32| ((first..first + PAGE_MAX - 1).collect::<Vec<_>>(), false);
+        for limit in [0, 2 * PAGE_MAX] {
+            let (merged, has_more) = pages(vec![page(0), page(PAGE_MAX)], u32::to_string, limit);
+            assert_eq!((merged.len(), has_more), (PAGE_MAX as usize, true));
+        }
     }
 
     #[test]

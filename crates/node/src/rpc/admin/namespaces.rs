@@ -61,8 +61,8 @@ pub(crate) async fn create_and_open_namespace(
 /// Closes the shards of a namespace ([`Op::CloseShard`]), so that nothing can be created in them, then deletes it from group 0,
 /// unless it was created again in the meantime.
 ///
-/// A delete that stops halfway leaves the namespace closed. Deleting it again completes the delete, and creating it again opens
-/// it.
+/// A delete that stops halfway leaves some or all of the shards closed. Deleting it again completes the delete, and
+/// creating it again reopens the shards.
 pub(crate) async fn close_and_delete_namespace(
     gateway: &Gateway,
     request: &v1::DeleteNamespaceRequest,

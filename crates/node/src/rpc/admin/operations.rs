@@ -21,7 +21,8 @@ pub(crate) struct ChangeContext {
 
 /// An admin request that can be translated into operations on a shard.
 pub(crate) trait ShardChange: ChangeRequest {
-    /// The operations that make the change on one shard, in order: one for each sequence number of the request.
+    /// The operations that make the change on one shard, in order. If the request has a sequence number, the first
+    /// operation uses it, and each further one uses the next number.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if a field of the request is not valid.
@@ -152,7 +153,8 @@ impl ShardChange for v1::CreateSubscriptionRequest {
         }
         for binding in &self.bindings {
             // Only the first bind of a topic can start at older messages, so it includes the selectors (subject filter
-            // and header conditions) of the topic's other bindings.
+            // and header conditions) of the topic's other bindings. Their own binds change nothing, but are sent
+            // because the client counts one sequence number per binding.
             let bindings = by_topic.remove(binding.topic.as_str()).unwrap_or_else(|| vec![binding]);
             operations.push(bind(&binding.topic, &self.subscription, &bindings, self.start, create_topics)?);
         }

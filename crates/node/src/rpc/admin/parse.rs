@@ -1,4 +1,5 @@
-//! Validates the fields of `quorate.v1.Admin` requests and converts them to the types of the state machine.
+//! Converts the fields of `quorate.v1.Admin` requests to the types of the state machine. Names, filters and enum values
+//! are checked here. The state machine checks numeric ranges and combinations of settings.
 
 use quorate_machine::{
     BacklogLimit, Backoff, DeadLetterLimits, SeekTo, Start, SubscriptionConfig, SubscriptionKind,
@@ -9,7 +10,7 @@ use quorate_wire as wire;
 use quorate_wire::v1::{self, backoff::Kind};
 use std::time::Duration;
 
-/// Validates a topic's configuration.
+/// Converts a topic's configuration.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if the name of the alternate topic is invalid.
@@ -52,7 +53,7 @@ fn parse_header_match(v1::HeaderMatch { rule, headers }: &v1::HeaderMatch) -> Re
     HeaderMatch::new(rule, pairs).map_err(Refusal::invalid)
 }
 
-/// Validates a subscription's configuration and fills in the defaults.
+/// Converts a subscription's configuration and fills in the defaults.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if the kind or the `when_full` policy is unknown to this version, or the name of the dead-letter

@@ -144,7 +144,7 @@ async fn shards_of_topic(
 /// every change that was confirmed before the call.
 ///
 /// `local` reads a replica on this node. `remote` sends the request, with the shard number set, to a node that has
-/// a replica. A request that already names a shard (`named_shard`) is never forwarded: nodes that disagree about
+/// a replica. A request that already names a shard (`named_shard`) is not forwarded again: nodes that disagree about
 /// the shard's placement would forward it to each other forever.
 async fn query_shards<R, F: Future<Output = RpcResult<R>>>(
     gateway: &Gateway,

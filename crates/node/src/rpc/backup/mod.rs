@@ -59,9 +59,11 @@ pub(super) async fn export(
 struct BackupStream {
     gateway: Gateway,
     group: Group,
-    /// Prevents the payloads from being deleted while the backup runs.
+    /// Prevents the payloads from being deleted while the backup runs, for up to 24 hours.
     _frozen: FrozenState,
+    /// The parts that are ready to be sent.
     parts: VecDeque<Part>,
+    /// The log entries whose payloads have not been read yet.
     entries: VecDeque<SourceEntry>,
     /// The parts that are sent after the entries.
     trailing_parts: VecDeque<Part>,

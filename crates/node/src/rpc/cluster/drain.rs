@@ -29,7 +29,8 @@ const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often to check whether a leadership transfer has completed.
 const LEADERSHIP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// A caller that received a retryable error counts as waiting for this long: twice the longest pause between its attempts.
+/// After the caller has disconnected or received a retryable error, this node still reports for this long that it is
+/// waiting to drain. Twice the longest pause between a client's attempts.
 const RETRY_GRACE: Duration = Duration::from_secs(4);
 /// A replica that lacks no more entries than this counts as caught up.
 const CAUGHT_UP_LAG_MAX: u64 = 1_000;
@@ -56,14 +57,15 @@ impl ClusterService {
     pub(crate) async fn undrain(&self, request: &v1::UndrainRequest) -> Result<v1::UndrainResponse, Refusal> {
         let me = self.local.me();
         let node = Some(request.node).filter(|node| *node != 0).map_or(me, NodeId::new);
-        // Any node can end the drain of an unreachable node. If that node is running, it notices and resumes serving.
+        // This call is not passed on, because the drained node may be down. If it is running, it sees the change in
+        // group 0 and resumes serving.
         let result =
             if node == me { self.undo_drain().await } else { end_drain(&self.local.gateway, node).await };
         result.map(|()| v1::UndrainResponse {})
     }
 
-    /// Drains this node and returns the number of groups whose leadership it transferred. `timeout` limits how long
-    /// this takes. The drain expires after `duration`.
+    /// Drains this node and returns the number of groups whose leadership it transferred. `timeout` limits the waiting,
+    /// but not the final checkpoints. The drain expires after `duration`.
     ///
     /// When `caller_gone` is cancelled, the drain stops waiting for a majority. Otherwise it could take effect minutes later, and
     /// until then the other nodes would believe that this node is about to stop.
@@ -92,7 +94,7 @@ impl ClusterService {
         }
     }
 
-    /// Records the drain in group 0, then leaves the groups. Undoes the drain if that fails.
+    /// Records the drain in group 0, then calls [`Self::leave_groups`]. Undoes the drain if that fails.
     async fn begin_and_leave(
         &self,
         deadline: Instant,
@@ -134,6 +136,8 @@ impl ClusterService {
         Err(Refusal::new(Reason::QuorumAtRisk, text))
     }
 
+    /// Waits for a majority without this node, transfers its leaderships, stops serving clients and writes checkpoints.
+    /// The node stays a member of its groups. Returns the number of transfers.
     async fn leave_groups(&self, deadline: Instant, caller_gone: &CancellationToken) -> Result<u32, Refusal> {
         self.local.gateway.current_replica(GroupId::SYSTEM, deadline).await?;
         while let Some(refusal) = self.quorum_at_risk().await {
@@ -159,7 +163,7 @@ impl ClusterService {
         Ok(handed_over)
     }
 
-    /// Waits until another node leads the group.
+    /// Asks other voters to take over the group, until this node is not its leader or `deadline` passes.
     async fn hand_over(&self, group: &Group, deadline: Instant) -> Result<(), Refusal> {
         while group.leadership().borrow().is_leader {
             if Instant::now() >= deadline {

@@ -56,7 +56,8 @@ impl ClusterService {
     ) -> Result<v1::RemoveNodeResponse, Refusal> {
         let node = NodeId::new(request.node);
         let reports = collect_reports(&self.local).await;
-        // Removing an unreachable node costs no vote. Two lost nodes must not block each other's removal.
+        // Removing a running node while another is down could lose the majority. An unreachable node does not vote
+        // anyway, so its removal is not blocked here. Otherwise two lost nodes would block each other's removal.
         let is_lost = reports.get(node).is_none();
         let blocks_removal = |other: &NodeId| {
             let is_staying = self.local.state.read(|system| !system.is_leaving(*other)) == Some(true);
@@ -86,6 +87,7 @@ impl ClusterService {
         Ok(v1::TransferLeaderResponse { node: self.transfer(group, to).await?.get() })
     }
 
+    /// Transfers leaderships to balance them. Replica moves are only reported, not started.
     pub(super) async fn rebalance(&self, _: &v1::RebalanceRequest) -> Result<v1::RebalanceResponse, Refusal> {
         let reports = collect_reports(&self.local).await;
         let mut leaders = Vec::new();

@@ -1,4 +1,4 @@
-//! Derives a cluster's problems, with advice for each, from its status.
+//! Derives the problems that `Cluster.Status` reports, with advice for each, from the status of nodes and groups.
 
 use crate::cluster::drain_wait::WAITING_TO_DRAIN;
 use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
@@ -173,7 +173,7 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
 }
 
 /// Advice for a group without a majority. If a majority of its nodes still have their data, they must be restarted.
-/// Recovery from a minority or from a backup is advised only if most of the data is lost.
+/// Recovery from a minority or from a backup is advised only if at least half of the voters have lost their data.
 fn no_majority_advice(group: &Group, nodes: &BTreeMap<u64, &Node>) -> String {
     let has_lost = |node: &u64| nodes.get(node).is_some_and(|node| node.data_lost);
     let (lost, intact_nodes): (Vec<u64>, Vec<u64>) = group.target_voters.iter().copied().partition(has_lost);

@@ -1,6 +1,6 @@
-//! Collects a report from every node about its health and its replicas.
+//! Collects a report from every node about its health and its replicas. The cluster status is built from these reports,
+//! and drains, node removals and leadership transfers consult them.
 
-use crate::cluster::formation::record_to_proto;
 use crate::rpc::node_status::NodeStatus;
 use crate::rpc::{RpcResult, millis, remote_result};
 use futures::future::join_all;
@@ -24,7 +24,7 @@ pub(crate) async fn collect_reports(local: &NodeStatus) -> Reports {
         if record.node == local.me() {
             return Ok(report(local));
         }
-        let request = |link| peer::ReportRequest { link, group: None };
+        let request = |link| peer::ReportRequest { link };
         call_peer(local, record, |mut peer, link| async move { peer.report(request(link)).await }).await
     });
     let mut reports = Reports::default();
@@ -40,7 +40,8 @@ pub(crate) async fn collect_reports(local: &NodeStatus) -> Reports {
 /// Calls another node, with a timeout. `call` receives a client and the request's *link*, which names sender and receiver.
 ///
 /// # Errors
-/// The reason if the node refused, or `None` if it did not answer in time.
+/// `None` after [`REPORT_TIMEOUT`]. Otherwise the reason of the node's refusal, or `UNAVAILABLE` if the connection
+/// failed.
 pub(super) async fn call_peer<R, F: Future<Output = RpcResult<R>>>(
     local: &NodeStatus,
     record: &NodeRecord,
@@ -117,9 +118,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
         }
     });
     peer::ReportResponse {
-        self_: Some(record_to_proto(&status.record)),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        boot: 0,
         uptime_ms: millis(status.uptime()),
         free_bytes: pressure.free_bytes(),
         disk_low: shortage.disk,
@@ -127,7 +126,6 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
         memory_limit_bytes: memory.limit_bytes,
         memory_high: shortage.memory,
         damaged_entries: status.storage.log().damaged().len() as u64,
-        clock_ms: status.wall_clock().get(),
         replicas: replicas.collect(),
         machine_version: Machine::VERSION,
         not_ready_reason: status.drain_wait.describe(status.unready_reason()),

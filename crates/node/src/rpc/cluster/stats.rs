@@ -106,7 +106,8 @@ fn totals(mut totals: v1::GroupTotals, summaries: &[SubscriptionSummary], now: M
     totals
 }
 
-/// Keeps the `limit` subscriptions with the lowest [`rank`], in no particular order. Each is paired with its group.
+/// Keeps the `limit` subscriptions with the lowest [`rank`], in no particular order. Each is paired with the index of
+/// its group.
 fn keep_furthest_behind(candidates: &mut Vec<(usize, SubscriptionSummary)>, limit: usize) {
     if candidates.len() > limit {
         candidates.select_nth_unstable_by(limit, |(_, a), (_, b)| rank(a).cmp(&rank(b)));

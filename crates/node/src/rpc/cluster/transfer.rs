@@ -38,8 +38,8 @@ impl ClusterService {
     /// voter may take over.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a node that does not vote in the group; `NOT_LEADER` if this node does not lead it;
-    /// `NO_QUORUM` if no node took over in time.
+    /// `INVALID_ARGUMENT` if `to` does not vote in the group, or the group has no other voter; `NOT_LEADER` if this
+    /// node does not lead it; `NO_QUORUM` if no node took over in time.
     pub(super) async fn transfer(&self, group: GroupId, to: Option<NodeId>) -> Result<NodeId, Refusal> {
         let me = self.local.me();
         let led_group =

@@ -27,7 +27,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tonic::{Status, Streaming};
 
-/// Limits of one response, in bytes and messages. Large enough to be efficient, and small enough to keep latency low.
+/// Limits of one response, in bytes and messages. Large enough to be efficient, and small enough to keep latency low. A
+/// single message may exceed the byte limit.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const RESPONSE_MESSAGES_MAX: u64 = 1_000;
 /// Maximum number of unanswered settle requests. At the limit, no more requests are read from the connection.
@@ -75,7 +76,7 @@ pub(super) struct Connection {
     flow: Flow,
     /// The client has closed its side of the stream.
     is_input_closed: bool,
-    /// The traced messages that the consumer holds.
+    /// The traced messages that were delivered and not yet settled on this stream.
     traced: TracedMessages,
 }
 
@@ -159,12 +160,14 @@ impl Connection {
                     self.gateway.metrics().settled(&settled);
                     self.answers.push_back(self.outbox.outgoing(Response::Settled(settled), 0));
                 }
-                // Before the output: `Stop` must take effect even if the client reads as fast as the node sends.
+                // Polled before the output, because `Stop` must take effect even if the client reads as fast as the
+                // node sends.
                 request = requests.message(), if may_read => match request {
                     Ok(Some(v1::ConsumeRequest { request: Some(request) })) => self.request(request)?,
                     Ok(Some(_)) => return Err(Refusal::invalid("the request is empty")),
                     Ok(None) => self.is_input_closed = true,
-                    // Only this node's own refusals have a reason. Any other error means that the client has disconnected.
+                    // An error with a reason code is this node's refusal to read the request. Any other error is
+                    // treated as a disconnect of the client.
                     Err(status) if status.metadata().contains_key(REASON_KEY) => return Err(refusal_of(&status)),
                     Err(_) => return Ok(()),
                 },
@@ -183,7 +186,8 @@ impl Connection {
         }
     }
 
-    /// Ends the stream and returns the number of messages that were written to it.
+    /// Ends the stream, with `status` as its error if given. Returns how many of the granted messages, counted from the
+    /// first, the client may have received.
     pub(super) fn finish(self, status: Option<Status>) -> u64 {
         // A connected client will read everything that is queued. A disconnected one has at most what left the queue.
         let is_disconnected = self.outbox.tx.is_closed();

@@ -10,7 +10,7 @@ use quorate_wire::{error_of, v1};
 /// Validates the settlements of a request and converts them for the state machine.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT`, naming the first invalid settlement, or `LIMIT_REACHED` if there are too many.
+/// `INVALID_ARGUMENT` if there is no settlement or one is invalid, or `LIMIT_REACHED` if there are too many.
 pub(in crate::rpc) fn settlements(requested: &[v1::Settlement]) -> Result<Vec<Settlement>, Refusal> {
     if requested.is_empty() {
         return Err(Refusal::invalid("the settle has no settlements: send at least one"));

@@ -7,11 +7,11 @@ use quorate_types::{Millis, TraceParent};
 use quorate_wire::v1;
 use std::collections::BTreeMap;
 
-/// Maximum number of traced messages that are tracked per consumer. Further messages get a delivery span but no settle
+/// Maximum number of traced messages that are tracked per consumer. A message that is no longer tracked gets no settle
 /// span.
 const TRACKED_MAX: usize = 1_024;
 
-/// The trace context of each traced message that the consumer holds, by position.
+/// The trace context of each traced message that was delivered and not yet settled on this stream, by position.
 #[derive(Default)]
 pub(super) struct TracedMessages(BTreeMap<u64, TraceParent>);
 
@@ -32,10 +32,16 @@ impl TracedMessages {
                     message_run.run.first_offset + (position - first_position),
                 );
             }
-            if self.0.len() < TRACKED_MAX {
-                self.0.insert(position, parent);
-            }
+            self.track(position, parent);
         }
+    }
+
+    /// At the limit, forgets the oldest message. It may have left this consumer unnoticed, in a commit or by a timeout.
+    fn track(&mut self, position: u64, parent: TraceParent) {
+        if self.0.len() >= TRACKED_MAX {
+            self.0.pop_first();
+        }
+        self.0.insert(position, parent);
     }
 
     /// Starts a settle span for each traced message that the settlements cover.
@@ -59,5 +65,19 @@ impl TracedMessages {
             }
         }
         spans
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_that_are_never_settled_here_make_room_for_new_ones() {
+        let parent = TraceParent::parse(b"00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01").unwrap();
+        let (mut traced, newest) = (TracedMessages::default(), TRACKED_MAX as u64);
+        (0..=newest).for_each(|position| traced.track(position, parent));
+        assert_eq!(traced.0.len(), TRACKED_MAX);
+        assert!(traced.0.contains_key(&newest));
     }
 }

@@ -1,4 +1,5 @@
 //! Required permissions for the methods of `quorate.v1.Access`.
+//! The `guarded!` macro in `mod.rs` explains how to read the entries.
 
 use super::{AuditEvent, caller, check, guard, guarded};
 use crate::auth::Requirement::Global;

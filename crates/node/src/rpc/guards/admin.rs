@@ -1,4 +1,5 @@
 //! Required permissions for the methods of `quorate.v1.Admin`.
+//! The `guarded!` macro in `mod.rs` explains how to read the entries.
 
 use super::guarded;
 use crate::auth::Requirement::{self, AnyInNamespace, AnyOnName, OnAllNames, OnName};
@@ -32,7 +33,8 @@ fn subscription(request: &v1::CreateSubscriptionRequest) -> Vec<Requirement<'_>>
     needs
 }
 
-/// A new dead-letter topic receives messages of the subscription, so the caller must be allowed to consume them.
+/// Permissions to configure a subscription. A new dead-letter topic receives messages of the subscription, so the
+/// caller must be allowed to consume them.
 fn configure_subscription(request: &v1::ConfigureSubscriptionRequest) -> Vec<Requirement<'_>> {
     let mut needs = vec![OnName(Configure, &request.namespace, &request.subscription)];
     if let Some(config) = request.config.as_ref().filter(|config| !config.dead_letter_topic.is_empty()) {
@@ -85,7 +87,7 @@ guarded! {
     Admin using gateway; {}
     create_namespace(CreateNamespaceRequest) -> CreateNamespaceResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone()) => namespaces::create_and_open_namespace;
     delete_namespace(DeleteNamespaceRequest) -> DeleteNamespaceResponse: |m| [OnAllNames(Administer, &m.namespace)], Some(m.namespace.clone()) => namespaces::close_and_delete_namespace;
-    // Lists only names, which every authenticated caller may see.
+    // Every authenticated caller may see the names, IDs and groups of all namespaces.
     list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse: |_m| [], None => namespaces::fetch_namespaces;
     describe_namespace(DescribeNamespaceRequest) -> DescribeNamespaceResponse: |m| [AnyInNamespace(&m.namespace)], None => namespaces::fetch_namespace;
     create_topic(CreateTopicRequest) -> CreateTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref()), audit_name(&m.namespace, &m.topic) => changes::change;

@@ -1,4 +1,5 @@
 //! Required permissions for the methods of `quorate.v1.Cluster`.
+//! The `guarded!` macro in `mod.rs` explains how to read the entries.
 
 use super::guarded;
 use crate::auth::Requirement::{self, EitherOnName, Global};

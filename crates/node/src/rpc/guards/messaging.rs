@@ -1,4 +1,5 @@
 //! Required permissions for the messaging services: `quorate.v1.Publisher`, `Consumer`, `Reader` and `Requests`.
+//! The `guarded!` macro in `mod.rs` explains how to read the entries.
 
 use super::stream::while_permitted;
 use super::{caller, guarded};

@@ -31,7 +31,7 @@ pub(crate) struct Guarded {
 /// The caller of a request.
 ///
 /// # Errors
-/// `UNAUTHENTICATED` if the caller has no identity. So even a method that needs no permission is refused.
+/// `UNAUTHENTICATED` if the caller has no valid credentials. This also applies to methods that need no permission.
 fn caller<R>(request: &Request<R>) -> Result<Caller, Status> {
     let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::ANONYMOUS);
     caller.with_cache().check_authenticated().map_err(|refusal| status_of(&refusal))?;
@@ -63,7 +63,7 @@ struct AuditEvent {
 }
 
 impl AuditEvent {
-    /// `on` is the object of the action. It is `None` for read-only calls, which are not logged.
+    /// `on` is the object of the action. If it is `None`, the call is not logged and the result is `None`.
     fn of<R>(act: &'static str, on: Option<String>, caller: &Caller, request: &Request<R>) -> Option<Self> {
         // The connection of a proxied call is from a node, so the address that came with the caller has priority.
         let remote = request.extensions().get::<ConnectionInfo>().map(|connection| connection.remote);
@@ -116,7 +116,8 @@ async fn guard<T>(
 /// - `on` is the object for the audit log, or `None` if the call is not logged.
 /// - `handler` is the function that receives the field and the message. `handler with f` also passes `f(&request)?`.
 ///
-/// The gateway counts the refusals.
+/// Refusals of the permission check and of the handler are counted in the metrics. A failed authentication is not
+/// counted here.
 macro_rules! guarded {
     (
         $trait:ident using $field:ident; { $($more:tt)* }

@@ -18,6 +18,7 @@ pub(super) fn while_permitted<T: Send + 'static>(
 ) -> Responses<T> {
     let revoked: BoxFuture<'static, Status> = Box::pin(async move {
         loop {
+            // Created before the check, so that a change during the check is not missed.
             let changed = caller.with_cache().changed();
             if let Err(refusal) = permitted(&caller) {
                 return status_of(&refusal);

@@ -1,4 +1,5 @@
-//! Runs one call: passes its request to the services and sends their response.
+//! Runs one gRPC call of a client connection: passes its request to the services and sends their response. The call's
+//! buffers are counted (*charged*) against the memory limit for clients.
 
 use super::request_body;
 use crate::auth::Authenticated;

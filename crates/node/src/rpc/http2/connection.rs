@@ -1,6 +1,7 @@
 //! The life cycle of a client connection: identifying the client, accepting calls, keepalive and closing.
 //!
-//! A connection is *anonymous* until its first call with valid credentials, and *established* after that.
+//! A connection is *anonymous* until its first call with valid credentials, and *established* after that. With
+//! authentication off, any call except a health check establishes it.
 
 use super::call::{self, Chunk};
 use super::gate::Gate;
@@ -29,8 +30,8 @@ const FRAME_BYTES_MAX: u32 = 1 << 20;
 /// Maximum decoded size of a request's headers. gRPC clients commonly allow 8 KiB, and credentials alone may be that
 /// large.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
-/// Maximum number of headers. Each takes about 100 bytes of memory, even if it was compressed to one byte. gRPC itself
-/// needs fewer than ten.
+/// Maximum number of headers, except in calls that another node passes on. Each takes about 100 bytes of memory, even
+/// if it was compressed to one byte. gRPC itself needs fewer than ten.
 const HEADERS_MAX: usize = 64;
 
 /// After this many calls an anonymous client is asked to reconnect, before it uses up the bytes that the [`Gate`]

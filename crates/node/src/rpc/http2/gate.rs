@@ -1,4 +1,5 @@
-//! Limits the HTTP/2 frames of an anonymous connection.
+//! Limits the HTTP/2 frames of an anonymous connection. The `connection` module puts a [`Gate`] between each client's
+//! socket and `h2`.
 //!
 //! `h2` reads all frames that have arrived before it returns the first request, and allocates memory for each. Until
 //! the connection is established (its client has authenticated), the gate lets through one request at a time, within a
@@ -14,7 +15,8 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
-/// The total size of the frames of an anonymous connection. Enough for a request with the longest credentials, 8 KiB.
+/// The total cost of the frames that an anonymous connection may send. Enough for a request with the longest
+/// credentials, 8 KiB.
 const ALLOWANCE_BYTES: usize = 12 << 10;
 /// Roughly what `h2` allocates for a stream or a queued frame, whatever its size.
 const QUEUED_FRAME_BYTES: usize = 256;
@@ -33,7 +35,8 @@ const END_HEADERS: u8 = 4;
 pub(super) struct Gate {
     connection: Connection,
     admission: Arc<Admission>,
-    /// Cancelled when a frame does not fit the allowance. The gate then reads nothing more.
+    /// Cancelled when a frame may not pass. The gate then reads nothing more, unless an earlier request still
+    /// establishes the connection.
     exhausted: CancellationToken,
     allowance_bytes: usize,
     head: [u8; HEAD_BYTES],
@@ -82,7 +85,8 @@ impl Gate {
     /// Takes the cost of the current frame from the allowance. Returns whether the frame may pass.
     fn pay_for_frame(&mut self) -> bool {
         let [_, _, _, kind, flags, ..] = self.head;
-        // A few bytes of compressed headers can expand to much more, which `h2` would keep until the last frame of the block.
+        // Refuse headers that continue in another frame. A few bytes of compressed headers can expand to much more,
+        // which `h2` would keep until their last frame.
         if [HEADERS, PUSH_PROMISE].contains(&kind) && flags & END_HEADERS == 0 {
             return false;
         }
@@ -133,7 +137,8 @@ impl AsyncRead for Gate {
                     return Poll::Ready(Ok(()));
                 }
                 State::PassingPayload(0) if gate.head[3] == HEADERS => {
-                    // `h2` returns the request only after a read was pending.
+                    // Pause after each request. `h2` keeps reading until a read is pending, and only then returns the
+                    // request.
                     gate.state = State::ReadingHead(0);
                     cx.waker().wake_by_ref();
                     return Poll::Pending;

@@ -31,7 +31,7 @@ const STREAMING_METHODS: [&str; 3] = [
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
 ];
 
-/// Smaller chunks are copied, because a chunk keeps the whole read buffer of `h2` allocated.
+/// Chunks below this size are copied, because a chunk that is not copied keeps the whole read buffer of `h2` allocated.
 const SHARED_CHUNK_BYTES_MIN: usize = 256 << 10;
 /// The memory that a chunk takes in the queue, apart from its data.
 const QUEUED_CHUNK_BYTES: usize = 96;
@@ -92,7 +92,8 @@ pub(super) struct RequestBody {
     flow_control: FlowControl,
     is_streaming: bool,
     has_ended: bool,
-    /// Starts when the service first has to wait for the rest of a message.
+    /// Starts when the service first has to wait for data. It covers the whole body, or one message of a streaming
+    /// method.
     deadline: Option<Pin<Box<Sleep>>>,
     message: MessageProgress,
     /// The part of tonic's buffer that holds an incomplete message.

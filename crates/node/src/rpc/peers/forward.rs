@@ -48,12 +48,15 @@ async fn next_response(
     tokio::select! {
         biased;
         answer = answer_rx.recv() => {
-            let LinkResponse { id, outcome, window_permit, .. } = answer?;
+            let Some(LinkResponse { id, outcome, window_permit, .. }) = answer else {
+                // The receiving task queues its status before it drops its sender of answers.
+                return Some((Err(end_rx.try_recv().ok()?), (answer_rx, end_rx)));
+            };
             // The answer is about to be written, so release its permit for the next operation.
             drop(window_permit);
             let outcome = match outcome {
                 Outcome::Replied(reply) => forward_response::Outcome::Reply(entry::encode_reply(&reply)),
-                Outcome::Retry(refusal) => forward_response::Outcome::Error(forward_error(&refusal, None)),
+                Outcome::Retry(refusal) => forward_response::Outcome::Error(forward_error(&refusal)),
             };
             Some((Ok(ForwardResponse { id, outcome: Some(outcome) }), (answer_rx, end_rx)))
         }
@@ -69,7 +72,7 @@ async fn next_response(
 /// Reads and queues operations until the peer ends the stream.
 ///
 /// # Errors
-/// A request is invalid, or this node is stopping.
+/// A request is invalid, [`check_link`] refuses the stream, or this node is stopping.
 async fn receive_operations(
     local: &NodeStatus,
     mut requests: Streaming<ForwardRequest>,
@@ -85,7 +88,7 @@ async fn receive_operations(
             () = local.gateway.stopping().cancelled() => return Err(Refusal::new(Reason::Unavailable, "the node is stopping")),
             request = requests.message() => request,
         };
-        // Otherwise the peer has closed the stream and no longer waits for the answers.
+        // If the stream has ended, the peer no longer waits for the answers.
         let Ok(Some(request)) = request else { break };
         // Only the first request of a stream has a link, which names the sender and the intended receiver.
         if std::mem::take(&mut is_first) {
@@ -115,7 +118,8 @@ async fn submit(
     }
 }
 
-/// Checks one operation and puts it in the queue for the batcher.
+/// Checks one operation and queues it for its group's batcher. If the group does not run on this node, answers at once
+/// that the peer should retry.
 fn accept(
     gateway: &Gateway,
     queue: &mpsc::Sender<(Batcher, Submission)>,

@@ -1,5 +1,5 @@
-//! `quorate.peer.v1.Peers`: all calls between nodes other than Raft, such as registration, heartbeats and forwarded
-//! operations. Most requests carry a *link*, which names the cluster, the sender and the intended receiver.
+//! `quorate.peer.v1.Peers`: the internal calls between nodes other than Raft, such as registration, heartbeats and
+//! forwarded operations. Most requests carry a *link*, which names the cluster, the sender and the intended receiver.
 
 pub(super) mod forward;
 
@@ -16,7 +16,7 @@ use crate::rpc::node_status::NodeStatus;
 use crate::rpc::{Responses, RpcResult};
 use forward::forward;
 use quorate_consensus::Group;
-use quorate_machine::{NodeRecord, Op, Placement, entry};
+use quorate_machine::{NodeRecord, Op, entry};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::peer::{self, peers_server::Peers};
@@ -24,7 +24,7 @@ use quorate_wire::{status_of, voter};
 use std::sync::{Arc, OnceLock};
 use tonic::{Request, Response, Status, Streaming};
 
-/// Implements `quorate.peer.v1.Peers`. Until the node belongs to a cluster, it answers only `Identify`.
+/// Implements `quorate.peer.v1.Peers`. Until [`Self::serve`] is called, it answers only `Identify`.
 #[derive(Clone)]
 pub(crate) struct PeersService {
     me: NodeRecord,
@@ -42,7 +42,6 @@ pub(crate) struct Serving {
 }
 
 impl PeersService {
-    /// Creates a service that answers only `Identify` until [`Self::serve`] is called.
     pub(crate) fn new(me: NodeRecord, peer_list: PeerList) -> Self {
         Self { me, peer_list: Arc::new(peer_list), identity: Arc::default(), serving: Arc::default() }
     }
@@ -55,7 +54,7 @@ impl PeersService {
         }
     }
 
-    /// Starts serving all calls. Called when the node belongs to a cluster.
+    /// Starts serving all calls. Called during startup, after the node has found its cluster.
     pub(crate) fn serve(&self, serving: Serving) {
         // A node joins a cluster only once.
         drop(self.serving.set(serving));
@@ -66,7 +65,8 @@ impl PeersService {
         self.serving.get().ok_or_else(not_ready)
     }
 
-    /// Runs [`check_link`]. Returns the components of this node, and the calling node.
+    /// Checks that this node is serving, and runs [`check_link`]. Returns the components of this node, and the calling
+    /// node.
     fn admit(&self, link: Option<&peer::Link>) -> Result<(&NodeStatus, NodeId), Status> {
         let local = &self.serving()?.status;
         Ok((local, check_link(local, link).map_err(|r| status_of(&r))?))
@@ -135,13 +135,7 @@ impl Peers for PeersService {
             Op::RegisterNode { node }
         };
         local.gateway.call_as_node(GroupId::SYSTEM, op, deadline).await.map_err(|r| status_of(&r))?;
-        let placements = local.state.read(|s| s.groups().iter().map(placement_to_proto).collect());
-        let nodes = local.state.read(|s| s.nodes().iter().map(record_to_proto).collect());
-        Ok(Response::new(peer::RegisterResponse {
-            cluster_id: cluster.to_string(),
-            placements: placements.unwrap_or_default(),
-            nodes: nodes.unwrap_or_default(),
-        }))
+        Ok(Response::new(peer::RegisterResponse {}))
     }
 
     async fn forward(
@@ -178,9 +172,8 @@ impl Peers for PeersService {
         let id = GroupId::new(request.group);
         let group = local.registry.group(id);
         let group = group.ok_or_else(|| refuse(Reason::NotReady, format!("group {id} does not run here")))?;
-        let term = group.leadership().borrow().term;
         let index = group.read_index().await.map_err(|e| refuse(Reason::NotLeader, e.to_string()))?;
-        Ok(Response::new(peer::ReadIndexResponse { index, term }))
+        Ok(Response::new(peer::ReadIndexResponse { index }))
     }
 
     async fn reply(&self, request: Request<peer::ReplyRequest>) -> RpcResult<peer::ReplyResponse> {
@@ -255,9 +248,9 @@ impl Peers for PeersService {
     }
 }
 
-/// The heartbeat response for one group. `None` if this node is not its leader, or cannot be sure that it still is.
+/// The heartbeat response for one group. `None` if this node is not its leader, or cannot be sure that it still is,
+/// or if `from` is not a member of the group.
 fn led_group(local: &NodeStatus, group: &Group, from: NodeId) -> Option<peer::LedGroup> {
-    let leadership = group.leadership().borrow().clone();
     let members = group.members();
     // A node that is no longer a member receives no entries, so it would deliver from stale state.
     if !members.voters.iter().chain(&members.learners).any(|member| member.node == from) {
@@ -266,18 +259,9 @@ fn led_group(local: &NodeStatus, group: &Group, from: NodeId) -> Option<peer::Le
     let shortage = local.gateway.pressure().shortage_as_leader(local.gateway.me().node, group);
     has_fresh_quorum(group, local.gateway.liveness().session_timeout()).then(|| peer::LedGroup {
         group: group.id().get(),
-        term: leadership.term,
-        commit_index: *group.applied().borrow(),
-        session: group.read(|m| m.node_sessions().iter().any(|s| s.node == from)),
+        applied_index: *group.applied().borrow(),
+        has_session: group.read(|m| m.node_sessions().iter().any(|s| s.node == from)),
         disk_low: shortage.disk,
         memory_high: shortage.memory,
     })
-}
-
-fn placement_to_proto(placement: &Placement) -> peer::Placement {
-    peer::Placement {
-        group: placement.group.get(),
-        first_voters: placement.initial_voters.iter().map(|voter| quorate_wire::member(*voter)).collect(),
-        nodes: placement.nodes.iter().map(|node| node.get()).collect(),
-    }
 }

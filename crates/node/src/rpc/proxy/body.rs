@@ -85,8 +85,8 @@ impl HttpBody for PeekableBody {
     }
 }
 
-/// The response from the node that serves a call. Until the client has caught up, the response may fill the stream's
-/// flow-control window, so that much memory is counted.
+/// The response from the node that serves a proxied call. While data keeps arriving, a whole flow-control window of it
+/// may be buffered here, so that much memory is counted. Once a poll finds no data, nothing is counted.
 pub(super) struct ChargedBody {
     pub(super) body: Body,
     pub(super) window: Charge,

@@ -1,9 +1,10 @@
 //! Proxies client calls for shards that have no replica on this node.
 //!
-//! Every node accepts every call. The first message of a call names its namespace, which determines the nodes that can
-//! serve it. If this node cannot, it forwards the call unchanged to the peer port of one that can, where the same
-//! services run. A proxied consumer is attached to that other node. A node with a replica of every group does not
-//! inspect calls at all.
+//! Every node accepts every call. The first message of a call determines the shards that it may need: one if it names a
+//! shard or a session, otherwise all shards of its namespace. If this node lacks one of them and another node has them
+//! all, the whole call is forwarded to that node's peer port, where the same services run. Otherwise this node handles
+//! the call. A proxied consumer is attached to the other node. A node with a replica of every group does not inspect
+//! calls at all.
 //!
 //! Each user's calls have a connection of their own, which the other node limits like a connection of that user.
 
@@ -82,7 +83,7 @@ pub(crate) struct Proxied<S> {
 }
 
 impl<S> Proxied<S> {
-    /// Until `proxy` is set, this node serves all calls.
+    /// Until `proxy` is set, all calls go to `inner`.
     pub(crate) fn new(inner: S, proxy: DeferredService<Arc<Proxy>>) -> Self {
         Self { inner, proxy }
     }

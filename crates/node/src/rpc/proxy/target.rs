@@ -43,7 +43,7 @@ struct BackupFields {
 
 type TargetParser = fn(&[u8]) -> Option<Target>;
 
-/// The function that parses the first message of calls to `path`. `None` for calls that any node can serve.
+/// The function that parses the first message of calls to `path`. `None` for calls that are never proxied.
 pub(super) fn parser_for(path: &str) -> Option<TargetParser> {
     let (service, method) = path.strip_prefix("/quorate.v1.")?.split_once('/')?;
     match (service, method) {

@@ -28,15 +28,16 @@ pub(super) struct Denied {
     pub(super) topics: BTreeMap<usize, Refusal>,
 }
 
-/// Why a request may not be published. If a quota for messages or bytes is exceeded, also how long until it allows the next request.
+/// Why a request may not be published. If a rate quota is exceeded, also the time until the quota allows a request.
 pub(super) type NotAuthorized = (Refusal, Option<Duration>);
 
 impl Pipeline {
     /// Checks that the caller may use the namespace, counts the request against the quotas, and finds out which of its topics
     /// the caller has no permission for.
     ///
-    /// If a quota is exceeded, a stream waits until it allows the request, for as long as an operation may take. No other
-    /// request is read while it waits, which slows down the client. A unary call is refused at once.
+    /// If a rate quota is exceeded, a stream waits until the quota allows the request. No other request is read while
+    /// it waits, which slows down the client. The request is refused instead if the wait would exceed the operation
+    /// timeout, if the node drains, or if the call is unary.
     ///
     /// # Errors
     /// The caller has no permission in the namespace, or exceeds a quota.
@@ -102,7 +103,8 @@ impl Pipeline {
         if request.commit.is_some() && (commit.is_some() || !request::has_publishes(request)) {
             return Denied { commit, topics: BTreeMap::new() };
         }
-        // Each check scans the caller's grants. A request with more topics is refused as a whole when it is encoded.
+        // Limit the number of checks, because each scans the caller's grants. A request with more topics than this is
+        // refused as a whole when it is encoded.
         let topics_max = self.gateway.limits().machine.publish_messages_max as usize;
         let denied =
             request::publishes(request).take(topics_max).enumerate().filter_map(|(index, (topic, ..))| {

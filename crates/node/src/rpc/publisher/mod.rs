@@ -75,7 +75,8 @@ impl Pipeline {
         // Free the request: only the encoded messages are needed from here on.
         drop(request);
         let encoded = match encoded {
-            // An invalid unary request is refused as invalid even while the shard takes no publishes.
+            // A unary request has no sequence number to use up. Refuse it here, because `submit` could hide the reason
+            // behind a temporary error such as `DISK_LOW`.
             Err(refusal) if *call == Call::Unary => return Err(refusal),
             encoded => encoded,
         };

@@ -1,4 +1,4 @@
-//! Finds the target shard of a publish request. This is step 2 of the steps that the parent module lists.
+//! Step 2 of a publish: finds the target shard of the request.
 //!
 //! The messages of a topic belong to its *home shard*, which is derived from its name. If the topic is *spread*, each
 //! message belongs to the shard of its key instead, or to any shard if it has no key.
@@ -59,8 +59,8 @@ pub(super) async fn route(
 /// the request names, the namespace's only shard, the shard that all of the request's messages belong to.
 ///
 /// # Errors
-/// `WRONG_SHARD` if the request does not determine one shard. `CROSS_SHARD` if it is a commit (an atomic request that
-/// can both publish and settle messages) whose messages belong to several shards.
+/// `NAMESPACE_NOT_FOUND`. `WRONG_SHARD` if the request does not determine one shard. `CROSS_SHARD` if it is a commit
+/// (an atomic request that can both publish and settle messages) whose messages belong to several shards.
 async fn find_shard(gateway: &Gateway, request: &v1::PublishRequest) -> Result<ShardLocation, Refusal> {
     let namespace_shards = gateway.shards(&request.namespace).await?;
     if request.session != 0 {
@@ -82,8 +82,8 @@ async fn find_shard(gateway: &Gateway, request: &v1::PublishRequest) -> Result<S
     namespace_shards.by_number(selector.shard())
 }
 
-/// The shard that a client's session was opened with. If the namespace has no such shard, returns shard 0, which then
-/// refuses the session.
+/// The shard on which a client's session was opened. If the namespace has no such shard, returns shard 0, for which
+/// [`session::from_client`] then refuses the session.
 pub(super) fn shard_of_session(
     namespace_shards: &NamespaceShards,
     session: u64,

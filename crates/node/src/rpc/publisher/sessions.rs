@@ -71,7 +71,8 @@ pub(crate) async fn close_session(
     Ok(v1::CloseSessionResponse {})
 }
 
-/// The shard that a session is opened with.
+/// The shard on which to open a session: `shard` if it is given, else the namespace's only shard, else the home shard
+/// of `topic`.
 async fn shard(
     gateway: &Gateway,
     namespace: &str,

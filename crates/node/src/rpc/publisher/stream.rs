@@ -20,7 +20,7 @@ use tonic::{Status, Streaming};
 const IN_FLIGHT_MAX: usize = 8_192;
 /// Memory that an unanswered request takes for each of its topics, apart from the messages.
 const TOPIC_BYTES: usize = 256;
-/// A request with more topics can take milliseconds to check, so other tasks run first.
+/// Checking a request with more topics than this can take milliseconds, so the task lets other tasks run first.
 const TOPICS_PER_TURN: usize = 1_000;
 
 /// Publishes the requests of a stream. The returned stream yields their responses.
@@ -63,14 +63,14 @@ pub(super) fn serve(
 struct InFlight {
     sequence: u64,
     pending: Pending,
-    /// The request's share of the connection's memory budget, which is released once the request is answered.
+    /// The request's share of the stream's memory budget, which is released once the request is answered.
     reservation: OwnedSemaphorePermit,
     /// Counts the response against the memory limit of the node, since the client may never read it.
     charge: Charge,
 }
 
-/// The first retryable refusal of a stream. Later requests are refused without being submitted, so that the client can send them again
-/// in their order.
+/// The first retryable refusal of a stream. Once it is recorded, further requests are refused without being submitted,
+/// so that the client can send them again in their order.
 #[derive(Debug, Default)]
 struct FirstError(OnceLock<Refusal>);
 
@@ -90,7 +90,7 @@ impl FirstError {
 
 struct PublishStream {
     pipeline: Pipeline,
-    /// The connection's memory budget for unanswered requests, in bytes. No request is read while it is used up.
+    /// The stream's memory budget for unanswered requests, in bytes. No request is read while it is used up.
     budget: Arc<Semaphore>,
     admission: Arc<Admission>,
     /// The channel to the response stream. An error ends that stream.
@@ -162,8 +162,9 @@ impl PublishStream {
         Some(InFlight { sequence: info.sequence, pending, reservation, charge })
     }
 
-    /// Waits until the request fits into the connection's memory budget. `None` if the client has disconnected. The
-    /// wait is bounded, because every request in flight is answered by its deadline.
+    /// Waits until the request fits into the stream's memory budget. `None` if the client has disconnected. As long as
+    /// the client reads its responses, the wait is bounded, because every request in flight is answered by its
+    /// deadline.
     async fn reserve_budget(
         &self,
         request: &v1::PublishRequest,

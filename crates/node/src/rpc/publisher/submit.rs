@@ -1,4 +1,4 @@
-//! The last of the four steps of a publish: checks the client's session, and queues the encoded operation for the leader of the shard.
+//! Step 4 of a publish: checks the client's session, and queues the encoded operation for the leader of the shard.
 
 use super::Call;
 use super::encode::{Contents, Encoded, empty_publish};
@@ -20,12 +20,13 @@ pub(super) struct Submitted {
 
 /// Submits an encoded request to the shard of its route. Requests of one task reach the shard in the order of these calls.
 ///
-/// If this node refused a request of a client's session, an operation without effect is submitted instead, so that the
-/// request's sequence number is used up.
+/// If `encoded` is a refusal and the request belongs to a client's session, an operation without effect is submitted
+/// instead, so that the request's sequence number is used up.
 ///
 /// # Errors
-/// Nothing was submitted. `DISK_LOW` or `MEMORY_HIGH` while the shard takes no publishes, `UNAVAILABLE` while this node takes no
-/// requests, `OVERLOADED` when its queue is full, `SESSION_NOT_FOUND` for a session that no client has opened with this shard.
+/// Nothing was submitted. The refusal in `encoded` if the request has no session, or `SESSION_NOT_FOUND` if no client
+/// has opened its session on this shard. The others are retryable, such as `DISK_LOW` or `MEMORY_HIGH` while the shard
+/// takes no publishes, `UNAVAILABLE` while this node drains, and `OVERLOADED` when its queue is full.
 pub(super) async fn submit(
     gateway: &Gateway,
     call: Call,

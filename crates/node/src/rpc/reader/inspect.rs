@@ -1,6 +1,6 @@
-//! The diagnostic calls of `quorate.v1.Reader`. `Peek` lists the unsettled messages of a subscription without leasing
-//! them, as *runs* of consecutive messages in the same state. `Trace` reports what happened to one message in each
-//! subscription.
+//! The diagnostic calls of `quorate.v1.Reader`. `Peek` lists the unsettled messages and dead letters of a subscription
+//! without leasing them, as *runs* of consecutive messages in the same state. `Trace` reports what happened to one
+//! message in each subscription.
 
 use crate::data::delivery::MessageReader;
 use crate::data::gateway::Gateway;

@@ -17,8 +17,9 @@ use quorate_wire::v1::{self, read_request::From};
 use quorate_wire::{self as wire, MessageView};
 use std::sync::Arc;
 
-/// Limits of one response, in bytes and messages.
+/// Maximum size of the messages in one response. A single larger message is still sent.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// Number of offsets that a normal scan covers. The scan that ends a gap is wider, and can return more messages.
 const RESPONSE_MESSAGES_MAX: u64 = 1_000;
 /// Maximum number of offsets that one scan covers while skipping deleted messages. The offsets after the gap may be
 /// dense again, and all messages found are collected under the replica's lock.
@@ -79,7 +80,8 @@ async fn replica(
     Ok(local_group)
 }
 
-/// Streams the retained messages of a topic, up to the offset that was its end when the call began.
+/// Streams the retained messages of a topic, up to the offset that was its end when the call began. The read of a
+/// compacted topic may go further: see [`ReadCursor::include_replacements`].
 pub(super) async fn read(
     gateway: &Gateway,
     request: &v1::ReadRequest,
@@ -106,7 +108,8 @@ pub(super) async fn read(
     };
     Ok(Box::pin(try_unfold(cursor, |mut cursor| async move {
         // tonic sends the previous response when this stream is pending, and does not poll it again until the client
-        // reads. That must happen here: during a disk read, the stream holds one of its user's few read permits.
+        // reads. Yield, so that this pause happens here and not during a disk read, when the stream holds one of its
+        // user's few read permits.
         tokio::task::yield_now().await;
         let response = cursor.response().await.map_err(|refusal| cursor.gateway.status(&refusal))?;
         Ok(response.map(|response| (response, cursor)))

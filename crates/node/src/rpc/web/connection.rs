@@ -18,8 +18,8 @@ pub(super) const ANONYMOUS_KEEP_ALIVE_BYTES_MAX: usize = 8 << 10;
 
 /// The connection on which a request to the dashboard port arrived. Every request has one in its extensions. Cheap to clone.
 ///
-/// A connection is anonymous until the first call of [`WebConnection::services`]. An anonymous connection may send only
-/// 32 KiB and is closed within a minute, so call that method before reading a large body or starting an event stream.
+/// A connection is anonymous until [`WebConnection::services`] first succeeds. An anonymous connection may send only 32
+/// KiB and is closed within a minute, so call that method before reading a large body or starting an event stream.
 #[derive(Clone)]
 pub struct WebConnection(Arc<Inner>);
 

@@ -19,9 +19,9 @@ const CACHE_BYTES: u64 = 16 << 20;
 /// The interval of sled's flush thread, which also cleans its segments.
 const FLUSH_EVERY_MS: u64 = 500;
 
-/// A batch with more rows than this, or more bytes than [`SINGLE_BATCH_BYTES_MAX`], is applied through an intent. Until a
-/// batch ends, sled keeps in memory both the new bytes and about 10 KiB for each replaced page, and every row may be in
-/// a different page.
+/// A batch with more rows than this, or more bytes than [`SINGLE_BATCH_BYTES_MAX`], is applied through an intent. Until
+/// a batch ends, sled keeps in memory both the new bytes and about 10 KiB for each replaced page, and every row may be
+/// in a different page.
 const SINGLE_BATCH_ROWS_MAX: usize = 16_384;
 const SINGLE_BATCH_BYTES_MAX: usize = 32 << 20;
 /// A part of a large batch ends at this many rows or at [`PART_BYTES`], whichever comes first.
@@ -43,7 +43,7 @@ const EPOCHS: usize = 3;
 /// Upper bound on the garbage objects that sled creates per written page. Measurements show two to three.
 const GARBAGE_PER_PAGE: usize = 4;
 
-/// An open sled database. It rejects all calls after its first failure.
+/// An open sled database. All calls go through [`Database::run_guarded`], which rejects them after the first failure.
 pub(super) struct Database {
     db: sled::Db,
     rows: Pages,

@@ -67,7 +67,8 @@ struct Opener {
     path: PathBuf,
 }
 
-/// Runs `call` on a new thread, because opening a store may read gigabytes.
+/// Runs `call` on a new thread, because it blocks: opening a store may read gigabytes. The future resolves when `call`
+/// replies, and the thread may continue after that.
 fn run_on_new_thread<T: Send + 'static>(
     call: impl FnOnce(ReplySender<T>) + Send + 'static,
 ) -> StoreFuture<T> {

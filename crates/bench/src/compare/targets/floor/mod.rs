@@ -1,4 +1,5 @@
-//! The *floor*: a minimal replicated log that shows the lowest possible cost of syncing each message on a majority.
+//! The *floor*: a minimal replicated log that shows what it costs just to sync messages on a majority. The benchmarks
+//! use it as a baseline.
 //!
 //! It consists of three processes. The leader receives messages, sends them to two followers, and confirms them when it
 //! and one follower have synced them to a file. There is no routing, consuming, election or recovery.

@@ -16,7 +16,7 @@ use std::thread;
 /// The size of the log file, which is overwritten cyclically so that the disk does not fill up. The file is filled with
 /// zeros first, because a log that recycles its files also overwrites existing blocks.
 pub(crate) const FLOOR_FILE_BYTES: u64 = 256 << 20;
-/// The size of a connection's read buffer.
+/// The size of a connection's read buffer. The leader disconnects a client that sends a larger frame.
 const READ_BYTES: usize = 1 << 20;
 /// The maximum size of one write to the leader's file.
 const WRITE_BYTES_MAX: usize = 8 << 20;

@@ -1,4 +1,4 @@
-//! ListTopics and ListSubscriptions.
+//! Serves `Admin.ListTopics` and `Admin.ListSubscriptions`.
 //!
 //! A listing takes two steps. It first fetches names or small summaries from every shard, and selects the page from the
 //! merged values. It then fetches full descriptions for that page only.

@@ -9,7 +9,9 @@ use quorate_wire::v1::{self, SubscriptionOrder, SubscriptionState};
 #[derive(Debug)]
 pub(super) struct Page {
     pub(super) names: Vec<String>,
+    /// Number of items in the whole list.
     pub(super) total: u64,
+    /// Number of items before this page.
     pub(super) skipped: u64,
 }
 
@@ -60,7 +62,8 @@ pub(super) fn subscriptions(
         }
         is_same
     });
-    // The last subscription of the previous page marks the place even if it is no longer in the requested state.
+    // The page starts after the current place of `request.after`, even if that subscription has left the requested
+    // state. If it was deleted, a list that is not sorted by name starts again from the top.
     let after = match order {
         SubscriptionOrder::Unspecified => Some((0, request.after.as_str())),
         _ => summaries.iter().find(|s| s.name.as_str() == request.after).map(|s| sort_key(s, order)),

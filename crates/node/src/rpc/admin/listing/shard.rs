@@ -7,10 +7,11 @@ use quorate_types::{Millis, Reason, Refusal, SubscriptionName, TopicName};
 use quorate_wire as wire;
 use quorate_wire::peer::{self, ListQuery, ListResponse, list_query::Kind};
 
-/// Answers a query. No entry can be applied during a read, so the results are converted after the read.
+/// Answers a query. Reading the state machine blocks it from applying entries, so the results are converted to protobuf
+/// after the read.
 ///
 /// # Errors
-/// `UPGRADING` if this version does not know the kind of query.
+/// `UPGRADING` if this version does not know the kind of query; `INVALID_ARGUMENT` for a malformed subscription name.
 pub(crate) fn answer(replica: &Group, query: &ListQuery) -> Result<ListResponse, Refusal> {
     let names = || query.names.iter().map(String::as_str);
     let matches = |name: &str| name.contains(&query.name_contains);

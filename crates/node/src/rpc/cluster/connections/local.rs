@@ -35,7 +35,7 @@ impl Query {
         Ok(Self { subscription, id: id(&request.id)?, after: id(&request.after)?, limit: request.limit })
     }
 
-    /// The consumers of a connection that the caller may see. `None` if the connection does not match.
+    /// The consumers of a connection that match the query. `None` if the connection itself does not match.
     fn select(&self, id: ConnectionId, connection: &ConnectionDetails) -> Option<Vec<Arc<ConsumerDetails>>> {
         if self.id.is_some_and(|wanted| wanted != id) {
             return None;
@@ -131,7 +131,8 @@ impl WallClock {
     }
 }
 
-/// `held` has the consumers to show, each with the number of messages that it holds.
+/// `held` has the matching consumers, each with the number of messages that it holds. All count towards the totals, but
+/// only the first [`CONSUMERS_SHOWN_MAX`] are listed.
 fn connection_to_proto(
     id: ConnectionId,
     connection: &ConnectionDetails,

@@ -79,8 +79,8 @@ impl Encoder<'_> {
 
 fn add_to_runs<'a>(message: &'a Bytes, runs: &mut Vec<RunView<'a>>) -> Result<(), Refusal> {
     let view = wire::message_view(message)?;
-    if view.headers > HEADERS_MAX {
-        let text = format!("it has {} headers; the limit is {HEADERS_MAX}", view.headers);
+    if view.header_count > HEADERS_MAX {
+        let text = format!("it has {} headers; the limit is {HEADERS_MAX}", view.header_count);
         return Err(Refusal::new(Reason::LimitReached, text));
     }
     let options = publish_options(&view)?;

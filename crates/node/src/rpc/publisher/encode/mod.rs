@@ -26,7 +26,7 @@ pub(super) struct Encoded {
 pub(super) struct Contents {
     /// Length of the fragment.
     pub(super) bytes: u64,
-    /// Length of each topic's part of the fragment. Empty if the operation is a publish to a single topic.
+    /// Length of each topic's part of the fragment. Empty for an `Op::Publish`, which has only one topic.
     pub(super) topic_bytes: Vec<u32>,
     /// The topics that this node refused, by their index, and why. The shard refuses them as well, but cannot know the reason.
     pub(super) refused: Vec<(usize, Refusal)>,
@@ -35,8 +35,8 @@ pub(super) struct Contents {
 /// Encodes a request for a shard.
 ///
 /// # Errors
-/// A refusal of the whole request. If a request publishes to several topics and is not a commit, each topic is refused
-/// separately instead: see [`Contents::refused`].
+/// A refusal of the whole request. If a request publishes to several topics and is not a commit, it fails only if it is
+/// too large. An invalid or denied topic is then refused separately: see [`Contents::refused`].
 pub(super) fn encode(
     request: &v1::PublishRequest,
     limits: &GatewayLimits,
@@ -119,8 +119,8 @@ const EMPTY_PUBLISH: PublishView<'static> = PublishView {
     mandatory: false,
 };
 
-/// An operation that only uses up a sequence number. It takes the place of a request that this node has refused, so that the client
-/// can continue its session with the next number.
+/// An operation that only uses up a sequence number. It takes the place of a request that [`encode`] has refused, so
+/// that the client can continue its session with the next number.
 pub(super) fn empty_publish() -> Result<Op, Refusal> {
     to_owned(EMPTY_PUBLISH).map(Op::Publish)
 }
