@@ -29,8 +29,8 @@ pub enum Pace {
 
 /// Returns a channel that yields the scheduled time of each message when that time is reached.
 ///
-/// The first message is scheduled `offset` after the start time, and each further one a `period` later. The schedule
-/// ends when the predicate returns false for a message's number and time, or when the receiver is dropped.
+/// The first message is scheduled `offset` after `start`, and each further one a `period` later. The schedule
+/// ends when `should_continue` returns false for a message's number and time, or when the receiver is dropped.
 ///
 /// The timer runs on its own thread, because Tokio's timers are too coarse and are delayed by the load itself.
 #[expect(clippy::disallowed_methods, reason = "this thread is a timer, so it has no condition to wait for")]

@@ -1,4 +1,4 @@
-//! The target for Quorate, using its public Rust client.
+//! Runs benchmark loads against Quorate: implements [`Target`] with the public Rust client.
 
 use crate::target::{Consumer, DeliveredMessage, Layout, Producer, Target, pick_round_robin};
 use bytes::Bytes;
@@ -41,7 +41,8 @@ pub enum QuorateError {
 
 impl Quorate {
     /// Creates a target that assigns producers and consumers to the clients round-robin. Pass one client per node to
-    /// spread consumers over all nodes. A producer connects to the shard's leader if its client has that address.
+    /// spread consumers over all nodes. A producer connects to the shard's leader if its client was configured with
+    /// the leader's address.
     pub fn new(clients: Vec<Client>) -> Self {
         Self { clients, consumers: Vec::new(), retain_unconsumed: false }
     }

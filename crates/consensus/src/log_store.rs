@@ -83,7 +83,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn get_key_log_ids(&mut self, range: RangeInclusive<RaftLogId>) -> io::Result<Vec<RaftLogId>> {
-        // Use the in-memory index, because reading a damaged entry would wait for its repair.
+        // Returns the last log id of each term. Uses the in-memory index, because a read from disk blocks on a damaged
+        // entry until it is repaired.
         let ids = self.replica.storage.last_of_terms(range.start().index, range.end().index);
         Ok(ids.into_iter().map(raft_log_id).collect())
     }
@@ -110,8 +111,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.replica.storage.save_vote(codec::encode_vote(vote)).await.map_err(io::Error::other)?;
-        // openraft also saves a "committed" vote to record an elected leader. This node may not have voted for that
-        // leader.
+        // openraft also saves a "committed" vote to record an elected leader. Do not report that as a vote: this node
+        // may not have voted for that leader.
         if !vote.committed {
             simulation::record(|| Fact::Voted {
                 voter: self.replica.me,

@@ -9,7 +9,7 @@
 //! first entry of the log must be intact too, because openraft reads it at startup. The other entries are committed, so
 //! the group runs during their repair, and only reads of a damaged entry wait.
 //!
-//! If no replica supplies the entry, the node tries those of these fallbacks that apply:
+//! If no replica supplies the entry, the node tries each of these fallbacks whose condition holds:
 //! 1. If the checkpoint covers the entry, it purges the log up to the entry. That is enough unless the entry's messages
 //!    are still needed.
 //! 2. If the entry is after the checkpoint and the group cannot start, it installs a snapshot from a member that has

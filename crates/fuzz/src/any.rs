@@ -12,7 +12,7 @@ pub type InvalidValue = serde::de::value::Error;
 
 type Result<T> = std::result::Result<T, InvalidValue>;
 
-/// The deserializer.
+/// A deserializer that generates the requested value from `source` instead of parsing input.
 pub(crate) struct Any<'s, 'a> {
     pub(crate) source: &'s mut Source<'a>,
     pub(crate) human_readable: bool,
@@ -82,7 +82,7 @@ impl<'de> Deserializer<'de> for &mut Any<'_, '_> {
     }
 
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        // The type may decode these bytes. Random bytes rarely decode and empty ones usually do, so half are empty.
+        // Half are empty, because some types parse these bytes further and accept empty bytes but rarely random ones.
         let len_max = if self.source.boolean() { 40 } else { 0 };
         visitor.visit_byte_buf(self.source.bytes(len_max))
     }
@@ -147,7 +147,7 @@ impl<'de> Deserializer<'de> for &mut Any<'_, '_> {
     }
 }
 
-/// Generates the elements of a list or the entries of a map.
+/// Generates the elements of a list, the fields of a tuple or struct, or the entries of a map.
 struct Elements<'r, 's, 'a> {
     any: &'r mut Any<'s, 'a>,
     remaining: usize,

@@ -1,9 +1,10 @@
 //! Shared helpers for fuzz targets. A target is a test next to a decoder. `cargo test` runs it briefly with random
-//! inputs, and `cargo bolero test` runs it with coverage guidance for as long as you like (docs/development/fuzzing.md).
+//! inputs, and `cargo bolero test` runs it with coverage guidance and no time limit (docs/development/fuzzing.md).
 //!
 //! Purely random bytes fail a decoder's first check. A target therefore generates a valid value ([`Source::any`]),
-//! encodes it, corrupts the encoding ([`Source::damage`]) and recomputes any checksums. [`Target`] has the assertions.
-//! Every choice is derived from the input bytes, so the fuzzer controls all of them.
+//! encodes it, corrupts the encoding ([`Source::damage`]) and recomputes any checksums. [`Target`] asserts that
+//! values round-trip and that the decoder's memory is bounded. Every choice is derived from the input bytes, so the
+//! fuzzer controls all of them.
 
 mod any;
 mod damage;

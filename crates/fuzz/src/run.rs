@@ -27,7 +27,7 @@ macro_rules! run {
                 },
             );
         }
-        // Only `cargo test` gets here.
+        // Not reached under `cargo bolero test`.
         #[allow(unreachable_code, reason = "under a fuzzer the loop above never returns")]
         stats.assert_effective();
     }};

@@ -64,7 +64,7 @@ impl<'a> Source<'a> {
         count <= 1 || self.byte() % count == 1
     }
 
-    /// Returns a number less than `bound` and at most 65,535, or 0 if `bound` is 0.
+    /// Returns a number in `0..bound`, or 0 if `bound` is 0. It uses two bytes, so the result never exceeds 65,535.
     pub fn below(&mut self, bound: usize) -> usize {
         let drawn = usize::from(self.byte()) | usize::from(self.byte()) << 8;
         drawn.checked_rem(bound).unwrap_or(0)

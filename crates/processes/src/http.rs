@@ -6,8 +6,8 @@ use tokio::net::TcpStream;
 /// Longer responses are truncated. A normal body has one or two lines.
 const RESPONSE_BYTES_MAX: u64 = 4096;
 
-/// Requests `path` from `address` (`HOST:PORT`). Returns the status code and the trimmed body, or `None` if the response
-/// is not HTTP. The caller must limit the time.
+/// Requests `path` from `address` (`HOST:PORT`). Returns the status code and the trimmed body, or `None` if the
+/// response is not HTTP. Has no timeout, so the caller must apply one.
 ///
 /// # Errors
 /// If the connection fails.

@@ -41,7 +41,7 @@ impl NodeProcess {
         Self { spec, process }
     }
 
-    /// Sets the executable for later starts. `extra_arguments` follow those of the spec, and replace earlier extras.
+    /// Sets the command for later starts: `binary`, with the spec's arguments followed by `extra_arguments`.
     pub fn set_binary_and_arguments(&mut self, binary: &Path, extra_arguments: &[String]) {
         self.process.set_command(command(binary, &self.spec, extra_arguments));
     }

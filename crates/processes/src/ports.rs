@@ -7,8 +7,8 @@ use thiserror::Error;
 /// that an outgoing connection cannot take the port of a node while that node is down.
 const SEARCH_RANGE: std::ops::Range<u16> = 20_000..32_000;
 
-/// Distance between the ranges of client, peer, HTTP and dashboard ports in [`Ports::from_base`], which therefore
-/// supports at most 9 nodes.
+/// Distance between the ranges of client, peer, HTTP and dashboard ports in [`Ports::from_base`]. The number of
+/// nodes must be less than this.
 const STRIDE: u16 = 10;
 
 /// The ports of one node.
@@ -33,7 +33,7 @@ pub enum PortsError {
         /// Number of nodes.
         nodes: u16,
     },
-    /// The ports do not fit below 65,536.
+    /// The base port is too close to 65,535 for all four port ranges.
     #[error("the base port {base} leaves no room for {nodes} nodes: choose one below {max}")]
     BaseTooHigh {
         /// The requested base port.

@@ -92,7 +92,7 @@ fn read(pid: u32, name: &str) -> io::Result<String> {
     std::fs::read_to_string(format!("/proc/{pid}/{name}"))
 }
 
-/// Returns the fields of `stat` after the program name (state, parent, …). The name may contain spaces and brackets.
+/// Returns the fields of `stat` after the program name (state, parent, …). The name may contain spaces and `)`.
 fn fields(stat: &str) -> Option<impl Iterator<Item = &str>> {
     Some(stat.rsplit_once(')')?.1.split_ascii_whitespace())
 }

@@ -7,7 +7,7 @@ use crate::{
 use quorate_fuzz::{InputStats, Source, run};
 use std::fmt::{Debug, Display};
 
-/// Asserts that a text that parses is displayed as the same text.
+/// If `text` parses, asserts that the parsed value displays as `text`.
 fn assert_round_trip<T: Display + Debug, E>(
     text: &str,
     stats: &InputStats,
@@ -63,7 +63,7 @@ fn fuzz_cluster_id() {
     });
 }
 
-/// A valid selector does not panic on any subject or headers.
+/// A valid selector does not panic on any subject or headers. If `matches_all` is true, every subject matches.
 #[test]
 fn fuzz_selector() {
     run!(|source, stats| {

@@ -1,5 +1,5 @@
 //! Basic types that all Quorate crates share: names, ids, filters, limits and refusals (errors with a stable reason
-//! code). This crate does no I/O and reads no clock.
+//! code), byte buffers, and hooks for the simulator. This crate does no I/O and reads no clock.
 //!
 //! Names and filters are newtypes that are validated on construction, so code that receives one need not check it.
 

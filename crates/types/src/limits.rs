@@ -33,7 +33,7 @@ pub struct Limits {
     pub consumers_max: u32,
     /// Maximum unsettled messages of one consumer. Default 10,000.
     pub credit_max: u32,
-    /// Maximum open client sessions in a shard. Default 100,000.
+    /// Maximum open sessions in a shard, including those of producers and nodes. Default 100,000.
     pub sessions_max: u32,
     /// Maximum open sessions of one user, or of one address if clients do not authenticate. Default 10,000.
     pub sessions_per_owner_max: u32,

@@ -82,6 +82,7 @@ macro_rules! names {
             }
         }
 
+        // Implements `as_str` and the string traits. Deserialization validates the name too.
         text::checked!($name, NameError);
     )*};
 }

@@ -1,4 +1,4 @@
-//! An immutable byte string that may consist of several slices, so that it can be built without copying them.
+//! An immutable byte string that may consist of several parts, so that it can be built without copying them.
 
 use crate::Parts;
 use bytes::Bytes;
@@ -59,6 +59,7 @@ impl From<Bytes> for Rope {
 }
 
 impl From<Parts> for Rope {
+    /// Copies no bytes. If no slice is shared, the inline buffer of `parts` becomes the only part.
     fn from(parts: Parts) -> Self {
         if !parts.has_shared() {
             return parts.concat().into();

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 /// A subscription is *behind* if a ready or leased message became deliverable more than this long ago. Dead letters do
-/// not count. One minute is long enough to ignore a restart of its consumers or a change of leader.
+/// not count. One minute is long enough to ignore a consumer restart or a change of leader.
 pub const BEHIND_AFTER: Duration = Duration::from_secs(60);
 
 /// Milliseconds since the Unix epoch, UTC.
@@ -45,7 +45,8 @@ pub trait Clock: Send + Sync + 'static {
     fn now(&self) -> Millis;
 }
 
-/// A source of randomness. Production uses the operating system's; the simulator uses a seeded generator.
+/// A source of randomness. The generator is seeded by the operating system in production, and with a known seed in the
+/// simulator.
 pub trait Entropy: Send + Sync + 'static {
     /// The next 64 random bits.
     fn next_u64(&self) -> u64;

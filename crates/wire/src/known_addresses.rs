@@ -1,8 +1,8 @@
 //! Connects to hosts by name, and falls back to cached addresses while DNS is unavailable.
 //!
-//! A cluster must be able to replace a dead leader while DNS is down. To do so, followers connect to each other,
-//! perhaps for the first time. Each process therefore remembers the address at which it last reached each host,
-//! whatever the connection was for.
+//! A cluster must be able to replace a dead leader while DNS is down. To do so, followers must open new
+//! connections to each other. All connections of a process therefore share one cache of addresses: any earlier
+//! connection to the same `host:port` is enough to reach it again.
 
 use futures::FutureExt;
 use futures::future::Shared;
@@ -110,7 +110,7 @@ impl KnownAddresses {
         let (answer, lookup) = oneshot::channel();
         let lookup = lookup.shared();
         let running = self.update(address, |host| {
-            // A lookup has also ended if its runtime has shut down.
+            // A lookup is ready once it has an answer, or once its task was dropped because its runtime shut down.
             let running = host.lookup.clone().filter(|lookup| lookup.clone().now_or_never().is_none());
             host.lookup = running.clone().or_else(|| Some(lookup.clone()));
             running

@@ -78,7 +78,7 @@ pub struct ChannelOptions {
     pub stream_window_bytes: u32,
     /// HTTP/2 flow control window of the connection.
     pub connection_window_bytes: u32,
-    /// The channel carries client calls that this node passes on to another. See [`Connection::is_from_proxy`].
+    /// The channel carries client calls that this node proxies to another node. See [`Connection::read_proxy_marker`].
     pub is_proxy: bool,
 }
 
@@ -99,8 +99,8 @@ impl ChannelOptions {
     /// Settings for connections between nodes, which detect a dead peer within 3.5 s while a call is in progress.
     ///
     /// Any incoming data postpones the next ping, so a connection that carries a heartbeat every second sends no pings.
-    /// Idle connections, which a follower keeps in case it has to request votes, rely on the server's pings and on TCP
-    /// keepalive, which does not wake the process.
+    /// A follower also keeps idle connections, in case it has to request votes. It sends no pings on them: the server's
+    /// pings and the kernel's TCP keepalive detect a failure.
     pub const fn peer() -> Self {
         Self {
             connect_timeout: Duration::from_secs(1),
@@ -111,7 +111,7 @@ impl ChannelOptions {
         }
     }
 
-    /// Settings for client calls that a node passes on to another.
+    /// Settings for client calls that a node proxies to another node.
     ///
     /// The connection's window is the largest that HTTP/2 allows, so that streams whose clients do not read cannot use
     /// it up and block the other streams. The stream window is small, because the node buffers that much for each such
@@ -241,7 +241,9 @@ impl Connection {
         Self { io: BufReader::with_capacity(1, Box::pin(io)), info, meter: None }
     }
 
-    /// Wraps this connection in a new one that reports its reads to `meter`. The new connection has no certified names.
+    /// Wraps this connection in a new one that reports its reads to `meter`.
+    ///
+    /// Drops [`ConnectionInfo::certified`]. A TLS handshake on the new connection sets it again.
     #[must_use]
     pub fn metered(self, meter: Arc<dyn ReadMeter>) -> Self {
         let remote = self.info.remote;
@@ -256,17 +258,17 @@ impl Connection {
         self.io.fill_buf().await?.first().copied().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
-    /// Waits for the first byte of a connection to the peer port, and returns whether the other node uses the connection
-    /// for proxied client calls. Call it once, before any other read.
+    /// Waits for the first byte of a connection to the peer port, and returns whether the other node uses the
+    /// connection for proxied client calls. Call it once, before any other read.
     ///
     /// # Errors
     /// The connection failed or was closed before its first byte.
-    pub async fn is_from_proxy(&mut self) -> io::Result<bool> {
-        let is_from_proxy = self.peek().await? == PROXY_MARKER;
-        if is_from_proxy {
+    pub async fn read_proxy_marker(&mut self) -> io::Result<bool> {
+        let read_proxy_marker = self.peek().await? == PROXY_MARKER;
+        if read_proxy_marker {
             self.read_u8().await?;
         }
-        Ok(is_from_proxy)
+        Ok(read_proxy_marker)
     }
 
     /// Records the names from the client's verified certificate.

@@ -1,9 +1,9 @@
 //! Determines the shards that a change affects, and the order in which the change is applied to them.
 //!
-//! If a change fails on one shard, it remains applied on the earlier shards. The order is chosen so that the caller can
-//! see this and retry. A topic exists if it exists on its home shard (the shard that its name maps to), so the home
-//! shard is first when a topic is created and last when it is deleted. A *spread* topic is on all shards, and divides
-//! its messages among them by key.
+//! If a change fails on one shard, it remains applied on the earlier shards. The caller gets the error and can retry.
+//! A topic exists if it exists on its home shard (the shard that its name maps to). The home shard is first when a
+//! topic is created and last when it is deleted, so a partly created or partly deleted topic is still visible. A
+//! *spread* topic is on all shards, and divides its messages among them by key.
 
 use quorate_types::{Reason, Refusal, Shards};
 
@@ -19,18 +19,19 @@ pub enum Scope<'a> {
     },
     /// An existing topic, on every shard that has it.
     Topic(&'a str),
-    /// The deletion of a topic. If its home shard does not have it, all shards are tried, because others may still have
-    /// parts of it.
+    /// The deletion of a topic. If its home shard does not have it, all shards are tried, because a spread topic may
+    /// remain on other shards.
     DeleteTopic(&'a str),
     /// The removal of a binding of this topic.
     DeleteBinding(&'a str),
     /// A message or an offset of a topic. Offsets are counted per shard.
     Offset(&'a str),
-    /// A subscription, which is on all shards. If it has a dead-letter topic, the home shard of that topic comes first.
+    /// A subscription, which is on all shards. Holds the dead-letter topic that the change sets, if any. The home shard
+    /// of that topic comes first, because the change may create the topic.
     Subscription(Option<&'a str>),
     /// The deletion of a subscription.
     DeleteSubscription,
-    /// The deletion of a mark of a subscription.
+    /// The deletion of a mark (a saved position) of a subscription.
     DeleteMark,
     /// An object on a single shard, which the caller must name.
     OneShard,

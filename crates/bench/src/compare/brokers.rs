@@ -45,7 +45,8 @@ pub(crate) enum Broker {
 }
 
 impl Broker {
-    /// The default of `--brokers`. `FloorKeeping` applies only to backlogs, and `QuorateBaseline` needs `--against`.
+    /// The default of `--brokers`: all except `FloorKeeping`, which applies only to backlogs, and `QuorateBaseline`,
+    /// which needs `--against`.
     pub(crate) fn defaults() -> impl Iterator<Item = Self> {
         Self::value_variants().iter().copied().filter(|broker| *broker != Self::FloorKeeping)
     }
@@ -99,7 +100,7 @@ pub(crate) struct Paths {
 pub(crate) struct Cluster {
     pub(crate) broker: Broker,
     /// The processes of a peer or the floor. For a peer: one per node in the order of `addresses`, followed by helper
-    /// processes. Empty for Quorate.
+    /// processes. For the floor: in reverse order, so the leader is last. Empty for Quorate.
     pub(crate) processes: Vec<Process>,
     pub(crate) quorate: Option<LocalCluster>,
     /// For RabbitMQ: access to `rabbitmqctl`, because AMQP clients cannot query the cluster's state.
@@ -111,7 +112,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster in a new directory that is named after the benchmark. Returns `None` if the broker is not installed.
+    /// Starts a cluster in a new directory that is named after the benchmark. Returns `None` if NATS or RabbitMQ is
+    /// needed but not installed.
     pub(crate) async fn start(broker: Broker, paths: &Paths, benchmark: &str) -> Result<Option<Self>> {
         let data_root = paths.dir.clone().unwrap_or_else(std::env::temp_dir);
         let dir = TempDir::with_prefix_in(format!("quorate-{benchmark}-"), data_root)?;

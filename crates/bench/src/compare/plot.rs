@@ -37,6 +37,7 @@ pub(crate) fn bar_chart(
     let (mut x, mut y) = (20.0, 34.0);
     for (broker, color) in brokers.iter().zip(COLORS.iter().cycle()) {
         let label = broker.title();
+        // The color swatch and padding, plus an estimated width per character.
         let width = 36.0 + 6.2 * label.len() as f64;
         if x + width > WIDTH {
             (x, y) = (20.0, y + LEGEND_LINE_HEIGHT);

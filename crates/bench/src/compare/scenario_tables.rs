@@ -30,7 +30,7 @@ const BACKLOG_ROWS: [BacklogRow; 9] = [
     ("final disk usage, MB", |b| Some(megabytes(b.disk.after)), 0),
 ];
 
-/// Renders one table for each backlog size.
+/// Renders one table for each backlog size. *Ingest* is the publishing stage, and *drain* the consuming stage.
 pub(crate) fn backlogs(results: &Results) -> String {
     let mut text = String::new();
     for size in distinct(results.backlogs.iter().map(BacklogResult::size)) {

@@ -1,8 +1,9 @@
 //! `quorate redrive` and `quorate discard`: redeliver or delete dead letters.
 //!
 //! A dead letter is a message that a subscription no longer delivers, for example because it was rejected. Each dead
-//! letter has a number within its shard, and the cluster selects only by ranges of these numbers. For a filter,
-//! `--limit` or `--dry-run`, the commands therefore peek at the dead letters and select them locally.
+//! letter has a number within its shard, and the cluster selects only by ranges of these numbers. With `--reason`,
+//! `--topic`, `--subject`, `--limit` or `--dry-run`, the commands therefore peek at the dead letters and select them
+//! locally.
 
 use super::time;
 use crate::clients::{ClientArgs, clients_by_shard};
@@ -14,7 +15,7 @@ use quorate_client::{Client, PeekOptions, PeekedMessage, PeekedState, RedriveRes
 use quorate_types::{Filter, Millis};
 use serde_json::json;
 
-/// Maximum number of ranges in one request.
+/// Maximum number of ranges that [`Client::redrive`] and the related methods accept in one call.
 const RANGES_MAX: usize = 10_000;
 
 const REDRIVE_EXAMPLES: &str = "\
@@ -117,7 +118,7 @@ impl Selection {
     }
 
     /// Returns the numbers of up to `limit` selected dead letters on one shard. In a dry run, also prints each of them.
-    /// If no option needs the messages, returns the ranges of `--number` without a peek.
+    /// If no option needs the messages, returns the ranges of `--number` without reading any message.
     async fn select(
         &self,
         action: Action,
@@ -131,6 +132,7 @@ impl Selection {
         let (mut selected, mut count) = (Vec::new(), 0);
         let position = self.number.iter().map(|(first, _)| *first).min().unwrap_or(0);
         let last = self.number.iter().map(|(_, last)| *last).max().unwrap_or(u64::MAX);
+        // `Peeker` ignores `limit`. The page size `u64::MAX` requests the largest pages.
         let options = PeekOptions { position, limit: 0, states: action.states(), linearizable: true };
         let mut peeker = Peeker::new(client.clone(), &self.subscription, options, u64::MAX);
         while count < limit
@@ -176,7 +178,7 @@ fn print_dead_letter(shard: Option<u32>, dead_letter: &PeekedMessage, output: Ou
         "died_ms": dead_lettered_at.get(),
         "attempts": dead_letter.attempts,
     });
-    // `line` escapes the text on a terminal: the reason can come from a header, which any publisher can set.
+    // `Output::line` escapes the text on a terminal. The reason can come from a header, which any publisher can set.
     if output.is_json() { output.document(&document) } else { output.line(text) }
 }
 
@@ -269,6 +271,7 @@ async fn apply_to_selection(
 ) -> Result<Option<RedriveResult>, Failure> {
     let client = selection.client.connect().await?;
     if selection.number.is_empty() && !selection.needs_messages() {
+        // An empty list of ranges selects all dead letters. The client visits the shards itself.
         return action.run(&client, &selection.subscription, &[]).await.map(Some);
     }
     let (mut result, mut remaining) = (RedriveResult::default(), selection.limit.unwrap_or(u64::MAX));

@@ -1,4 +1,5 @@
-//! `quorate role`: manages roles. A role is a named list of grants, each of which gives permissions on a set of names.
+//! `quorate role`: manages roles. A role is a named list of grants, each of which gives permissions on the topics and
+//! subscriptions that match a filter.
 
 use crate::clients::ClientArgs;
 use crate::failure::Failure;
@@ -97,7 +98,7 @@ fn parse_grant(text: &str) -> Result<v1::Grant, String> {
     Ok(v1::Grant { permissions, namespace, name_filter })
 }
 
-/// Formats a grant as it is typed.
+/// Formats a grant as `PERMISSIONS@NAMESPACE:NAMES`.
 pub(super) fn format_grant(grant: &v1::Grant) -> String {
     format!("{}@{}:{}", grant.permissions.join(","), grant.namespace, grant.name_filter)
 }

@@ -1,4 +1,4 @@
-//! Reads a node's TOML configuration file, and defines the errors of the configuration.
+//! Reads a node's TOML configuration file, and defines the error type for all sources of settings.
 
 use super::raw::RawSettings;
 use quorate_node::ConfigError;

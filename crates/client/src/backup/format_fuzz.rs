@@ -46,6 +46,7 @@ fn fuzz_backup() {
     let intact = sample_backup();
     let frames = frames(&intact);
     run!(|source, seen| {
+        // Every input starts from a valid backup.
         seen.count_valid();
         let mut bytes = if source.boolean() { mutate_frames(source, frames.clone()) } else { intact.clone() };
         if source.one_in(3) {

@@ -37,7 +37,8 @@ impl Client {
     /// called with the number of parts read so far.
     ///
     /// The namespaces are unavailable (`NAMESPACE_RESTORING`) until the entire backup has been read and their content
-    /// hashes match. They are then opened one by one. If an error occurs before that, the client tries to delete them.
+    /// hashes match. They are then opened to clients one by one. If an error occurs before opening starts, the
+    /// client tries to delete them, including any that replaced an empty namespace.
     ///
     /// # Errors
     /// [`RestoreError`]. If opening a namespace fails, nothing is deleted: the namespaces that were already opened are

@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Leases of prefetched messages are extended once a quarter of their timeout has passed, so the application has about
-/// three quarters of it left when it takes a message.
+/// When the application polls, all queued leases are extended if the oldest has used a quarter of its timeout. The
+/// application therefore has about three quarters of the timeout to process the message that it takes.
 const EXTENSIONS_PER_TIMEOUT: u32 = 4;
 /// The cluster leases at most the credit, but a timeout or a backlog limit can end leases whose messages are still
 /// queued here. The queue therefore has room for twice the credit.
@@ -32,7 +32,7 @@ pub(super) enum Fill {
     Full,
 }
 
-/// The queue between a consumer's task and its handle, in order of arrival.
+/// The queue from a consumer's background task to the application, in order of arrival.
 #[derive(Clone, Debug)]
 pub(super) struct PrefetchQueue(Arc<Mutex<State>>);
 
@@ -52,7 +52,7 @@ struct State {
     bytes: usize,
     bytes_max: usize,
     credit: u32,
-    /// [`crate::ConsumerOptions::messages_max`] is set, so the node would not replace a released delivery.
+    /// [`crate::ConsumerOptions::messages_max`] is set. A released delivery would still count towards that limit.
     has_message_limit: bool,
     /// Zero if the node did not report it.
     lease_timeout: Duration,
@@ -65,7 +65,7 @@ impl PrefetchQueue {
         Self(Arc::new(Mutex::new(State { bytes_max, has_message_limit, ..State::default() })))
     }
 
-    /// Sets the credit of the current attachment.
+    /// Sets the credit of the current attachment (the consumer's stream to a node).
     pub(super) fn set_credit(&self, credit: u32) {
         self.0.lock().credit = credit.max(1);
     }
@@ -75,13 +75,13 @@ impl PrefetchQueue {
         self.0.lock().credit
     }
 
-    /// Whether the queue holds at most as many items as the credit. The task is notified when this becomes true again.
+    /// Whether the queue holds at most as many items as the credit.
     pub(super) fn has_room(&self) -> bool {
         let state = self.0.lock();
         state.items.len() <= state.credit as usize
     }
 
-    /// How full the queue is. The task is notified when this becomes [`Fill::Low`].
+    /// How full the queue is.
     pub(super) fn fill(&self) -> Fill {
         self.0.lock().fill()
     }
@@ -100,8 +100,8 @@ impl PrefetchQueue {
         wake(state);
     }
 
-    /// Releases all deliveries, which requeues them without using up an attempt. After a detach they are only dropped.
-    /// Returns false if the queue was empty.
+    /// Releases all deliveries, which requeues them without using up an attempt. If the consumer has detached, their
+    /// leases are already invalid and no release is sent. Returns false if the queue was empty.
     pub(super) fn release_all(&self) -> bool {
         self.0.lock().release_beyond(0) > 0
     }
@@ -113,7 +113,8 @@ impl PrefetchQueue {
         wake(state);
     }
 
-    /// Takes the oldest item. `None` after the end. Notifies `task` when the queue has room again.
+    /// Takes the oldest item. Returns `None` once the queue has ended and is empty. Notifies the background `task` when
+    /// [`Self::has_room`] becomes true or [`Self::fill`] becomes [`Fill::Low`].
     ///
     /// Leases are extended here and not by a timer, so that the messages of a hung application are redelivered to other
     /// consumers.

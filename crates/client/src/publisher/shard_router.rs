@@ -31,6 +31,7 @@ impl ShardRouter {
         let window = Arc::new(Window::new(&options));
         let (single, by_shard, next_shard) = (OnceLock::new(), Mutex::default(), AtomicU32::new(0));
         let this = Self { client, options, window, single, by_shard, next_shard };
+        // Start the shard publisher now if its shard is already known.
         this.single_shard();
         this
     }
@@ -42,7 +43,8 @@ impl ShardRouter {
         join_all(shards.iter().map(|shard| shard.flush())).await;
     }
 
-    /// Returns the single shard publisher if only one shard is known to be in use, starting it if necessary.
+    /// Returns the only shard publisher, starting it if necessary. `None` unless the client has selected a shard or
+    /// knows that the namespace has only one.
     fn single_shard(&self) -> Option<&Arc<ShardPublisher>> {
         let is_single = self.client.shard().is_some() || self.client.layout.shards() == Some(Shards::ONE);
         is_single.then(|| self.single.get_or_init(|| self.spawn(self.client.clone())))
@@ -61,6 +63,7 @@ impl ShardRouter {
             return Ok(Arc::clone(single));
         }
         let shards = self.client.get_or_fetch_shards().await.map_err(layout_error)?;
+        // The fetch may have shown that the namespace has only one shard.
         if let Some(single) = self.single_shard() {
             return Ok(Arc::clone(single));
         }
@@ -74,7 +77,7 @@ impl ShardRouter {
         Ok(Arc::clone(publisher))
     }
 
-    /// Returns the shard that a message belongs on, or `None` if any shard will do.
+    /// Returns the shard that a message belongs on, or `None` if any shard will do or there is only one to use.
     pub(super) async fn shard_of(
         &self,
         topic: &str,

@@ -11,8 +11,8 @@ use quorate_types::{Incarnation, LogId, NodeId, Voter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-/// Memory allowed per input byte. Decoding builds maps and sets: even an empty address needs a B-tree node of about 200
-/// bytes.
+/// Memory allowed per input byte. A membership decodes into maps and sets, so a few bytes of input can allocate a
+/// B-tree node of about 200 bytes.
 const MEMORY_PER_INPUT_BYTE: usize = 64;
 
 fn limited_target<T: PartialEq + Debug>(codec: &Codec<T, DecodeError>) -> Target<'_, T, DecodeError> {
@@ -74,11 +74,11 @@ fn fuzz_append() {
         },
     };
     let target = limited_target(&codec);
-    run!(|source, seen| {
+    run!(|source, stats| {
         let entry = |source: &mut Source<'_>| Entry { log_id: log_id(source), payload: payload(source) };
         let entries = (0..source.below(4)).map(|_| entry(source)).collect();
         let append = (vote(source), optional(source, log_id), optional(source, log_id), entries);
-        target.check(source, seen, &append);
+        target.check(source, stats, &append);
     });
 }
 
@@ -89,13 +89,13 @@ fn fuzz_append_response() {
         decode: |bytes| decode_append_response(Bytes::copy_from_slice(bytes)),
     };
     let target = limited_target(&codec);
-    run!(|source, seen| {
+    run!(|source, stats| {
         let response = match source.byte() % 3 {
             0 => Ok(optional(source, log_id)),
             1 => Err(StreamAppendError::Conflict(log_id(source))),
             _ => Err(StreamAppendError::HigherVote(vote(source))),
         };
-        target.check(source, seen, &response);
+        target.check(source, stats, &response);
     });
 }
 
@@ -106,9 +106,9 @@ fn fuzz_vote() {
         decode: |bytes| decode_vote(Bytes::copy_from_slice(bytes)),
     };
     let target = limited_target(&codec);
-    run!(|source, seen| {
+    run!(|source, stats| {
         let vote = vote(source);
-        target.check(source, seen, &vote);
+        target.check(source, stats, &vote);
     });
 }
 
@@ -119,10 +119,10 @@ fn fuzz_vote_request() {
         decode: |bytes| decode_vote_request(Bytes::copy_from_slice(bytes)),
     };
     let target = limited_target(&codec);
-    run!(|source, seen| {
+    run!(|source, stats| {
         let mut request = VoteRequest::new(vote(source), optional(source, log_id));
         request.leadership_transfer = source.boolean();
-        target.check(source, seen, &request);
+        target.check(source, stats, &request);
     });
 }
 
@@ -133,22 +133,22 @@ fn fuzz_vote_response() {
         decode: |bytes| decode_vote_response(Bytes::copy_from_slice(bytes)),
     };
     let target = limited_target(&codec);
-    run!(|source, seen| {
+    run!(|source, stats| {
         let response = VoteResponse::new(vote(source), optional(source, log_id), source.boolean());
-        target.check(source, seen, &response);
+        target.check(source, stats, &response);
     });
 }
 
 #[test]
 fn fuzz_transfer() {
     let codec = Codec::<TransferRequest, DecodeError> {
-        encode: |request| encode_transfer(request).to_vec(),
-        decode: |bytes| decode_transfer(Bytes::copy_from_slice(bytes)),
+        encode: |request| encode_leader_transfer(request).to_vec(),
+        decode: |bytes| decode_leader_transfer(Bytes::copy_from_slice(bytes)),
     };
     let target = limited_target(&codec);
-    run!(|source, seen| {
+    run!(|source, stats| {
         let request = TransferRequest::new(vote(source), voter(source), optional(source, log_id));
-        target.check(source, seen, &request);
+        target.check(source, stats, &request);
     });
 }
 
@@ -159,7 +159,7 @@ fn fuzz_transfer_response() {
         decode: |bytes| decode_transfer_response(Bytes::copy_from_slice(bytes)),
     };
     let target = limited_target(&codec);
-    run!(|source, seen| {
+    run!(|source, stats| {
         let response = match source.byte() % 3 {
             0 => Ok(()),
             1 => Err(TransferLeaderError::VoteChanged { expected: vote(source), actual: vote(source) }),
@@ -168,7 +168,7 @@ fn fuzz_transfer_response() {
                 Err(TransferLeaderError::LogNotFlushed { expected, actual })
             }
         };
-        target.check(source, seen, &response);
+        target.check(source, stats, &response);
     });
 }
 
@@ -179,13 +179,14 @@ fn fuzz_log_entry() {
         decode: |bytes| Ok((decode_payload(Bytes::copy_from_slice(bytes), true)?, true)),
     };
     let target = limited_target(&codec);
-    run!(|source, seen| {
+    run!(|source, stats| {
         let payload = match payload(source) {
-            // The block flag is stored outside these bytes.
+            // `has_block` is not part of the encoding, so use the value that `decode` above passes.
             Payload::Normal(data) => Payload::Normal(EntryData::new(data.bytes, true)),
             payload => payload,
         };
-        target.check(source, seen, &(payload, true));
+        target.check(source, stats, &(payload, true));
+        // Must not panic on arbitrary bytes.
         let _ = extract_batch(source.bytes(20).into());
     });
 }
@@ -197,9 +198,9 @@ fn fuzz_snapshot_meta() {
         decode: |bytes| decode_snapshot_meta(Bytes::copy_from_slice(bytes)),
     };
     let target = limited_target(&codec);
-    run!(|source, seen| {
+    run!(|source, stats| {
         let last_membership = StoredMembership::new(optional(source, log_id), membership(source));
         let meta = SnapshotMeta { last_log_id: optional(source, log_id), last_membership };
-        target.check(source, seen, &meta);
+        target.check(source, stats, &meta);
     });
 }

@@ -9,7 +9,7 @@ pub enum DecodeError {
     #[error("{0} is truncated")]
     Truncated(&'static str),
     /// The format version is unknown.
-    #[error("{what} has format {found}, this version reads up to {supported}")]
+    #[error("{what} has format {found}, this version reads only {supported}")]
     Version {
         /// Name of the value being decoded.
         what: &'static str,

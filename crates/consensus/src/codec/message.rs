@@ -1,4 +1,4 @@
-//! The encoding of Raft's requests and responses, which are the data of peer frames.
+//! Encodes and decodes the Raft requests and responses that nodes send to each other.
 //!
 //! An append is `[version][vote][previous id?][commit id?][entries u32] { [term u64][index u64][flags u8][len u32] }`
 //! followed by the bytes of all entries, so that the receiver can slice them out of one buffer. `?` marks an optional
@@ -59,7 +59,7 @@ pub(crate) fn decode_append(bytes: Bytes) -> Result<AppendRequest, DecodeError> 
         let count = input.count(ENTRY_HEADER_BYTES)?;
         let mut headers = Vec::with_capacity(count);
         for _ in 0..count {
-            // The length is checked when the entry's bytes are read.
+            // `count(0)` does not check the entry's length: `input.bytes` does that below.
             headers.push((input.log_id()?, input.flag()?, input.count(0)?));
         }
         let mut entries = Vec::with_capacity(count);
@@ -109,11 +109,11 @@ pub(crate) fn decode_vote_response(bytes: Bytes) -> Result<VoteResponse, DecodeE
     })
 }
 
-pub(crate) fn encode_transfer(request: &TransferRequest) -> Bytes {
+pub(crate) fn encode_leader_transfer(request: &TransferRequest) -> Bytes {
     encode(VERSION, &[request.from_leader(), request.to_node_id(), &request.last_log_id().copied()])
 }
 
-pub(crate) fn decode_transfer(bytes: Bytes) -> Result<TransferRequest, DecodeError> {
+pub(crate) fn decode_leader_transfer(bytes: Bytes) -> Result<TransferRequest, DecodeError> {
     decode("transfer request", bytes, VERSION, |input| {
         Ok(TransferRequest::new(input.vote()?, input.voter()?, input.optional_log_id()?))
     })

@@ -116,9 +116,9 @@ proptest! {
         last in prop::option::of(generated(fuzz::log_id)),
     ) {
         let request = TransferRequest::new(from, to, last);
-        let bytes = encode_transfer(&request);
-        prop_assert_eq!(decode_transfer(bytes.clone()).unwrap(), request);
-        assert_damage_is_refused(&bytes, decode_transfer);
+        let bytes = encode_leader_transfer(&request);
+        prop_assert_eq!(decode_leader_transfer(bytes.clone()).unwrap(), request);
+        assert_damage_is_refused(&bytes, decode_leader_transfer);
         for answer in [
             Ok(()),
             Err(TransferLeaderError::VoteChanged { expected: from, actual }),

@@ -150,7 +150,7 @@ impl NetTransferLeader<TypeConfig> for Client {
         request: codec::TransferRequest,
         option: RPCOption,
     ) -> Result<codec::TransferResponse, RpcError> {
-        let (mut stub, frame) = (self.stub()?, self.frame(codec::encode_transfer(&request)));
+        let (mut stub, frame) = (self.stub()?, self.frame(codec::encode_leader_transfer(&request)));
         call("a leadership transfer", option, stub.transfer_leader(frame), codec::decode_transfer_response)
             .await
     }

@@ -136,7 +136,7 @@ impl raft_server::Raft for RaftService {
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let (group, transfer) = self.accept(request, codec::decode_transfer)?;
+        let (group, transfer) = self.accept(request, codec::decode_leader_transfer)?;
         // This replica would be the candidate, so check its own log.
         let raft = raft_if_eligible(&group, group.replica().storage.last())?;
         let response = raft.handle_transfer_leader(transfer).await.map_err(stopped)?;

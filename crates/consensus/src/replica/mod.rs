@@ -3,7 +3,8 @@
 //! The state is persisted in two ways. A *checkpoint* writes the changed rows to the row store, so that a restart
 //! replays little of the log. A *snapshot* contains all rows; it allows the log to be purged and followers to be
 //! rebuilt. A *block* holds the message payloads of one log entry. It is *live*, and retained even after a purge, until
-//! the state machine drops it.
+//! the state machine drops it. An [`Image`] holds all rows in memory, for example for a *transfer*, which sends a
+//! snapshot to a follower.
 //!
 //! A replica is shared by the openraft adapters ([`crate::log_store`], [`crate::state_machine`]), the maintenance task
 //! ([`crate::maintenance`]) and the public handle ([`crate::Group`]).
@@ -52,9 +53,9 @@ pub(crate) struct Replica {
     /// Whether the leader may briefly delay sending a new commit index to its followers. True for a shard without
     /// consumers, because no delivery waits for it.
     pub(crate) can_delay_commit: AtomicBool,
-    /// Whether the state machine needs the leader to scan blocks.
+    /// Whether the state machine needs the leader to scan payloads for a backfill.
     pub(crate) scan_pending: watch::Sender<bool>,
-    /// The bytes that compaction would free.
+    /// The bytes that compaction by key would free.
     pub(crate) compactable_bytes: watch::Sender<u64>,
     /// Whether the leader should merge small blocks.
     pub(crate) needs_merge: watch::Sender<bool>,
@@ -78,17 +79,17 @@ struct State {
     bytes_since_checkpoint: u64,
     /// How long the last checkpoint took.
     checkpoint_duration: Duration,
-    /// Number of rows that were waiting for a checkpoint after the previous entry.
+    /// Number of changed rows as of the previous entry. Used to wake the maintenance task as that number grows.
     last_changed_rows: usize,
     bytes_since_snapshot: u64,
     snapshot_index: Option<u64>,
-    /// See [`checkpoint::snapshot_delay`]; 0 once this replica has built a snapshot. Installing a snapshot sets it
-    /// again.
+    /// Raises the snapshot thresholds by this many thirds, so that replicas write their snapshots at different times.
+    /// 0 once this replica has built a snapshot. Installing a snapshot sets it again.
     snapshot_delay: u64,
     /// The last index to replay after a start. These entries may have been applied before the restart, so their effects
     /// are discarded. `None` once the replay has finished.
     replay_until: Option<u64>,
-    /// Images in use by transfers or backups. Their blocks must be retained.
+    /// Images in use by transfers or backups. Their blocks are retained until [`Image::pinned_until`].
     pinned_images: Vec<Weak<Image>>,
     /// The most recent image read for a transfer, cached for further attempts.
     transfer_image: Option<(SnapshotMeta, Arc<Image>)>,
@@ -96,7 +97,8 @@ struct State {
     drop_guards: usize,
     /// The guards that retain the log for followers that are receiving a snapshot.
     log_guards: Vec<Weak<LogRetentionGuard>>,
-    /// The newest snapshot on disk. openraft needs it only during startup, after which it is cleared.
+    /// The newest snapshot on disk, or the checkpoint if no readable snapshot covers the purged log. openraft needs it
+    /// only during startup, after which it is cleared.
     stored_snapshot: Option<(SnapshotMeta, Arc<Image>)>,
     /// Whether openraft has finished starting.
     is_running: bool,
@@ -155,8 +157,8 @@ impl Replica {
         Ok(Arc::new(replica))
     }
 
-    /// Unlocks the state, then publishes the applied index and the values that the leader derives from the state. The leader's
-    /// background tasks are woken only if their value changed, which is rare.
+    /// Unlocks the state, then publishes the applied index and the values that the leader derives from the state. The
+    /// leader's background tasks are woken only if their value changed, which is rare.
     fn publish_progress(&self, state: MutexGuard<'_, State>, applied: u64) {
         let shard = state.machine.shard();
         let scan_pending = shard.is_some_and(Shard::has_scan);
@@ -192,9 +194,9 @@ impl Replica {
         (state.machine.applied(), state.membership.clone())
     }
 
-    /// Returns index and checksum of the blocks that the sender of a snapshot can skip: the blocks of applied entries, and
-    /// those received in an earlier transfer. Blocks of later entries do not count, because installing the snapshot may
-    /// truncate them.
+    /// Returns index and checksum of the blocks that the sender of a snapshot can skip: the blocks of applied entries,
+    /// and those received in an earlier transfer. Blocks of later entries do not count, because installing the snapshot
+    /// may truncate them.
     pub(crate) fn stable_blocks(&self) -> Vec<(u64, u32)> {
         let applied = self.lock().applied_index();
         self.storage.held_blocks(applied)
@@ -207,7 +209,7 @@ impl Replica {
         state.stored_snapshot = None;
     }
 
-    /// Shortens the replay after the log was truncated after index `last`.
+    /// Records that the entries after index `last` were removed, so that the replay does not wait for them.
     pub(crate) fn record_truncation(&self, last: Option<u64>) {
         let mut state = self.lock();
         let Some(until) = state.replay_until else { return };
@@ -244,6 +246,7 @@ impl State {
         simulation::reached("checkpoint used in place of a snapshot");
         tracing::warn!(?purged, ?covered, "the newest snapshot is unreadable; writing a new one");
         self.stored_snapshot = Some((self.meta(), Arc::new(Image::stored(self.rows()))));
+        // Above the snapshot threshold, with room to add more bytes without overflow.
         self.bytes_since_snapshot = u64::MAX / 2;
     }
 

@@ -16,8 +16,8 @@ pub(crate) struct Backlog {
     pub(crate) stats: v1::SubscriptionStats,
     /// Messages routed, acked and redelivered per second. `None` if they have not been measured.
     pub(crate) rates: Option<Rates>,
-    /// The age of the oldest ready or leased message. `None` without such a message, and for a subscription of a
-    /// dead-letter topic.
+    /// How long the oldest ready or leased message has been due. `None` without such a message, or if
+    /// `stats.holds_dead_letters` is set.
     pub(crate) age_ms: Option<u64>,
     /// The subscription has acked no message since this time. `None` if it has acked one in the last few seconds, or if
     /// its rates have not been measured.
@@ -33,11 +33,12 @@ struct Activity {
     no_ack_since_ms: Option<u64>,
 }
 
-/// The state of a subscription. The first four variants take precedence, in this order, whether or not it is behind.
-/// Otherwise a subscription that is not behind is `KeepsUp` or `Failing`, and one that is behind has one of the
-/// variants after `KeepsUp`.
+/// The state of a subscription. `NoLeader`, `Paused`, `HoldsDeadLetters` and `NoConsumer` take precedence, in this
+/// order, whether or not it is behind. Otherwise a subscription that is not behind is `KeepsUp` or `Failing`, and one
+/// that is behind is `Failing` or any remaining variant.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Condition {
+    /// At least one shard of the namespace has no leader.
     NoLeader,
     Paused,
     HoldsDeadLetters,
@@ -48,7 +49,7 @@ pub(crate) enum Condition {
     /// The consumers have used up their credit, and have acked nothing for a minute.
     Stuck,
     /// The consumers could take more, but one of them keeps an old message.
-    Holding,
+    HoldsOldMessage,
     /// The consumers hold nothing. They have stopped their deliveries, or are attached to other shards only.
     Unserved,
     /// More messages are redelivered than acked. `retried` is the number of redeliveries per second.
@@ -88,7 +89,7 @@ impl Backlog {
             _ if stats.pause.is_some() => Condition::Paused,
             _ if stats.holds_dead_letters => Condition::HoldsDeadLetters,
             _ if stats.consumers == 0 => Condition::NoConsumer,
-            // Messages that wait for a retry are delayed, so they never make a subscription fall behind.
+            // Messages that wait for a retry count as delayed, so a subscription can fail without falling behind.
             Some(Activity { last_minute: rates, .. })
                 if !is_too_old(age_ms)
                     && stats.delayed > 0
@@ -156,7 +157,7 @@ impl Backlog {
             Condition::Stuck => {
                 format!("all {} are stuck", u64::from(self.stats.consumers).counted("consumer"))
             }
-            Condition::Holding => "a consumer holds a message and does not settle it".to_owned(),
+            Condition::HoldsOldMessage => "a consumer holds a message and does not settle it".to_owned(),
             Condition::Unserved => "no consumer takes its ready messages".to_owned(),
             Condition::Failing { retried } => {
                 format!("its messages fail: {}/s are retried", format_rate(Some(retried)))
@@ -203,18 +204,19 @@ fn cause_of_delay(stats: &v1::SubscriptionStats, activity: Activity, now: Now) -
     let rates = if activity.current[Counter::Acked] > 0.0 { activity.current } else { activity.last_minute };
     let [routed, acked, retried] =
         [Counter::Routed, Counter::Acked, Counter::Redelivered].map(|counter| rates[counter]);
+    // `leased / retried` estimates how many seconds a consumer holds a message before it is redelivered.
     let is_failing = retried > acked && retried * STUCK_HOLD_SECONDS_MIN > stats.leased as f64;
-    let has_no_acks = is_too_old(activity.no_ack_since_ms.map(|since| now.0.saturating_sub(since)));
+    let has_stopped_acking = is_too_old(activity.no_ack_since_ms.map(|since| now.0.saturating_sub(since)));
     if is_failing {
         Condition::Failing { retried }
-    } else if acked == 0.0 && !has_no_acks {
+    } else if acked == 0.0 && !has_stopped_acking {
         Condition::Measuring
-    } else if has_no_acks && stats.leased == 0 {
+    } else if has_stopped_acking && stats.leased == 0 {
         Condition::Unserved
-    } else if has_no_acks && stats.leased >= stats.credit {
+    } else if has_stopped_acking && stats.leased >= stats.credit {
         Condition::Stuck
-    } else if has_no_acks || (stats.ready == 0 && stats.leased < stats.credit) {
-        Condition::Holding
+    } else if has_stopped_acking || (stats.ready == 0 && stats.leased < stats.credit) {
+        Condition::HoldsOldMessage
     } else if acked <= routed {
         Condition::TooSlow { acked, routed }
     } else {

@@ -1,6 +1,6 @@
 //! Users, roles and quotas: "Who may do what?"
 //!
-//! The page only shows the commands that change them, so that no new password passes through a browser.
+//! The page is read-only, so that no new password passes through a browser. It shows the CLI commands for changes.
 
 use super::Page;
 use crate::view::{Count, Pager, UNKNOWN, Verdict, join_with_and};
@@ -9,7 +9,7 @@ use askama::Template;
 use quorate_client::v1;
 use quorate_types::RoleName;
 
-/// The row of a user describes this many grants. The table of roles has all of them.
+/// Maximum number of grants shown in a user's row. The table of roles shows all grants.
 const GRANTS_PER_USER_MAX: usize = 3;
 
 #[derive(Template)]
@@ -96,6 +96,7 @@ fn describe(grant: &v1::Grant) -> String {
     format!("{} {names} in {namespace}", join_with_and(&grant.permissions))
 }
 
+/// Names the namespace or user that a quota applies to. The template calls this function.
 fn scope(quota: &v1::Quota) -> String {
     match &quota.scope {
         Some(v1::quota::Scope::Namespace(name)) => format!("namespace {name}"),
@@ -104,7 +105,7 @@ fn scope(quota: &v1::Quota) -> String {
     }
 }
 
-/// The limits of a quota: messages per second, bytes per second and streams.
+/// The limits of a quota: messages per second, bytes per second and streams. The template calls this function.
 fn limits(quota: &v1::Quota) -> [String; 3] {
     let limits = [
         quota.messages_per_second.map(u64::grouped),

@@ -54,7 +54,8 @@ pub(crate) const ROUTES: [Route; 10] = [
 ];
 
 impl Route {
-    /// Loads the page, or a page that explains the failure. That page keeps updating, so it recovers by itself.
+    /// Loads the page, or a page that explains the failure. The failure page keeps updating, so it is replaced as
+    /// soon as a load succeeds.
     pub(crate) async fn load(&self, visit: &Visit) -> Page {
         let page = (self.load)(visit).await.unwrap_or_else(|failure| Page::failure(visit, &failure));
         Page { tab: Some(self.tab), ..page }

@@ -59,7 +59,7 @@ pub(super) fn remedies(
             )]
         }
         Condition::Stuck => for_stuck_consumers(visit, has_one_active, holder),
-        Condition::Holding => {
+        Condition::HoldsOldMessage => {
             let explanation = "The first message below names the consumer. The message is delivered again when its lease ends.";
             vec![Advice::new("Check whether that consumer is still working on it.", explanation)]
         }

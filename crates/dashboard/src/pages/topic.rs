@@ -14,9 +14,9 @@ use quorate_client::syntax::format_binding;
 use quorate_client::v1;
 use quorate_types::Permission::{Configure, Publish};
 
-/// The drawing shows this many bindings. `quorate topic describe` lists all of them.
+/// Maximum number of arrows in the drawing of the bindings. `quorate topic describe` lists all of them.
 const DRAWN_MAX: usize = 12;
-/// The characters of a name or filter that fit into the drawing.
+/// Maximum length of a name or filter in the drawing, in characters.
 const LABEL_CHARS_MAX: usize = 20;
 
 #[derive(Template)]
@@ -33,7 +33,7 @@ struct Topic<'a> {
     messages: Result<Messages, Failure>,
 }
 
-/// A binding in the drawing.
+/// An arrow in the drawing: a binding, or the route to the alternate topic.
 struct Arrow {
     filter: String,
     target: String,

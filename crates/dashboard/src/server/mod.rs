@@ -26,8 +26,8 @@ use std::time::Duration;
 const FORM_BYTES_MAX: usize = 256 << 10;
 /// The largest sign-in form. It has room for a token of 8 KiB, and is small because its sender is not authenticated.
 const SIGN_IN_BYTES_MAX: usize = 12 << 10;
-/// The time limit of one call for a page or a sample. It is longer than the second for which a node waits for the
-/// report of another node.
+/// The time limit of one call for a page or a sample. It must exceed the one second that a node waits for another
+/// node's report.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time limit of one call that changes something. It is long enough for an election.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,8 +41,10 @@ struct Dashboard {
 
 /// Creates the dashboard of a node, for [`quorate_node::Node::serve_web`], and starts to sample the cluster.
 ///
-/// `services` must have all permissions: see [`quorate_node::Node::services`]. Only the samples use them. Every other call is
-/// made as the signed-in user. Must be called within a Tokio runtime. Sampling ends when the router and its clones are dropped.
+/// `services` must have all permissions: see [`quorate_node::Node::services`]. Only sampling uses `services`. Every
+/// other call is made as the signed-in user. Sampling ends when the router and its clones are dropped.
+///
+/// Must be called within a Tokio runtime.
 pub fn router(services: InProcess) -> Router {
     let monitor = Monitor::start(client(services, READ_TIMEOUT));
     let dashboard =

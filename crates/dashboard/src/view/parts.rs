@@ -1,4 +1,4 @@
-//! The parts that several pages share. Those that render themselves have a template in `templates/parts`.
+//! The parts that several pages share. A part that renders itself has a template in `templates/parts`.
 
 use super::{Count, Sentence, Sparkline, Url};
 use askama::Template;

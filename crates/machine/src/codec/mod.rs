@@ -27,10 +27,11 @@ pub enum DecodeError {
     Malformed(String),
 }
 
-/// The format version of rows. It is separate from the version of the state machine, [`crate::Machine::VERSION`].
+/// The format version of rows, and of forwarded operations and their replies. It is separate from the version of the
+/// state machine, [`crate::Machine::VERSION`].
 const ROW_VERSION: u8 = 2;
 
-/// No stored value is larger than this. A greater length means corruption, and is refused before any memory is
+/// The size limit for decoding one value. A greater length means corruption, and is refused before any memory is
 /// allocated.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 
@@ -89,10 +90,10 @@ pub(crate) fn decode_row<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeE
     }
 }
 
-/// The first bytes of a variant's index, which bincode writes as a `u32`. A key omits them.
+/// Bincode writes an enum's variant index as a `u32`. Keys omit its three high bytes, which are always zero.
 const KEY_PADDING: [u8; 3] = [0; 3];
 
-/// Big-endian numbers of a fixed width, which sort in the same order as their bytes.
+/// Encodes numbers as big-endian with a fixed width, so that sorting keys by their bytes gives numeric order.
 fn key_config() -> impl bincode::config::Config {
     bincode::config::standard().with_big_endian().with_fixed_int_encoding()
 }

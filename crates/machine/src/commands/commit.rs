@@ -1,6 +1,6 @@
 //! The commit operation, which settles leases and publishes messages atomically.
 //!
-//! All checks that can refuse the commit run first, before any of it is applied. Nothing can fail after them. Even a
+//! All checks that can refuse the commit run first, before any of it is applied. No later step can fail. Even a
 //! refused commit revokes leases that earlier operations have put out of key order.
 //!
 //! A *fragment* holds the payloads of one publish in the log entry's block (see [`crate::block`]). *Steps* are the unit

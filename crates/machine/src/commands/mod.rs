@@ -1,5 +1,4 @@
-//! The implementations of the operations, one file for each subject. `machine/dispatch.rs` selects the implementation
-//! for each [`crate::Op`].
+//! The implementations of the operations. `machine/dispatch.rs` selects one for each [`crate::Op`].
 //!
 //! A large operation has a file of its own. Most operations are only a few lines, so related ones share a file.
 

@@ -24,9 +24,9 @@ pub struct TopicConfig {
     pub retention_bytes: Option<u64>,
     /// The time to live of messages, at least 1 ms. A message can set a shorter one. `None` means no limit.
     pub ttl: Option<Duration>,
-    /// The topic that receives the messages which match no binding, either to a subscription or to a topic. It must
-    /// exist first, and cannot be deleted while it is in use. Header conditions of bindings are ignored for this
-    /// purpose.
+    /// The topic that receives messages whose subject matches no binding to a subscription or a topic. A message that
+    /// fails only a binding's header condition is not sent there. The alternate topic must already exist, and cannot be
+    /// deleted while it is in use.
     pub alternate_topic: Option<TopicName>,
     /// Whether the newest message of each key is retained regardless of its age, for readers and later subscriptions.
     ///
@@ -39,7 +39,7 @@ pub struct TopicConfig {
     /// message ids.
     pub message_id_window: Option<Duration>,
     /// Whether the messages are distributed over all shards of the namespace by their keys. Otherwise the entire topic
-    /// is on the home shard of its name. Cannot be changed after creation.
+    /// is on one shard, which its name determines. Cannot be changed after creation.
     pub spread_by_key: bool,
 }
 
@@ -60,17 +60,17 @@ pub struct SubscriptionConfig {
     pub lease_timeout: Duration,
     /// Number of failed attempts after which a message becomes a dead letter, at least 1. `None` means no limit.
     ///
-    /// A consumer may crash or time out during the last attempt while it holds several messages. It is then unknown which
-    /// message caused the failure, so each is delivered once more, alone.
+    /// A consumer may crash or time out during the last attempt while it holds several messages. It is then unknown
+    /// which message caused the failure, so each is delivered once more, alone.
     pub max_attempts: Option<u32>,
     /// The delay before a message is redelivered after a lease timeout, or a nack without its own delay.
     pub backoff: Backoff,
     /// The topic that receives dead letters: messages that were rejected or have used up their attempts, and if so
     /// configured, those that expired or overflowed the backlog.
     ///
-    /// Dead letters that the topic would not store stay in the subscription; with `None`, all of them do. The topic
-    /// must exist or be created with the subscription. While it is in use, it cannot be deleted or be bound to this
-    /// subscription.
+    /// A dead letter stays in the subscription if this is `None`, if the topic is not certain to store it, or if
+    /// routing it would exceed the operation's work limit. The topic must exist or be created with the subscription.
+    /// While it is in use, it cannot be deleted or be bound to this subscription.
     pub dead_letter_topic: Option<TopicName>,
     /// How many dead letters stay in the subscription, and for how long.
     pub dead_letters: DeadLetterLimits,
@@ -104,16 +104,16 @@ impl Default for SubscriptionConfig {
 
 /// How many dead letters stay in a subscription, and for how long.
 ///
-/// Reaching a size limit drops nothing. Failed messages are then requeued after the longest backoff, but at least a
-/// minute. A subscription that dead-letters expired or overflowing messages retains them beyond the limit, and refuses
-/// publishes.
+/// Reaching a size limit drops nothing. Further failed messages are redelivered after the longest backoff delay or one
+/// minute, whichever is longer. A subscription that dead-letters expired or overflowing messages retains them beyond
+/// the limit, and refuses publishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterLimits {
     /// A dead letter is dropped after this time. At least 1 ms.
     pub age: Duration,
-    /// The most messages. With 0 none are retained: failed messages are dropped unless a dead-letter topic stores them.
+    /// Maximum number of dead letters. With 0, failed messages are dropped unless a dead-letter topic stores them.
     pub messages_max: u64,
-    /// The most bytes, except that the last message may exceed it. At least 1.
+    /// Maximum total size, at least 1. The message that reaches the limit is retained even if it exceeds the limit.
     pub bytes_max: u64,
 }
 
@@ -152,8 +152,8 @@ pub enum SubscriptionKind {
 }
 
 impl SubscriptionConfig {
-    /// Whether publishes are refused while the dead letters are at their limit. Expired and overflowing messages cannot return to
-    /// the queue, so only refusing new messages bounds the dead letters without dropping any.
+    /// Whether publishes are refused while the dead letters are at their limit. Expired and overflowing messages cannot
+    /// return to the queue, so only refusing new messages bounds the dead letters without dropping any.
     pub(crate) fn rejects_at_dead_letter_limit(&self) -> bool {
         let is_automatic = self.dead_letter_expired || self.backlog.when_full == WhenFull::DeadLetterOldest;
         is_automatic && self.dead_letters.messages_max > 0

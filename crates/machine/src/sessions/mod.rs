@@ -76,7 +76,8 @@ impl Session {
         }
     }
 
-    /// The session id in the row keys of this session's reply cache. `id` is this session's own id.
+    /// The id under which the reply cache is stored: the session's own `id`, or for a producer its first session, so
+    /// that a takeover does not rewrite the rows.
     fn reply_rows_id(&self, id: SessionId) -> SessionId {
         self.producer().map_or(id, |producer| producer.first_session)
     }
@@ -87,7 +88,7 @@ impl Session {
     }
 }
 
-/// The session that a node has with the group.
+/// The session that a node has with a Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeSession {
     /// The id of the session.
@@ -107,7 +108,7 @@ pub(crate) struct Usage {
     reply_bytes: usize,
 }
 
-/// All sessions of a group.
+/// All sessions of a Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sessions {
     open: BTreeMap<SessionId, Session>,
@@ -143,6 +144,7 @@ impl Sessions {
     }
 
     /// Replaces a producer's session with a new one, which inherits the last sequence number and the reply cache.
+    /// Returns the new id. If `former` is not open, does nothing and returns `former`.
     pub(crate) fn take_over(
         &mut self,
         former: SessionId,
@@ -152,7 +154,7 @@ impl Sessions {
     ) -> SessionId {
         let Some(session) = self.take(former) else { return former };
         dirty.insert(RowKey::Session(former));
-        self.record_fenced(&session, dirty);
+        self.record_previous_as_fenced(&session, dirty);
         let kind = SessionKind::Producer(Box::new(producer));
         self.add(Session { kind, last_active: now, ..session }, dirty)
     }
@@ -207,12 +209,12 @@ impl Sessions {
         Some(session)
     }
 
-    /// When a producer's `session` ends or is replaced, records the session before it as fenced. No producer refers to
-    /// that earlier session any more, but its operations must still be refused as fenced.
-    fn record_fenced(&mut self, session: &Session, dirty: &mut DirtyRows) {
+    /// Records the predecessor of `session`, which is ending or being replaced, as fenced. [`Producer::previous`] will
+    /// no longer identify the predecessor, but its operations must still be refused as fenced.
+    fn record_previous_as_fenced(&mut self, session: &Session, dirty: &mut DirtyRows) {
         if let Some(&Producer { first_session, previous: Some((former, instance)), .. }) = session.producer()
         {
-            self.producers.record_fenced(former, FencedSession { first_session, instance });
+            self.producers.record_previous_as_fenced(former, FencedSession { first_session, instance });
             dirty.insert(RowKey::FencedProducers);
         }
     }
@@ -223,7 +225,7 @@ impl Sessions {
         if session.producer().is_some() {
             self.producers.record_expired(id);
             dirty.insert(RowKey::ExpiredProducers);
-            self.record_fenced(&session, dirty);
+            self.record_previous_as_fenced(&session, dirty);
         }
         dirty.insert(RowKey::Session(id));
         dirty.extend(session.reply_row_keys(id));
@@ -236,9 +238,9 @@ impl Sessions {
         Some((id, self.open.get(&id)?.producer()?))
     }
 
-    /// Checks an operation's sequence number, without changing anything. For a retry or a refusal, returns the reply to send
-    /// instead of applying the operation. `None` means that the operation is next: apply it, then call [`Self::record_reply`].
-    /// `window` is the number of most recent operations whose replies a retry can still receive.
+    /// Checks an operation's sequence number, without changing anything. For a retry or a refusal, returns the reply to
+    /// send instead of applying the operation. `None` means that the operation is next: apply it, then call
+    /// [`Self::record_reply`]. `window` is the number of most recent operations whose replies a retry can receive.
     pub(crate) fn early_reply(&self, id: SessionId, sequence: u64, window: u32) -> Option<Reply> {
         let Some(session) = self.open.get(&self.effective_session(id)) else {
             if let Some(refusal) = self.producers.refusal(id) {
@@ -271,10 +273,9 @@ impl Sessions {
     /// Caches the reply to the operation that was admitted, and advances the session's sequence number. Does nothing if
     /// the operation ended its own session.
     ///
-    /// The caches of an owner (a user or an address) may grow until they are larger than the part of
-    /// [`Limits::reply_cache_bytes_max`] that is still free, so a single owner can use half. Beyond that, a session of
-    /// that owner is cut to a small share whenever it caches a reply. Node sessions carry the operations of all users
-    /// and are exempt.
+    /// All caches share the budget [`Limits::reply_cache_bytes_max`]. An owner (a user or an address) may use as many
+    /// bytes as remain free, so at most half of the budget. While the owner uses more, this call trims the session's
+    /// cache to `budget / sessions_max`. Node sessions carry the operations of all users and are exempt.
     pub(crate) fn record_reply(
         &mut self,
         id: SessionId,

@@ -138,7 +138,7 @@ impl Producers {
     }
 
     /// Records a fenced session that is no longer the previous session of a producer.
-    pub(crate) fn record_fenced(&mut self, id: SessionId, fenced: FencedSession) {
+    pub(crate) fn record_previous_as_fenced(&mut self, id: SessionId, fenced: FencedSession) {
         self.fenced.insert(id, fenced);
         while self.fenced.len() > FORMER_SESSIONS_MAX {
             self.fenced.pop_first();
@@ -183,7 +183,7 @@ mod tests {
         let mut producers = Producers::default();
         let fenced = FencedSession { first_session: SessionId::new(1), instance: None };
         (1..=FORMER_SESSIONS_MAX as u64 + 5)
-            .for_each(|id| producers.record_fenced(SessionId::new(id), fenced));
+            .for_each(|id| producers.record_previous_as_fenced(SessionId::new(id), fenced));
         assert_eq!(producers.fenced.len(), FORMER_SESSIONS_MAX);
         let reason = |id| producers.refusal(SessionId::new(id)).map(|refusal| refusal.reason());
         assert_eq!((reason(5), reason(6)), (None, Some(Reason::ProducerFenced)));

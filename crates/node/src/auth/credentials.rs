@@ -8,7 +8,7 @@ const BYTES_MAX: usize = 8 << 10;
 /// The maximum length of a valid user name.
 const USER_BYTES_MAX: usize = 254;
 
-/// Credentials that have not been checked yet.
+/// Credentials that have not been checked yet. Not `Debug`, so that they cannot be logged.
 #[derive(PartialEq, Eq)]
 pub(super) enum Credentials {
     Password { user: String, password: Vec<u8> },
@@ -16,7 +16,7 @@ pub(super) enum Credentials {
 }
 
 impl Credentials {
-    /// `None` if the value is malformed or uses another scheme.
+    /// `None` if the value is malformed, is too long or uses another scheme.
     pub(super) fn parse(header: &[u8]) -> Option<Self> {
         if header.len() > BYTES_MAX {
             return None;
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn parses_basic_and_bearer_and_rejects_malformed_headers() {
-        // ann:p:w
+        // Base64 of "ann:p:w".
         let basic = Credentials::parse(b"basic YW5uOnA6dw==");
         assert!(basic == Some(Credentials::Password { user: "ann".to_owned(), password: b"p:w".to_vec() }));
         assert!(Credentials::parse(b"Bearer a.b.c") == Some(Credentials::Token("a.b.c".to_owned())));

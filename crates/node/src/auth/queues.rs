@@ -7,7 +7,7 @@ use tokio::sync::{Mutex as Queue, OwnedMutexGuard};
 
 /// Lets callers with the same key proceed one at a time, in the order of their arrival.
 ///
-/// In front of a shared resource this gives each key an equal share: however many callers a key has, only one of them competes.
+/// In front of a shared resource this gives each key an equal share, because only one caller per key competes.
 #[derive(Default)]
 pub(super) struct KeyedQueues<K>(Mutex<BTreeMap<K, Weak<Queue<()>>>>);
 

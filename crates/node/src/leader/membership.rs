@@ -27,7 +27,7 @@ pub(crate) async fn reconcile(group: &Group, gateway: &Gateway, handover: &Hando
     }
     // With a stale placement, the leader could re-add a voter whose node deletes its replica as soon as it learns of
     // the move.
-    if gateway.current_replica(GroupId::SYSTEM, Instant::now() + PLACEMENT_TIMEOUT).await.is_err() {
+    if gateway.caught_up_replica(GroupId::SYSTEM, Instant::now() + PLACEMENT_TIMEOUT).await.is_err() {
         return false;
     }
     let Some(change) = pending_change(group, state) else { return false };

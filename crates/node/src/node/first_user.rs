@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The pause between attempts. The cluster may have no leader yet, or nodes with an older version.
+/// The pause between attempts. An attempt can fail because the cluster has no leader yet or still has older nodes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Creates the user `admin` with the password from `file`, unless the cluster already has users. Every node that has a
-/// `file` tries, and only one succeeds. A node without it only logs a warning.
+/// `file` tries, and only one succeeds. A node without a `file` only logs a warning.
 pub(super) async fn create_first_user(
     gateway: Gateway,
     state: ClusterState,
@@ -23,7 +23,7 @@ pub(super) async fn create_first_user(
 ) {
     let mut last_logged = None;
     while !gateway.stopping().is_cancelled() {
-        if gateway.current_replica(GroupId::SYSTEM, gateway.deadline()).await.is_ok() {
+        if gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await.is_ok() {
             if state.read(|system| system.has_users()) == Some(true) {
                 return;
             }

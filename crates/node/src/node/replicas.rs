@@ -134,7 +134,7 @@ impl Replicas {
 
     /// Waits until the local replica of group 0 has every entry that was committed before this node started.
     async fn catch_up(&self) {
-        while self.gateway.current_replica(GroupId::SYSTEM, self.gateway.deadline()).await.is_err() {
+        while self.gateway.caught_up_replica(GroupId::SYSTEM, self.gateway.deadline()).await.is_err() {
             sleep(RETRY_AFTER).await;
         }
     }
@@ -191,7 +191,7 @@ impl Replicas {
         if unwanted.is_empty() {
             return true;
         }
-        if self.gateway.current_replica(GroupId::SYSTEM, Instant::now() + REMOVE_TIMEOUT).await.is_err() {
+        if self.gateway.caught_up_replica(GroupId::SYSTEM, Instant::now() + REMOVE_TIMEOUT).await.is_err() {
             return false;
         }
         let me = self.gateway.me().node;

@@ -22,7 +22,7 @@ impl AccessService {
         let gateway = &self.gateway;
         gateway.call(GroupId::SYSTEM, Op::Access(change), gateway.deadline()).await?;
         // Wait for the local replica, so that the next call through this node sees the change.
-        gateway.current_replica(GroupId::SYSTEM, gateway.deadline()).await.map(|_| R::default())
+        gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await.map(|_| R::default())
     }
 
     pub(super) async fn create_user(

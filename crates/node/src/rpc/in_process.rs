@@ -12,7 +12,7 @@ use tonic::codegen::http::{HeaderValue, Request};
 use tonic::service::Routes;
 use tower::util::MapRequest;
 
-/// The user name under which the limits on connections count the node's own calls.
+/// The owner of the calls from [`unrestricted`]. The proxy keeps separate connections to other nodes for each owner.
 const OWNER: &str = "(this node)";
 
 /// Returns the services with all permissions, for the program that runs the node.
@@ -31,7 +31,7 @@ pub(crate) fn unrestricted(services: ClientServices) -> InProcess {
 #[derive(Clone)]
 pub(super) struct InProcessCaller {
     pub(super) caller: Caller,
-    /// Identifies the caller to another node if the call is proxied. `None` for a user, whose header the proxy adds.
+    /// The [`CALLER_HEADER`] to send if the call is proxied. `None` for a user: the proxy derives it from `caller`.
     pub(super) proxy_header: Option<HeaderValue>,
     pub(super) connection: ConnectionInfo,
     pub(super) admission: Arc<Admission>,

@@ -124,7 +124,7 @@ pub(crate) async fn serve_peers(
 
     // A connection that gets this far is from a node: it has passed mutual TLS, or the port is trusted without TLS.
     let dispatch = move |mut connection: Connection, admission: Arc<Admission>| async move {
-        let sender = match connection.is_from_proxy().await {
+        let sender = match connection.read_proxy_marker().await {
             // Clients decide how many of these exist, so they must not take the places of Raft's connections.
             Ok(true) => {
                 admission.hand_over();

@@ -1,5 +1,5 @@
-//! The interface to the file system. The log, the snapshots and the small files use only these traits, so that tests
-//! can simulate lost writes, torn writes and I/O errors.
+//! The interface to the file system. The log, the snapshots and the checksummed files use only these traits, so that
+//! tests can simulate lost writes, torn writes and I/O errors.
 
 mod commits;
 mod os;
@@ -21,14 +21,13 @@ use std::sync::Arc;
 /// The page size in bytes to which a commit may pad its write. See [`DiskFile::commit_at`].
 pub(crate) const COMMIT_PAGE_BYTES: u64 = commits::PAGE as u64;
 
-/// The result of a disk operation. The future borrows nothing and may be dropped, but the operation may still take
-/// effect.
+/// The future of a disk operation. It borrows nothing. If it is dropped, the operation may still take effect.
 pub type DiskFuture<T> = BoxFuture<'static, io::Result<T>>;
 
 /// One data directory. Paths are relative to it and use `/`.
 ///
-/// A change is durable only after a sync. [`DiskFile::sync`] or a commit makes a file's content durable, and
-/// [`Disk::sync_dir`] on its directory makes its name durable.
+/// A change is durable only after a sync. [`DiskFile::sync`] or [`DiskFile::commit_at`] makes a file's content durable,
+/// and [`Disk::sync_dir`] on its directory makes its name durable.
 pub trait Disk: Send + Sync + 'static {
     /// Returns the sorted names of the files and directories in `dir`. `""` is the data directory itself.
     fn list(&self, dir: &str) -> DiskFuture<Vec<String>>;
@@ -74,7 +73,8 @@ pub trait DiskFile: Send + Sync + 'static {
     /// All references to the parts are dropped before the future completes.
     ///
     /// Use commits only to append. A commit may write zeros after the parts up to the end of their last 4,096-byte
-    /// page, which can extend the file. No other write may touch that page while commits continue.
+    /// page, which can extend the file. The next commit may rewrite that page from a cached copy, so no other write may
+    /// change the page in between.
     fn commit_at(&self, offset: u64, parts: Vec<Bytes>) -> DiskFuture<()>;
 
     /// Makes the content of the file durable (`fdatasync`).

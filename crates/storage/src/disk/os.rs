@@ -51,7 +51,7 @@ pub struct OsDisk {
 struct Inner {
     root: PathBuf,
     commit_thread: ThreadPool,
-    /// The state of the commit thread.
+    /// The write buffer and the cached file handles of commits. Only the commit thread uses them.
     committer: Arc<Mutex<Committer>>,
     general_pool: ThreadPool,
 }
@@ -72,6 +72,7 @@ impl OsDisk {
             Err(TryLockError::WouldBlock) => return Err(DiskOpenError::Locked { path: root }),
             Err(TryLockError::Error(source)) => return Err(io_error(source)),
         }
+        // The pools and their jobs own the lock, so the directory stays locked until the last call has finished.
         let lock = Arc::new(lock);
         let commit_thread = ThreadPool::start("quorate-commit", 1, Arc::clone(&lock)).map_err(io_error)?;
         let general_pool = ThreadPool::start("quorate-disk", GENERAL_THREADS, lock).map_err(io_error)?;

@@ -1,5 +1,8 @@
 //! Fuzz targets for whole files: log segments, segment indexes, snapshots and checksummed files. Also covers the rows
 //! of a group in the row store.
+//!
+//! Each target damages generated data and reads it back, which must not panic. Most targets sometimes recompute the
+//! checksum, so that the damage reaches the decoder.
 
 use super::records::{header, metadata};
 use super::{block_on, fix_checksum};
@@ -102,6 +105,7 @@ fn fuzz_log() {
     }));
 }
 
+/// Decoding a damaged index allocates memory only in proportion to the size of the index.
 #[test]
 fn fuzz_segment_index() {
     run!(|source, stats| block_on(async {
@@ -161,7 +165,7 @@ fn snapshot_of(source: &mut Source<'_>) -> StoredSnapshot {
     }
 }
 
-/// Damages one frame of a snapshot file, and then fixes its length and checksum. Sometimes removes it instead.
+/// Damages one frame of a snapshot file, and then fixes its length and checksum. Sometimes removes the frame instead.
 fn damage_frame(source: &mut Source<'_>, bytes: &mut Vec<u8>) {
     let mut frames = Vec::new();
     let mut rest = &bytes[..];
@@ -180,6 +184,7 @@ fn damage_frame(source: &mut Source<'_>, bytes: &mut Vec<u8>) {
     *bytes = frames.iter().flat_map(|frame| [len(frame), frame.clone()].concat()).collect();
 }
 
+/// If a damaged snapshot is accepted, writing it and reading it again returns the same snapshot.
 #[test]
 fn fuzz_snapshot_file() {
     run!(|source, stats| block_on(async {
@@ -208,7 +213,8 @@ fn fuzz_snapshot_file() {
     }));
 }
 
-/// Reads the rows of a group, some with several parts, after one value was damaged.
+/// Reads the rows of a group after one value in the store was damaged. Some rows are large enough to span several
+/// values.
 #[test]
 fn fuzz_store_rows() {
     run!(|source, stats| block_on(async {

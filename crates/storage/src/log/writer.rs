@@ -2,8 +2,9 @@
 //! appends them with one write and one sync, and then calls the callbacks in order. When a segment is full, it starts
 //! the next one.
 //!
-//! The maintenance task pre-fills the same (*active*) segment with zeros; [`Prefill`] keeps the two tasks apart. That
-//! task also *retires* segments that are no longer needed: it deletes their files or keeps them as *spares* for reuse.
+//! The writer appends to the *active* segment, which the maintenance task pre-fills with zeros. [`Prefill`] prevents
+//! the two tasks from writing to the same range. The maintenance task also *retires* segments that are no longer
+//! needed: it deletes their files or keeps them as *spares* for reuse.
 
 use super::Log;
 use super::record::{GroupMetadata, HEADER_LEN, Header, Kind, Location, SegmentStart, put};
@@ -19,9 +20,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// The writer adds an empty write after this much idle time. At startup, a damaged record in the last write looks as if
-/// a crash had interrupted (*torn*) the write, and is discarded, so this limits unnoticed damage to the last second
-/// before a crash. It costs one sync each time the log becomes idle.
+/// The writer appends a [`Kind::Noop`] record after this much idle time, which costs one sync.
+///
+/// At startup, damage in the last write looks as if a crash had interrupted (*torn*) the write, so the damaged record
+/// is discarded. A later `Noop` proves that the write was complete. Damage can therefore go unnoticed only in a write
+/// from the last second before a crash.
 const IDLE_WRITE_AFTER: Duration = Duration::from_secs(1);
 
 /// A write buffer larger than this is freed after the write, so that an idle node uses little memory.
@@ -55,7 +58,7 @@ impl Tail {
         let Header { kind, group, id, .. } = record.header;
         match kind {
             Kind::Remove => return drop(self.group_metadata.remove(&group)),
-            // An empty record belongs to no group.
+            // A `Noop` belongs to no group.
             Kind::Noop => return,
             _ => {}
         }
@@ -95,17 +98,17 @@ pub(crate) struct Writer {
     /// The records of the active segment in order, for its index. `None` if there are too many, and for the segment
     /// that was active at startup.
     index_records: Option<Vec<ScannedRecord>>,
-    /// Whether the last write may contain more than empty records. See [`IDLE_WRITE_AFTER`].
-    ends_with_content: bool,
+    /// Whether the last write may contain records other than `Noop`. See [`IDLE_WRITE_AFTER`].
+    needs_idle_noop: bool,
 }
 
 impl Writer {
     pub(crate) fn new(log: Arc<Log>, tail: Tail) -> Self {
-        let ends_with_content = tail.end > 0;
-        Self { log, tail, parts: Parts::default(), index_records: None, ends_with_content }
+        let needs_idle_noop = tail.end > 0;
+        Self { log, tail, parts: Parts::default(), index_records: None, needs_idle_noop }
     }
 
-    /// Writes until the log is closed and empty, or until the first error.
+    /// Writes until the log is closed and its queue is empty, or until the first error.
     pub(crate) async fn run(mut self) -> Result<()> {
         while let Some(mut ops) = self.next_ops().await {
             if let Err(error) = self.commit(&mut ops).await {
@@ -134,7 +137,7 @@ impl Writer {
                     return None;
                 }
             }
-            if !self.ends_with_content {
+            if !self.needs_idle_noop {
                 wakeup.await;
             } else if timeout(IDLE_WRITE_AFTER, wakeup).await.is_err() {
                 self.log.state.lock().enqueue(Op::Record(QueuedRecord::noop()));
@@ -224,6 +227,7 @@ impl Writer {
         }
     }
 
+    /// Writes and syncs the buffer, and marks the records of `write` as durable. Does not call the callbacks.
     async fn flush(&mut self, write: &mut Write) -> Result<()> {
         if write.last.is_none() {
             return Ok(());
@@ -245,7 +249,7 @@ impl Writer {
         result.map_err(io("writing", &self.tail.segment.path()))?;
         self.tail.end = end;
         self.tail.write_number += 1;
-        self.ends_with_content = write.records.iter().any(|(record, _)| record.header.kind != Kind::Noop);
+        self.needs_idle_noop = write.records.iter().any(|(record, _)| record.header.kind != Kind::Noop);
         self.mark_durable(write, bytes, start_time.elapsed());
         self.parts = Parts::reuse(buffer, IDLE_BUFFER_BYTES_MAX);
         Ok(())
@@ -302,7 +306,7 @@ impl Writer {
     async fn rotate(&mut self) -> Result<()> {
         let next = SegmentId::new(self.tail.segment.number + 1, self.log.disk.random());
         let path = next.path();
-        // The maintenance task may be writing zeros past the end of the old segment.
+        // Reserving all of the old segment waits for a write of zeros that is in progress, and prevents further ones.
         self.reserve(self.tail.end.max(self.log.options.segment_bytes)).await;
         let spare = self.log.state.lock().spares.pop();
         let file = match spare {

@@ -65,7 +65,8 @@ impl SimStore {
         state.epoch += 1;
     }
 
-    /// Damages the store: every open, read and write fails until the store is moved aside.
+    /// Damages the store: every open, read and write fails until [`OpenStore::set_aside`] or [`SimStore::wipe`]
+    /// replaces it with an empty one.
     pub fn damage(&self) {
         self.state.lock().is_broken = true;
     }
@@ -84,12 +85,13 @@ impl SimStore {
         self.state.lock().applies_left = Some(applies);
     }
 
-    /// Delays opening, reading and moving aside by a random time of at most `max`. A batch is delayed three times.
+    /// Delays opening, reading and [`OpenStore::set_aside`] by a random time of at most `max`. Applying a batch takes
+    /// up to three times `max`.
     pub fn set_latency(&self, max: Duration) {
         self.state.lock().latency_max = max;
     }
 
-    /// Returns how many times the store was moved aside.
+    /// Returns how many calls of [`OpenStore::set_aside`] have succeeded.
     pub fn times_set_aside(&self) -> u64 {
         self.state.lock().times_set_aside
     }

@@ -142,7 +142,7 @@ impl Installation {
         self.ports.first().map_or(0, |ports| ports.http)
     }
 
-    /// Creates a process, without starting it. Its environment has `variables`, and those that all processes need.
+    /// Creates a process, without starting it. `variables` are added to the environment that all processes share.
     fn process(&self, name: &str, command_line: Vec<String>, variables: &[(&str, &str)]) -> Process {
         let (home, epmd_port) = (self.visible_path(""), self.epmd_port().to_string());
         let common = [

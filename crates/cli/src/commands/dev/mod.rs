@@ -79,7 +79,7 @@ pub(crate) async fn run(args: DevArgs, output: Output) -> Result<(), Failure> {
     result.and(stop_result)
 }
 
-/// Fails if a port is taken. Otherwise the nodes of another cluster would answer the readiness probes in place of ours.
+/// Fails if a port is taken. Without this check, the nodes of another cluster could answer the readiness probes.
 fn check_ports(ports: &[Ports]) -> Result<(), Failure> {
     let is_taken = |port: &u16| {
         TcpListener::bind((Ipv4Addr::LOCALHOST, *port))
@@ -113,8 +113,8 @@ fn check_directory(dir: &Path, count: u16) -> Result<(), Failure> {
     })
 }
 
-/// Waits until the nodes are ready, prints the welcome text, and then restarts nodes that exit. Returns only on an
-/// error.
+/// Waits until the nodes are ready, prints the welcome text, and then restarts nodes that exit. Returns only with an
+/// error, for example if a node fails to start or no node is left running.
 async fn supervise(
     processes: &mut LocalCluster,
     args: &DevArgs,

@@ -17,7 +17,7 @@ pub(super) mod subject_index;
 use super::{Shard, Topic};
 use crate::op::publishes::{RunView, Runs};
 use quorate_types::{SubscriptionId, TopicId, simulation};
-use range_set::{MessageRange, difference, run_starts, union, union_by_owner};
+use range_set::{MessageRange, difference, run_starts, union, union_by_target};
 use std::collections::BTreeMap;
 use subject_index::{SearchBuffers, Target};
 
@@ -72,7 +72,7 @@ impl TopicRouting {
             return Self { topic, received, routes, certain: None, forwarded };
         }
         candidates.extend_from_slice(&routes);
-        Self { topic, received, routes: union_by_owner(candidates), certain: Some(routes), forwarded }
+        Self { topic, received, routes: union_by_target(candidates), certain: Some(routes), forwarded }
     }
 
     /// The routes that do not depend on the headers of a message.
@@ -235,7 +235,7 @@ impl Topic {
             take_steps(steps_left, steps)?;
             selected.extend(matches.iter().map(|target| (*target, range)));
         }
-        Some(union_by_owner(selected))
+        Some(union_by_target(selected))
     }
 }
 

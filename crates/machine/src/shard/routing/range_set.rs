@@ -7,11 +7,12 @@ use crate::op::publishes::{RunView, Runs};
 /// Consecutive messages: the number of the first, and their count.
 pub(crate) type MessageRange = (u64, u64);
 
-/// Sorts ranges by owner, and joins adjacent or overlapping ranges of the same owner.
-pub(crate) fn union_by_owner<T: Copy + Ord>(mut ranges: Vec<(T, MessageRange)>) -> Vec<(T, MessageRange)> {
+/// Like [`union`], but separately for each target (a subscription or a topic). The result is sorted by target.
+pub(crate) fn union_by_target<T: Copy + Ord>(mut ranges: Vec<(T, MessageRange)>) -> Vec<(T, MessageRange)> {
     ranges.sort_unstable();
-    ranges
-        .dedup_by(|(owner, next), (previous_owner, range)| owner == previous_owner && try_join(range, *next));
+    ranges.dedup_by(|(target, next), (previous_target, range)| {
+        target == previous_target && try_join(range, *next)
+    });
     ranges
 }
 
@@ -103,7 +104,7 @@ impl<'a> NumberedRuns<'a> {
         Self { starts: run_starts(runs), runs: runs.collect() }
     }
 
-    /// The runs that overlap a range, clipped to it, each with the number of its first message.
+    /// The runs that overlap a range, clipped to it. Each has the number of its first message within the range.
     pub(crate) fn in_range(&self, (start, count): MessageRange) -> impl Iterator<Item = (u64, RunView<'a>)> {
         let end = start + count;
         let first = self.starts.partition_point(|run_start| *run_start <= start).saturating_sub(1);
@@ -147,7 +148,7 @@ mod tests {
     fn ranges_are_joined_per_owner() {
         let all =
             vec![('b', (0, 1)), ('a', (4, 2)), ('b', (1, 2)), ('a', (0, 3)), ('a', (2, 2)), ('b', (4, 1))];
-        assert_eq!(union_by_owner(all), [('a', (0, 6)), ('b', (0, 3)), ('b', (4, 1))]);
+        assert_eq!(union_by_target(all), [('a', (0, 6)), ('b', (0, 3)), ('b', (4, 1))]);
     }
 
     #[test]

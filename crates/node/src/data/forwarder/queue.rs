@@ -208,8 +208,8 @@ impl Queue {
         self.trim();
     }
 
-    /// Discards operations whose callers are gone and that are not in flight on the current link: those that a client
-    /// has numbered, and those for which [`QueuedOp::is_discardable`] is true.
+    /// Discards operations whose callers are gone and that are not in flight on the current link. An operation
+    /// qualifies if a client has numbered it, or if [`QueuedOp::is_discardable`] is true.
     ///
     /// Clients retry with the same sequence numbers on new connections. While there is no leader, each retry would
     /// leave another copy here, until the node's budget for all groups is used up.

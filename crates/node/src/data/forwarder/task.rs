@@ -39,7 +39,7 @@ pub(super) struct Task {
     is_session_requested: bool,
     /// Number of consecutive failures, which determines the length of the backoff.
     failures: u32,
-    /// The end of the current backoff. Nothing is sent before it.
+    /// The end of the current backoff. The task sends no operation until then.
     wait_until: Option<Instant>,
     /// When the link was opened, last answered, or went from idle to having an operation in flight.
     last_progress: Instant,

@@ -167,7 +167,7 @@ impl Gateway {
         if let Some(spread) = spread(&self.local_group(home)?.group) {
             return Ok(spread);
         }
-        let replica = Box::pin(self.current_replica(home, self.deadline())).await?;
+        let replica = Box::pin(self.caught_up_replica(home, self.deadline())).await?;
         Ok(spread(&replica).unwrap_or(false))
     }
 
@@ -191,7 +191,7 @@ impl Gateway {
         namespace: &str,
     ) -> Result<(NamespaceView, bool), Refusal> {
         let name = wire::namespace(namespace)?;
-        let replica = self.current_replica(GroupId::SYSTEM, self.deadline()).await?;
+        let replica = self.caught_up_replica(GroupId::SYSTEM, self.deadline()).await?;
         find_namespace(&replica, &name).ok_or_else(|| {
             // Even `default` does not exist until the cluster has formed.
             match replica.read(|machine| machine.system().is_some_and(|system| !system.nodes().is_empty())) {

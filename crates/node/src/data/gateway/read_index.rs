@@ -17,7 +17,11 @@ impl Gateway {
     ///
     /// # Errors
     /// `NOT_READY` if this node has no replica; `UNAVAILABLE` if the replica stops; `NO_QUORUM` if the deadline passes.
-    pub(crate) async fn current_replica(&self, group: GroupId, deadline: Instant) -> Result<Group, Refusal> {
+    pub(crate) async fn caught_up_replica(
+        &self,
+        group: GroupId,
+        deadline: Instant,
+    ) -> Result<Group, Refusal> {
         let replica = self.local_group(group)?.group;
         let caught_up = async {
             let index = self.read_index(&replica).await;

@@ -131,14 +131,14 @@ impl Gateway {
     /// Like [`Self::query`], for a shard that has a replica on this node.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a malformed name or token; otherwise as [`Self::current_replica`].
+    /// `INVALID_ARGUMENT` for a malformed name or token; otherwise as [`Self::caught_up_replica`].
     pub(crate) async fn query_local(
         &self,
         group: GroupId,
         target: &Target,
         deadline: Instant,
     ) -> Result<peer::QueryResponse, Refusal> {
-        let replica = self.current_replica(group, deadline).await?;
+        let replica = self.caught_up_replica(group, deadline).await?;
         replica.read(|machine| match machine.shard() {
             Some(shard) => answer_query(shard, target),
             None => Ok(peer::QueryResponse::default()),

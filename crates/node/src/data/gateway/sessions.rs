@@ -35,7 +35,7 @@ impl Gateway {
         if knows_client_session(local_group, session)? {
             return Ok(());
         }
-        self.current_replica(local_group.group.id(), deadline).await?;
+        self.caught_up_replica(local_group.group.id(), deadline).await?;
         if knows_client_session(local_group, session)? { Ok(()) } else { Err(not_a_client_session(session)) }
     }
 }

@@ -190,8 +190,8 @@ impl Pressure {
         self.blocking_shortage(me, group.members().voters.iter().map(|v| v.node))
     }
 
-    /// Returns the disk and memory shortages that block publishes: those of the leader `me`, if it votes, and those
-    /// that affect at least half of the voters.
+    /// Returns the disk and memory shortages that block publishes. A shortage does so if it affects the leader `me`
+    /// while it is a voter, or at least half of the voters.
     fn blocking_shortage(&self, me: NodeId, voters: impl IntoIterator<Item = NodeId>) -> Shortage {
         let (state, voters) = (self.state.lock(), Vec::from_iter(voters));
         let lacks = |resource: fn(Shortage) -> bool| {

@@ -159,7 +159,7 @@ async fn query_shards<R, F: Future<Output = RpcResult<R>>>(
         let node = named_shard.is_none().then(|| gateway.node_with_replicas(&[location.group])).flatten();
         let response = match node {
             None => {
-                let replica = gateway.current_replica(location.group, deadline).await?;
+                let replica = gateway.caught_up_replica(location.group, deadline).await?;
                 replica.read(|machine| local(location, machine))?
             }
             Some(node) => {

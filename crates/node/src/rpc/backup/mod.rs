@@ -31,7 +31,7 @@ pub(super) async fn export(
     let location = gateway.shard(&request.namespace, Some(request.shard)).await?;
     let local_group = gateway.serving_group(location.group)?;
     if !request.from_replica {
-        gateway.current_replica(location.group, gateway.deadline()).await?;
+        gateway.caught_up_replica(location.group, gateway.deadline()).await?;
     }
     let frozen = local_group.group.freeze().await.map_err(storage_failed)?;
     let machine = frozen.machine().map_err(storage_failed)?;

@@ -139,7 +139,7 @@ impl ClusterService {
     /// Waits for a majority without this node, transfers its leaderships, stops serving clients and writes checkpoints.
     /// The node stays a member of its groups. Returns the number of transfers.
     async fn leave_groups(&self, deadline: Instant, caller_gone: &CancellationToken) -> Result<u32, Refusal> {
-        self.local.gateway.current_replica(GroupId::SYSTEM, deadline).await?;
+        self.local.gateway.caught_up_replica(GroupId::SYSTEM, deadline).await?;
         while let Some(refusal) = self.quorum_at_risk().await {
             if caller_gone.is_cancelled() || Instant::now() + QUORUM_CHECK_INTERVAL >= deadline {
                 return Err(refusal);

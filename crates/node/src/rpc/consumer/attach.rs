@@ -184,7 +184,7 @@ async fn wait_deliverable(
         Refusal::new(Reason::Unavailable, text)
     })?;
     let catch_up_deadline = deadline.min(Instant::now() + CATCH_UP_TIMEOUT);
-    let current = Box::pin(gateway.current_replica(local_group.forwarder.group(), catch_up_deadline)).await;
+    let current = Box::pin(gateway.caught_up_replica(local_group.forwarder.group(), catch_up_deadline)).await;
     current.map(drop).map_err(|_| {
         let text =
             "this node has not caught up with the shard's leader: attach to another node, or try again";

@@ -236,7 +236,7 @@ impl Peers for PeersService {
     async fn list(&self, request: Request<peer::ListRequest>) -> RpcResult<peer::ListResponse> {
         let peer::ListRequest { link, group, query } = request.into_inner();
         let (local, _) = self.admit(link.as_ref())?;
-        let replica = local.gateway.current_replica(GroupId::new(group), local.gateway.deadline()).await;
+        let replica = local.gateway.caught_up_replica(GroupId::new(group), local.gateway.deadline()).await;
         let response =
             replica.and_then(|replica| listing::shard::answer(&replica, &query.unwrap_or_default()));
         response.map(Response::new).map_err(|r| status_of(&r))

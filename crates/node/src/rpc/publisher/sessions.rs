@@ -1,5 +1,5 @@
-//! Opens and closes sessions and producers. A client gives its publishes sequence numbers within a session, so that a
-//! retry is not stored twice. A producer is a named session that survives restarts of the client.
+//! Opens and closes sessions, and opens producers. A client numbers its publishes within a session, so that a retry is
+//! not stored twice. A producer is a named session that survives restarts of the client.
 
 use super::route::shard_of_session;
 use crate::data::gateway::{Gateway, ShardLocation};
@@ -11,8 +11,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use tonic::{Request, Status};
 
-/// Bounds of a session's timeout. A shorter session would expire in every election, a longer one keeps the replies of a dead client for
-/// days.
+/// Bounds of a session's timeout. With a shorter timeout, a session would expire during every election. With a longer
+/// one, the shard would keep the cached replies of a dead client for days.
 const SESSION_TIMEOUT_MS: RangeInclusive<u64> = 10_000..=86_400_000;
 const SESSION_TIMEOUT_MS_DEFAULT: u64 = 300_000;
 /// Bounds of a producer's timeout: a minute to 365 days.
@@ -53,7 +53,8 @@ pub(crate) async fn open_producer(
     Ok(v1::OpenProducerResponse { session, epoch, last_sequence, timeout_ms, leader })
 }
 
-/// Remembers a new session. Returns its id for the client, and the address of the shard's leader, which is empty if unknown.
+/// Records a new session, so that the client can use it before the local replica has applied the opening. Returns the
+/// session ID for the client, and the address of the shard's leader (empty if unknown).
 fn register_session(gateway: &Gateway, group: GroupId, session: SessionId) -> (u64, String) {
     gateway.record_client_session(group, session);
     let leader = gateway.leader_client_address(group).unwrap_or_default();
@@ -87,6 +88,7 @@ async fn shard(
 }
 
 /// The owner of the session that a request opens: the user, or the client's IP address if authentication is off.
+/// Sessions, producers and cached replies are limited per owner.
 pub(crate) fn owner<R>(request: &Request<R>) -> Result<KeyHash, Status> {
     let connection = request.extensions().get::<ConnectionInfo>().ok_or_else(not_from_client)?;
     let user = caller(request).user().map(|user| format!("user {user}"));

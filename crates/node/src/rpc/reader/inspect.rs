@@ -35,7 +35,7 @@ pub(crate) async fn peek(
     let PeekPage { runs, next } = match peek_replica() {
         Err(OpError::SubscriptionNotFound(_)) => {
             // This replica may lag behind the one on which the client saw the subscription.
-            gateway.current_replica(local_group.group.id(), gateway.deadline()).await?;
+            gateway.caught_up_replica(local_group.group.id(), gateway.deadline()).await?;
             peek_replica()?
         }
         result => result?,

@@ -48,7 +48,7 @@ async fn find_topic(
     if view.is_none() {
         // Catch up before refusing an unknown topic or offset. This replica may lag behind the one on which the
         // client saw it.
-        gateway.current_replica(group, gateway.deadline()).await?;
+        gateway.caught_up_replica(group, gateway.deadline()).await?;
         view = lookup();
     }
     match view {
@@ -75,7 +75,7 @@ async fn replica(
 ) -> Result<LocalGroup, Refusal> {
     let local_group = gateway.serving_group(location.group)?;
     if linearizable {
-        gateway.current_replica(location.group, gateway.deadline()).await?;
+        gateway.caught_up_replica(location.group, gateway.deadline()).await?;
     }
     Ok(local_group)
 }

@@ -82,7 +82,7 @@ async fn sources(
     let source = |location: ShardLocation| async move {
         let source = match gateway.node_with_replicas(&[location.group]) {
             Some(node) => Source::Remote(node),
-            None => Source::Local(gateway.current_replica(location.group, deadline).await?),
+            None => Source::Local(gateway.caught_up_replica(location.group, deadline).await?),
         };
         Ok((location, source))
     };
