@@ -103,7 +103,7 @@ impl Load {
 pub struct Progress {
     /// The time since the producers started. Restarts from zero when consumers attach to drain a backlog.
     pub elapsed: Duration,
-    /// The number of confirmed messages, including those of the warm-up.
+    /// The number of confirmed messages, including the warm-up.
     pub confirmed: u64,
     /// The number of deliveries, excluding redeliveries.
     pub delivered: u64,

@@ -16,7 +16,7 @@ pub struct RedriveResult {
     pub is_full: bool,
 }
 
-/// What to do with the selected messages. `to_origin` and `queued` select the queued messages of a
+/// The action to take on the selected messages. `to_origin` and `queued` select the queued messages of a
 /// subscription of a dead-letter topic, instead of the subscription's own dead letters.
 #[derive(Clone, Copy)]
 enum Action {

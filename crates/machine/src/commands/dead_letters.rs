@@ -14,7 +14,7 @@ use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{Context, DeadRun, ReadyRun, Shard};
 use quorate_types::{SubscriptionId, SubscriptionName, simulation};
 
-/// What happens to dead letters that wait in a subscription of a dead-letter topic.
+/// The action to take on dead letters that wait in a subscription of a dead-letter topic.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum QueuedAction {
     /// Moves each message atomically to the end of the queue of its origin, with an attempt count of 0 and no time to

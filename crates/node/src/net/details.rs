@@ -1,4 +1,4 @@
-//! What an operator sees in the list of connections: where each connection comes from, its user and its consumers.
+//! The details shown in the list of connections: where each connection comes from, its user and its consumers.
 
 use parking_lot::Mutex;
 use quorate_types::{ConsumerId, GroupId, NamespaceName, SubscriptionName};

@@ -93,7 +93,7 @@ impl GroupStorage {
     ///
     /// # Errors
     /// A refusal if a block is missing or a key or `meta` is too large, and [`StorageError::Closed`] if the group was
-    /// removed. Nothing is changed in these cases. All other errors are fatal.
+    /// removed. These errors change no data. All other errors are fatal.
     pub async fn install(&self, meta: Vec<u8>, last: LogId, rows: Vec<Row>, live: Vec<u64>) -> Result<()> {
         let mut snapshot = StoredSnapshot { last, meta, rows, live_blocks: live };
         snapshot.live_blocks.sort_unstable();

@@ -19,7 +19,7 @@ pub struct ShardStats {
     pub unsettled: u64,
     /// Number of subscriptions whose counters do not add up. Anything but 0 indicates a bug.
     pub violations: usize,
-    /// Number of consumers on all nodes, including those of ended sessions that have not been removed yet.
+    /// Number of consumers on all nodes, including consumers of ended sessions that have not been removed yet.
     pub consumers: usize,
     /// Number of log entries whose payloads are still needed.
     pub live_blocks: usize,

@@ -79,7 +79,7 @@ pub(crate) struct Operation {
     pub(crate) fragment: Rope,
 }
 
-/// What to do with an unsent operation when its caller stops waiting for the answer.
+/// The handling of an unsent operation when its caller stops waiting for the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OnCallerGone {
     /// Send it anyway, for example because it reports something that has already happened on this node.
