@@ -280,7 +280,11 @@ fn check_settings(config: &SubscriptionConfig) -> Result<(), InvalidSetting> {
     let has_key_order = config.kind == SubscriptionKind::KeyShared;
     refuse_if!(config.priorities && has_key_order, InvalidSetting::PrioritiesWithKeyOrder);
     config.dead_letters.check()?;
-    let retains_dead_letters = config.dead_letter_topic.is_some() || config.dead_letters.messages_max > 0;
+    let retains_dead_letters = config.dead_letters.messages_max > 0;
+    refuse_if!(
+        config.dead_letter_topic.is_some() && !retains_dead_letters,
+        InvalidSetting::TopicWithoutDeadLetters
+    );
     refuse_if!(
         config.dead_letter_expired && !retains_dead_letters,
         InvalidSetting::ExpiredWithoutDeadLetters

@@ -111,7 +111,7 @@ impl Default for SubscriptionConfig {
 pub struct DeadLetterLimits {
     /// A dead letter is dropped after this time. At least 1 ms.
     pub age: Duration,
-    /// Maximum number of dead letters. With 0, failed messages are dropped unless a dead-letter topic stores them.
+    /// Maximum number of dead letters. With 0, failed messages are dropped. At least 1 with a dead-letter topic.
     pub messages_max: u64,
     /// Maximum total size, at least 1. The message that reaches the limit is retained even if it exceeds the limit.
     pub bytes_max: u64,

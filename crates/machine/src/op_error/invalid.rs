@@ -154,17 +154,13 @@ pub enum InvalidSetting {
         "the limit of dead letters is 0 bytes; allow at least 1 byte, or allow 0 dead letters to drop them"
     )]
     ZeroDeadLetterBytes,
-    #[error(
-        "expired messages would be dead-lettered, but no dead letters are kept; allow at least 1, or name a dead-letter topic"
-    )]
+    #[error("expired messages would be dead-lettered, but no dead letters are kept; allow at least 1")]
     ExpiredWithoutDeadLetters,
     #[error("the backlog limit is 0; allow at least 1, or set no limit")]
     ZeroBacklog,
     #[error("an action for a full backlog needs a backlog limit; set a number of messages or bytes")]
     WhenFullWithoutLimit,
-    #[error(
-        "a full backlog would dead-letter messages, but no dead letters are kept; allow at least 1, or name a dead-letter topic"
-    )]
+    #[error("a full backlog would dead-letter messages, but no dead letters are kept; allow at least 1")]
     WhenFullWithoutDeadLetters,
     #[error("the first delay of the backoff is less than 1 ms; choose a longer delay, or no backoff")]
     ZeroBackoff,
@@ -174,6 +170,10 @@ pub enum InvalidSetting {
     BackoffCapTooLow { cap_ms: u64, first_ms: u64 },
     #[error("the backoff goes up to {cap_ms} ms, and the limit is {max_ms} ms (7 days); choose a lower cap")]
     BackoffTooLong { cap_ms: u64, max_ms: u64 },
+    #[error(
+        "dead letters that the dead-letter topic cannot take would be lost, because none are kept; allow at least 1"
+    )]
+    TopicWithoutDeadLetters,
 }
 
 /// An invalid option of a message.

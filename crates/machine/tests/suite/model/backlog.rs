@@ -28,7 +28,7 @@ impl ModelSubscription {
 
 /// Whether a message can become a dead letter at all.
 pub(crate) fn can_dead_letter(config: &SubscriptionConfig) -> bool {
-    config.dead_letter_topic.is_some() || config.dead_letters.messages_max > 0
+    config.dead_letters.messages_max > 0
 }
 
 pub(crate) fn has_invalid_limit(config: &SubscriptionConfig) -> bool {

@@ -446,7 +446,7 @@ fn subscription_config(which: usize, case_variant: usize) -> SubscriptionConfig 
     // No byte limit with a compacted topic, for the reason above.
     let bytes_max = if is_compacted(0, case_variant) { u64::MAX } else { 3 * MESSAGE_BYTES - 7 };
     let dead_letters = match which % 5 {
-        0 => DeadLetterLimits { messages_max: 0, ..DeadLetterLimits::default() },
+        0 => DeadLetterLimits { messages_max: dead.is_some().into(), ..DeadLetterLimits::default() },
         1 => DeadLetterLimits { messages_max: 2, age: ms(7_000), ..DeadLetterLimits::default() },
         2 => DeadLetterLimits { bytes_max, ..DeadLetterLimits::default() },
         _ => DeadLetterLimits::default(),

@@ -419,7 +419,8 @@ impl Model {
     ) -> Result<Answer, Reason> {
         let name = static_name(&SUBSCRIPTIONS, name);
         let conflicting = config.priorities && config.kind == SubscriptionKind::KeyShared;
-        let no_target = config.dead_letter_expired && !backlog::can_dead_letter(config);
+        let needs_dead_letters = config.dead_letter_expired || config.dead_letter_topic.is_some();
+        let no_target = needs_dead_letters && !backlog::can_dead_letter(config);
         if config.max_attempts == Some(0) || conflicting || no_target || backlog::has_invalid_limit(config) {
             return Err(Reason::InvalidArgument);
         }

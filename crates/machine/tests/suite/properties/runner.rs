@@ -75,6 +75,7 @@ fn settings(lease_ms: u64, kind: usize) -> SubscriptionConfig {
     };
     let backlog = BacklogLimit { messages_max, bytes_max, when_full };
     let kind = KINDS[kind / 5 % KINDS.len()];
+    let dead_letters_min = u64::from(dead_letter_topic.is_some());
     SubscriptionConfig {
         lease_timeout: ms(lease_ms),
         max_attempts,
@@ -83,7 +84,7 @@ fn settings(lease_ms: u64, kind: usize) -> SubscriptionConfig {
         dead_letter_topic,
         dead_letters: DeadLetterLimits {
             age: ms(lease_ms * 3),
-            messages_max: [1_000, 3, 0, 1_000][usize::try_from(lease_ms % 4).unwrap()],
+            messages_max: [1_000, 3, dead_letters_min, 1_000][usize::try_from(lease_ms % 4).unwrap()],
             bytes_max: 1_000,
         },
         backlog,
