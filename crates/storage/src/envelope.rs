@@ -35,7 +35,12 @@ pub(crate) struct Encoder(Vec<u8>);
 
 impl Encoder {
     pub(crate) fn new(version: u8) -> Self {
-        Self(vec![version])
+        Self::with_capacity(version, 0)
+    }
+
+    /// Reserves memory for `content_len` bytes of fields.
+    pub(crate) fn with_capacity(version: u8, content_len: usize) -> Self {
+        Self(Vec::with_capacity(ENVELOPE_LEN + content_len)).u8(version)
     }
 
     fn put(mut self, bytes: &[u8]) -> Self {

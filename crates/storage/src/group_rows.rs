@@ -7,7 +7,6 @@
 
 use crate::envelope::{Encoder, Malformed, unseal};
 use crate::error::{Result, StorageError};
-use crate::log::Slot;
 use crate::snapshot::{Row, StoredSnapshot};
 use crate::store::{
     Change, Key, Pair, Store, StoreError, VALUE_BYTES_MAX, broken, parse_row_key, parts_of, row_key,
@@ -92,7 +91,8 @@ impl GroupRows {
             self.part_counts.remove(key)
         };
         let part = |(number, part): (usize, &&[u8])| {
-            let sealed = Encoder::new(VERSION).u32(u32::from(count)).bytes(part).seal();
+            let encoder = Encoder::with_capacity(VERSION, 2 * size_of::<u32>() + part.len());
+            let sealed = encoder.u32(u32::from(count)).bytes(part).seal();
             (row_key(group, self.generation, key, u16::try_from(number).unwrap_or(u16::MAX)), Some(sealed))
         };
         let mut changes: Vec<Change> = parts.iter().enumerate().map(part).collect();
@@ -128,7 +128,7 @@ impl GroupRows {
 
     /// Returns the changes that make this generation the current one and record the blocks in `live` as live.
     pub(crate) fn commit_changes(&self, group: GroupId, live: &[u64]) -> Vec<Change> {
-        let live_blocks = live.iter().map(|index| put_live_block(group, *index, &Slot::unknown()));
+        let live_blocks = live.iter().map(|index| put_live_block(group, *index));
         live_blocks.chain([self.metadata_change(group)]).collect()
     }
 
@@ -200,13 +200,9 @@ fn next_key(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
-/// Returns the change that records a block as live. Only the existence of the key matters: the fields of the value are
-/// never read, and the log has the block's current location.
-pub(crate) fn put_live_block(group: GroupId, index: u64, slot: &Slot) -> Change {
-    let (segment, offset) = slot.location.map_or((0, 0), |location| (location.segment, location.offset));
-    let value =
-        Encoder::new(VERSION).u64(segment).u64(offset).u32(slot.len).u32(slot.crc).u64(slot.term).seal();
-    (Key::LiveBlock(group, index).encode(), Some(value))
+/// Returns the change that records a block as live. Only the key matters: the log has the block's location.
+pub(crate) fn put_live_block(group: GroupId, index: u64) -> Change {
+    (Key::LiveBlock(group, index).encode(), Some(Encoder::new(VERSION).seal()))
 }
 
 /// Returns the change that removes a block from the live blocks.

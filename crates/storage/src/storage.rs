@@ -75,7 +75,7 @@ impl Storage {
         let mut changes = Vec::new();
         for (id, group) in &self.shared.log.state.lock().groups {
             let blocks = group.blocks_from(0);
-            changes.extend(blocks.map(|(index, slot)| group_rows::put_live_block(*id, index, slot)));
+            changes.extend(blocks.map(|(index, _)| group_rows::put_live_block(*id, index)));
         }
         Ok(self.shared.store.apply(changes).await?)
     }

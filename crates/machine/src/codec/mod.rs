@@ -35,6 +35,9 @@ const ROW_VERSION: u8 = 2;
 /// allocated.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 
+/// The initial capacity of an encoded row. Most rows fit, so encoding them allocates once.
+const SMALL_ROW_BYTES: usize = 64;
+
 /// The highest plausible value of a counter. At a million increments per second, reaching it takes over 100,000 years.
 const COUNTER_MAX: u64 = 1 << 62;
 
@@ -44,8 +47,8 @@ fn config() -> impl bincode::config::Config {
 
 /// Appends the encoding of a value.
 ///
-/// Encoding does not fail for this crate's types, and does not check [`VALUE_BYTES_MAX`]. If it did fail, nothing would
-/// be appended, so decoding would fail later.
+/// Does not check [`VALUE_BYTES_MAX`]. Encoding cannot fail for this crate's types. For a type that cannot be encoded,
+/// nothing is appended, so decoding fails later.
 pub(crate) fn append<T: Serialize>(out: &mut Vec<u8>, value: &T) {
     let original_len = out.len();
     if bincode::serde::encode_into_std_write(value, out, bincode::config::standard()).is_err() {
@@ -76,7 +79,8 @@ pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Option<T> {
 
 /// Encodes a row: the format version, followed by the value.
 pub(crate) fn encode_row<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut out = vec![ROW_VERSION];
+    let mut out = Vec::with_capacity(SMALL_ROW_BYTES);
+    out.push(ROW_VERSION);
     append(&mut out, value);
     out
 }
@@ -90,18 +94,24 @@ pub(crate) fn decode_row<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeE
     }
 }
 
-/// Bincode writes an enum's variant index as a `u32`. Keys omit its three high bytes, which are always zero.
+/// Bincode writes an enum's variant index as a `u32`. Its three high bytes are always zero, so keys omit them.
 const KEY_PADDING: [u8; 3] = [0; 3];
+
+/// Room for the variant index and seven 64-bit fields.
+const PADDED_KEY_BYTES_MAX: usize = 64;
 
 /// Encodes numbers as big-endian with a fixed width, so that sorting keys by their bytes gives numeric order.
 fn key_config() -> impl bincode::config::Config {
     bincode::config::standard().with_big_endian().with_fixed_int_encoding()
 }
 
-/// Encodes an enum of at most 256 variants as `[variant u8][fields]`.
+/// Encodes an enum of at most 256 variants as `[variant u8][fields]`. The encoding must fit in
+/// [`PADDED_KEY_BYTES_MAX`].
 pub(crate) fn encode_key<T: Serialize>(key: &T) -> Vec<u8> {
-    let padded = bincode::serde::encode_to_vec(key, key_config()).unwrap_or_default();
-    padded.strip_prefix(&KEY_PADDING).unwrap_or_default().to_vec()
+    let mut padded = [0; PADDED_KEY_BYTES_MAX];
+    let len = bincode::serde::encode_into_slice(key, &mut padded, key_config()).unwrap_or_default();
+    debug_assert!(len > 0, "the key is too long");
+    padded[..len].strip_prefix(&KEY_PADDING).unwrap_or_default().to_vec()
 }
 
 /// Decodes what [`encode_key`] wrote.

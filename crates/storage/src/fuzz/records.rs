@@ -10,6 +10,7 @@ use crate::store::pages::{self, Page};
 use crate::store::{Key, parse_row_key, row_key};
 use quorate_fuzz::{Codec, Source, Target, run};
 use quorate_types::{GroupId, LogId};
+use std::collections::BTreeMap;
 
 fn log_id(source: &mut Source<'_>) -> Option<LogId> {
     source.boolean().then(|| LogId { term: source.number(), index: source.number().min(u64::MAX - 1) })
@@ -106,11 +107,17 @@ fn fuzz_departed_groups() {
 
 #[test]
 fn fuzz_store_page() {
-    let codec = Codec::<Page, Malformed> { encode: |page| pages::encode(page), decode: pages::decode };
+    type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+    let codec = Codec::<Rows, Malformed> {
+        encode: |rows| {
+            pages::encode(&rows.iter().map(|(key, value)| (&key[..], &value[..])).collect::<Vec<_>>())
+        },
+        decode: |encoded| Ok(Page::decode(encoded)?.copy_rows().into_iter().collect()),
+    };
     // Keys are prefix-compressed, so a decoded page can be much larger than its encoding.
     let target = Target::new(&codec).with_memory_limit(4 << 10, 64).with_checksum(fix_checksum);
     run!(|source, stats| {
-        let page: Page = (0..source.below(6)).map(|_| (source.bytes(20), source.bytes(30))).collect();
+        let page: Rows = (0..source.below(6)).map(|_| (source.bytes(20), source.bytes(30))).collect();
         target.check(source, stats, &page);
     });
 }

@@ -76,7 +76,7 @@ impl GroupStorage {
         self.inspect(|group| {
             let new_blocks = group.blocks_between(previous_index, applied.index);
             let live_blocks = new_blocks.filter(|(index, _)| !dropped_set.contains(index));
-            changes.extend(live_blocks.map(|(index, slot)| group_rows::put_live_block(self.id, index, slot)));
+            changes.extend(live_blocks.map(|(index, _)| group_rows::put_live_block(self.id, index)));
         });
         group_rows.applied = Some(applied);
         group_rows.meta = Some(meta);

@@ -26,7 +26,7 @@ mod verifier;
 mod writer;
 
 pub use damage::{DamagedEntry, FoundEntry};
-pub(crate) use group::{GroupLog, Released, Slot};
+pub(crate) use group::{GroupLog, Released};
 pub use inspect::newest_segment;
 pub(crate) use replay::{Replay, replay};
 pub(crate) use salvage::salvage;

@@ -74,6 +74,8 @@ impl Key {
 /// are escaped and two zero bytes terminate it, so no encoded row key is a prefix of another.
 pub(crate) fn row_key(group: GroupId, generation: u64, row: &[u8], part: u16) -> Vec<u8> {
     let mut key = Key::Rows(group, generation).encode();
+    // At worst every byte is escaped. The terminator and the part number take four more.
+    key.reserve_exact(2 * row.len() + 4);
     for byte in row {
         key.push(*byte);
         if *byte == 0 {

@@ -5,7 +5,8 @@
 
 use super::{Change, Pair, StoreError, broken};
 use crate::envelope::{Encoder, Malformed, unseal};
-use std::collections::BTreeMap;
+use sled::IVec;
+use std::ops::Range;
 
 /// The format version of a page.
 const VERSION: u8 = 1;
@@ -18,8 +19,16 @@ const UP_TO: u8 = 0;
 /// The name of the last page. It sorts after all other names, so that page has no upper bound.
 const LAST: &[u8] = &[1];
 
-/// The rows of one page, by key.
-pub(crate) type Page = BTreeMap<Vec<u8>, Vec<u8>>;
+/// A key and its value.
+type Row<'a> = (&'a [u8], &'a [u8]);
+
+/// A decoded page. A checkpoint decodes every page that it changes, so decoding does not allocate for each row.
+pub(crate) struct Page<'a> {
+    /// The keys of all rows, concatenated.
+    keys: Vec<u8>,
+    /// For each row in key order: where its key is in `keys`, and its value.
+    rows: Vec<(Range<usize>, &'a [u8])>,
+}
 
 /// A sled tree of pages. Each page holds the keys after the previous page's bound, up to and including its own. So a
 /// key can only be in the first page whose bound is not less than the key.
@@ -34,8 +43,9 @@ struct Batch {
 
 impl Pages {
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let (_, mut page) = self.page_of(key)?;
-        Ok(page.remove(key))
+        let (_, encoded) = self.page_of(key)?;
+        let page = read_page(&encoded)?;
+        Ok(page.rows().find(|(row_key, _)| *row_key == key).map(|(_, value)| value.to_vec()))
     }
 
     /// Iterates over the rows from `key` on, in key order. Concurrent changes may or may not be visible.
@@ -44,32 +54,36 @@ impl Pages {
         key: &'a [u8],
     ) -> impl Iterator<Item = Result<Pair, StoreError>> + use<'a> {
         let pages = self.0.range(name_up_to(key)..);
-        let rows = pages.flat_map(|page| match page.map_err(broken).and_then(|(_, page)| rows_of(&page)) {
-            Ok(rows) => rows.into_iter().map(Ok).collect(),
-            Err(error) => vec![Err(error)],
+        let rows = pages.flat_map(|page| {
+            match page.map_err(broken).and_then(|(_, page)| Ok(read_page(&page)?.copy_rows())) {
+                Ok(rows) => rows.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(error)],
+            }
         });
         rows.skip_while(move |row| row.as_ref().is_ok_and(|(row_key, _)| row_key.as_slice() < key))
     }
 
     /// Applies the changes atomically, without syncing. The last change of a key wins. Returns the number of pages
     /// written or deleted.
-    pub(super) fn apply(&self, changes: Vec<Change>) -> Result<usize, StoreError> {
-        let mut changes = changes.into_iter().collect::<BTreeMap<_, _>>().into_iter().peekable();
+    pub(super) fn apply(&self, mut changes: Vec<Change>) -> Result<usize, StoreError> {
+        // The sort is stable, so the changes of one key stay in order.
+        changes.sort_by(|(one, _), (other, _)| one.cmp(other));
+        let mut changes = changes.iter().peekable();
         let mut batch = Batch::default();
         while let Some((key, _)) = changes.peek() {
-            let (name, mut page) = self.page_of(key)?;
-            let mut has_changed = false;
-            while let Some((key, value)) = changes.next_if(|(key, _)| name_up_to(key) <= name) {
-                if page.get(&key) != value.as_ref() {
-                    has_changed = true;
-                    match value {
-                        Some(value) => drop(page.insert(key, value)),
-                        None => drop(page.remove(&key)),
-                    }
+            let (name, encoded) = self.page_of(key)?;
+            let page = read_page(&encoded)?;
+            let mut rows: Vec<Row<'_>> = page.rows().collect();
+            while let Some((key, value)) = changes.next_if(|(key, _)| is_within_bound(key, &name)) {
+                match (rows.binary_search_by(|(row_key, _)| row_key.cmp(&key.as_slice())), value) {
+                    (Ok(index), Some(value)) => rows[index] = (key, value),
+                    (Ok(index), None) => _ = rows.remove(index),
+                    (Err(index), Some(value)) => rows.insert(index, (key, value)),
+                    (Err(_), None) => {}
                 }
             }
-            if has_changed {
-                batch.put(name, &page);
+            if !page.rows().eq(rows.iter().copied()) {
+                batch.put(name, &rows);
             }
         }
         if batch.count > 0 {
@@ -78,61 +92,67 @@ impl Pages {
         Ok(batch.count)
     }
 
-    /// Returns the name and the rows of the page that would hold `key`. The page may not exist yet.
-    fn page_of(&self, key: &[u8]) -> Result<(Vec<u8>, Page), StoreError> {
-        match self.0.range(name_up_to(key)..).next().transpose().map_err(broken)? {
-            Some((name, page)) => Ok((name.to_vec(), rows_of(&page)?)),
-            None => Ok((LAST.to_vec(), Page::new())),
-        }
+    /// Returns the name and the encoding of the page that would hold `key`. A page that does not exist yet is empty.
+    fn page_of(&self, key: &[u8]) -> Result<(IVec, IVec), StoreError> {
+        let page = self.0.range(name_up_to(key)..).next().transpose().map_err(broken)?;
+        Ok(page.unwrap_or_else(|| (LAST.into(), encode(&[]).into())))
     }
 }
 
 impl Batch {
     /// Adds the write of a page to the batch. An oversized page is split into similar sizes, and an empty page is
     /// deleted.
-    fn put(&mut self, name: Vec<u8>, page: &Page) {
-        if page.is_empty() {
-            self.pages.remove(name);
-            self.count += 1;
-            return;
+    fn put(&mut self, name: IVec, mut rows: &[Row<'_>]) {
+        self.count += 1;
+        if rows.is_empty() {
+            return self.pages.remove(name);
         }
-        let bytes_of = |(key, value): (&Vec<u8>, &Vec<u8>)| key.len() + value.len();
-        let bytes: usize = page.iter().map(bytes_of).sum();
+        let bytes: usize = rows.iter().map(bytes_of).sum();
         let target_bytes = bytes.div_ceil(bytes.div_ceil(PAGE_BYTES).max(1));
-        let mut rows = page.iter().peekable();
-        while rows.peek().is_some() {
-            let (mut part, mut filled_bytes) = (Vec::new(), 0);
-            // A large row gets its own page. Otherwise it would be rewritten whenever a neighbour changes.
-            let fits = |row, filled_bytes| {
-                filled_bytes == 0
-                    || (filled_bytes < target_bytes && filled_bytes + bytes_of(row) <= PAGE_BYTES)
-            };
-            while let Some(row) = rows.next_if(|row| fits(*row, filled_bytes)) {
-                filled_bytes += bytes_of(row);
-                part.push(row);
-            }
-            let name = match part.last() {
-                Some((last, _)) if rows.peek().is_some() => name_up_to(last),
-                _ => name.clone(),
-            };
-            self.pages.insert(name, encode(part));
+        while let (part @ [.., (last_key, _)], rest @ [_, ..]) = split_page(rows, target_bytes) {
+            self.pages.insert(name_up_to(last_key), encode(part));
             self.count += 1;
+            rows = rest;
         }
+        self.pages.insert(name, encode(rows));
     }
+}
+
+/// Splits `rows` into one page of about `target_bytes` and the rest. A large row gets its own page. Otherwise it would
+/// be rewritten whenever a neighbour changes.
+fn split_page<'a, 'b>(rows: &'a [Row<'b>], target_bytes: usize) -> (&'a [Row<'b>], &'a [Row<'b>]) {
+    let mut filled_bytes = 0;
+    for (index, row) in rows.iter().enumerate() {
+        if filled_bytes > 0 && (filled_bytes >= target_bytes || filled_bytes + bytes_of(row) > PAGE_BYTES) {
+            return rows.split_at(index);
+        }
+        filled_bytes += bytes_of(row);
+    }
+    (rows, &[])
+}
+
+fn bytes_of((key, value): &Row<'_>) -> usize {
+    key.len() + value.len()
 }
 
 fn name_up_to(key: &[u8]) -> Vec<u8> {
     [&[UP_TO], key].concat()
 }
 
-fn rows_of(page: &[u8]) -> Result<Page, StoreError> {
-    decode(page).map_err(|error| broken(format!("cannot decode a page of rows: {error}")))
+/// Returns whether `key` is at most the upper bound of the page with this name.
+fn is_within_bound(key: &[u8], name: &[u8]) -> bool {
+    name.strip_prefix(&[UP_TO]).is_none_or(|bound| key <= bound)
+}
+
+fn read_page(encoded: &[u8]) -> Result<Page<'_>, StoreError> {
+    Page::decode(encoded).map_err(|error| broken(format!("cannot decode a page of rows: {error}")))
 }
 
 /// Encodes a page. Each key is stored without the prefix that it shares with the previous key.
-pub(crate) fn encode<'a>(rows: impl IntoIterator<Item = (&'a Vec<u8>, &'a Vec<u8>)>) -> Vec<u8> {
-    let (mut page, mut previous_key) = (Encoder::new(VERSION), &[][..]);
-    for (key, value) in rows {
+pub(crate) fn encode(rows: &[Row<'_>]) -> Vec<u8> {
+    let capacity = rows.iter().map(|row| 3 * size_of::<u32>() + bytes_of(row)).sum();
+    let (mut page, mut previous_key) = (Encoder::with_capacity(VERSION, capacity), &[][..]);
+    for &(key, value) in rows {
         let prefix_len = previous_key.iter().zip(key).take_while(|(one, other)| one == other).count();
         page = page.u32(u32::try_from(prefix_len).unwrap_or_default()).bytes(&key[prefix_len..]).bytes(value);
         previous_key = key;
@@ -140,22 +160,43 @@ pub(crate) fn encode<'a>(rows: impl IntoIterator<Item = (&'a Vec<u8>, &'a Vec<u8
     page.seal()
 }
 
-pub(crate) fn decode(page: &[u8]) -> Result<Page, Malformed> {
-    let mut fields = unseal(page, VERSION)?;
-    let (mut rows, mut previous_key) = (Page::new(), Vec::new());
-    while !fields.is_empty() {
-        let prefix = previous_key.get(..fields.u32()? as usize).ok_or(Malformed::Field)?;
-        let key = [prefix, fields.bytes()?].concat();
-        rows.insert(key.clone(), fields.bytes()?.to_vec());
-        previous_key = key;
+impl<'a> Page<'a> {
+    pub(crate) fn decode(encoded: &'a [u8]) -> Result<Self, Malformed> {
+        let mut fields = unseal(encoded, VERSION)?;
+        let mut page = Self { keys: Vec::with_capacity(PAGE_BYTES), rows: Vec::new() };
+        let mut key = 0..0;
+        while !fields.is_empty() {
+            let prefix_len = fields.u32()? as usize;
+            if prefix_len > key.len() {
+                return Err(Malformed::Field);
+            }
+            page.keys.extend_from_within(key.start..key.start + prefix_len);
+            page.keys.extend_from_slice(fields.bytes()?);
+            let (previous_key, next_key) = page.keys[key.start..].split_at(key.len());
+            if next_key <= previous_key && !page.rows.is_empty() {
+                return Err(Malformed::Field);
+            }
+            key = key.end..page.keys.len();
+            page.rows.push((key.clone(), fields.bytes()?));
+        }
+        Ok(page)
     }
-    Ok(rows)
+
+    /// Iterates over the rows in key order.
+    fn rows(&self) -> impl Iterator<Item = Row<'_>> {
+        self.rows.iter().map(|(key, value)| (&self.keys[key.clone()], *value))
+    }
+
+    pub(crate) fn copy_rows(&self) -> Vec<Pair> {
+        self.rows().map(|(key, value)| (key.to_vec(), value.to_vec())).collect()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use std::collections::BTreeMap;
 
     fn open() -> Pages {
         Pages(sled::Config::new().temporary(true).open().unwrap().open_tree("rows").unwrap())
@@ -179,7 +220,7 @@ mod tests {
             batches in prop::collection::vec(prop::collection::vec(change(), 0..60), 1..12),
             from in key(),
         ) {
-            let (pages, mut expected) = (open(), Page::new());
+            let (pages, mut expected) = (open(), BTreeMap::new());
             for batch in batches {
                 for (key, value) in batch.clone() {
                     match value {
@@ -198,11 +239,19 @@ mod tests {
 
         #[test]
         fn garbage_is_rejected_without_panic(garbage: Vec<u8>) {
-            prop_assert!(decode(&garbage).is_err());
+            prop_assert!(Page::decode(&garbage).is_err());
             // Arbitrary content with a valid checksum must not cause a panic either.
             let inside = garbage.iter().fold(Encoder::new(VERSION), |page, byte| page.u8(*byte));
-            let _ = decode(&inside.seal());
+            let _ = Page::decode(&inside.seal());
         }
+    }
+
+    #[test]
+    fn a_page_with_unsorted_or_repeated_keys_is_rejected() {
+        let is_valid =
+            |first: &[u8], second: &[u8]| Page::decode(&encode(&[(first, b""), (second, b"")])).is_ok();
+        assert!(is_valid(b"", b"a") && is_valid(b"a", b"ab"));
+        assert!(!is_valid(b"a", b"a") && !is_valid(b"ab", b"a"));
     }
 
     #[test]
