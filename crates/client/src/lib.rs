@@ -23,7 +23,7 @@
 //! ```
 //!
 //! A [`Producer`] stores each message once even if the program is killed and restarted. A worker that acks a message
-//! and publishes its results in one [`Commit`] does its work exactly once.
+//! and publishes its results in one [`Commit`] publishes those results exactly once.
 //!
 //! A client knows several nodes and fails over when one of them fails. A [`Publisher`] then resends without creating
 //! duplicates, and a [`Consumer`] attaches again automatically. `docs/clients/rust.md` has complete programs.
@@ -78,7 +78,7 @@ pub use dead_letters::RedriveResult;
 pub use entropy::OsEntropy;
 pub use error::{CallError, ConnectError, ConsumeError, PublishError, RequestError, SettleError};
 pub use inspect::{MessageTrace, PeekOptions, PeekPage, PeekedMessage, PeekedState, TraceRoute};
-pub use message::{Message, MessageDecodeError, Receipt};
+pub use message::{Message, Receipt};
 pub use options::{ClientOptions, ConsumerOptions, ProducerOptions, PublisherOptions, SeekTo, Start};
 pub use publisher::{BatchConfirmation, CommitConfirmation, Confirmation, Producer, Publisher, Sequenced};
 pub use quorate_types::{

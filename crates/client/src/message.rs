@@ -99,8 +99,8 @@ impl Message {
         Self { priority, ..self }
     }
 
-    pub(crate) fn decode(bytes: Bytes) -> Result<Self, MessageDecodeError> {
-        <v1::Message as prost::Message>::decode(bytes).map(Self::from).map_err(|_| MessageDecodeError)
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, prost::DecodeError> {
+        <v1::Message as prost::Message>::decode(bytes).map(Self::from)
     }
 }
 
@@ -109,11 +109,6 @@ impl Message {
 pub(crate) fn numbered(first: u64, messages: Vec<Bytes>) -> impl Iterator<Item = (u64, Bytes)> {
     (0..).zip(messages).map(move |(index, message)| (first.saturating_add(index), message))
 }
-
-/// A node sent bytes that are not a valid message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("malformed message")]
-pub struct MessageDecodeError;
 
 impl From<Message> for v1::Message {
     fn from(message: Message) -> Self {
@@ -198,6 +193,6 @@ mod tests {
         let message = message.delay(Duration::from_millis(3));
         let encoded = v1::Message::from(message.clone()).encode_to_vec();
         assert_eq!(Message::decode(encoded.into()), Ok(message));
-        assert_eq!(Message::decode(Bytes::from_static(&[0x0a, 9])), Err(MessageDecodeError));
+        assert!(Message::decode(Bytes::from_static(&[0x0a, 9])).is_err());
     }
 }

@@ -1,10 +1,10 @@
-//! The error types of this crate, one per operation.
+//! The errors of starting a group, proposing and changing members, and the failures that stop the node.
 
 use crate::codec::DecodeError;
-use crate::type_config::{TypeConfig, log_id};
-use openraft::error::{ChangeMembershipError, ClientWriteError, LinearizableReadError, RaftError};
+use crate::type_config::TypeConfig;
+use openraft::error::{ClientWriteError, LinearizableReadError, RaftError};
 use quorate_storage::StorageError;
-use quorate_types::{GroupId, LogId, Voter};
+use quorate_types::{GroupId, Voter};
 use std::sync::Arc;
 use thiserror::Error;
 
@@ -89,7 +89,7 @@ impl ProposeError {
             ClientWriteError::ForwardToLeader(redirect) => {
                 Self::NotLeader { group, leader: redirect.leader_id }
             }
-            // The last two errors cannot occur for a normal write.
+            // Only `LogEntryDiscarded` can occur for a normal write.
             ClientWriteError::LogEntryDiscarded(_)
             | ClientWriteError::ChangeMembershipError(_)
             | ClientWriteError::PreconditionFailed(_) => Self::Unknown(group),
@@ -110,63 +110,12 @@ impl ProposeError {
     }
 }
 
-/// Why a membership change failed.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum MembershipError {
-    /// This replica is not the leader, or is a leader that has not heard from a majority recently.
-    #[error("this node does not lead group {0}")]
-    NotLeader(GroupId),
-    /// An earlier change is not committed yet.
-    #[error("another membership change of group {group} is in progress, at entry {at:?}")]
-    InProgress {
-        /// The group.
-        group: GroupId,
-        /// The entry of that change.
-        at: Option<LogId>,
-    },
-    /// The change would leave the group without voters.
-    #[error("group {0} needs at least one voter")]
-    NoVoter(GroupId),
-    /// A voter must be a learner first.
-    #[error("{voter} is not a learner of group {group}: add it as a learner first")]
-    NotLearner {
-        /// The group.
-        group: GroupId,
-        /// The proposed voter.
-        voter: Voter,
-    },
-    /// The leader was only just elected, or Raft does not support the change in its current state. Retry later.
-    #[error("group {0} cannot make this change now")]
-    RetryLater(GroupId),
-    /// Leadership was lost. The change may or may not have been made.
-    #[error("group {0} changed its leader; the outcome of the change is unknown")]
-    Unknown(GroupId),
-    /// The replica stopped.
-    #[error("the replica of group {0} on this node is stopping")]
-    Stopped(GroupId),
-}
-
-impl MembershipError {
-    pub(crate) fn new(group: GroupId, error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
-        let RaftError::APIError(error) = error else { return Self::Stopped(group) };
-        match error {
-            ClientWriteError::ForwardToLeader(_) => Self::NotLeader(group),
-            ClientWriteError::LogEntryDiscarded(_) => Self::Unknown(group),
-            ClientWriteError::PreconditionFailed(_) => Self::RetryLater(group),
-            ClientWriteError::ChangeMembershipError(error) => match error {
-                ChangeMembershipError::InProgress(change) => {
-                    Self::InProgress { group, at: change.membership_log_id.as_ref().map(log_id) }
-                }
-                ChangeMembershipError::EmptyMembership(_) => Self::NoVoter(group),
-                ChangeMembershipError::LearnerNotFound(missing) => {
-                    Self::NotLearner { group, voter: missing.node_id }
-                }
-                ChangeMembershipError::UnsupportedMembershipTransition(_)
-                | ChangeMembershipError::UncommittedLeaderLog(_)
-                | ChangeMembershipError::NodeMetadataChanged(_) => Self::RetryLater(group),
-            },
-        }
-    }
+/// A membership change failed, or its outcome is unknown because leadership was lost. Check the members and retry.
+#[derive(Clone, Debug, Error)]
+#[error("cannot change the members of group {group}: {reason}")]
+pub struct MembershipError {
+    pub(crate) group: GroupId,
+    pub(crate) reason: Box<RaftError<TypeConfig, ClientWriteError<TypeConfig>>>,
 }
 
 /// A fatal error: the node must stop. The failed operation is not retried.

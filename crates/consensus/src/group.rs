@@ -324,7 +324,7 @@ impl Group {
     fn change(&self, change: ChangeMembers<Voter, Address>) -> BoxFuture<'_, Result<(), MembershipError>> {
         Box::pin(async move {
             let changed = self.inner.raft.change_membership(change, false).await;
-            changed.map(drop).map_err(|error| MembershipError::new(self.id(), error))
+            changed.map(drop).map_err(|error| MembershipError { group: self.id(), reason: Box::new(error) })
         })
     }
 

@@ -81,9 +81,6 @@ impl Default for ConsensusOptions {
 
 /// Maximum entries in one append. Usually [`ConsensusOptions::append_bytes`] is reached first.
 const APPEND_ENTRIES_MAX: u64 = 4_096;
-/// No lag counts as too large. openraft reads this limit only in its own `add_learner`, which this crate does not call.
-/// A follower receives a snapshot only if the entries that it needs are purged, whatever its lag.
-const REPLICATION_LAG_MAX: u64 = u64::MAX / 2;
 
 impl ConsensusOptions {
     /// Builds openraft's configuration. [`crate::maintenance`] triggers snapshots and purges, because it can count
@@ -102,7 +99,6 @@ impl ConsensusOptions {
             install_snapshot_timeout: ms(self.transfer_idle_timeout),
             max_payload_entries: APPEND_ENTRIES_MAX,
             max_append_entries: Some(APPEND_ENTRIES_MAX),
-            replication_lag_threshold: REPLICATION_LAG_MAX,
             snapshot_policy: openraft::SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             purge_batch_size: 1,

@@ -219,9 +219,9 @@ impl Sessions {
         }
     }
 
-    /// Ends a session. Returns whether it was open.
-    pub(crate) fn end(&mut self, id: SessionId, dirty: &mut DirtyRows) -> bool {
-        let Some(session) = self.take(id) else { return false };
+    /// Ends a session, if it is open.
+    pub(crate) fn end(&mut self, id: SessionId, dirty: &mut DirtyRows) {
+        let Some(session) = self.take(id) else { return };
         if session.producer().is_some() {
             self.producers.record_expired(id);
             dirty.insert(RowKey::ExpiredProducers);
@@ -229,7 +229,6 @@ impl Sessions {
         }
         dirty.insert(RowKey::Session(id));
         dirty.extend(session.reply_row_keys(id));
-        true
     }
 
     /// Looks up a producer and its current session by name.
@@ -442,7 +441,7 @@ mod tests {
         record_reply(&mut sessions, id, &Ok(Answer::Done), Millis::new(500), 2);
         assert_eq!(sessions.first_expired(Millis::new(1_499)), None);
         assert_eq!(sessions.first_expired(Millis::new(1_500)), Some(id));
-        assert!(sessions.end(id, &mut DirtyRows::default()));
+        sessions.end(id, &mut DirtyRows::default());
         assert_eq!(sessions.next_expiry(), None);
     }
 
