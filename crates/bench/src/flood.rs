@@ -1,6 +1,6 @@
 //! The producer loop for [`Pace::Flood`](crate::Pace::Flood), which offers messages at a fixed rate to overload a
-//! broker. A send waits while the producer's *window* (its limit on unconfirmed messages) is full. Messages that become
-//! overdue during the wait are skipped, not queued.
+//! broker. A send waits while the producer's *window* (its limit on unconfirmed messages) is full. Messages that are
+//! more than `LATENESS_MAX` behind their schedule are skipped.
 
 use crate::load::StopCondition;
 use crate::payload::PayloadBuilder;
@@ -32,8 +32,8 @@ fn scheduled_count(per_second: f64, elapsed: Duration) -> u64 {
 }
 
 impl<P: Producer> ProducerTask<P> {
-    /// Offers this producer's share of `per_second` until the load ends. The result counts only the sends that fail
-    /// immediately: the caller adds the confirms that fail.
+    /// Offers this producer's share of `per_second` until the load ends. In the result, `failed` counts only the sends
+    /// that fail immediately. The caller adds the confirms that fail.
     pub(crate) async fn flood(
         &mut self,
         per_second: u64,
@@ -64,7 +64,7 @@ impl<P: Producer> ProducerTask<P> {
             next_index += 1;
             sent += 1;
             match send_result {
-                // This send cannot fail: in a flood, the receiving task runs until `confirms` is dropped.
+                // The channel is still open: in a flood, the receiving task runs until `confirms` is dropped.
                 Ok(confirm) => drop(confirms.send((sent_at, confirm))),
                 Err(_) => failed += 1,
             }

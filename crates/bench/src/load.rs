@@ -1,7 +1,7 @@
 //! Defines a load and runs it: connects consumers and producers, publishes, waits for the last delivery and builds the
 //! report.
 //!
-//! A producer's *window* is the number of messages that it may have sent without having received their confirms.
+//! A producer's *window* is its limit on unconfirmed messages.
 
 use crate::consumers::consume;
 use crate::error::BenchError;
@@ -44,7 +44,7 @@ pub struct Load {
     pub topic: String,
     /// The number of topics. Each producer publishes to them round-robin.
     pub topics: u32,
-    /// The first word of each message's subject.
+    /// The prefix of the subjects: producer N publishes with the subject `PREFIX.N`.
     pub subject: String,
     /// The number of producers.
     pub producers: u32,
@@ -52,7 +52,7 @@ pub struct Load {
     pub window: u32,
     /// The payload size in bytes. Values below 16 are raised to 16.
     pub message_bytes: usize,
-    /// The publish rate.
+    /// The publish rate of all producers together.
     pub pace: Pace,
     /// When the producers stop.
     pub until: StopCondition,
@@ -116,7 +116,7 @@ type Tasks<R, E> = JoinSet<Result<R, BenchError<E>>>;
 pub(crate) struct Shared {
     pub(crate) load: Load,
     pub(crate) layout: Layout,
-    /// The start of the load. Send times in payloads are relative to it.
+    /// The start of the load, before connecting and warming up. Send times in payloads are relative to it.
     pub(crate) started: Instant,
     pub(crate) confirmed: AtomicU64,
     pub(crate) delivered: AtomicU64,
@@ -203,6 +203,7 @@ async fn join_all<R: 'static, E: 'static>(mut tasks: Tasks<R, E>) -> Result<Vec<
 
 /// Polls the counters until publishing or delivery is complete, reports progress, and checks the tasks for errors.
 struct Monitor<'a, P, E> {
+    /// The time from which [`Progress::elapsed`] and the delivery throughput are measured.
     started_at: Instant,
     shared: &'a Shared,
     progress: P,
@@ -263,6 +264,7 @@ impl<P: FnMut(Progress), E: 'static> Monitor<'_, P, E> {
     /// Returns an error if a consumer task has exited. Consumers must run until the load stops them.
     fn check_consumers(&mut self) -> Result<(), BenchError<E>> {
         let Some(joined) = self.consumers.try_join_next() else { return Ok(()) };
+        // Return the consumer's own error, or `Cancelled` if it exited without one.
         joined?.and(Err(BenchError::Cancelled))
     }
 }

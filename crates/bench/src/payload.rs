@@ -17,7 +17,8 @@ pub(crate) struct PayloadBuilder {
 
 impl PayloadBuilder {
     pub(crate) fn new(length: usize) -> Self {
-        // The padding is pseudo-random, so that a broker gains nothing by compressing a payload.
+        // The padding is pseudo-random, so a single payload does not compress. A batch of payloads does, because they
+        // all have the same padding.
         let mut state = MAGIC;
         let mut padding = BytesMut::new();
         while padding.len() < length.saturating_sub(BYTES_MIN) {

@@ -41,13 +41,13 @@ pub enum QuorateError {
 
 impl Quorate {
     /// Creates a target that assigns producers and consumers to the clients round-robin. Pass one client per node to
-    /// spread consumers over all nodes. A producer connects to the shard's leader if its client was configured with
-    /// the leader's address.
+    /// spread consumers over all nodes. A producer prefers the shard's leader, if the leader is one of the nodes that
+    /// its client was configured with.
     pub fn new(clients: Vec<Client>) -> Self {
         Self { clients, consumers: Vec::new(), retain_unconsumed: false }
     }
 
-    /// Assigns consumers to these clients instead. To pin consumers to certain nodes, give each client one address.
+    /// Sets separate clients for the consumers. To pin consumers to certain nodes, give each client one address.
     #[must_use]
     pub fn consumers(self, consumers: Vec<Client>) -> Self {
         Self { consumers, ..self }

@@ -1,4 +1,4 @@
-//! The results of a load. The field names are part of the JSON output and of `benchmarks.json`.
+//! The results of a load. The field names are part of the JSON output and of `docs/reference/benchmarks.json`.
 
 use crate::latency::LatencyHistogram;
 use serde::{Deserialize, Serialize};

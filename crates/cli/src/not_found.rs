@@ -67,7 +67,7 @@ pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failur
     let existing = tokio::time::timeout(LIST_TIMEOUT, listing).await.ok().and_then(Result::ok);
     let typed = kind.arguments.iter().flat_map(|id| invocation.values(id));
     let Some(name) = missing_name(typed, &refusal.message, existing.as_deref()) else {
-        // The object was just created, exists on other shards only, or was not named on the command line.
+        // The name was not typed, or it is listed: the object was just created, or is missing on only some shards.
         return failure;
     };
     let mut message = kind.message(name, &invocation.command, &client.namespace, existing.as_deref());
@@ -77,8 +77,8 @@ pub(crate) async fn explain(failure: Failure, invocation: &Invocation) -> Failur
     Failure::Refused(Refusal::new(refusal.reason, message))
 }
 
-/// Returns the typed name that does not exist. One command can name several objects, so the node's `message` must also
-/// mention the name. The wording of the message does not matter.
+/// Returns the first typed name that is not in `existing` and appears as a word in the node's error `message`. The
+/// message is checked because one command can name several objects.
 fn missing_name<'a>(
     typed: impl Iterator<Item = &'a str>,
     message: &str,
@@ -87,6 +87,7 @@ fn missing_name<'a>(
     let is_separator = |c: char| c.is_whitespace() || ":;,`\"".contains(c);
     let is_mentioned = |name: &str| message.split(is_separator).any(|word| word == name);
     let exists = |name: &str| existing.unwrap_or_default().iter().any(|known| known == name);
+    // A seek target names a mark as `mark:NAME`.
     let mut names = typed.map(|value| value.strip_prefix("mark:").unwrap_or(value));
     names.find(|name| is_mentioned(name) && !exists(name))
 }

@@ -191,7 +191,8 @@ impl Default for ProducerOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerOptions {
     /// Maximum number of unsettled messages that the consumer can hold: 1 to 10,000. Throughput is at most the credit
-    /// divided by the time to process and settle one message. Default 1,000.
+    /// divided by the time to process and settle one message. Default 1,000. A subscription on several shards
+    /// gets a credit of at least 1 on each, so the total can be higher.
     pub credit: u32,
     /// Limit on the total size of messages that have arrived and that the application has not taken yet.
     /// Default 32 MiB.

@@ -7,8 +7,8 @@ use quorate_wire::{Connect, TlsNet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-/// Whether the bodies of a client's requests can contain passwords, as when it creates a user. Such a client has the
-/// same restrictions as one with credentials.
+/// Whether the bodies of a client's requests can contain passwords, as when it creates a user. Like a client with
+/// credentials, such a client needs TLS, a loopback address or `options.insecure`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestSecrets {
     WithoutPasswords,

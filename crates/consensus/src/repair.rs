@@ -6,8 +6,8 @@
 //!
 //! A group starts only when all entries after its checkpoint (the last state written to the row store) are intact.
 //! Those entries may be uncommitted, and a leader that cannot read them could neither commit nor replace them. The
-//! first entry of the log must be intact too, because openraft reads it at startup. The other entries are committed, so
-//! the group runs during their repair, and only reads of a damaged entry wait.
+//! first entry of the log must be intact too, because openraft reads it at startup. Entries up to the checkpoint are
+//! committed, so the group runs during their repair, and only reads of a damaged entry wait.
 //!
 //! If no replica supplies the entry, the node tries each of these fallbacks whose condition holds:
 //! 1. If the checkpoint covers the entry, it purges the log up to the entry. That is enough unless the entry's messages
@@ -157,7 +157,7 @@ async fn repair(registry: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<R
     if !knows_members || !purged_by.is_empty() || answers.contains(&None) {
         return Ok(RepairOutcome::Pending);
     }
-    // If even one other voter has had the entry, that voter and this replica may have been part of a majority.
+    // The entry may be committed if even one other voter has stored it: with this replica, that can be a majority.
     let never_committed = !answers.is_empty() && answers.iter().flatten().all(|a| *a == FoundEntry::Absent);
     if prevents_start && never_committed {
         tracing::warn!(%group, index, "truncating a damaged entry that was never committed");
@@ -202,7 +202,7 @@ async fn purge_if_checkpointed(
         if let Some(successor) = successor.filter(|_| is_stuck) {
             drop(group.transfer_leader(successor).await);
         }
-    } else if let Some(_no_start) = registry.prevent_start(entry.group).await {
+    } else if let Some(_start_guard) = registry.prevent_start(entry.group).await {
         storage.purge_to_checkpoint().await?;
     }
     Ok(())

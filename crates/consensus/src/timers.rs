@@ -4,8 +4,8 @@
 //! the time after a leader's last request during which followers refuse to vote for another node. Here a group sleeps
 //! until a timer is due, and a follower campaigns in two cases:
 //!
-//! - Without waiting for the lease to expire, if the leader's stream has closed and its port refuses connections. The
-//!   leader's process has then exited.
+//! - Without waiting for the lease to expire, if the leader's stream has closed and its port refuses connections. This
+//!   shows that the leader's process has exited.
 //! - After a pre-vote (Raft dissertation §9.6), if the leader's lease has expired, or there was no leader for an
 //!   election timeout.
 //!
@@ -128,7 +128,7 @@ impl Timers {
     }
 
     /// Waits for the leader to fail, then campaigns. Returns early if the leadership changes. `since` is when this
-    /// leader became known, so after a failed campaign this replica does not wait for another full lease.
+    /// leader became known. It is not reset by a failed pre-vote, so the next attempt does not wait for a full lease.
     async fn follow(&mut self, leader: Voter, address: &str, since: Instant) -> Result<(), RaftStopped> {
         let Self { group, peers, leadership } = &mut *self;
         tokio::select! {
@@ -189,8 +189,9 @@ impl Timers {
 
     /// Waits until the voters with lower ids have had their chance, and returns whether this replica should campaign.
     ///
-    /// Returns false if a leader has been elected by then, if this replica is not a voter, or if it has not yet caught
-    /// up with an earlier replica that was removed from this node ([`quorate_storage::GroupStorage::catch_up_target`]).
+    /// Returns false if a leader has been elected by then, if this replica is not a voter, or if its log is behind
+    /// the log of this node's former replica of the group ([`quorate_storage::GroupStorage::catch_up_target`]).
+    ///
     /// A voter whose removal is not committed yet may campaign: it may be the only voter that has the entry with the
     /// removal, and then no other voter can win.
     async fn wait_for_turn(&mut self, former_leader: Option<Voter>) -> Result<bool, RaftStopped> {
@@ -216,8 +217,8 @@ impl Timers {
         Ok(timeout(limit, elected).await.ok().transpose()?.is_some())
     }
 
-    /// Waits up to one election timeout for a change of leadership, and returns whether there was one. After a campaign,
-    /// this gives the other voters their chance before this replica campaigns again.
+    /// Waits up to one election timeout for a change of leadership, and returns whether there was one. After a
+    /// campaign, this gives the other voters their chance before this replica campaigns again.
     async fn wait_for_change(&mut self) -> Result<bool, RaftStopped> {
         let changed = timeout(self.peers.options.election_timeout_min, self.leadership.changed());
         Ok(changed.await.ok().transpose()?.is_some())

@@ -2,12 +2,12 @@
 
 use crate::source::Source;
 
-/// Bytes that are special in some format: range boundaries, bincode's integer markers, protobuf's continuation bit.
+/// Bytes that are special in some format: integer limits, bincode's integer markers, protobuf's continuation bit.
 const SPECIAL_BYTES: [u8; 12] = [0, 1, 2, 0x7f, 0x80, 0xf0, 0xfb, 0xfc, 0xfd, 0xfe, 0xff, b'"'];
 
 impl Source<'_> {
     /// Applies one to four mutations: flips a bit, overwrites a byte or an integer, truncates, or deletes, duplicates,
-    /// moves or inserts bytes.
+    /// moves, inserts or appends bytes. The result can equal the original.
     pub fn damage(&mut self, bytes: &mut Vec<u8>) {
         for _ in 0..=self.below(4) {
             self.damage_once(bytes);

@@ -4,11 +4,11 @@
 //! when to use each command.
 
 /// The environment variable that selects the full run. `cargo full` and `cargo sim` set it.
-const FULL_RUN: &str = "FULL_TESTS";
+const FULL_RUN_VARIABLE: &str = "FULL_TESTS";
 
 /// Returns whether this is a full run instead of the default sample.
 pub fn is_full_run() -> bool {
-    std::env::var_os(FULL_RUN).is_some()
+    std::env::var_os(FULL_RUN_VARIABLE).is_some()
 }
 
 /// Returns the number of cases for a property test: `full` cases in a full run, a tenth of them otherwise.

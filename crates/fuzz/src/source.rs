@@ -113,6 +113,7 @@ impl<'a> Source<'a> {
         message
     }
 
+    /// Appends one field, with at most `depth` levels of nested messages.
     fn protobuf_field(&mut self, out: &mut Vec<u8>, depth: u8) {
         // The field's tag: the field number, then three bits for the wire type (0: varint, 2: length-delimited).
         let tag = (1 + self.byte() % 15) << 3;

@@ -70,4 +70,4 @@ pub use shard::{
 };
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};
-pub use system::{Drain, Move, NamespaceView, NodePlace, Placement, System};
+pub use system::{Drain, Move, NamespaceView, NodeStatus, Placement, System};

@@ -77,12 +77,13 @@ impl LocalCluster {
         self.nodes.iter().map(|n| format!("127.0.0.1:{}", n.spec().ports.client)).collect()
     }
 
-    /// Returns the URLs of the nodes' dashboards. They use `http`, so they are wrong if the client port has TLS.
+    /// Returns the `http` URLs of the nodes' dashboards. The URLs are wrong if the client port has TLS, because the
+    /// dashboards then use TLS too.
     pub fn dashboard_urls(&self) -> Vec<String> {
         self.nodes.iter().map(|n| format!("http://127.0.0.1:{}", n.spec().ports.dashboard)).collect()
     }
 
-    /// Starts every node that is not running.
+    /// Starts every node that is not running. A node that crashed is skipped until [`Self::check`] has reported it.
     ///
     /// # Errors
     /// The first [`ProcessError`].
@@ -121,18 +122,19 @@ impl LocalCluster {
         let start = Instant::now();
         let mut waiting: Vec<&mut NodeProcess> = self.nodes.iter_mut().collect();
         loop {
-            let mut first_state = None;
+            // The reason why `waiting[0]` is not ready.
+            let mut first_reason = None;
             for node in std::mem::take(&mut waiting) {
                 node.check_not_exited()?;
                 match node.check_ready().await {
                     Ok(()) => on_ready(node.spec(), start.elapsed()),
                     Err(state) => {
-                        first_state.get_or_insert(state);
+                        first_reason.get_or_insert(state);
                         waiting.push(node);
                     }
                 }
             }
-            let Some(state) = first_state else { return Ok(()) };
+            let Some(state) = first_reason else { return Ok(()) };
             if start.elapsed() >= timeout {
                 let Command { name, log, .. } = waiting[0].command().clone();
                 return Err(ProcessError::NotReady { name, waited: timeout, state, log });

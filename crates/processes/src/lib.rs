@@ -2,7 +2,7 @@
 //! upgrade tests use this crate for local clusters. The `compare` benchmark also uses it for other brokers.
 //!
 //! Every node's stdin is a pipe from the parent process, and `--exit-with-parent` stops the node when that pipe closes.
-//! The nodes therefore exit whenever the parent does, even after `kill -9`.
+//! The nodes therefore exit with the parent, even if the parent is killed with `kill -9`.
 
 mod cluster;
 mod http;

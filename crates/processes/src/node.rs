@@ -21,7 +21,7 @@ pub struct NodeSpec {
     pub data_dir: PathBuf,
     /// The file to which the node's output is appended.
     pub log: PathBuf,
-    /// Arguments after `serve`.
+    /// Arguments after `serve`. They must repeat the id, the data directory, and the client, peer and HTTP ports.
     pub arguments: Vec<String>,
     /// Number of worker threads.
     pub worker_threads: usize,
@@ -51,7 +51,8 @@ impl NodeProcess {
         &self.spec
     }
 
-    /// Creates the data directory and starts the node. Does nothing if it is already running.
+    /// Creates the data directory and starts the node. Does nothing if it is running or its exit has not been
+    /// collected (see [`Process::start`]).
     ///
     /// # Errors
     /// [`ProcessError::Io`].
@@ -77,7 +78,7 @@ fn command(binary: &Path, spec: &NodeSpec, extra_arguments: &[String]) -> Comman
         name: format!("node {}", spec.id),
         program: binary.to_owned(),
         arguments: [&["serve".to_owned()], &spec.arguments[..], extra_arguments].concat(),
-        // Environment variables instead of flags, because older versions fail on flags that they do not know.
+        // These settings are environment variables because older versions of `quorate` refuse unknown flags.
         environment: vec![
             ("QUORATE_WORKER_THREADS".to_owned(), spec.worker_threads.to_string()),
             ("QUORATE_LISTEN_DASHBOARD".to_owned(), format!("127.0.0.1:{}", spec.ports.dashboard)),

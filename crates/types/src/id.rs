@@ -39,7 +39,7 @@ ids! {
     /// incarnation, so Raft never mistakes it for the voter whose log and vote were lost.
     Incarnation,
     /// Orders the sessions that a node opens with a group, so that a delayed request cannot replace a newer session.
-    /// The node takes a higher one for each new session, and so also after each restart.
+    /// Despite the name, it increases with each new session, not only with each restart.
     BootId,
     /// Identifies a Raft group. Never reused.
     GroupId,
@@ -154,8 +154,8 @@ impl fmt::Display for Voter {
 }
 
 impl From<u64> for Voter {
-    /// Creates a voter with incarnation 0. Only for tests, such as the contract suite, which identifies members by
-    /// integers.
+    /// Creates a voter with incarnation 0. Only for tests, such as openraft's storage test suite, which identifies
+    /// members by integers.
     fn from(node: u64) -> Self {
         Self { node: NodeId(node), incarnation: Incarnation(0) }
     }

@@ -155,8 +155,8 @@ reasons! {
     DrainBusy = "DRAIN_BUSY", Retryable;
     /// An earlier operation of the session is missing: send it first.
     SequenceGap = "SEQUENCE_GAP", Retryable;
-    /// The namespace was created during its deletion, deleted during its creation, or fully restored before its restore
-    /// could be aborted.
+    /// A concurrent request changed the namespace: it created the namespace during a deletion, deleted it during a
+    /// creation, or completed a restore before the restore could be aborted.
     NamespaceChanged = "NAMESPACE_CHANGED", Retryable;
     /// The namespace is being restored from a backup. It opens when the restore is complete.
     NamespaceRestoring = "NAMESPACE_RESTORING", Retryable;

@@ -36,7 +36,7 @@ impl TraceParent {
         self.trace
     }
 
-    /// Returns the id of the parent span.
+    /// Returns the id of the parent span: the span that published the message.
     pub fn span(&self) -> [u8; 8] {
         self.span
     }

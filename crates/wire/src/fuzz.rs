@@ -52,6 +52,8 @@ fn fuzz_message() {
         assert_eq!(from_view, from_decoder);
         let numbers = (view.ttl_ms, view.deliver_at_ms, view.delay_ms);
         assert_eq!(numbers, (decoded.ttl_ms, decoded.deliver_at_ms, decoded.delay_ms));
+        // The decoder keeps only the low 32 bits. The node refuses a priority that is that high.
+        assert_eq!(view.priority & u64::from(u32::MAX), u64::from(decoded.priority));
         let actual: Vec<(String, Bytes)> =
             headers(&bytes).map(|(name, value)| (name.to_owned(), Bytes::copy_from_slice(value))).collect();
         let expected: Vec<(String, Bytes)> =
@@ -62,7 +64,7 @@ fn fuzz_message() {
     });
 }
 
-/// A decoded request has no more elements than were counted before decoding, and survives a round trip.
+/// A decoded request has no more elements than [`RepeatedFields`] counted in its bytes, and survives a round trip.
 #[test]
 fn fuzz_publish_request() {
     run!(|source, stats| {

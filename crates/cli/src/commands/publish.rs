@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::fs::File;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader, stdin};
 
-/// Maximum number of unconfirmed messages while more lines are read.
+/// Reading lines pauses while more than this many messages are unconfirmed.
 const WINDOW_MESSAGES: usize = 1_000;
 
 const EXAMPLES: &str = "\
@@ -237,14 +237,14 @@ async fn publish_one(
     });
     output.result(text, &document)?;
     if receipt.discarded > 0 {
-        warn_of_typo(client, topic, output).await;
+        suggest_similar_topic(client, topic, output).await;
     }
     Ok(())
 }
 
 /// Suggests a similar topic after a message was discarded. With `auto_create_topics`, a mistyped name creates a topic
 /// without subscriptions instead of failing.
-async fn warn_of_typo(client: &Client, topic: &str, output: Output) {
+async fn suggest_similar_topic(client: &Client, topic: &str, output: Output) {
     let Ok(topics) = client.topics().await else { return };
     let others: Vec<String> =
         topics.into_iter().map(|other| other.name).filter(|name| name != topic).collect();
@@ -270,6 +270,7 @@ async fn publish_lines(
         spinner.set_message(format!("{} confirmed", totals.stored));
     };
     while let Some(line) = lines.next_segment().await.map_err(Failure::cannot_read(source))? {
+        // `--message-id` allows only one line, so look for a second line before sending the first.
         if !args.message_id.is_empty()
             && lines.next_segment().await.map_err(Failure::cannot_read(source))?.is_some()
         {

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Enough workers that they take over each other's messages.
+/// Number of workers. With several, the messages of a killed worker are redelivered to the others.
 const WORKERS: usize = 3;
 
 /// Minimum and maximum time between two kills, in milliseconds.

@@ -35,7 +35,7 @@ impl Source {
     }
 }
 
-/// Dropping a source detaches it. This also covers a [`Client::consume`] that is cancelled after attaching to only some shards.
+/// Dropping a source detaches it, so a cancelled [`Client::consume`] leaves no shard attached.
 impl Drop for Source {
     fn drop(&mut self) {
         self.begin_close();
@@ -74,7 +74,8 @@ fn consume_error(error: CallError) -> ConsumeError {
     }
 }
 
-/// Attaches to the shards in order, so that one of two consumers that compete for an exclusive subscription gets all shards.
+/// Attaches to the shards one by one, in order. The fixed order keeps two consumers that compete for an exclusive
+/// subscription from each getting only some of the shards.
 async fn attach(
     clients: Vec<Client>,
     subscription: &str,
@@ -96,7 +97,8 @@ async fn attach(
     Ok(consumer)
 }
 
-/// Divides a credit among shards. Credit that one shard does not use is not moved to another.
+/// Divides a credit among shards. Each shard gets at least 1, so the sum can exceed `credit`. Credit that one shard
+/// does not use is not moved to another.
 fn split_credit(credit: u32, shards: usize) -> Vec<u32> {
     if shards < 2 {
         return vec![credit];

@@ -34,13 +34,13 @@ impl Drop for PendingConfirm {
 }
 
 impl FlushTracker {
-    /// Number of confirmations ever queued. A relaxed load is enough: it sees all that the caller has queued.
+    /// Number of confirmations ever queued. A relaxed load is enough to see the caller's own increments.
     pub(super) fn queued(&self) -> u64 {
         self.queued.load(Ordering::Relaxed)
     }
 
-    /// Wakes waiting flushes. Called after each response, timeout check or refused session, and on shutdown. Once per
-    /// confirmation would be too slow.
+    /// Wakes waiting flushes. Called after each response, timeout check or refused session, and on shutdown. Waking
+    /// them for every confirmation would be too slow.
     pub(super) fn notify(&self) {
         self.progress.notify_waiters();
     }

@@ -48,8 +48,8 @@ impl ShardReader {
 
     /// Returns the next message, or `None` at the end. Cancel safe.
     ///
-    /// A failed read does not end the reader: the next call tries again. The caller may be cancelled while it handles
-    /// `WRONG_SHARD`, and must then get that refusal again instead of `None`.
+    /// An error does not end the reader: the next call tries again. `Reader::next` relies on this. If it is cancelled
+    /// while switching to all shards after `WRONG_SHARD`, its next call must get that refusal again, not `None`.
     pub(super) async fn next(&mut self) -> Result<Option<StoredMessage>, CallError> {
         while self.buffered.is_empty() && !self.has_ended {
             if let Err(failure) = self.fill().await {

@@ -115,7 +115,7 @@ impl InstallTarget {
                 Ok(answer.map_err(|_| ReceiveError::Stopped)?.vote)
             }
             Self::Damaged { registry, storage } => {
-                let _no_start = registry.prevent_start(storage.id()).await.ok_or(ReceiveError::Stopped)?;
+                let _start_guard = registry.prevent_start(storage.id()).await.ok_or(ReceiveError::Stopped)?;
                 let last = meta.last_log_id.as_ref().map(log_id);
                 let last = last.ok_or(ReceiveError::Incomplete("it has no last log id"))?;
                 // An older snapshot would roll back committed entries. openraft makes this check for a running replica.

@@ -1,7 +1,7 @@
 //! Images: the complete state of a replica as of one entry, for snapshot files, transfers to followers and backups.
 //!
-//! An image is read from the row store right after a checkpoint. Encoding it from memory would block the replica for a
-//! time that grows with the state. This way the replica is blocked only while the checkpoint collects the changed rows.
+//! An image is read from the row store right after a checkpoint, so the replica is blocked only while the checkpoint
+//! collects the changed rows. Encoding the image from memory would block it for a time that grows with the state.
 //!
 //! The rows reference *blocks*: the message payloads of log entries. An image that is being sent or backed up *pins*
 //! its blocks, so that they stay on disk.
@@ -94,7 +94,7 @@ impl Drop for LogRetentionGuard {
 }
 
 impl Replica {
-    /// Resets the counters that make a snapshot due. Called before a snapshot file is written.
+    /// Resets the counters that trigger the next snapshot. Called before a snapshot file is written.
     pub(crate) fn begin_snapshot(&self) {
         let mut state = self.lock();
         // The log may soon be purged up to this entry, which would leave a gap after an older image.
@@ -130,7 +130,7 @@ impl Replica {
         read_at: Option<Instant>,
     ) -> io::Result<(SnapshotMeta, Arc<Image>)> {
         // Entries applied during the read may drop blocks that the rows still reference.
-        let drop_guard = self.prevent_block_drops();
+        let retention_guard = self.prevent_block_drops();
         let (meta, rows) = self.read_state().await?;
         let mut live_blocks = Vec::new();
         for rows in rows.chunks(YIELD_ROWS) {
@@ -144,7 +144,7 @@ impl Replica {
         state.pinned_images.retain(|pin| pin.strong_count() > 0);
         state.pinned_images.push(Arc::downgrade(&image));
         drop(state);
-        drop(drop_guard);
+        drop(retention_guard);
         Ok((meta, image))
     }
 

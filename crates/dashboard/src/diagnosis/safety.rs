@@ -12,7 +12,7 @@ pub(crate) const LAG_MAX: u64 = 1_000;
 #[derive(Debug)]
 pub(crate) struct Safety {
     /// Whether the answer reports no outage or danger. The overview then appends whether the messages flow.
-    pub(crate) is_short: bool,
+    pub(crate) is_safe: bool,
     pub(crate) answer: String,
     pub(crate) evidence: String,
 }
@@ -57,19 +57,19 @@ impl Safety {
             )
         } else if status.problems.iter().any(|problem| problem.severity() == Severity::Warning) {
             Self {
-                is_short: true,
+                is_safe: true,
                 ..Self::new(
                     "The cluster needs attention.",
                     "All nodes answer, and confirmed messages are safe.",
                 )
             }
         } else {
-            Self { is_short: true, ..Self::healthy(status) }
+            Self { is_safe: true, ..Self::healthy(status) }
         }
     }
 
     fn new(answer: impl Into<String>, evidence: impl Into<String>) -> Self {
-        Self { is_short: false, answer: answer.into(), evidence: evidence.into() }
+        Self { is_safe: false, answer: answer.into(), evidence: evidence.into() }
     }
 
     fn without_majority(status: &v1::StatusResponse, down: u64) -> Self {

@@ -118,7 +118,7 @@ fn verdict(visit: &Visit, counts: &[(u64, &str)], subscriptions: u64) -> Verdict
             return Verdict::new(question, format!("There are no dead letters{scope}."), evidence);
         }
         _ if subscriptions > SUBSCRIPTIONS_LISTED_MAX.into() || visit.params.given("after").is_some() => {
-            let total = visit.trouble(&visit.namespace).dead_letters.max(listed);
+            let total = visit.problem_counts(&visit.namespace).dead_letters.max(listed);
             format!("{} failed, in {}.", total.counted("message"), subscriptions.counted("subscription"))
         }
         [(count, name)] => format!(

@@ -1,7 +1,7 @@
-//! The frame that all pages share: navigation, notices, the verdict and the footer.
+//! The frame that all pages share: navigation, notices, the headline ([`Verdict`]) and the footer.
 
 use crate::view::{Button, Count, Params, Sentence, TOKEN_FIELD, Url, Verdict, escape_invisible, shorten};
-use crate::visit::{Failure, Trouble, Visit};
+use crate::visit::{Failure, ProblemCounts, Visit};
 use askama::Template;
 use axum::http::StatusCode;
 use quorate_client::Reason;
@@ -51,7 +51,7 @@ pub(crate) struct Page {
     pub(crate) body: String,
     pub(crate) tab: Option<Tab>,
     pub(crate) status: StatusCode,
-    /// Whether the browser keeps the page up to date. Forms and searches stay as they are.
+    /// Whether the browser receives updates of the page. False for forms and search results, for example.
     pub(crate) is_live: bool,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Page {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Notice {
     pub(crate) text: String,
-    /// The command that does the same. May be empty.
+    /// The `quorate` command that is equivalent to the action. May be empty.
     pub(crate) command: String,
     /// The path and query of the form that undoes the action. May be empty.
     pub(crate) undo: String,
@@ -101,7 +101,7 @@ impl Page {
 
     /// Renders the whole document. The caller must fill the viewer's CSRF token into its forms (see [`TOKEN_FIELD`]).
     pub(crate) fn to_html(&self, visit: &Visit, notice: Option<&Notice>, can_sign_out: bool) -> String {
-        let Trouble { behind, dead_letters } = visit.trouble(&visit.namespace);
+        let ProblemCounts { behind, dead_letters } = visit.problem_counts(&visit.namespace);
         let visible = visit.sample.namespaces.keys().filter(|name| visit.viewer.sees_namespace(name));
         let namespaces = visible.map(String::as_str).take(NAMESPACES_LISTED_MAX).collect();
         let layout = Layout { page: self, visit, notice, can_sign_out, behind, dead_letters, namespaces };
@@ -127,7 +127,7 @@ impl Layout<'_> {
         TABS.map(|(tab, label, path)| (label, path, self.page.tab == Some(tab)))
     }
 
-    /// The current tab, for a link that changes the namespace.
+    /// The URL of the current tab, or of the overview. The namespace menu links to it.
     fn tab_url(&self) -> Url {
         self.page.tab.unwrap_or(Tab::Overview).url(self.visit)
     }
@@ -148,7 +148,7 @@ impl Layout<'_> {
         urls.filter(move |(_, url)| url.starts_with("http") && Some(*url) != own)
     }
 
-    fn has_more_namespaces(&self) -> bool {
+    fn is_namespace_menu_full(&self) -> bool {
         self.namespaces.len() == NAMESPACES_LISTED_MAX
     }
 }

@@ -9,7 +9,7 @@ use crate::view::{
     Advice, Command, Count, Figure, Level, Sentence, Sparkline, UNKNOWN, Verdict, format_rate,
     format_rough_duration, shorten,
 };
-use crate::visit::{Failure, Trouble, Visit};
+use crate::visit::{Failure, ProblemCounts, Visit};
 use askama::Template;
 
 /// The number of problems, and of subscriptions, that the page lists.
@@ -36,9 +36,9 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
     let mut problems = problems::all(visit);
     let more_problems = problems.split_off(problems.len().min(LISTED_MAX)).len() as u64;
 
-    let Safety { is_short, answer, evidence } = Safety::of(&visit.sample.status);
+    let Safety { is_safe, answer, evidence } = Safety::of(&visit.sample.status);
     let mut verdict = Verdict::new("Is everything safe, and does it flow?", answer, evidence);
-    if is_short {
+    if is_safe {
         let (answer, evidence) = flow(visit, namespace, furthest_behind.first());
         verdict.answer = verdict.answer.then(answer);
         verdict.evidence = verdict.evidence.text(evidence);
@@ -65,7 +65,7 @@ fn flow(visit: &Visit, namespace: Option<&NamespaceSample>, worst: Option<&Backl
             format!(" The namespace {name} does not exist, or you have no permission in it."),
         );
     };
-    let Trouble { behind, dead_letters } = visit.trouble(&visit.namespace);
+    let ProblemCounts { behind, dead_letters } = visit.problem_counts(&visit.namespace);
     let total = subscriptions_total(visit);
     let evidence = match (behind, total.saturating_sub(behind)) {
         (0, _) | (_, 0) => String::new(),
@@ -121,7 +121,7 @@ fn figures(visit: &Visit, namespace: &NamespaceSample, worst: Option<&Backlog>) 
             Some(_) => format!("to {targets}, peak {}/s", format_rate(Some(peak))),
         };
         let history = Some(Sparkline::of_rate(&series, now));
-        Figure { name, value: format_rate(rate), unit: "/s", note, trouble: None, history }
+        Figure { name, value: format_rate(rate), unit: "/s", note, alert: None, history }
     };
     let amount = |name, counter, value: u64| {
         let history = Some(Sparkline::of_amount(&history.value_series(amounts, counter), now));
@@ -133,7 +133,7 @@ fn figures(visit: &Visit, namespace: &NamespaceSample, worst: Option<&Backlog>) 
             || "no message is ready".to_owned(),
             |oldest| format!("oldest: {}, in {}", oldest.oldest(), shorten(&oldest.stats.name)),
         ),
-        trouble: oldest
+        alert: oldest
             .filter(|oldest| oldest.is_behind())
             .map(|oldest| (oldest.level(), visit.link("/subscriptions"))),
         ..amount("Waiting", Counter::Waiting, namespace.totals.waiting)
@@ -146,7 +146,7 @@ fn figures(visit: &Visit, namespace: &NamespaceSample, worst: Option<&Backlog>) 
             added if added > 0.0 => format!("{added} more than at the start of the chart"),
             _ => if count == 0 { "none" } else { "not increasing" }.to_owned(),
         },
-        trouble: (count > 0).then(|| (Level::Warning, visit.link("/dead-letters"))),
+        alert: (count > 0).then(|| (Level::Warning, visit.link("/dead-letters"))),
         ..amount("Dead letters", Counter::DeadLetters, count)
     };
     let published = rate("Published", Counter::Published, namespace.topics_total.counted("topic"));

@@ -3,7 +3,7 @@
 use super::remedies;
 use crate::diagnosis::{Backlog, Condition};
 use crate::view::{Advice, Button, Count, Level, Sentence, shorten};
-use crate::visit::{Trouble, Visit};
+use crate::visit::{ProblemCounts, Visit};
 use quorate_client::v1::{self, Severity};
 use std::cmp::Reverse;
 
@@ -15,7 +15,7 @@ const DEAD_LETTERS_NAMED_MAX: usize = 3;
 /// The problems that the nodes report, most severe first. Of several with the same code, only the first is listed.
 pub(super) fn of_cluster(status: &v1::StatusResponse) -> Vec<Advice> {
     let has = |code: &str| status.problems.iter().any(|problem| problem.code == code);
-    // Every group of a node that is down lacks a replica, which is the same problem again.
+    // A node that is down or has lost its data leaves its groups under-replicated. Report only the cause.
     let follows_from_other =
         |code: &str| code == "UNDER_REPLICATED" && (has("NODE_DOWN") || has("DATA_LOST"));
     let mut problems: Vec<(&v1::Problem, u64)> = Vec::new();
@@ -58,9 +58,11 @@ pub(super) fn all(visit: &Visit) -> Vec<Advice> {
 /// Names the subscriptions that are furthest behind, and counts the others.
 fn behind(visit: &Visit) -> Vec<Advice> {
     let backlogs = visit.tracked(&visit.namespace).map(|stats| visit.backlog(stats.clone()));
+    // The subscriptions are sorted furthest behind first.
     let named = backlogs.take_while(Backlog::is_behind).take(BEHIND_NAMED_MAX);
     let mut problems: Vec<Advice> = named.map(|backlog| of_subscription(visit, &backlog)).collect();
-    if let others @ 1.. = visit.trouble(&visit.namespace).behind.saturating_sub(problems.len() as u64) {
+    if let others @ 1.. = visit.problem_counts(&visit.namespace).behind.saturating_sub(problems.len() as u64)
+    {
         let fact = format!("{} {} behind.", others.counted("more subscription"), others.choose("is", "are"));
         let problem = Advice::new(fact, "The list of subscriptions gives the reason for each.");
         problems.push(
@@ -70,8 +72,8 @@ fn behind(visit: &Visit) -> Vec<Advice> {
     problems
 }
 
-/// Names a subscription whose messages keep failing. It does not count as behind, because they are delayed until their
-/// next attempt.
+/// Names a subscription whose messages keep failing. [`behind`] misses such a subscription, because messages that
+/// wait for their next attempt are not due yet.
 fn failing(visit: &Visit) -> Option<Advice> {
     let with_delayed = visit.tracked(&visit.namespace).filter(|stats| stats.delayed > 0);
     let mut backlogs = with_delayed.map(|stats| visit.backlog(stats.clone()));
@@ -89,7 +91,7 @@ fn of_subscription(visit: &Visit, backlog: &Backlog) -> Advice {
 }
 
 fn dead_letters(visit: &Visit) -> Option<Advice> {
-    let total @ 1.. = visit.trouble(&visit.namespace).dead_letters else { return None };
+    let total @ 1.. = visit.problem_counts(&visit.namespace).dead_letters else { return None };
     let counts = visit.tracked(&visit.namespace).map(|stats| (Backlog::dead_letters(stats), &stats.name));
     let mut counts: Vec<_> = counts.filter(|(count, _)| *count > 0).collect();
     counts.sort_by_key(|(count, _)| Reverse(*count));
@@ -128,7 +130,7 @@ fn unrouted(visit: &Visit) -> Option<Advice> {
 }
 
 fn in_other_namespace(visit: &Visit, namespace: &str) -> Option<Advice> {
-    let Trouble { behind, dead_letters } = visit.trouble(namespace);
+    let ProblemCounts { behind, dead_letters } = visit.problem_counts(namespace);
     let facts = [
         (behind, format!("{} {} behind.", behind.counted("subscription"), behind.choose("is", "are"))),
         (dead_letters, format!("It has {}.", dead_letters.counted("dead letter"))),

@@ -133,7 +133,7 @@ fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
     let question = "Which subscription is behind, and why?";
     let worst = visit.tracked(&visit.namespace).next().map(|stats| visit.backlog(stats.clone()));
     let Some(worst) = worst.filter(Backlog::is_behind) else {
-        if let behind @ 1.. = visit.trouble(&visit.namespace).behind {
+        if let behind @ 1.. = visit.problem_counts(&visit.namespace).behind {
             let answer = format!("{} {} behind.", behind.counted("subscription"), behind.choose("is", "are"));
             return Verdict::new(question, answer, "The list starts with the one that is furthest behind.");
         }
@@ -152,7 +152,7 @@ fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
     };
     let answer =
         Sentence::default().link(&worst.stats.name, visit.link_to("/subscription", &worst.stats.name));
-    let evidence = match visit.trouble(&visit.namespace).behind.saturating_sub(1) {
+    let evidence = match visit.problem_counts(&visit.namespace).behind.saturating_sub(1) {
         0 => "No other subscription is behind.".to_owned(),
         others => {
             format!("{} {} behind too.", others.counted("other subscription"), others.choose("is", "are"))

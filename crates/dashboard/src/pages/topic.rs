@@ -110,14 +110,14 @@ fn figures(visit: &Visit, topic: &v1::Topic) -> Vec<Figure> {
                 None => "measuring".to_owned(),
             },
             history: Some(Sparkline::of_rate(&series(Counter::Published), visit.now())),
-            trouble: None,
+            alert: None,
         },
         Figure {
             name: "Unrouted",
             value: topic.unrouted.shortened(),
             note: "discarded so far, because no binding matched".to_owned(),
             history: Some(Sparkline::of_rate(&series(Counter::Unrouted), visit.now())),
-            trouble: is_discarding(visit, &topic.name).then_some((Level::Warning, remedy)),
+            alert: is_discarding(visit, &topic.name).then_some((Level::Warning, remedy)),
             unit: "",
         },
         Figure {

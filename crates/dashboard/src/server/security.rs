@@ -1,8 +1,8 @@
 //! Keeps other web sites from using the dashboard through an operator's browser.
 //!
-//! There are four defences. The node refuses a `Host` that could be DNS rebinding. This module refuses a foreign `Origin`,
-//! and sets headers that forbid foreign content and framing. Forms carry a token (`sessions`), and cookies are
-//! `SameSite=Strict` (`cookies`).
+//! This module refuses requests from other sites, and sets headers that forbid foreign content and framing. The other
+//! defences are elsewhere: forms carry a token (`sessions`), cookies are `SameSite=Strict` (`cookies`), and on a port
+//! without TLS the node refuses a `Host` that could be DNS rebinding.
 
 use axum::extract::Request;
 use axum::http::header::{CACHE_CONTROL, HOST, ORIGIN};
@@ -37,10 +37,10 @@ pub(super) async fn protect(request: Request, next: Next) -> Response {
     response
 }
 
-/// Another site may link to a page, but may not send a form or load anything itself. Another port counts as another site.
+/// Another site may link to a page, but may not post a form or load anything. Another port counts as another site.
 fn is_from_other_site(method: &Method, headers: &HeaderMap, is_tls: bool) -> bool {
     let header = |name: &str| headers.get(name).map(HeaderValue::as_bytes);
-    // A proxy in front of a plain-text port may add TLS, but none removes it.
+    // A plain-text port may be behind a proxy that terminates TLS, so it also accepts an `https` origin.
     let schemes: &[&[u8]] = if is_tls { &[b"https://"] } else { &[b"https://", b"http://"] };
     let is_own = |origin: &[u8]| {
         schemes.iter().any(|scheme| {

@@ -151,7 +151,7 @@ pub(crate) struct Figure {
     pub(crate) unit: &'static str,
     pub(crate) note: String,
     /// The level of a bad figure, and the page on which it can be fixed.
-    pub(crate) trouble: Option<(Level, Url)>,
+    pub(crate) alert: Option<(Level, Url)>,
     pub(crate) history: Option<Sparkline>,
 }
 

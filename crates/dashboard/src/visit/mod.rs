@@ -31,7 +31,7 @@ pub(crate) struct Visit {
 }
 
 /// The numbers of subscriptions that are behind, and of dead letters.
-pub(crate) struct Trouble {
+pub(crate) struct ProblemCounts {
     pub(crate) behind: u64,
     pub(crate) dead_letters: u64,
 }
@@ -154,18 +154,20 @@ impl Visit {
         all.filter(move |stats| self.viewer.sees(namespace, &stats.name))
     }
 
-    /// Counts the trouble in a namespace, among the subscriptions that the viewer may see.
-    pub(crate) fn trouble(&self, namespace: &str) -> Trouble {
+    /// Counts the problems in a namespace, among the subscriptions that the viewer may see.
+    pub(crate) fn problem_counts(&self, namespace: &str) -> ProblemCounts {
         let is_behind = |stats: &&v1::SubscriptionStats| Backlog::is_behind_at(stats, self.now());
         let behind = self.tracked(namespace).take_while(is_behind).count() as u64;
         match self.sample.namespaces.get(namespace).filter(|_| self.viewer.sees_all(namespace)) {
             // The totals also cover the subscriptions that are not tracked.
-            Some(found) => {
-                Trouble { behind: behind.max(found.totals.behind), dead_letters: found.totals.dead_letters }
-            }
-            None => {
-                Trouble { behind, dead_letters: self.tracked(namespace).map(Backlog::dead_letters).sum() }
-            }
+            Some(found) => ProblemCounts {
+                behind: behind.max(found.totals.behind),
+                dead_letters: found.totals.dead_letters,
+            },
+            None => ProblemCounts {
+                behind,
+                dead_letters: self.tracked(namespace).map(Backlog::dead_letters).sum(),
+            },
         }
     }
 

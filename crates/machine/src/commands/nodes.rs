@@ -45,7 +45,7 @@ impl System {
 
     /// Updates the record of a known node that has started, possibly with a new incarnation or address.
     ///
-    /// Does not update the initial voters of placements: they record the incarnations on which the groups were created.
+    /// Leaves each `Placement::initial_voters` unchanged: it records the incarnations on which the group was created.
     pub(crate) fn register_node(&mut self, record: &NodeRecord, ctx: &mut Context) -> Reply {
         check_record(record)?;
         let removed = self.removed_incarnation(record.node);
@@ -86,7 +86,7 @@ impl System {
         }
         self.register_node(record, ctx)?;
         if self.zone(record.node) != zone {
-            zone.clone_into(&mut self.places.entry(record.node).or_default().zone);
+            zone.clone_into(&mut self.node_statuses.entry(record.node).or_default().zone);
             ctx.touch_and_notify(RowKey::NodeStatus(record.node));
         }
         Ok(Answer::Done)
@@ -103,15 +103,16 @@ impl System {
             return Ok(Answer::Done);
         }
         let remaining = self.staying_nodes().len() - 1;
-        // A group whose move was redirected is temporarily on more than `REPLICAS` nodes.
+        // If a move gets new target nodes, the placement also lists the former targets and can exceed `REPLICAS`.
         let replicas =
             self.placements.values().map(|p| p.nodes.len().min(REPLICAS)).max().unwrap_or(1).max(1);
         refuse_if!(remaining < replicas, OpError::TooFewNodes { node, remaining, replicas });
-        self.places.entry(node).or_default().leaving = true;
+        self.node_statuses.entry(node).or_default().leaving = true;
         ctx.touch_and_notify(RowKey::NodeStatus(node));
         Ok(Answer::Done)
     }
 
+    /// Completes the removal of a leaving node. Refuses while the node has a replica. Does nothing for other nodes.
     pub(crate) fn forget_node(&mut self, node: NodeId, ctx: &mut Context) -> Reply {
         let Some(record) = self.nodes.get(&node).filter(|_| self.is_leaving(node)) else {
             return Ok(Answer::Done);
@@ -123,7 +124,7 @@ impl System {
         ctx.touch_and_notify(RowKey::RemovedNode(node));
         self.nodes.remove(&node);
         ctx.touch(RowKey::Node(node));
-        self.places.remove(&node);
+        self.node_statuses.remove(&node);
         ctx.touch(RowKey::NodeStatus(node));
         if self.removed.len() > REMOVED_MAX
             && let Some((lowest, _)) = self.removed.pop_first()

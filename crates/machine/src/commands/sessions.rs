@@ -36,8 +36,8 @@ impl Machine {
 
     /// Closes a client session.
     ///
-    /// Succeeds without effect if the session is not open. Refuses the session of a node, which a client may not close,
-    /// and that of a producer, which outlives its clients.
+    /// Succeeds without effect if the session is not open. Refuses to close the session of a node, and the session of a
+    /// named producer, which a client can resume after a restart.
     pub(crate) fn close_session(&mut self, session: SessionId, ctx: &mut Context) -> Reply {
         if let Some(node) = self.sessions.node(session) {
             return Err(Invalid::CloseNodeSession { session, node }.into());
@@ -50,6 +50,8 @@ impl Machine {
     }
 
     /// Opens the session of a node for a new boot (a start of its process), and ends the node's previous session.
+    ///
+    /// `boot` must be higher than the boot of the previous session, but only while that session is open.
     pub(crate) fn open_node_session(&mut self, node: NodeId, boot: BootId, ctx: &mut Context) -> Reply {
         if let Some(NodeSession { session, boot: current, .. }) = self.sessions.node_session(node) {
             refuse_if!(current >= boot, OpError::StaleBoot { node, boot, current });
@@ -59,8 +61,8 @@ impl Machine {
         Ok(Answer::SessionOpened { session })
     }
 
-    /// Ends the session of a node that the leader has not heard from within the session timeout, and detaches the node's
-    /// consumers.
+    /// Ends the session of a node that the leader has not heard from within the session timeout, and detaches the
+    /// node's consumers.
     ///
     /// Succeeds without effect if the session is not open.
     pub(crate) fn expire_node(&mut self, session: SessionId, ctx: &mut Context) -> Reply {

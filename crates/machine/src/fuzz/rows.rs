@@ -46,7 +46,7 @@ macro_rules! with_row_type {
             RowKey::User(_) => $function::<crate::UserRecord>($($argument),*),
             RowKey::Role(_) => $function::<crate::RoleRecord>($($argument),*),
             RowKey::Quota(_) => $function::<(crate::QuotaTarget, crate::Quota)>($($argument),*),
-            RowKey::NodeStatus(_) => $function::<crate::NodePlace>($($argument),*),
+            RowKey::NodeStatus(_) => $function::<crate::NodeStatus>($($argument),*),
             RowKey::GroupMove(_) => $function::<Vec<quorate_types::NodeId>>($($argument),*),
             RowKey::RemovedNode(_) => $function::<quorate_types::Incarnation>($($argument),*),
             RowKey::Drain => $function::<crate::Drain>($($argument),*),

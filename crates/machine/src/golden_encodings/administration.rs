@@ -11,7 +11,7 @@ use crate::op::applied::Answer;
 use crate::rows::RowKey;
 use crate::system::quota::{Quota, QuotaTarget};
 use crate::system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};
-use crate::system::{Drain, NodePlace};
+use crate::system::{Drain, NodeStatus};
 use quorate_types::{
     Filter, GroupId, Incarnation, Millis, NamespaceId, NodeId, Permission, RoleName, ShardPlace, Shards,
     UserName,
@@ -142,8 +142,8 @@ fn rows() -> Vec<Example> {
         all.extend(Example::plain_row((RowKey::Quota(300), name), quota));
     }
     let node = NodeId::new(300);
-    let place = NodePlace { zone: "west".to_owned(), leaving: true };
-    all.extend(Example::plain_row((RowKey::NodeStatus(node), ""), place));
+    let status = NodeStatus { zone: "west".to_owned(), leaving: true };
+    all.extend(Example::plain_row((RowKey::NodeStatus(node), ""), status));
     let to = vec![NodeId::new(1), node];
     all.extend(Example::plain_row((RowKey::GroupMove(GroupId::new(301)), ""), to));
     let incarnation = Incarnation::new(u64::MAX);

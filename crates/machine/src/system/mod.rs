@@ -55,7 +55,7 @@ pub struct Placement {
 
 /// A node's zone, and whether the node is being removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodePlace {
+pub struct NodeStatus {
     /// A group's replicas are spread over as many zones as possible. If empty, the node counts as a zone of its own.
     pub zone: String,
     /// The node is being removed, and all its replicas are moved to other nodes.
@@ -81,7 +81,7 @@ pub struct System {
     /// Namespaces that are closed until their restore ends.
     pub(crate) restoring: BTreeMap<NamespaceId, RestoreToken>,
     /// Has an entry for each node that has reported a zone or is being removed.
-    pub(crate) places: BTreeMap<NodeId, NodePlace>,
+    pub(crate) node_statuses: BTreeMap<NodeId, NodeStatus>,
     /// Target nodes of each group that is moving.
     pub(crate) moves: BTreeMap<GroupId, Vec<NodeId>>,
     /// The last incarnation of each node that has been removed.
@@ -143,12 +143,12 @@ impl System {
 
     /// The zone that a node has reported; empty if it has none.
     pub fn zone(&self, node: NodeId) -> &str {
-        self.places.get(&node).map_or("", |place| place.zone.as_str())
+        self.node_statuses.get(&node).map_or("", |status| status.zone.as_str())
     }
 
     /// Whether a node is being removed.
     pub fn is_leaving(&self, node: NodeId) -> bool {
-        self.places.get(&node).is_some_and(|place| place.leaving)
+        self.node_statuses.get(&node).is_some_and(|status| status.leaving)
     }
 
     /// The incarnation that a node had when it was removed. `None` if it was not removed, or has joined again.
@@ -198,7 +198,7 @@ impl System {
             RowKey::User(number) => self.users.row(number).map(encode_row),
             RowKey::Role(number) => self.roles.row(number).map(encode_row),
             RowKey::Quota(number) => self.quotas.get(&number).map(encode_row),
-            RowKey::NodeStatus(id) => self.places.get(&id).map(encode_row),
+            RowKey::NodeStatus(id) => self.node_statuses.get(&id).map(encode_row),
             RowKey::GroupMove(id) => self.moves.get(&id).map(encode_row),
             RowKey::RemovedNode(id) => self.removed.get(&id).map(encode_row),
             RowKey::Drain => self.drain.as_ref().map(encode_row),
@@ -215,7 +215,7 @@ impl System {
         keys.extend(self.users.numbers().map(RowKey::User));
         keys.extend(self.roles.numbers().map(RowKey::Role));
         keys.extend(self.quotas.keys().copied().map(RowKey::Quota));
-        keys.extend(self.places.keys().copied().map(RowKey::NodeStatus));
+        keys.extend(self.node_statuses.keys().copied().map(RowKey::NodeStatus));
         keys.extend(self.moves.keys().copied().map(RowKey::GroupMove));
         keys.extend(self.removed.keys().copied().map(RowKey::RemovedNode));
         keys.extend(self.drain.map(|_| RowKey::Drain));
@@ -246,7 +246,7 @@ impl System {
                 self.roles.insert(number, role.name.clone(), role);
             }
             RowKey::Quota(number) => _ = self.quotas.insert(number, rows::decode(key, bytes)?),
-            RowKey::NodeStatus(id) => _ = self.places.insert(id, rows::decode(key, bytes)?),
+            RowKey::NodeStatus(id) => _ = self.node_statuses.insert(id, rows::decode(key, bytes)?),
             RowKey::GroupMove(id) => _ = self.moves.insert(id, rows::decode(key, bytes)?),
             RowKey::RemovedNode(id) => _ = self.removed.insert(id, rows::decode(key, bytes)?),
             RowKey::Drain => self.drain = Some(rows::decode(key, bytes)?),

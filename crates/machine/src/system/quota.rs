@@ -33,12 +33,12 @@ impl Quota {
     /// The most quotas in a cluster.
     pub const COUNT_MAX: usize = 1_000;
 
-    fn bounds(&self) -> [Option<u64>; 3] {
+    fn limits(&self) -> [Option<u64>; 3] {
         [self.messages_per_second, self.bytes_per_second, self.streams_max.map(u64::from)]
     }
 
     /// Whether at least one limit is set and none is 0.
     pub(crate) fn is_valid(&self) -> bool {
-        self.bounds().iter().any(Option::is_some) && !self.bounds().contains(&Some(0))
+        self.limits().iter().any(Option::is_some) && !self.limits().contains(&Some(0))
     }
 }

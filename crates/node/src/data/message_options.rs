@@ -1,5 +1,6 @@
 //! Extracts a message's delivery options, such as key, priority, TTL and delay, for the state machine, which never
-//! reads messages itself. Used when a message is published, and when a backfill scans it.
+//! reads messages itself. Used when a message is published, and when a backfill scans stored messages for a new
+//! binding.
 
 use quorate_machine::{KeyHash, MessageOptions};
 use quorate_types::{Millis, Refusal};

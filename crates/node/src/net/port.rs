@@ -26,7 +26,8 @@ pub(crate) struct Port {
 impl Port {
     /// Runs `handler` in a task for each connection, after the TLS handshake. The task is cancelled if the connection
     /// is evicted (closed to make room for others) or closed by an operator, or if the handler does not call
-    /// [`Admission::note_request`] within [`FIRST_REQUEST_TIMEOUT`]. Establishing the connection counts as that call.
+    /// [`Admission::note_request`] within [`FIRST_REQUEST_TIMEOUT`]. [`Admission::establish`] and
+    /// [`Admission::hand_over`] also count as a request.
     ///
     /// When `stop` is cancelled, this closes the port and waits for the tasks. Dropping the future cancels them.
     pub(crate) async fn serve<P, F>(self, stop: CancellationToken, handler: P)
@@ -51,7 +52,7 @@ impl Port {
                 },
             };
             let info = socket.info();
-            // A connection that another port has handed over has already passed that port's mutual TLS.
+            // Proxied client connections come from the peer port. If that port uses mutual TLS, `certified` is set.
             let origin =
                 Origin { remote: info.remote, protocol, tls: tls.is_some() || info.certified.is_some() };
             let admission = connection_table.admit(info.source(), origin);

@@ -259,7 +259,8 @@ impl Disk for Mount {
         let (path, mount) = (path.to_owned(), self.clone());
         self.call(move |state| {
             let inode = state.files.open(&path, create)?;
-            let reported_failures = Arc::new(Mutex::new(state.files.inode(inode)?.sample_failures()));
+            let reported_failures =
+                Arc::new(Mutex::new(state.files.inode(inode)?.failures_reported_at_open()));
             Ok(Arc::new(SimFile { mount, inode, reported_failures }) as Arc<dyn DiskFile>)
         })
     }

@@ -88,8 +88,8 @@ impl Inode {
         self.pending.push(Change::Truncate(len));
     }
 
-    /// Returns the initial count of reported failures for a new handle of the file.
-    pub(super) fn sample_failures(&self) -> u64 {
+    /// Returns the number of failures that a new handle of the file treats as already reported. See [`Failures`].
+    pub(super) fn failures_reported_at_open(&self) -> u64 {
         self.failures.count - u64::from(self.failures.has_unreported)
     }
 
@@ -119,6 +119,7 @@ impl Inode {
         }
     }
 
+    /// Makes the whole page that contains `offset` unreadable.
     pub(super) fn lose_sector(&mut self, offset: u64) {
         self.lost_pages.insert(usize::try_from(offset).unwrap_or(usize::MAX) / PAGE);
     }
@@ -240,8 +241,8 @@ impl Files {
         if !self.dirs.contains(from) {
             return Err(not_found_error(from));
         }
-        // A directory rename is atomic, and makes itself and all unsynced name changes durable at once. No tested
-        // property depends on it being interrupted.
+        // A directory rename is atomic, and makes itself and all unsynced name changes durable at once. No test
+        // needs a power cut in the middle of a directory rename.
         for name_change in std::mem::take(&mut self.unsynced_names) {
             apply_name_change(&mut self.durable_names, &name_change);
         }

@@ -98,7 +98,7 @@ fn fuzz_log() {
             let group = storage.group(id);
             let _ = (group.vote(), group.purged(), group.held_blocks(u64::MAX));
             if let Some(last) = group.last() {
-                let _ = group.read(group.first(), last.index, 1 << 20).await;
+                let _ = group.read(group.first(), last.index + 1, 1 << 20).await;
             }
         }
         storage.close().await;

@@ -72,7 +72,7 @@ impl State {
         };
         let log_slot = self.groups.get(&group).and_then(|group| group.retained_slot(id.index));
         let is_in_log = log_slot.is_some_and(|slot| slot.location == Some(from));
-        // Otherwise the slot holds a block that was received with a snapshot and is not installed yet.
+        // A slot that is not in the log holds message payloads from a received snapshot that is not installed yet.
         let (kind, has_block) = if is_in_log { (Kind::Relocated, has_block) } else { (Kind::Received, true) };
         let mut record = QueuedRecord::new(kind, group, id, bytes);
         record.header.has_block = has_block;
@@ -106,7 +106,7 @@ impl Log {
         let mut state = self.state.lock();
         let mut entries = Vec::new();
         for ((group, index), location) in std::mem::take(&mut state.damaged) {
-            // An entry that has since been rewritten, truncated or purged is not marked again.
+            // Drop the mark if the entry has since been rewritten, truncated or purged.
             let Some(slot) = state.slot_at(group, index, location) else { continue };
             let id = LogId { term: slot.term, index };
             entries.push(DamagedEntry { group, id, crc: slot.crc, len: slot.len });
@@ -140,8 +140,8 @@ impl Log {
 
     /// Returns the original bytes of a damaged entry if only one bit has flipped, and `None` otherwise.
     ///
-    /// Larger damage is mistaken for a flipped bit with a probability of 2^-32 per bit of the entry. So use this only
-    /// for entries that no other replica can repair.
+    /// Larger damage is mistaken for a flipped bit with a probability of n / 2^32 for an entry of n bits. So use this
+    /// only for entries that no other replica can repair.
     pub async fn correct_flipped_bit(&self, entry: &DamagedEntry) -> Option<Bytes> {
         let (file, offset) = self.body_location(entry)?;
         // An entry with an unreadable page has more damage than one bit.
@@ -164,8 +164,8 @@ impl Log {
     }
 
     /// Replaces a damaged entry with `bytes`, without checking that they are the original bytes. Durable on return.
-    /// Returns false if the entry is no longer needed. Use other bytes only to recover a cluster in which no replica
-    /// has the entry.
+    /// Returns false if the entry is no longer needed. Bytes that differ from the original are allowed only to recover
+    /// a cluster in which no replica has the entry.
     ///
     /// # Errors
     /// All errors are fatal.
@@ -219,7 +219,7 @@ impl Log {
             if reads.first().is_none_or(|read| read.location != Some(location)) {
                 return Ok(());
             }
-            // The entry is looked up again after both a notification and a timeout.
+            // Look up the entry again after a notification or the timeout, whichever is first.
             drop(timeout(RECHECK_INTERVAL, changes.changed()).await);
         }
     }

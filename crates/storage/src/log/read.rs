@@ -19,7 +19,8 @@ const READ_BYTES_MAX: u64 = 1 << 20;
 /// Maximum gap between two entries of one read. The gap holds records of other groups.
 const GAP_BYTES_MAX: u64 = 64 << 10;
 
-/// Either [`GroupLog::unpurged_slot`] or [`GroupLog::retained_slot`], which also finds retained purged entries.
+/// Either [`GroupLog::unpurged_slot`] or [`GroupLog::retained_slot`], which also finds purged entries with a live
+/// block (message payloads that are still needed).
 type FindSlot = fn(&GroupLog, u64) -> Option<&Slot>;
 
 /// An entry to be read. `bytes` is set if the entry is cached or has been read.

@@ -98,7 +98,7 @@ impl SegmentReader {
         Ok(Self { file: Arc::clone(file), segment, len, start: 0, bytes: Bytes::new() })
     }
 
-    /// Returns true if the record with this header fits in the file.
+    /// Returns true if the record with this header fits in the file. Its padding may extend beyond the end.
     fn fits(&self, header: &Header, offset: u64) -> bool {
         header.size() <= (self.len + ALIGN).saturating_sub(offset)
     }
@@ -210,9 +210,9 @@ enum AfterInvalid {
 
 /// Scans `segment` up to `end` if that is known, and otherwise up to the first missing or torn record.
 ///
-/// If an entry that cannot be torn has an intact header and a damaged body, the scan marks it and continues, because
-/// another replica may have the bytes. A record that the device cannot read is never treated as torn, because it may
-/// have been confirmed.
+/// An invalid record is damaged, not torn, if `end` is known, if a later write follows it, or if the device cannot read
+/// it (it may have been confirmed). If the damaged record is an entry with an intact header, the scan marks it and
+/// continues, because another replica may have the bytes.
 ///
 /// # Errors
 /// With [`OnDestroyed::Fail`], `StorageError::Corrupt` for any other damage that cannot be corrected. The lost record
@@ -225,6 +225,7 @@ pub(crate) async fn scan(
 ) -> Result<Scan> {
     let mut reader = SegmentReader::open(file, segment).await?;
     let mut scan = Scan { is_write_complete: true, ..Scan::default() };
+    // The highest write number that a search has found. Earlier writes cannot be torn.
     let mut newest_write = 0;
     while end.is_none_or(|end| scan.end < end) {
         let header = reader.header(scan.end).await?.filter(|header| scan.continues_with(header));

@@ -1,4 +1,4 @@
-//! TLS for accepted connections ([`ServerTls`]) and for outgoing ones ([`TlsNet`]).
+//! TLS for accepted connections ([`ServerTls`]) and for outgoing ones ([`TlsNet`], configured by [`ClientTls`]).
 //!
 //! The implementation is rustls with ring, and supports TLS 1.2 and 1.3. Certificates are PEM files. Changed files are
 //! reloaded without a restart and apply to new connections.

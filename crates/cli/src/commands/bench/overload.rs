@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// The factor by which both the peak rate and the number of publishers are multiplied.
+/// The overload offers this multiple of the peak rate, and uses this multiple of `--producers`.
 const OVERLOAD_FACTOR: u32 = 10;
 /// Maximum duration of the peak measurement. It is long enough for the nodes to write their first snapshot and their
 /// first log segment files.
@@ -80,6 +80,7 @@ async fn overload(
     let flood_report = tokio::select! {
         biased;
         flood_report = measure_load(&flood_load, cluster, output) => flood_report?,
+        // `track_memory` never returns, so this branch only drives the sampling.
         () = track_memory(&client, Instant::now() + duration / 2, &mut memory_peaks) => return Err(Failure::Interrupted),
     };
 
@@ -118,6 +119,7 @@ type MemoryByNode = BTreeMap<u64, u64>;
 
 /// Returns the resident bytes of each reachable node. The sample is empty if the cluster is too busy to answer.
 async fn sample_memory(client: &Client) -> MemoryByNode {
+    // Only the node totals are needed, so ask for the fewest topics and subscriptions (0 would mean the maximum).
     let nodes = client.stats(1).await.unwrap_or_default();
     nodes.iter().filter(|node| node.reachable).map(|node| (node.node, node.memory_used_bytes)).collect()
 }

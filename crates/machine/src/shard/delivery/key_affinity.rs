@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyAffinity {
     keys: BTreeMap<KeyHash, KeyState>,
-    /// The first ready run of each key with the key's holder, and all runs without a key. Any consumer may be granted a
-    /// run that has no holder.
+    /// `(holder, position)` of the first ready run of each key that no backoff blocks, and of all ready runs without a
+    /// key. Any consumer may be granted a run that has no holder.
     grantable: BTreeSet<(Option<ConsumerId>, u64)>,
     /// The first requeued position of each key since the last [`Self::take_out_of_order`]. Later leases of the key must
     /// be revoked.
@@ -85,7 +85,7 @@ impl KeyAffinity {
         }
     }
 
-    /// First positions of the leases that must be revoked because an earlier message with the same key was requeued.
+    /// Returns the leased runs that must be revoked because an earlier message with the same key was requeued.
     pub(crate) fn take_out_of_order(&mut self) -> Vec<u64> {
         let requeued = std::mem::take(&mut self.requeued);
         let later_leases = |(key, first): (KeyHash, u64)| {

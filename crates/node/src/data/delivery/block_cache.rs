@@ -1,8 +1,8 @@
 //! The blocks that were last read from disk, shared by all consumers and reads of a node. A block holds the message
 //! payloads of one log entry.
 //!
-//! Consumers of a backlog take a few messages at a time from the same block. Without a cache each delivery would read the
-//! whole block again. With a copy per consumer, a thousand consumers could hold gigabytes.
+//! Consumers of a backlog take a few messages at a time from the same block. Without a cache each delivery would read
+//! the whole block again. With a copy per consumer, a thousand consumers could hold gigabytes.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -15,11 +15,11 @@ const OVERHEAD_BYTES: usize = 256;
 /// A handle to the node's cache. When the cache is full, it removes the oldest block.
 pub(crate) struct BlockCache {
     blocks: Arc<Mutex<Blocks>>,
-    /// Separates the blocks of this handle from the blocks of other replicas.
-    replica: u64,
+    /// Keeps the blocks of different replicas apart.
+    handle_id: u64,
 }
 
-/// The number of a replica and the index of a log entry.
+/// The ID of a handle and the index of a log entry.
 type Key = (u64, u64);
 
 #[derive(Default)]
@@ -29,28 +29,28 @@ struct Blocks {
     oldest_first: VecDeque<(Key, usize)>,
     bytes: usize,
     bytes_max: usize,
-    last_replica: u64,
+    last_handle_id: u64,
 }
 
 impl BlockCache {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { blocks: Arc::new(Mutex::new(Blocks { bytes_max, ..Blocks::default() })), replica: 0 }
+        Self { blocks: Arc::new(Mutex::new(Blocks { bytes_max, ..Blocks::default() })), handle_id: 0 }
     }
 
     /// Returns a handle for another replica. It shares the memory limit, but not the blocks.
     pub(crate) fn for_new_replica(&self) -> Self {
         let mut blocks = self.blocks.lock();
-        blocks.last_replica += 1;
-        Self { blocks: Arc::clone(&self.blocks), replica: blocks.last_replica }
+        blocks.last_handle_id += 1;
+        Self { blocks: Arc::clone(&self.blocks), handle_id: blocks.last_handle_id }
     }
 
     pub(super) fn get(&self, index: u64) -> Option<Bytes> {
-        self.blocks.lock().by_key.get(&(self.replica, index)).cloned()
+        self.blocks.lock().by_key.get(&(self.handle_id, index)).cloned()
     }
 
     /// Caches a block and returns it. If another task has cached the same block in the meantime, returns that copy.
     pub(super) fn insert(&self, index: u64, block: Bytes) -> Bytes {
-        let (mut blocks, key) = (self.blocks.lock(), (self.replica, index));
+        let (mut blocks, key) = (self.blocks.lock(), (self.handle_id, index));
         if let Some(cached) = blocks.by_key.get(&key) {
             return cached.clone();
         }

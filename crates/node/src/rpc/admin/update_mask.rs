@@ -5,7 +5,7 @@ use quorate_machine::{DeadLetterLimits, SubscriptionSetting, TopicSetting};
 use quorate_types::Refusal;
 use quorate_wire::v1;
 
-/// A field's path, whether the request sets the field, and its value.
+/// A field's path, whether the request sets the field, and the parsed value (the default if it is not set).
 type Field<S> = (&'static str, bool, S);
 
 /// The topic settings that the request changes.
