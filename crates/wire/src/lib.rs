@@ -2,8 +2,8 @@
 //! through which every connection is opened ([`Connect`]) or accepted ([`Listen`]).
 //!
 //! User messages are passed around as encoded bytes ([`raw_messages`]). A client encodes them once. A node validates
-//! them without decoding them ([`MessageView`]), then stores and delivers the same bytes. On delivery, it only appends
-//! origin headers to dead letters and forwarded messages ([`add_headers`]).
+//! them without decoding them ([`MessageView`]), then stores and delivers the same bytes. The exception is a message
+//! that was forwarded or dead-lettered from another topic: on delivery, [`add_headers`] appends its origin.
 
 pub mod peer;
 pub mod raw_messages;

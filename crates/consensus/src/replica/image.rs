@@ -61,8 +61,7 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    /// Creates an image that is never sent: the rows of a snapshot file for a local restore, or of a snapshot that
-    /// the leader sent.
+    /// Creates an image that retains no blocks, from rows that this replica has stored or received from the leader.
     pub(crate) fn stored(rows: Vec<Row>) -> Self {
         Self { rows, ..Self::default() }
     }
@@ -81,7 +80,7 @@ impl Image {
     }
 }
 
-/// Retains the log entries after index `last` while it is alive.
+/// Retains the log entries after index `last` while it is alive, unless they exceed `transfer_log_bytes`.
 pub(crate) struct LogRetentionGuard {
     last: u64,
     log_released: Arc<Notify>,
@@ -97,7 +96,7 @@ impl Replica {
     /// Resets the counters that trigger the next snapshot. Called before a snapshot file is written.
     pub(crate) fn begin_snapshot(&self) {
         let mut state = self.lock();
-        // The log may soon be purged up to this entry, which would leave a gap after an older image.
+        // The log may soon be purged up to the new snapshot, which would leave a gap after the cached image.
         state.transfer_image = None;
         state.bytes_since_snapshot = 0;
         state.snapshot_index = state.machine.applied().map(|id| id.index);
@@ -130,7 +129,7 @@ impl Replica {
         read_at: Option<Instant>,
     ) -> io::Result<(SnapshotMeta, Arc<Image>)> {
         // Entries applied during the read may drop blocks that the rows still reference.
-        let retention_guard = self.prevent_block_drops();
+        let block_guard = self.prevent_block_drops();
         let (meta, rows) = self.read_state().await?;
         let mut live_blocks = Vec::new();
         for rows in rows.chunks(YIELD_ROWS) {
@@ -144,7 +143,7 @@ impl Replica {
         state.pinned_images.retain(|pin| pin.strong_count() > 0);
         state.pinned_images.push(Arc::downgrade(&image));
         drop(state);
-        drop(retention_guard);
+        drop(block_guard);
         Ok((meta, image))
     }
 
@@ -192,7 +191,7 @@ impl Replica {
         Ok(FrozenState { group: self.group, image })
     }
 
-    /// Retains the log after index `last` for a follower that is receiving a snapshot, until the guard is dropped.
+    /// Returns a guard that retains the log after index `last` for a follower that is receiving a snapshot.
     pub(crate) fn retain_log_after(&self, last: u64) -> Arc<LogRetentionGuard> {
         let guard = Arc::new(LogRetentionGuard { last, log_released: Arc::clone(&self.log_released) });
         self.lock().log_guards.push(Arc::downgrade(&guard));
@@ -220,6 +219,7 @@ impl Replica {
     }
 }
 
+/// Drops a row if the simulator has enabled this deliberate bug, to test that its checks detect it.
 fn plant_missing_row_bug(rows: &mut Vec<Row>) {
     if simulation::bug_enabled("a snapshot leaves out a row") {
         rows.pop();

@@ -51,27 +51,27 @@ impl Machine {
 
     /// Opens the session of a node for a new boot (a start of its process), and ends the node's previous session.
     ///
-    /// `boot` must be higher than the boot of the previous session, but only while that session is open.
+    /// Refuses if the node has an open session with the same or a higher boot.
     pub(crate) fn open_node_session(&mut self, node: NodeId, boot: BootId, ctx: &mut Context) -> Reply {
         if let Some(NodeSession { session, boot: current, .. }) = self.sessions.node_session(node) {
             refuse_if!(current >= boot, OpError::StaleBoot { node, boot, current });
-            self.end_session(session, &OpError::NodeRestarted(node), ctx);
+            self.end_node_session(session, &OpError::NodeRestarted(node), ctx);
         }
         let session = self.sessions.open(SessionKind::Node { node, boot }, ctx.now, &mut ctx.dirty);
         Ok(Answer::SessionOpened { session })
     }
 
-    /// Ends the session of a node that the leader has not heard from within the session timeout, and detaches the
-    /// node's consumers.
+    /// Ends the session of a node and detaches its consumers. The leader proposes this when the node has sent no
+    /// heartbeat, or has had no replica of the group, for a session timeout.
     ///
-    /// Succeeds without effect if the session is not open.
+    /// Succeeds without effect if the session is not open. Refuses a client session.
     pub(crate) fn expire_node(&mut self, session: SessionId, ctx: &mut Context) -> Reply {
         let Some(node) = self.sessions.node(session) else {
             refuse_if!(self.sessions.get(session).is_some(), Invalid::ExpireClientSession(session));
             return Ok(Answer::Done);
         };
         simulation::reached("node expired");
-        self.end_session(session, &OpError::NodeExpired(node), ctx);
+        self.end_node_session(session, &OpError::NodeExpired(node), ctx);
         Ok(Answer::Done)
     }
 }

@@ -278,7 +278,7 @@ impl Machine {
     }
 
     /// Ends a node's session and detaches its consumers.
-    pub(crate) fn end_session(&mut self, session: SessionId, reason: &OpError, ctx: &mut Context) {
+    pub(crate) fn end_node_session(&mut self, session: SessionId, reason: &OpError, ctx: &mut Context) {
         self.sessions.end(session, &mut ctx.dirty);
         if let Some(shard) = self.shard_mut() {
             shard.close_session_consumers(session, reason, ctx);

@@ -52,7 +52,8 @@ impl Port {
                 },
             };
             let info = socket.info();
-            // Proxied client connections come from the peer port. If that port uses mutual TLS, `certified` is set.
+            // A proxied client connection has already passed the handshake of the peer port, so `tls` is `None` here.
+            // `certified` is set if that handshake used mutual TLS.
             let origin =
                 Origin { remote: info.remote, protocol, tls: tls.is_some() || info.certified.is_some() };
             let admission = connection_table.admit(info.source(), origin);

@@ -124,8 +124,8 @@ fn fuzz_segment_index() {
         assert_eq!(index::decode(segment, &bytes).map(|scan| scan.records.len()), Ok(count));
         stats.count_valid();
         source.damage(&mut bytes);
-        for sealed in [false, true] {
-            if sealed {
+        for has_valid_checksum in [false, true] {
+            if has_valid_checksum {
                 fix_checksum(&mut bytes);
             }
             let (read, peak) = peak_bytes(|| index::decode(segment, &bytes));
@@ -237,8 +237,8 @@ fn fuzz_store_rows() {
             fix_checksum(&mut value);
         }
         let other = row_key(GROUP, 3, &[source.byte() % 5; 3], u16::from(source.byte() % 4));
-        let moved = if source.one_in(4) { other } else { key };
-        if store.apply(vec![(moved, Some(value))]).await.is_err() {
+        let target_key = if source.one_in(4) { other } else { key };
+        if store.apply(vec![(target_key, Some(value))]).await.is_err() {
             // The damage made the value too large for the store.
             return;
         }

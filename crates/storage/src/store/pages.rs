@@ -64,7 +64,7 @@ impl Pages {
     }
 
     /// Applies the changes atomically, without syncing. The last change of a key wins. Returns the number of pages
-    /// written or deleted.
+    /// written or deleted. Calls must not overlap, because each one reads pages and then replaces them.
     pub(super) fn apply(&self, mut changes: Vec<Change>) -> Result<usize, StoreError> {
         // The sort is stable, so the changes of one key stay in order.
         changes.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -100,8 +100,8 @@ impl Pages {
 }
 
 impl Batch {
-    /// Adds the write of a page to the batch. An oversized page is split into similar sizes, and an empty page is
-    /// deleted.
+    /// Adds the write of a page to the batch. An oversized page is split into pages of similar size, and an empty page
+    /// is deleted. Small pages are not merged.
     fn put(&mut self, name: IVec, mut rows: &[Row<'_>]) {
         self.count += 1;
         if rows.is_empty() {
