@@ -36,9 +36,9 @@ async fn prepare(client: Client) -> Vec<u8> {
     backup.end().await.unwrap().1
 }
 
-async fn restore(client: Client, backup: Vec<u8>) -> Result<usize, RestoreError> {
+async fn restore(client: Client, backup: Vec<u8>, target: &str) -> Result<usize, RestoreError> {
     let mut reader = BackupReader::begin(backup.as_slice()).await?;
-    let names = BTreeMap::from([("shop".to_owned(), "copy".to_owned())]);
+    let names = BTreeMap::from([("shop".to_owned(), target.to_owned())]);
     client.restore(&mut reader, &names, |_| ()).await.map(|restored| restored.len())
 }
 
@@ -46,14 +46,19 @@ type Restoring = ClientTask<Option<Result<usize, RestoreError>>>;
 
 /// Starts a restore that `stop` can cancel, and waits until the new shard is being restored on all nodes. Returns the
 /// task, the shard's group and its leader.
-fn start_restore(scenario: &mut Scenario, backup: Vec<u8>, stop: &Rc<Notify>) -> (Restoring, GroupId, u64) {
+fn start_restore(
+    scenario: &mut Scenario,
+    backup: Vec<u8>,
+    target: &'static str,
+    stop: &Rc<Notify>,
+) -> (Restoring, GroupId, u64) {
     let before: BTreeSet<GroupId> = scenario.groups(1).into_iter().collect();
     let stop = Rc::clone(stop);
     let restoring = scenario.spawn(None, async move |client| {
         tokio::select! {
             biased;
             () = stop.notified() => None,
-            restored = restore(client, backup) => Some(restored),
+            restored = restore(client, backup, target) => Some(restored),
         }
     });
     let group = |scenario: &Scenario| scenario.groups(1).into_iter().find(|group| !before.contains(group));
@@ -66,8 +71,8 @@ fn start_restore(scenario: &mut Scenario, backup: Vec<u8>, stop: &Rc<Notify>) ->
     (restoring, group, leader)
 }
 
-async fn consume(client: Client) -> Vec<u8> {
-    let mut consumer = client.namespace("copy").consume("s", ConsumerOptions::default()).await.unwrap();
+async fn consume(client: Client, namespace: &str) -> Vec<u8> {
+    let mut consumer = client.namespace(namespace).consume("s", ConsumerOptions::default()).await.unwrap();
     let mut first_bytes = Vec::new();
     for _ in 0..MESSAGES {
         let delivery = consumer.next().await.unwrap().unwrap();
@@ -83,13 +88,16 @@ fn restore_survives_the_death_of_the_shard_leader() {
     let _core = one_core();
     Scenario::run(1, long_operation_timeout, |scenario| {
         let backup = scenario.run_client(prepare);
-        let (restoring, group, leader) = start_restore(scenario, backup, &Rc::default());
+        let (restoring, group, leader) = start_restore(scenario, backup, "copy", &Rc::default());
         scenario.kill(leader);
         assert_eq!(scenario.finish(&restoring).unwrap().unwrap(), 1);
         scenario.start(leader);
         scenario.wait_until(|scenario| scenario.is_ready(leader));
         scenario.wait_until(|scenario| (1..=3).all(|node| !scenario.is_restoring(node, group)));
-        assert_eq!(scenario.run_client(consume), (0..MESSAGES).collect::<Vec<_>>());
+        assert_eq!(
+            scenario.run_client(async |client| consume(client, "copy").await),
+            (0..MESSAGES).collect::<Vec<_>>()
+        );
     });
 }
 
@@ -100,13 +108,13 @@ fn interrupted_restore_is_unusable_and_can_be_retried_after_a_delete() {
         let backup = scenario.run_client(prepare);
         // Truncate the backup after the payloads: all data is present, but the reader cannot verify that.
         let truncated = backup[..backup.len() - 1].to_vec();
-        let broken = scenario.run_client(async move |client| restore(client, truncated).await);
+        let broken = scenario.run_client(async move |client| restore(client, truncated, "copy").await);
         assert!(matches!(broken, Err(RestoreError::Format(_))), "{broken:?}");
         let names = scenario.run_client(async |client| client.namespaces().await.unwrap());
         assert!(names.iter().all(|n| n.name != "copy"));
         // The restoring client stops halfway, as if it were killed.
         let stop = Rc::new(Notify::new());
-        let (restoring, _, _) = start_restore(scenario, backup.clone(), &stop);
+        let (restoring, _, _) = start_restore(scenario, backup.clone(), "copy", &stop);
         stop.notify_one();
         assert!(scenario.finish(&restoring).is_none(), "the restore finished before it was stopped");
         let refused = |result: Result<(), CallError>| result.unwrap_err().refusal().reason;
@@ -116,7 +124,37 @@ fn interrupted_restore_is_unusable_and_can_be_retried_after_a_delete() {
         });
         assert_eq!(reason, Reason::NamespaceRestoring);
         scenario.run_client(async |client| client.delete_namespace("copy").await.unwrap());
-        assert_eq!(scenario.run_client(async move |client| restore(client, backup).await).unwrap(), 1);
-        assert_eq!(scenario.run_client(consume), (0..MESSAGES).collect::<Vec<_>>());
+        assert_eq!(
+            scenario.run_client(async move |client| restore(client, backup, "copy").await).unwrap(),
+            1
+        );
+        assert_eq!(
+            scenario.run_client(async |client| consume(client, "copy").await),
+            (0..MESSAGES).collect::<Vec<_>>()
+        );
+    });
+}
+
+#[test]
+fn interrupted_restore_of_the_default_namespace_can_be_retried_after_a_delete() {
+    let _core = one_core();
+    Scenario::run(1, long_operation_timeout, |scenario| {
+        let backup = scenario.run_client(prepare);
+        let stop = Rc::new(Notify::new());
+        let (restoring, _, _) = start_restore(scenario, backup.clone(), "default", &stop);
+        stop.notify_one();
+        assert!(scenario.finish(&restoring).is_none(), "the restore finished before it was stopped");
+        scenario.run_client(async |client| client.delete_namespace("default").await.unwrap());
+        // The namespace exists again, and is protected from deletion again.
+        let refused = scenario.run_client(async |client| client.delete_namespace("default").await);
+        assert_eq!(refused.unwrap_err().refusal().reason, Reason::NamespaceNotEmpty);
+        assert_eq!(
+            scenario.run_client(async move |client| restore(client, backup, "default").await).unwrap(),
+            1
+        );
+        assert_eq!(
+            scenario.run_client(async |client| consume(client, "default").await),
+            (0..MESSAGES).collect::<Vec<_>>()
+        );
     });
 }

@@ -68,9 +68,6 @@ pub(crate) async fn close_and_delete_namespace(
     request: &v1::DeleteNamespaceRequest,
 ) -> Result<v1::DeleteNamespaceResponse, Refusal> {
     let namespace = wire::namespace(&request.namespace)?;
-    if namespace.as_str() == NamespaceName::DEFAULT {
-        return Err(OpError::DefaultNamespace.into());
-    }
     let deadline = gateway.deadline();
     let (view, is_restoring) = gateway.namespace_including_restoring(&request.namespace).await?;
     let NamespaceView { id, revision, .. } = view;
@@ -79,6 +76,9 @@ pub(crate) async fn close_and_delete_namespace(
         let op = Op::RestoreNamespace(Box::new(NamespaceRestore::Abort { id }));
         gateway.call(GroupId::SYSTEM, op, deadline).await?;
         return Ok(v1::DeleteNamespaceResponse {});
+    }
+    if namespace.as_str() == NamespaceName::DEFAULT {
+        return Err(OpError::DefaultNamespace.into());
     }
     close_shards(gateway, &view, deadline).await.map_err(|refusal| {
         Refusal::new(refusal.reason, format!("cannot delete namespace {namespace}: {}", refusal.message))
