@@ -17,14 +17,14 @@ const SAMPLE: &[&str] = &["skip the fsync", "apply an entry twice", "confirm bef
 /// longer detect the bug. The search then starts at seed 1, which takes minutes, and prints the seed to put here
 /// instead.
 const KNOWN: &[(&str, u64)] = &[
-    ("ignore the attempt number of a settlement", 133),
-    ("ignore checksums", 25),
-    ("write rows ahead of the log", 47),
-    ("deliver expired messages", 26),
+    ("ignore the attempt number of a settlement", 131),
+    ("ignore checksums", 12),
+    ("write rows ahead of the log", 69),
+    ("deliver expired messages", 19),
     ("a slow leader keeps leading", 25),
     ("connect by name only", 14),
     ("a full backlog does not evict", 18),
-    ("a full backlog accepts publishes", 13),
+    ("a full backlog accepts publishes", 15),
     ("a duplicate message ID is not detected", 10),
 ];
 
