@@ -71,6 +71,24 @@ fn start_restore(
     (restoring, group, leader)
 }
 
+/// Starts a restore and stops it halfway, as if its client were killed.
+fn interrupt_restore(scenario: &mut Scenario, backup: Vec<u8>, target: &'static str) {
+    let stop = Rc::new(Notify::new());
+    let (restoring, _, _) = start_restore(scenario, backup, target, &stop);
+    stop.notify_one();
+    assert!(scenario.finish(&restoring).is_none(), "the restore finished before it was stopped");
+}
+
+fn assert_restore_succeeds(scenario: &mut Scenario, backup: Vec<u8>, target: &'static str) {
+    assert_eq!(scenario.run_client(async move |client| restore(client, backup, target).await).unwrap(), 1);
+    assert_has_all_messages(scenario, target);
+}
+
+fn assert_has_all_messages(scenario: &mut Scenario, namespace: &'static str) {
+    let consumed = scenario.run_client(async move |client| consume(client, namespace).await);
+    assert_eq!(consumed, (0..MESSAGES).collect::<Vec<_>>());
+}
+
 async fn consume(client: Client, namespace: &str) -> Vec<u8> {
     let mut consumer = client.namespace(namespace).consume("s", ConsumerOptions::default()).await.unwrap();
     let mut first_bytes = Vec::new();
@@ -94,10 +112,7 @@ fn restore_survives_the_death_of_the_shard_leader() {
         scenario.start(leader);
         scenario.wait_until(|scenario| scenario.is_ready(leader));
         scenario.wait_until(|scenario| (1..=3).all(|node| !scenario.is_restoring(node, group)));
-        assert_eq!(
-            scenario.run_client(async |client| consume(client, "copy").await),
-            (0..MESSAGES).collect::<Vec<_>>()
-        );
+        assert_has_all_messages(scenario, "copy");
     });
 }
 
@@ -112,11 +127,7 @@ fn interrupted_restore_is_unusable_and_can_be_retried_after_a_delete() {
         assert!(matches!(broken, Err(RestoreError::Format(_))), "{broken:?}");
         let names = scenario.run_client(async |client| client.namespaces().await.unwrap());
         assert!(names.iter().all(|n| n.name != "copy"));
-        // The restoring client stops halfway, as if it were killed.
-        let stop = Rc::new(Notify::new());
-        let (restoring, _, _) = start_restore(scenario, backup.clone(), "copy", &stop);
-        stop.notify_one();
-        assert!(scenario.finish(&restoring).is_none(), "the restore finished before it was stopped");
+        interrupt_restore(scenario, backup.clone(), "copy");
         let refused = |result: Result<(), CallError>| result.unwrap_err().refusal().reason;
         let reason = scenario.run_client(async move |client| {
             let copy = client.namespace("copy");
@@ -124,14 +135,7 @@ fn interrupted_restore_is_unusable_and_can_be_retried_after_a_delete() {
         });
         assert_eq!(reason, Reason::NamespaceRestoring);
         scenario.run_client(async |client| client.delete_namespace("copy").await.unwrap());
-        assert_eq!(
-            scenario.run_client(async move |client| restore(client, backup, "copy").await).unwrap(),
-            1
-        );
-        assert_eq!(
-            scenario.run_client(async |client| consume(client, "copy").await),
-            (0..MESSAGES).collect::<Vec<_>>()
-        );
+        assert_restore_succeeds(scenario, backup, "copy");
     });
 }
 
@@ -140,21 +144,11 @@ fn interrupted_restore_of_the_default_namespace_can_be_retried_after_a_delete() 
     let _core = one_core();
     Scenario::run(1, long_operation_timeout, |scenario| {
         let backup = scenario.run_client(prepare);
-        let stop = Rc::new(Notify::new());
-        let (restoring, _, _) = start_restore(scenario, backup.clone(), "default", &stop);
-        stop.notify_one();
-        assert!(scenario.finish(&restoring).is_none(), "the restore finished before it was stopped");
+        interrupt_restore(scenario, backup.clone(), "default");
         scenario.run_client(async |client| client.delete_namespace("default").await.unwrap());
         // The namespace exists again, and is protected from deletion again.
         let refused = scenario.run_client(async |client| client.delete_namespace("default").await);
         assert_eq!(refused.unwrap_err().refusal().reason, Reason::NamespaceNotEmpty);
-        assert_eq!(
-            scenario.run_client(async move |client| restore(client, backup, "default").await).unwrap(),
-            1
-        );
-        assert_eq!(
-            scenario.run_client(async |client| consume(client, "default").await),
-            (0..MESSAGES).collect::<Vec<_>>()
-        );
+        assert_restore_succeeds(scenario, backup, "default");
     });
 }

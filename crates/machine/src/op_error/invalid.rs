@@ -171,7 +171,7 @@ pub enum InvalidSetting {
     #[error("the backoff goes up to {cap_ms} ms, and the limit is {max_ms} ms (7 days); choose a lower cap")]
     BackoffTooLong { cap_ms: u64, max_ms: u64 },
     #[error(
-        "dead letters that the dead-letter topic cannot take would be lost, because none are kept; allow at least 1"
+        "a subscription with a dead-letter topic must keep what that topic cannot store; allow at least 1 dead letter"
     )]
     TopicWithoutDeadLetters,
 }
