@@ -14,7 +14,10 @@ const { cluster, traffic, newTab } = await startSuite();
 const leaderOfTraffic = () => eventually(async () => cluster.nodes[(await cluster.groupOf("traffic")).leader - 1] ?? assert.fail("no leader"));
 
 // A test that fails must not leave the next one without nodes.
-afterEach(() => cluster.nodes.forEach((node) => node.start()));
+afterEach(async () => {
+  cluster.nodes.forEach((node) => node.start());
+  await Promise.all(cluster.nodes.map((node) => node.ready()));
+});
 
 test("update keeps a checked checkbox, the focus and an open menu", async (t) => {
   await createTopic(traffic, "emails", "mailer");
@@ -97,12 +100,15 @@ async function measureVerdict(t, variant) {
   await tab.open("/", { heading: /^Everything is safe/ });
   // The worst moment for a failure is just after an update.
   if (variant.javaScriptEnabled) await tab.nextUpdate();
+  tab.expectOutage();
   const killedAt = performance.now();
   await leader.kill();
   await tab.waitFor("h1", new RegExp(`^Node ${leader.id} is down\\. Confirmed messages are safe\\.`));
   const elapsedMs = Math.round(performance.now() - killedAt);
   leader.start();
   await tab.waitFor("h1", /^Everything is safe/);
+  // The next measurement may kill the node of this tab.
+  await tab.page.close();
   return elapsedMs;
 }
 
@@ -122,6 +128,7 @@ test("pages report that their own node is gone, and that the majority is lost", 
   const [orphan, survivor] = [await newTab(t, traffic, { node: first }), await newTab(t, traffic, { node: third })];
   for (const tab of [orphan, survivor]) await tab.open("/", { heading: /^Everything is safe/ });
   assert.ok(await orphan.page.locator("#gone").isHidden());
+  for (const tab of [orphan, survivor]) tab.expectOutage();
   await first.kill();
   await orphan.waitFor("#gone:visible", /Node 1 stopped answering at \d\d:\d\d:\d\d/);
   const links = await orphan.page.locator("#gone a").evaluateAll((links) => links.map((link) => link.origin));
@@ -138,5 +145,4 @@ test("pages report that their own node is gone, and that the majority is lost", 
   await survivor.waitFor("h1", /^Everything is safe/);
   // Sessions end with their node.
   await orphan.waitFor("h1", /^Sign in$/);
-  orphan.errors = orphan.errors.filter((error) => !/\/events\?.*net::ERR_/.test(error));
 });

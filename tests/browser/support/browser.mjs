@@ -20,6 +20,9 @@ export const VARIANTS = {
 const AXE = fs.readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 const AXE_TAGS = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"];
 
+/** What Chromium logs when an event stream fails because its node is down, is starting, or has no leader. */
+const STREAM_UNAVAILABLE = /\/events\?.*(net::ERR_|responded with a status of 503)/;
+
 export function launchBrowser() {
   const onPath = (name) => process.env.PATH.split(path.delimiter).map((directory) => path.join(directory, name));
   // The headless shell loads a page with a third of the processor time of the full browser.
@@ -32,6 +35,7 @@ export function launchBrowser() {
 export class Tab {
   /** Console errors, which include violations of the content security policy, and exceptions and pop-ups of scripts. */
   errors = [];
+  #expectsOutage = false;
 
   static async create(context, { node, namespace, variant }) {
     context.setDefaultTimeout(DEADLINE_MS);
@@ -115,6 +119,11 @@ export class Tab {
     await eventually(async () => assert.notEqual(await this.text("#clock"), before));
   }
 
+  /** Call this before a node is killed. From then on, it is not an error if the page must reopen its event stream. */
+  expectOutage() {
+    this.#expectsOutage = true;
+  }
+
   /** Checks the page with axe, which needs JavaScript, and checks its width. */
   async audit() {
     await this.#checkWidth();
@@ -143,8 +152,10 @@ export class Tab {
     const pages = new Set();
     this.page.on("request", (request) => request.isNavigationRequest() && pages.add(request.url()));
     this.page.on("console", (message) => {
+      const line = `${message.location().url}: ${message.text()}`;
       const isStatusOfPage = message.text().includes("responded with a status") && pages.has(message.location().url);
-      if (message.type() === "error" && !isStatusOfPage) this.errors.push(`${message.location().url}: ${message.text()}`);
+      const isExpectedOutage = this.#expectsOutage && STREAM_UNAVAILABLE.test(line);
+      if (message.type() === "error" && !isStatusOfPage && !isExpectedOutage) this.errors.push(line);
     });
     this.page.on("pageerror", (error) => this.errors.push(`${this.page.url()}: ${error.stack}`));
     this.page.on("dialog", (dialog) => {
