@@ -10,6 +10,7 @@ pub const ALL: &[&str] = &[
     "machine",
     "storage",
     "wire",
+    "amqp",
     "consensus",
     "node",
     "client",
@@ -28,14 +29,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
     // Only for `GroupId` and `LogId`: storage does not interpret the bytes that it stores.
     ("storage", &["types"]),
     ("wire", &["types"]),
+    ("amqp", &["types", "machine", "wire"]),
     ("consensus", &["types", "machine", "storage", "wire"]),
-    ("node", &["types", "machine", "storage", "wire", "consensus"]),
+    ("node", &["types", "machine", "storage", "wire", "amqp", "consensus"]),
     ("client", &["types", "wire"]),
     // Uses the node only for its port and its logins. It gets all data through the client, as the command line does.
     ("dashboard", &["types", "node", "client"]),
     // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),
-    ("bench", &["types", "client", "processes"]),
+    ("bench", &["types", "amqp", "client", "processes"]),
     ("cli", &["types", "node", "client", "dashboard", "processes", "bench"]),
     // Helpers shared by fuzz targets, independent of the formats under test.
     ("fuzz", &[]),

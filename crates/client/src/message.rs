@@ -117,7 +117,18 @@ impl From<Message> for v1::Message {
         let headers = headers.into_iter().map(|(name, value)| v1::Header { name, value }).collect();
         let (ttl_ms, deliver_at_ms, delay_ms, priority) =
             (millis(ttl), deliver_at.get(), millis(delay), priority.into());
-        Self { subject, key, headers, payload, message_id, ttl_ms, deliver_at_ms, delay_ms, priority }
+        Self {
+            subject,
+            key,
+            headers,
+            payload,
+            message_id,
+            ttl_ms,
+            deliver_at_ms,
+            delay_ms,
+            priority,
+            amqp_properties: Bytes::new(),
+        }
     }
 }
 

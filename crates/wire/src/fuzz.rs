@@ -24,6 +24,7 @@ fn message(source: &mut Source<'_>) -> v1::Message {
         deliver_at_ms: source.number(),
         delay_ms: source.number(),
         priority: source.byte().into(),
+        amqp_properties: source.bytes(9).into(),
     }
 }
 
@@ -50,6 +51,7 @@ fn fuzz_message() {
             decoded.headers.len(),
         );
         assert_eq!(from_view, from_decoder);
+        assert_eq!(view.amqp_properties, decoded.amqp_properties);
         let numbers = (view.ttl_ms, view.deliver_at_ms, view.delay_ms);
         assert_eq!(numbers, (decoded.ttl_ms, decoded.deliver_at_ms, decoded.delay_ms));
         // The decoder keeps only the low 32 bits. The node refuses a priority that is that high.

@@ -45,6 +45,8 @@ pub struct MessageView<'a> {
     pub delay_ms: u64,
     /// The priority, not yet checked against its range.
     pub priority: u64,
+    /// The encoded AMQP properties, not yet validated. Empty if the message has none.
+    pub amqp_properties: &'a [u8],
 }
 
 impl<'a> MessageView<'a> {
@@ -70,6 +72,7 @@ impl<'a> MessageView<'a> {
                 7 => view.deliver_at_ms = number(field)?,
                 8 => view.delay_ms = number(field)?,
                 9 => view.priority = number(field)?,
+                10 => view.amqp_properties = delimited(field)?,
                 _ => {}
             }
         }
@@ -119,6 +122,7 @@ mod tests {
             deliver_at_ms: 1 << 50,
             delay_ms: 300,
             priority: 9,
+            amqp_properties: Bytes::from_static(&[0, 0]),
         }
     }
 

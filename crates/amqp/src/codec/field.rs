@@ -1,0 +1,145 @@
+//! The data types of method arguments and message properties (§4.2.5).
+
+use bytes::{BufMut, BytesMut};
+use thiserror::Error;
+
+/// The bytes end too early, continue after the last field, or contain an invalid field table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("the fields are malformed")]
+pub struct Malformed;
+
+/// Bytes with a 32-bit length.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LongString<'a>(pub &'a [u8]);
+
+/// A type that can be a method argument or a message property.
+pub(super) trait Field<'a>: Sized {
+    fn read(reader: &mut Reader<'a>) -> Result<Self, Malformed>;
+
+    fn write(&self, writer: &mut Writer<'_>);
+}
+
+/// Reads consecutive fields.
+#[derive(Clone, Debug)]
+pub(super) struct Reader<'a> {
+    rest: &'a [u8],
+    /// Consecutive boolean fields share one byte. These are the unread bits of that byte, or `None` after any other field.
+    bits: Option<u8>,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> Self {
+        Self { rest: bytes, bits: None }
+    }
+
+    pub(super) fn read<F: Field<'a>>(&mut self) -> Result<F, Malformed> {
+        F::read(self)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    /// Checks that all bytes were read.
+    pub(super) fn finish(self) -> Result<(), Malformed> {
+        if self.is_empty() { Ok(()) } else { Err(Malformed) }
+    }
+
+    fn take_array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+        self.take(N)?.try_into().map_err(|_| Malformed)
+    }
+
+    fn take(&mut self, length: usize) -> Result<&'a [u8], Malformed> {
+        self.bits = None;
+        self.rest.split_off(..length).ok_or(Malformed)
+    }
+}
+
+/// Appends consecutive fields to a buffer.
+pub(super) struct Writer<'a> {
+    buffer: &'a mut BytesMut,
+    /// Number of boolean fields in the last byte of the buffer. 0 after any other field.
+    bit_count: u8,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(buffer: &'a mut BytesMut) -> Self {
+        Self { buffer, bit_count: 0 }
+    }
+
+    pub(super) fn write<'f>(&mut self, field: &impl Field<'f>) {
+        field.write(self);
+    }
+
+    fn put(&mut self, bytes: &[u8]) {
+        self.bit_count = 0;
+        self.buffer.put_slice(bytes);
+    }
+}
+
+macro_rules! number_fields {
+    ($($number:ty),*) => {$(
+        impl Field<'_> for $number {
+            fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+                reader.take_array().map(Self::from_be_bytes)
+            }
+
+            fn write(&self, writer: &mut Writer<'_>) {
+                writer.put(&self.to_be_bytes());
+            }
+        }
+    )*};
+}
+
+number_fields!(u8, u16, u32, u64, i8, i16, i32, i64, f32, f64);
+
+/// No method has more than eight consecutive boolean fields, so one byte is always enough.
+impl Field<'_> for bool {
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let bits = match reader.bits {
+            Some(bits) => bits,
+            None => reader.read()?,
+        };
+
+        reader.bits = Some(bits >> 1);
+        Ok(bits & 1 == 1)
+    }
+
+    fn write(&self, writer: &mut Writer<'_>) {
+        if writer.bit_count == 0 {
+            writer.buffer.put_u8(0);
+        }
+
+        if let Some(bits) = writer.buffer.last_mut() {
+            *bits |= u8::from(*self) << writer.bit_count;
+        }
+        writer.bit_count += 1;
+    }
+}
+
+/// A short string. Writing cuts it to 255 bytes.
+impl<'a> Field<'a> for &'a [u8] {
+    fn read(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let length: u8 = reader.read()?;
+        reader.take(length.into())
+    }
+
+    fn write(&self, writer: &mut Writer<'_>) {
+        let length = u8::try_from(self.len()).unwrap_or(u8::MAX);
+        writer.write(&length);
+        writer.put(&self[..length.into()]);
+    }
+}
+
+impl<'a> Field<'a> for LongString<'a> {
+    fn read(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let length: u32 = reader.read()?;
+        reader.take(length as usize).map(Self)
+    }
+
+    fn write(&self, writer: &mut Writer<'_>) {
+        let length = u32::try_from(self.0.len()).unwrap_or(u32::MAX);
+        writer.write(&length);
+        writer.put(&self.0[..length as usize]);
+    }
+}

@@ -1,0 +1,247 @@
+//! Field tables, which hold arguments and message headers (§4.2.5.5).
+//!
+//! The type tags are RabbitMQ's, which differ from those of the specification
+//! (<https://www.rabbitmq.com/amqp-0-9-1-errata>).
+
+use super::field::{Field, LongString, Malformed, Reader, Writer};
+use bytes::BytesMut;
+
+/// How deeply tables and arrays may be nested. It bounds the recursion of all code that walks a table.
+const DEPTH_MAX: usize = 64;
+
+/// A valid, encoded field table. A name may occur more than once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Table<'a>(&'a [u8]);
+
+/// A valid, encoded list of values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Array<'a>(&'a [u8]);
+
+/// A named value in a [`Table`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Entry<'a> {
+    /// The name, a short string.
+    pub name: &'a [u8],
+    /// RabbitMQ's name for the encoded type, such as `signedint`. Its error texts contain these names.
+    pub type_name: &'static str,
+    /// The value.
+    pub value: Value<'a>,
+}
+
+/// A value in a [`Table`] or an [`Array`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Value<'a> {
+    /// No value.
+    Void,
+    /// A boolean.
+    Bool(bool),
+    /// An integer of any width. Clients in different languages choose different widths for the same number.
+    Integer(i64),
+    /// A floating-point number of either width.
+    Float(f64),
+    /// The number `digits` / 10^`scale`.
+    Decimal {
+        /// Number of decimal places.
+        scale: u8,
+        /// The number without its decimal point.
+        digits: u32,
+    },
+    /// Seconds since the Unix epoch.
+    Timestamp(u64),
+    /// A string or a byte array. Neither needs to be UTF-8.
+    String(&'a [u8]),
+    /// A list of values.
+    Array(Array<'a>),
+    /// A nested table.
+    Table(Table<'a>),
+}
+
+impl<'a> Table<'a> {
+    /// Validates the entries of a table, which are not preceded by their total length.
+    ///
+    /// # Errors
+    /// An entry is truncated or has an unknown type, or values are nested more than 64 levels deep.
+    pub fn decode(entries: &'a [u8]) -> Result<Self, Malformed> {
+        let table = Self(entries);
+        validate(Value::Table(table), DEPTH_MAX)?;
+        Ok(table)
+    }
+
+    /// Iterates over the entries in their encoded order.
+    pub fn entries(self) -> impl Iterator<Item = Entry<'a>> {
+        let mut reader = Reader::new(self.0);
+        std::iter::from_fn(move || read_entry(&mut reader).ok())
+    }
+
+    /// The first entry with this name.
+    pub fn entry(self, name: &str) -> Option<Entry<'a>> {
+        self.entries().find(|entry| entry.name == name.as_bytes())
+    }
+
+    /// The value of the first entry with this name.
+    pub fn get(self, name: &str) -> Option<Value<'a>> {
+        self.entry(name).map(|entry| entry.value)
+    }
+}
+
+impl<'a> Field<'a> for Table<'a> {
+    fn read(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let LongString(entries) = reader.read()?;
+        Self::decode(entries)
+    }
+
+    fn write(&self, writer: &mut Writer<'_>) {
+        writer.write(&LongString(self.0));
+    }
+}
+
+impl<'a> Array<'a> {
+    /// Iterates over the values in order.
+    pub fn values(self) -> impl Iterator<Item = Value<'a>> {
+        let mut reader = Reader::new(self.0);
+        std::iter::from_fn(move || read_value(&[], &mut reader).ok().map(|entry| entry.value))
+    }
+}
+
+impl Value<'_> {
+    /// Converts the value to JSON. Bytes that are not UTF-8 are replaced, and of several entries with one name the first
+    /// is kept.
+    pub fn to_json(self) -> serde_json::Value {
+        match self {
+            Self::Void => serde_json::Value::Null,
+            Self::Bool(value) => value.into(),
+            Self::Integer(value) => value.into(),
+            Self::Float(value) => value.into(),
+            Self::Decimal { scale, digits } => (f64::from(digits) / 10_f64.powi(scale.into())).into(),
+            Self::Timestamp(seconds) => seconds.into(),
+            Self::String(bytes) => String::from_utf8_lossy(bytes).into(),
+            Self::Array(array) => array.values().map(Value::to_json).collect(),
+            Self::Table(table) => {
+                let mut object = serde_json::Map::new();
+                for entry in table.entries() {
+                    object
+                        .entry(String::from_utf8_lossy(entry.name))
+                        .or_insert_with(|| entry.value.to_json());
+                }
+                object.into()
+            }
+        }
+    }
+}
+
+/// Checks the contents of a table or an array. Other values were checked when they were read.
+fn validate(value: Value<'_>, depth_left: usize) -> Result<(), Malformed> {
+    let (Value::Table(Table(contents)) | Value::Array(Array(contents))) = value else { return Ok(()) };
+    let depth_left = depth_left.checked_sub(1).ok_or(Malformed)?;
+
+    let mut reader = Reader::new(contents);
+    while !reader.is_empty() {
+        let entry = match value {
+            Value::Table(_) => read_entry(&mut reader)?,
+            _ => read_value(&[], &mut reader)?,
+        };
+        validate(entry.value, depth_left)?;
+    }
+    Ok(())
+}
+
+fn read_entry<'a>(reader: &mut Reader<'a>) -> Result<Entry<'a>, Malformed> {
+    let name = reader.read()?;
+    read_value(name, reader)
+}
+
+/// Reads a type tag and its value. Does not look into a table or an array.
+fn read_value<'a>(name: &'a [u8], reader: &mut Reader<'a>) -> Result<Entry<'a>, Malformed> {
+    let (type_name, value) = match reader.read::<u8>()? {
+        b'V' => ("void", Value::Void),
+        b't' => ("bool", Value::Bool(reader.read::<u8>()? != 0)),
+        b'b' => ("byte", Value::Integer(reader.read::<i8>()?.into())),
+        b'B' => ("unsignedbyte", Value::Integer(reader.read::<u8>()?.into())),
+        b's' => ("short", Value::Integer(reader.read::<i16>()?.into())),
+        b'u' => ("unsignedshort", Value::Integer(reader.read::<u16>()?.into())),
+        b'I' => ("signedint", Value::Integer(reader.read::<i32>()?.into())),
+        b'i' => ("unsignedint", Value::Integer(reader.read::<u32>()?.into())),
+        b'l' | b'L' => ("long", Value::Integer(reader.read()?)),
+        b'f' => ("float", Value::Float(reader.read::<f32>()?.into())),
+        b'd' => ("double", Value::Float(reader.read()?)),
+        b'D' => ("decimal", Value::Decimal { scale: reader.read()?, digits: reader.read()? }),
+        b'T' => ("timestamp", Value::Timestamp(reader.read()?)),
+        b'S' => ("longstr", Value::String(reader.read::<LongString<'_>>()?.0)),
+        b'x' => ("binary", Value::String(reader.read::<LongString<'_>>()?.0)),
+        b'A' => ("array", Value::Array(Array(reader.read::<LongString<'_>>()?.0))),
+        b'F' => ("table", Value::Table(Table(reader.read::<LongString<'_>>()?.0))),
+        _ => return Err(Malformed),
+    };
+    Ok(Entry { name, type_name, value })
+}
+
+/// Encodes a [`Table`].
+#[derive(Clone, Debug, Default)]
+pub struct TableBuilder(BytesMut);
+
+impl TableBuilder {
+    /// Appends an entry. A name is cut to 255 bytes, and numbers get the widest type.
+    pub fn push(&mut self, name: &str, value: Value<'_>) -> &mut Self {
+        let mut writer = Writer::new(&mut self.0);
+        writer.write(&name.as_bytes());
+
+        match value {
+            Value::Void => writer.write(&b'V'),
+            Value::Bool(value) => write_tagged(b't', &u8::from(value), &mut writer),
+            Value::Integer(value) => write_tagged(b'l', &value, &mut writer),
+            Value::Float(value) => write_tagged(b'd', &value, &mut writer),
+            Value::Decimal { scale, digits } => {
+                write_tagged(b'D', &scale, &mut writer);
+                writer.write(&digits);
+            }
+            Value::Timestamp(seconds) => write_tagged(b'T', &seconds, &mut writer),
+            Value::String(bytes) => write_tagged(b'S', &LongString(bytes), &mut writer),
+            Value::Array(Array(values)) => write_tagged(b'A', &LongString(values), &mut writer),
+            Value::Table(table) => write_tagged(b'F', &table, &mut writer),
+        }
+        self
+    }
+
+    /// The table with the entries so far.
+    pub fn table(&self) -> Table<'_> {
+        Table(&self.0)
+    }
+}
+
+fn write_tagged<'a>(tag: u8, field: &impl Field<'a>, writer: &mut Writer<'_>) {
+    writer.write(&tag);
+    writer.write(field);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn integers_of_all_widths_are_read() {
+        let table = Table::decode(b"\x01ab\xFF\x01bu\xFF\xFF\x01cI\xFF\xFF\xFF\xFE").unwrap();
+
+        let entries: Vec<_> = table.entries().map(|entry| (entry.type_name, entry.value)).collect();
+        let expected = [("byte", -1), ("unsignedshort", 65_535), ("signedint", -2)];
+        assert_eq!(entries, expected.map(|(name, number)| (name, Value::Integer(number))));
+    }
+
+    #[test]
+    fn malformed_nested_value_is_refused() {
+        assert!(Table::decode(b"\x01aA\x00\x00\x00\x02t\x01").is_ok());
+
+        assert_eq!(Table::decode(b"\x01aA\x00\x00\x00\x02?\x01"), Err(Malformed));
+        assert_eq!(Table::decode(b"\x01aF\x00\x00\x00\x03\x01bt"), Err(Malformed));
+    }
+
+    #[test]
+    fn nesting_is_limited() {
+        let mut builder = TableBuilder::default();
+        for depth in 2..=DEPTH_MAX + 1 {
+            let inner = std::mem::take(&mut builder);
+            builder.push("inner", Value::Table(inner.table()));
+
+            assert_eq!(Table::decode(&builder.0).is_ok(), depth <= DEPTH_MAX, "depth {depth}");
+        }
+    }
+}
