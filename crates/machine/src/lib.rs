@@ -52,9 +52,9 @@ pub use op::batch::{Batch, Envelope, Origin};
 pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBuilder, RunView, Runs};
 pub use op::settlement::{Settlement, Verdict};
 pub use op::{
-    Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerToken, DeadLetterRange, Match,
-    MergeSource, MergedBlock, NodeRecord, Op, ProducerInstance, Publish, PublishRun, RetainedRun,
-    RunLocation, RunRef, SeekTo, Start,
+    Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerToken, DeadLetterAction, DeadLetterRange,
+    DeadLetterSource, Match, MergeSource, MergedBlock, NodeRecord, Op, ProducerInstance, Publish, PublishRun,
+    RetainedRun, RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
 };
 pub use op_error::{
     Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, WrongShard,

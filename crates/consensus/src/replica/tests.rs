@@ -14,8 +14,8 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
 use quorate_machine::block;
 use quorate_machine::{
-    Answer, Batch, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun, Reply, Start,
-    SubscriptionConfig, TopicConfig, entry,
+    Answer, Batch, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun, Reply,
+    SessionOp, ShardOp, Start, SubscriptionConfig, TopicConfig, entry,
 };
 use quorate_storage::{Record, SimDisk, SimStore, Storage, StorageError, StorageOptions};
 use quorate_types::{
@@ -69,19 +69,27 @@ impl Fixture {
         replica.mark_running();
         let session = SessionId::NONE;
         let mut fixture = Self { disk, store, storage, events, replica, next: 0, session, sequence: 0 };
-        let open = Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(3_600) };
-        let reply = fixture.apply(Envelope { origin: Origin::Leader, op: open }, Bytes::new()).await;
+        let open =
+            Op::Session(SessionOp::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(3_600) });
+        let reply = fixture.apply(Envelope { origin: Origin::Unnumbered, op: open }, Bytes::new()).await;
         let Ok(Answer::SessionOpened { session }) = reply else { panic!("{reply:?}") };
         fixture.session = session;
-        fixture.execute(Op::CreateTopic { topic: topic(), config: TopicConfig::default() }).await.unwrap();
+        fixture
+            .execute(ShardOp::CreateTopic { topic: topic(), config: TopicConfig::default() })
+            .await
+            .unwrap();
         let config = SubscriptionConfig::default();
         fixture
-            .execute(Op::CreateSubscription { subscription: subscription(), config, create_topic: false })
+            .execute(ShardOp::CreateSubscription {
+                subscription: subscription(),
+                config,
+                create_topic: false,
+            })
             .await
             .unwrap();
         let filter = Filter::parse("#").unwrap();
         fixture
-            .execute(Op::Bind {
+            .execute(ShardOp::Bind {
                 topic: topic(),
                 subscription: subscription(),
                 selectors: vec![filter.into()],
@@ -116,7 +124,8 @@ impl Fixture {
         (id, payload)
     }
 
-    async fn execute(&mut self, op: Op) -> Reply {
+    async fn execute(&mut self, op: impl Into<Op>) -> Reply {
+        let op = op.into();
         self.sequence += 1;
         let origin = Origin::Session { session: self.session, sequence: self.sequence };
         self.apply(Envelope { origin, op }, Bytes::new()).await
@@ -126,7 +135,8 @@ impl Fixture {
     async fn publish(&mut self, body: &[u8]) -> u64 {
         let (op, block) = self.publish_op(body);
         let reply = self.apply(op, block).await;
-        assert!(matches!(reply, Ok(Answer::Published { routed: 1, .. })), "{reply:?}");
+        let Ok(Answer::Published { outcomes, .. }) = reply else { panic!("{reply:?}") };
+        assert_eq!(outcomes[0].as_ref().unwrap().routed, 1);
         self.next - 1
     }
 
@@ -159,7 +169,7 @@ impl Fixture {
         };
         self.sequence += 1;
         let origin = Origin::Session { session: self.session, sequence: self.sequence };
-        (Envelope { origin, op: Op::Publish(publish) }, block)
+        (Envelope { origin, op: publish.into() }, block)
     }
 
     /// Writes a checkpoint and purges the whole log, so that only live blocks remain.
@@ -200,7 +210,7 @@ async fn blocks_are_retained_during_a_snapshot_transfer() {
     let index = fixture.publish(b"x").await;
     let (_, image) = transfer(&fixture.replica).await;
     assert_eq!(image.live_blocks, [index]);
-    fixture.execute(Op::Purge { subscription: subscription() }).await.unwrap();
+    fixture.execute(ShardOp::Purge { subscription: subscription(), before: None }).await.unwrap();
     fixture.purge_log().await;
     assert!(fixture.has_block(index).await, "the transfer needs the block");
     drop(image);
@@ -215,7 +225,7 @@ async fn blocks_are_released_after_the_transfer_timeout() {
     let mut fixture = Fixture::new().await;
     let index = fixture.publish(b"x").await;
     let (_, image) = transfer(&fixture.replica).await;
-    fixture.execute(Op::Purge { subscription: subscription() }).await.unwrap();
+    fixture.execute(ShardOp::Purge { subscription: subscription(), before: None }).await.unwrap();
     fixture.purge_log().await;
     assert!(fixture.has_block(index).await);
     tokio::time::advance(TRANSFER_TIMEOUT).await;
@@ -229,7 +239,7 @@ async fn no_block_is_released_while_receiving_a_snapshot() {
     let mut fixture = Fixture::new().await;
     let index = fixture.publish(b"x").await;
     let held = fixture.replica.prevent_block_drops();
-    fixture.execute(Op::Purge { subscription: subscription() }).await.unwrap();
+    fixture.execute(ShardOp::Purge { subscription: subscription(), before: None }).await.unwrap();
     fixture.purge_log().await;
     assert!(fixture.has_block(index).await, "the block was reported to the leader as held");
     drop(held);
@@ -243,7 +253,7 @@ async fn orphaned_blocks_are_released_after_a_restart() {
     let index = fixture.publish(b"x").await;
     let kept = fixture.publish(b"y").await;
     let held = fixture.replica.prevent_block_drops();
-    fixture.execute(Op::Purge { subscription: subscription() }).await.unwrap();
+    fixture.execute(ShardOp::Purge { subscription: subscription(), before: None }).await.unwrap();
     let live = fixture.publish(b"z").await;
     fixture.purge_log().await;
     fixture.disk.crash();
@@ -421,7 +431,7 @@ async fn blocks_of_unapplied_entries_are_not_reported_as_held() {
 #[tokio::test]
 async fn replica_stops_at_an_entry_that_requires_a_newer_version() {
     let mut fixture = Fixture::new().await;
-    let raise = |to| Envelope { origin: Origin::Leader, op: Op::RaiseVersion { to } };
+    let raise = |to| Envelope { origin: Origin::Unnumbered, op: Op::RaiseVersion { to } };
     assert_eq!(fixture.apply(raise(Machine::VERSION), Bytes::new()).await, Ok(Answer::Done));
     let before = fixture.replica.read(|machine| (machine.applied(), machine.hash()));
     let (id, payload) = fixture.append(raise(Machine::VERSION + 1), Bytes::new()).await;

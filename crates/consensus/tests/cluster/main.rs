@@ -28,8 +28,8 @@ async fn every_proposal_gets_one_reply_and_all_replicas_agree() {
         let (id, replies) = proposal.outcome.await.unwrap();
         assert!(last < Some(id), "entries are in the order of their proposals");
         last = Some(id);
-        let [Ok(Answer::Published { first_offset, .. })] = replies.as_slice() else { panic!("{replies:?}") };
-        assert_eq!(*first_offset, number as u64);
+        let [Ok(Answer::Published { outcomes, .. })] = replies.as_slice() else { panic!("{replies:?}") };
+        assert_eq!(outcomes[0].as_ref().unwrap().first_offset, number as u64);
     }
     let index = last.unwrap().index;
     for node in 1..=3 {

@@ -7,7 +7,8 @@ use criterion::Criterion;
 use quorate_machine::block;
 use quorate_machine::{
     Answer, Applied, Batch, Deliver, Effect, Envelope, LeaseRun, Machine, MessageOptions, Op, Origin,
-    Publish, PublishRun, Publishes, Settlement, Start, SubscriptionConfig, TopicConfig, Verdict,
+    Publish, PublishRun, Publishes, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, TopicConfig,
+    Verdict,
 };
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, LogId, Millis, NodeId, SessionId, Subject, SubscriptionName,
@@ -42,13 +43,13 @@ pub(crate) fn publish_each(topics: &[TopicName], body: &[u8]) -> (Vec<Op>, Vec<B
     let subject = Subject::parse("orders.eu.created").unwrap();
     let publish = |topic| one_publish(topic, std::slice::from_ref(&subject), body);
     let (publishes, fragments): (Vec<_>, _) = topics.iter().map(publish).unzip();
-    (vec![Op::PublishEach(Publishes::new(&publishes))], fragments)
+    (vec![Op::Shard(ShardOp::Publish(Publishes::new(&publishes)))], fragments)
 }
 
 /// One operation with a message for each subject, and its fragment of the block.
 pub(crate) fn publish(topic: &TopicName, subjects: &[Subject], body: &[u8]) -> (Op, Bytes) {
     let (publish, fragment) = one_publish(topic, subjects, body);
-    (Op::Publish(publish), fragment)
+    (publish.into(), fragment)
 }
 
 fn one_publish(topic: &TopicName, subjects: &[Subject], body: &[u8]) -> (Publish, Bytes) {
@@ -95,8 +96,8 @@ pub(crate) struct BenchShard {
 impl BenchShard {
     pub(crate) fn new() -> Self {
         let mut machine = Machine::new(GroupId::new(1));
-        let op = Op::OpenNodeSession { node: NODE, boot: BootId::new(1) };
-        let ops = vec![Envelope { origin: Origin::Leader, op }];
+        let op = Op::Session(SessionOp::OpenNodeSession { node: NODE, boot: BootId::new(1) });
+        let ops = vec![Envelope { origin: Origin::Unnumbered, op }];
         let hello = Batch { timestamp: Millis::new(1), ops, block: Bytes::new() };
         let applied = machine.apply(LogId { term: 1, index: 0 }, &hello);
         let [Ok(Answer::SessionOpened { session })] = applied.replies[..] else { panic!("no session") };
@@ -113,14 +114,14 @@ impl BenchShard {
 
     pub(crate) fn topic(&mut self, name: &str) -> TopicName {
         let topic = TopicName::parse(name).unwrap();
-        self.execute(Op::CreateTopic { topic: topic.clone(), config: TopicConfig::default() });
+        self.execute(ShardOp::CreateTopic { topic: topic.clone(), config: TopicConfig::default() });
         topic
     }
 
     pub(crate) fn subscription(&mut self, number: usize) -> SubscriptionName {
         let subscription = SubscriptionName::parse(&format!("s{number}")).unwrap();
         let config = SubscriptionConfig::default();
-        self.execute(Op::CreateSubscription {
+        self.execute(ShardOp::CreateSubscription {
             subscription: subscription.clone(),
             config,
             create_topic: false,
@@ -131,7 +132,7 @@ impl BenchShard {
     pub(crate) fn bind(&mut self, topic: &TopicName, subscription: &SubscriptionName, filter: &str) {
         let (topic, subscription) = (topic.clone(), subscription.clone());
         let filter = Filter::parse(filter).unwrap();
-        self.execute(Op::Bind {
+        self.execute(ShardOp::Bind {
             topic,
             subscription,
             selectors: vec![filter.into()],
@@ -143,7 +144,7 @@ impl BenchShard {
     pub(crate) fn attach(&mut self, subscription: &SubscriptionName, credit: u32) {
         self.consumers += 1;
         let consumer = ConsumerId { session: self.session, number: self.consumers };
-        self.execute(Op::Attach {
+        self.execute(ShardOp::Attach {
             consumer,
             subscription: subscription.clone(),
             credit,
@@ -152,8 +153,8 @@ impl BenchShard {
         });
     }
 
-    fn execute(&mut self, op: Op) {
-        let batch = self.batch(vec![op], &[]);
+    fn execute(&mut self, op: ShardOp) {
+        let batch = self.batch(vec![op.into()], &[]);
         self.apply(&batch);
         self.collect_output();
     }
@@ -181,8 +182,14 @@ impl BenchShard {
     /// Checks that the last entry refused nothing, and records its deliveries.
     pub(crate) fn collect_output(&mut self) {
         let Applied { replies, effects, .. } = std::mem::take(&mut self.last);
-        if let Some(refusal) = replies.iter().find_map(|reply| reply.as_ref().err()) {
-            panic!("refused: {refusal}");
+        for reply in replies {
+            match reply {
+                Ok(Answer::Published { outcomes, .. }) => {
+                    assert!(outcomes.iter().all(Result::is_ok), "refused: {outcomes:?}")
+                }
+                Ok(_) => {}
+                Err(refusal) => panic!("refused: {refusal}"),
+            }
         }
         self.held.extend(effects.into_iter().filter_map(|effect| match effect {
             Effect::Deliver(deliver) => Some(deliver),
@@ -197,12 +204,14 @@ impl BenchShard {
     pub(crate) fn ack(&mut self, how: Ack) -> Batch {
         self.collect_output();
         let held = std::mem::take(&mut self.held);
-        let settle = |deliver: Deliver| Op::Settle {
-            consumer: deliver.consumer,
-            settlements: match how {
-                Ack::Ranges => ranges(&deliver.runs),
-                Ack::Each => deliver.runs.iter().flat_map(each).collect(),
-            },
+        let settle = |deliver: Deliver| {
+            Op::Shard(ShardOp::Settle {
+                consumer: deliver.consumer,
+                settlements: match how {
+                    Ack::Ranges => ranges(&deliver.runs),
+                    Ack::Each => deliver.runs.iter().flat_map(each).collect(),
+                },
+            })
         };
         self.batch(held.into_iter().map(settle).collect(), &[])
     }

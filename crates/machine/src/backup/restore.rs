@@ -12,8 +12,8 @@ use super::entry::with_location;
 use super::rows::hashed_form;
 use crate::codec;
 use crate::machine::Machine;
-use crate::op::Op;
 use crate::op::applied::{Answer, Reply};
+use crate::op::{Op, SessionOp, ShardOp};
 use crate::op_error::{OpError, RestoreError, refuse_if};
 use crate::rows::{self, LoadError, RowKey};
 use crate::sessions::{Session, SessionKind};
@@ -329,14 +329,14 @@ impl Op {
     pub(crate) fn is_allowed_during_restore(&self) -> bool {
         matches!(
             self,
-            Self::OpenNodeSession { .. }
-                | Self::OpenSession { .. }
-                | Self::CloseSession { .. }
-                | Self::ExpireNode { .. }
+            Self::Session(
+                SessionOp::OpenNodeSession { .. }
+                    | SessionOp::OpenSession { .. }
+                    | SessionOp::CloseSession { .. }
+                    | SessionOp::ExpireNode { .. }
+            ) | Self::Shard(ShardOp::OpenShard { .. } | ShardOp::Restore(_))
                 | Self::Tick
                 | Self::RaiseVersion { .. }
-                | Self::OpenShard { .. }
-                | Self::Restore(_)
         )
     }
 }

@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn batch_survives_the_round_trip() {
-        let ops = vec![Envelope { origin: Origin::Leader, op: Op::Tick }];
+        let ops = vec![Envelope { origin: Origin::Unnumbered, op: Op::Tick }];
         let batch = Batch { timestamp: Millis::new(77), ops, block: Bytes::from_static(b"block") };
         let bytes = encode(&batch);
         assert_eq!(header(&bytes).map(|(timestamp, _)| timestamp), Ok(Millis::new(77)));
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn operations_are_recovered_only_if_the_damage_is_in_the_block() {
-        let ops = vec![Envelope { origin: Origin::Leader, op: Op::Tick }];
+        let ops = vec![Envelope { origin: Origin::Unnumbered, op: Op::Tick }];
         let batch = Batch { timestamp: Millis::new(77), ops, block: crate::block::fragment(&["message"]) };
         let (intact, block_len) = (encode(&batch), batch.block.len());
         let expected = Batch { block: vec![0; block_len].into(), ..batch };
@@ -145,7 +145,7 @@ mod tests {
                 parts.into()
             }).collect();
             let timestamp = Millis::new(77);
-            let ops = vec![Envelope { origin: Origin::Leader, op: Op::Tick }];
+            let ops = vec![Envelope { origin: Origin::Unnumbered, op: Op::Tick }];
             let block = ropes.iter().flat_map(Rope::parts).flatten().copied().collect::<Vec<_>>().into();
             let bytes = encode_parts(timestamp, &ops, &ropes);
             prop_assert_eq!(bytes, encode(&Batch { timestamp, ops, block }));

@@ -8,37 +8,49 @@
 
 use crate::message::finished::Outcome;
 use crate::message::provenance::Death;
-use crate::op::DeadLetterRange;
 use crate::op::applied::{Answer, Reply};
+use crate::op::{DeadLetterAction, DeadLetterRange, DeadLetterSource};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{Context, DeadRun, ReadyRun, Shard};
 use quorate_types::{SubscriptionId, SubscriptionName, simulation};
 
-/// The action to take on dead letters that wait in a subscription of a dead-letter topic.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum QueuedAction {
-    /// Moves each message atomically to the end of the queue of its origin, with an attempt count of 0 and no time to
-    /// live. Skips messages whose origin no longer exists.
-    Redrive,
-    /// Deletes the messages.
-    Discard,
-}
-
 impl Shard {
+    /// Redrives or discards dead letters. If the operation stops early, the reply says which remain.
+    pub(crate) fn resolve_dead_letters(
+        &mut self,
+        name: &SubscriptionName,
+        source: DeadLetterSource,
+        action: DeadLetterAction,
+        ranges: &[DeadLetterRange],
+        ctx: &mut Context,
+    ) -> Reply {
+        let id = self.subscription_id(name)?;
+        validate_ranges(ranges)?;
+
+        match (source, action) {
+            (DeadLetterSource::Retained, DeadLetterAction::Redrive) => {
+                self.redrive_retained(id, name, ranges, ctx)
+            }
+            (DeadLetterSource::Retained, DeadLetterAction::Discard) => {
+                Ok(self.discard_retained(id, ranges, ctx))
+            }
+            (DeadLetterSource::Queued, _) => self.resolve_queued(id, name, ranges, action, ctx),
+        }
+    }
+
     /// Redrives dead letters that the subscription itself retains. `ranges` are dead-letter numbers.
     ///
     /// Appends them to the end of the queue, with an attempt count of 0 and no time to live. They get new positions,
     /// because a running purge or a late ack could remove them at their old positions.
     ///
     /// A dead letter is skipped if a backfill is about to route the same message again, or if its topic was deleted.
-    pub(crate) fn redrive(
+    fn redrive_retained(
         &mut self,
+        id: SubscriptionId,
         name: &SubscriptionName,
         ranges: &[DeadLetterRange],
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.subscription_id(name)?;
-        validate_ranges(ranges)?;
         let mut messages = 0;
         for DeadLetterRange { first, last } in ranges {
             let mut from = *first;
@@ -112,15 +124,14 @@ impl Shard {
 
     /// Redrives or discards dead letters that wait in a subscription of a dead-letter topic. `ranges` are positions in
     /// that subscription. Messages that are leased or are not dead letters are skipped.
-    pub(crate) fn redrive_or_discard_queued(
+    fn resolve_queued(
         &mut self,
+        id: SubscriptionId,
         name: &SubscriptionName,
         ranges: &[DeadLetterRange],
-        action: QueuedAction,
+        action: DeadLetterAction,
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.subscription_id(name)?;
-        validate_ranges(ranges)?;
         // Exclude messages that are added to the queue after this point.
         let newest = self.subscriptions.get(&id).map_or(0, |s| s.next_position.saturating_sub(1));
         let mut messages = 0;
@@ -134,7 +145,7 @@ impl Shard {
                 from = position + run.count;
                 // A message that has returned to its origin is no longer a dead letter.
                 let Some(death) = death.filter(|death| death.subscription != *name) else { continue };
-                if action == QueuedAction::Discard {
+                if action == DeadLetterAction::Discard {
                     self.purge_unleased(id, position, run, ctx);
                     messages += run.count;
                     continue;
@@ -197,14 +208,12 @@ impl Shard {
     }
 
     /// Deletes dead letters of a subscription. If the log entry's work budget runs out, the reply says which remain.
-    pub(crate) fn discard(
+    fn discard_retained(
         &mut self,
-        name: &SubscriptionName,
+        id: SubscriptionId,
         ranges: &[DeadLetterRange],
         ctx: &mut Context,
-    ) -> Reply {
-        let id = self.subscription_id(name)?;
-        validate_ranges(ranges)?;
+    ) -> Answer {
         let mut messages = 0;
         for DeadLetterRange { first, last } in ranges {
             while let Some((number, dead_run)) = self.dead_letters_in(id, (*first, *last)) {
@@ -213,11 +222,11 @@ impl Shard {
                 messages += discarded;
                 if discarded < count {
                     let remaining = self.remaining_dead_letters(id, number + discarded, *last);
-                    return Ok(Answer::DeadLetters { messages, remaining });
+                    return Answer::DeadLetters { messages, remaining };
                 }
             }
         }
-        Ok(Answer::DeadLetters { messages, remaining: None })
+        Answer::DeadLetters { messages, remaining: None }
     }
 }
 

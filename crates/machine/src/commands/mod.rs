@@ -27,6 +27,5 @@ mod tick;
 mod topics;
 mod users;
 
-pub(crate) use dead_letters::QueuedAction;
 pub(crate) use publish::{discarded_ranges, keyed_ranges};
 pub use raise_version::UnsupportedVersion;

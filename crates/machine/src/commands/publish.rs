@@ -10,7 +10,7 @@
 use crate::block;
 use crate::config::TopicConfig;
 use crate::message::options::{KeyHash, MessageOptions};
-use crate::op::Publish;
+
 use crate::op::applied::{Answer, Appended, Discarded, Reply};
 use crate::op::publishes::{PublishView, Publishes, RunView, Runs};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
@@ -24,12 +24,27 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 impl Shard {
-    /// Applies a publish to one topic. `fragment` is the byte position of its fragment in the entry's block.
-    pub(crate) fn publish(&mut self, publish: &Publish, fragment: u32, ctx: &mut Context) -> Reply {
-        let Appended { first_offset, count, routed, duplicate_of, discarded } =
-            self.append(&publish.view(), fragment, ctx)?;
-        let (log_id, duplicate) = (duplicate_of.unwrap_or(ctx.id), duplicate_of.is_some());
-        Ok(Answer::Published { first_offset, count, routed, log_id, duplicate, discarded })
+    /// Applies the publishes of one operation in order. The initial checks refuse the entire operation. After them, each
+    /// publish succeeds or fails independently.
+    ///
+    /// `fragment` is the byte position of the first publish's fragment in the entry's block. The other fragments follow
+    /// it.
+    pub(crate) fn publish(&mut self, publishes: &Publishes, mut fragment: u32, ctx: &mut Context) -> Reply {
+        let max = ctx.limits.publish_messages_max;
+        refuse_if!(publishes.count() == 0, Invalid::NoTopics);
+        refuse_if!(publishes.size() > u64::from(max), Limit::PublishMessages { max });
+
+        let mut outcomes = Vec::with_capacity(usize::try_from(publishes.count()).unwrap_or(0));
+        for publish in publishes.iter() {
+            outcomes.push(self.append(&publish, fragment, ctx));
+            // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
+            fragment = fragment.saturating_add(publish.fragment_bytes);
+        }
+
+        if outcomes.len() > 1 {
+            simulation::reached("publish to several topics");
+        }
+        Ok(Answer::Published { outcomes, log_id: ctx.id })
     }
 
     /// Checks and stores one publish. `fragment` is the byte position of its fragment in the entry's block.
@@ -251,31 +266,6 @@ impl Shard {
             }
         }
     }
-
-    /// Applies the publishes of one publisher to several topics, in order.
-    ///
-    /// `fragment` is the byte position of the first publish's fragment in the entry's block; the other fragments follow
-    /// it.
-    ///
-    /// The initial checks refuse the entire operation. After them, each publish succeeds or fails independently.
-    pub(crate) fn publish_each(
-        &mut self,
-        publishes: &Publishes,
-        mut fragment: u32,
-        ctx: &mut Context,
-    ) -> Reply {
-        let (topics, max) = (publishes.count(), ctx.limits.publish_messages_max);
-        refuse_if!(topics == 0, Invalid::NoTopics);
-        refuse_if!(publishes.size() > u64::from(max), Limit::PublishEachMessages { topics, max });
-        let mut outcomes = Vec::with_capacity(usize::try_from(publishes.count()).unwrap_or(0));
-        for publish in publishes.iter() {
-            outcomes.push(self.append(&publish, fragment, ctx));
-            // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
-            fragment = fragment.saturating_add(publish.fragment_bytes);
-        }
-        simulation::reached("publish to several topics");
-        Ok(Answer::PublishedEach { outcomes, log_id: ctx.id })
-    }
 }
 
 /// A summary of a publish that has passed [`validate`].
@@ -303,7 +293,7 @@ pub(super) fn validate(publish: &PublishView<'_>, ctx: &Context) -> Result<Valid
     refuse_if!(messages == Some(0) || shortest_run == 0, Invalid::NoMessages(topic.to_owned()));
     let max = limits.publish_messages_max;
     let Some(count) = messages.filter(|count| *count <= max) else {
-        return Err(Limit::PublishMessages { topic: topic.to_owned(), max }.into());
+        return Err(Limit::PublishMessages { max }.into());
     };
     let (bytes, max) = (publish.message_bytes_max, limits.message_bytes_max);
     refuse_if!(bytes > max, OpError::MessageTooLarge { topic: topic.to_owned(), bytes, max });

@@ -66,7 +66,7 @@ mod tests {
     const KNOWN: u32 = Machine::VERSION;
 
     fn raise_batch(versions: &[u32]) -> Batch {
-        let envelope = |to: &u32| Envelope { origin: Origin::Leader, op: Op::RaiseVersion { to: *to } };
+        let envelope = |to: &u32| Envelope { origin: Origin::Unnumbered, op: Op::RaiseVersion { to: *to } };
         let ops = versions.iter().map(envelope).collect();
         Batch { timestamp: Millis::default(), ops, block: Bytes::new() }
     }

@@ -77,35 +77,26 @@ impl Shard {
     ///
     /// The subscription grants no leases until the purge is complete. A leased message that is requeued before then is
     /// purged too.
-    pub(crate) fn purge(&mut self, name: &SubscriptionName, ctx: &mut Context) -> Reply {
-        let id = self.subscription_id(name)?;
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
-        let messages = subscription.counters.ready + subscription.counters.delayed;
-        if messages > 0 {
-            subscription.purge_below = subscription.next_position;
-            self.start_purge(id, ctx);
-        }
-        Ok(Answer::Purged { messages })
-    }
-
-    /// Like [`Self::purge`], but only for messages below `position`. The reply does not count messages that an
+    ///
+    /// With `before`, only messages below that position are removed, and the reply does not count messages that an
     /// unfinished purge or seek already covers.
-    pub(crate) fn purge_before(
-        &mut self,
-        name: &SubscriptionName,
-        position: u64,
-        ctx: &mut Context,
-    ) -> Reply {
+    pub(crate) fn purge(&mut self, name: &SubscriptionName, before: Option<u64>, ctx: &mut Context) -> Reply {
         let id = self.subscription_id(name)?;
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
+
         // A large purge lasts several entries, and must not cover messages that are routed during that time.
-        let end = position.min(subscription.next_position);
+        let end = before.unwrap_or(u64::MAX).min(subscription.next_position);
         let mut messages = 0;
-        for count in subscription.unleased_counts(subscription.purge_below, end) {
-            ctx.count_steps(1);
-            refuse_if!(ctx.steps_left() == 0, Limit::PurgeWork(name.clone()));
-            messages += count;
+        if before.is_none() {
+            messages = subscription.counters.ready + subscription.counters.delayed;
+        } else {
+            for count in subscription.unleased_counts(subscription.purge_below, end) {
+                ctx.count_steps(1);
+                refuse_if!(ctx.steps_left() == 0, Limit::PurgeWork(name.clone()));
+                messages += count;
+            }
         }
+
         if messages > 0 {
             subscription.purge_below = end;
             self.start_purge(id, ctx);

@@ -2,7 +2,7 @@
 
 use super::rows::{any_key, any_value};
 use super::seeds::{self, Driver, SHARD};
-use crate::{EncodedRow, Machine, Op, Origin, Restore, RestoreEntry, RestoreStep, ShardBackup};
+use crate::{EncodedRow, Machine, Op, Origin, Restore, RestoreEntry, RestoreStep, ShardBackup, ShardOp};
 use bytes::Bytes;
 use quorate_fuzz::{InputStats, Source, run};
 use quorate_types::{GroupId, LogId};
@@ -116,8 +116,8 @@ fn restore(source: &mut Source<'_>, driver: &mut Driver, corrupt: bool) -> bool 
         (RestoreStep::End, Bytes::new()),
     ];
     (0..).zip(steps).all(|(number, (step, block))| {
-        let op = Op::Restore(Box::new(Restore { token: [7; 16], number, step }));
-        driver.apply(Origin::Leader, (op, block)).is_ok()
+        let op = Op::Shard(ShardOp::Restore(Box::new(Restore { token: [7; 16], number, step })));
+        driver.apply(Origin::Unnumbered, (op, block)).is_ok()
     })
 }
 

@@ -2,7 +2,8 @@
 
 use crate::{
     Answer, Batch, Envelope, Machine, MessageOptions, NodeRecord, Op, Origin, Publish, PublishRun, Reply,
-    SeekTo, Settlement, Start, SubscriptionConfig, SubscriptionKind, TopicConfig, Verdict, block,
+    SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, SystemOp,
+    TopicConfig, Verdict, block,
 };
 use bytes::Bytes;
 use quorate_types::{
@@ -42,7 +43,7 @@ pub(super) fn publish(to: &str, key: &[u8], count: u32) -> (Op, Bytes) {
         create_topic: true,
         mandatory: false,
     };
-    (Op::Publish(publish), block)
+    (publish.into(), block)
 }
 
 impl Driver {
@@ -50,7 +51,7 @@ impl Driver {
         Self { machine, blocks: Vec::new(), session: SessionId::NONE, sequence: 0, time: 1_000 }
     }
 
-    /// Applies a log entry with this one operation.
+    /// Applies a log entry with this one operation. A refused publish is returned as an error.
     pub(super) fn apply(&mut self, origin: Origin, (op, block): (Op, Bytes)) -> Reply {
         self.time += 1_000;
         let index = self.machine.applied().map_or(0, |id| id.index.saturating_add(1));
@@ -61,16 +62,20 @@ impl Driver {
         };
         let applied = self.machine.apply(LogId { term: 1, index }, &batch);
         self.blocks.push(block);
-        applied.replies.into_iter().next().unwrap()
+        let answer = applied.replies.into_iter().next().unwrap()?;
+        match &answer {
+            Answer::Published { outcomes, .. } => outcomes[0].clone().map(|_| answer.clone()),
+            _ => Ok(answer),
+        }
     }
 
-    pub(super) fn apply_as_leader(&mut self, op: Op) -> Reply {
-        self.apply(Origin::Leader, (op, Bytes::new()))
+    pub(super) fn apply_as_leader(&mut self, op: impl Into<Op>) -> Reply {
+        self.apply(Origin::Unnumbered, (op.into(), Bytes::new()))
     }
 
     /// Opens a session for the node, which [`Self::apply_in_session`] uses from then on.
     pub(super) fn open_node_session(&mut self, node: u64) {
-        let hello = Op::OpenNodeSession { node: NodeId::new(node), boot: BootId::new(1) };
+        let hello = Op::Session(SessionOp::OpenNodeSession { node: NodeId::new(node), boot: BootId::new(1) });
         let Ok(Answer::SessionOpened { session }) = self.apply_as_leader(hello) else {
             panic!("the node session was not opened")
         };
@@ -83,7 +88,7 @@ impl Driver {
         let (credit, priority, identity) = (2, 0, None);
         let subscription = subscription(to);
         self.apply_in_session((
-            Op::Attach { consumer, subscription, credit, priority, identity },
+            Op::Shard(ShardOp::Attach { consumer, subscription, credit, priority, identity }),
             Bytes::new(),
         ))
     }
@@ -95,8 +100,8 @@ impl Driver {
         self.apply(origin, op)
     }
 
-    fn op(&mut self, op: Op) {
-        self.apply_in_session((op, Bytes::new())).unwrap();
+    fn op(&mut self, op: ShardOp) {
+        self.apply_in_session((op.into(), Bytes::new())).unwrap();
     }
 }
 
@@ -111,7 +116,7 @@ pub(super) fn shard() -> Driver {
     for (name, config) in
         [("dead", TopicConfig::default()), ("keys", compacted), ("orders", retained), ("ids", deduplicated)]
     {
-        driver.op(Op::CreateTopic { topic: topic(name), config });
+        driver.op(ShardOp::CreateTopic { topic: topic(name), config });
     }
     driver.apply_in_session(publish("orders", b"", 3)).unwrap();
     let plain = SubscriptionConfig::default();
@@ -121,7 +126,11 @@ pub(super) fn shard() -> Driver {
         ..SubscriptionConfig::default()
     };
     for (name, config) in [("s-1", plain), ("s-2", with_dead_letters)] {
-        driver.op(Op::CreateSubscription { subscription: subscription(name), config, create_topic: false });
+        driver.op(ShardOp::CreateSubscription {
+            subscription: subscription(name),
+            config,
+            create_topic: false,
+        });
     }
     let selector = Selector { filter: Filter::parse("a.*").unwrap(), headers: None };
     for (from, to, start) in [
@@ -131,14 +140,14 @@ pub(super) fn shard() -> Driver {
     ] {
         let (topic, subscription) = (topic(from), subscription(to));
         let selectors = vec![selector.clone()];
-        driver.op(Op::Bind { topic, subscription, selectors, start, create_topic: false });
+        driver.op(ShardOp::Bind { topic, subscription, selectors, start, create_topic: false });
     }
     let filters = vec![Filter::parse("#").unwrap()];
-    driver.op(Op::BindTopic { from: topic("keys"), to: topic("ids"), filters });
+    driver.op(ShardOp::BindTopic { from: topic("keys"), to: topic("ids"), filters });
     let producer = ProducerName::parse("ann").unwrap();
     let timeout = Duration::from_secs(600);
     driver
-        .apply_as_leader(Op::OpenProducer {
+        .apply_as_leader(SessionOp::OpenProducer {
             producer,
             instance: Some([7; 16]),
             timeout,
@@ -151,8 +160,8 @@ pub(super) fn shard() -> Driver {
         driver.apply_in_session(publish(to, key, count)).unwrap();
     }
     let settlements = vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack }];
-    driver.op(Op::Settle { consumer, settlements });
-    driver.op(Op::Mark { subscription: subscription("s-1"), mark: MarkName::parse("x.y").unwrap() });
+    driver.op(ShardOp::Settle { consumer, settlements });
+    driver.op(ShardOp::Mark { subscription: subscription("s-1"), mark: MarkName::parse("x.y").unwrap() });
     driver
 }
 
@@ -165,27 +174,35 @@ pub(super) fn system() -> Driver {
         peer_address: format!("10.0.0.{node}:7421"),
         client_address: format!("10.0.0.{node}:7411"),
     });
-    driver.apply_as_leader(Op::FormCluster { nodes: nodes.collect() }).unwrap();
+    driver.apply_as_leader(SystemOp::FormCluster { nodes: nodes.collect() }).unwrap();
     let namespace = NamespaceName::parse("shop").unwrap();
-    driver.apply_as_leader(Op::CreateNamespace { namespace, shards: 2 }).unwrap();
+    driver.apply_as_leader(SystemOp::CreateNamespace { namespace, shards: 2 }).unwrap();
     driver
-        .apply_as_leader(Op::BeginDrain { node: NodeId::new(2), duration: Duration::from_secs(60) })
+        .apply_as_leader(SystemOp::BeginDrain { node: NodeId::new(2), duration: Duration::from_secs(60) })
         .unwrap();
     driver
 }
 
 /// Operations that create, seek and publish, to be applied to a restored shard.
 pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
-    let seek = Op::Seek { subscription: subscription("s-1"), to: SeekTo::Start(Start::Time(Millis::new(0))) };
+    let seek = Op::Shard(ShardOp::Seek {
+        subscription: subscription("s-1"),
+        to: SeekTo::Start(Start::Time(Millis::new(0))),
+    });
     let (topic_9, subscription_9) = (topic("t9"), subscription("s9"));
     let (topic, config) = (topic_9.clone(), TopicConfig::default());
-    let create_topic = Op::CreateTopic { topic, config };
+    let create_topic = Op::Shard(ShardOp::CreateTopic { topic, config });
     let (subscription, config) = (subscription_9.clone(), SubscriptionConfig::default());
-    let create = Op::CreateSubscription { subscription, config, create_topic: false };
+    let create = Op::Shard(ShardOp::CreateSubscription { subscription, config, create_topic: false });
     let selectors = vec![Selector { filter: Filter::parse("#").unwrap(), headers: None }];
     let start = Start::Latest;
-    let bind =
-        Op::Bind { topic: topic_9, subscription: subscription_9, selectors, start, create_topic: false };
+    let bind = Op::Shard(ShardOp::Bind {
+        topic: topic_9,
+        subscription: subscription_9,
+        selectors,
+        start,
+        create_topic: false,
+    });
     let plain = [create_topic, create, bind, seek].map(|op| (op, Bytes::new()));
     let publishes = ["orders", "keys", "ids", "dead", "t9"].map(|name| publish(name, b"k", 2));
     plain.into_iter().chain(publishes).collect()
@@ -193,7 +210,10 @@ pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
 
 /// Operations that purge and delete, to be applied last.
 pub(super) fn cleanup_ops() -> Vec<(Op, Bytes)> {
-    let purge = Op::Purge { subscription: subscription("s-2") };
-    let (delete_topic, subscription) = (Op::DeleteTopic { topic: topic("keys") }, subscription("s-1"));
-    [purge, delete_topic, Op::DeleteSubscription { subscription }].map(|op| (op, Bytes::new())).into()
+    let purge = Op::Shard(ShardOp::Purge { subscription: subscription("s-2"), before: None });
+    let (delete_topic, subscription) =
+        (Op::Shard(ShardOp::DeleteTopic { topic: topic("keys") }), subscription("s-1"));
+    [purge, delete_topic, Op::Shard(ShardOp::DeleteSubscription { subscription })]
+        .map(|op| (op, Bytes::new()))
+        .into()
 }

@@ -6,8 +6,8 @@ use crate::backup::{
     ContentHash, EncodedRow, NamespaceRestore, Restore, RestoreEntry, RestoreProgress, RestoreStep,
     ShardHeader,
 };
-use crate::op::Op;
 use crate::op::applied::Answer;
+use crate::op::{ShardOp, SystemOp};
 use crate::rows::RowKey;
 use crate::system::quota::{Quota, QuotaTarget};
 use crate::system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};
@@ -97,25 +97,32 @@ fn quota_targets() -> [QuotaTarget; 2] {
     [QuotaTarget::Namespace(namespace()), QuotaTarget::User("ann@example.com".to_owned())]
 }
 
-fn ops() -> Vec<Op> {
+fn restore_op() -> ShardOp {
     let [_, _, blocks, _] = restore_steps();
+    ShardOp::Restore(Box::new(Restore { token: TOKEN, number: 300, step: blocks }))
+}
+
+fn ops() -> Vec<SystemOp> {
     let [begin, ..] = namespace_restores();
     let [create, ..] = access_changes();
     let [of_namespace, of_user] = quota_targets();
     let (node, group) = (NodeId::new(300), GroupId::new(301));
     vec![
-        Op::Restore(Box::new(Restore { token: TOKEN, number: 300, step: blocks })),
-        Op::RestoreNamespace(Box::new(begin)),
-        Op::Access(create),
-        Op::PutQuota { target: of_namespace, quota: quota() },
-        Op::DeleteQuota { target: of_user },
-        Op::JoinNode { node: node_record(), zone: "west".to_owned(), allow_new: true },
-        Op::RemoveNode { node },
-        Op::ForgetNode { node },
-        Op::MoveGroup { group, from: vec![NodeId::new(1), node], to: vec![NodeId::new(1), NodeId::new(4)] },
-        Op::GroupMoved { group, to: vec![NodeId::new(1), NodeId::new(4)] },
-        Op::BeginDrain { node, duration: Duration::from_millis(300_500) },
-        Op::EndDrain { node },
+        SystemOp::RestoreNamespace(Box::new(begin)),
+        SystemOp::Access(create),
+        SystemOp::PutQuota { target: of_namespace, quota: quota() },
+        SystemOp::DeleteQuota { target: of_user },
+        SystemOp::JoinNode { node: node_record(), zone: "west".to_owned(), allow_new: true },
+        SystemOp::RemoveNode { node },
+        SystemOp::ForgetNode { node },
+        SystemOp::MoveGroup {
+            group,
+            from: vec![NodeId::new(1), node],
+            to: vec![NodeId::new(1), NodeId::new(4)],
+        },
+        SystemOp::GroupMoved { group, to: vec![NodeId::new(1), NodeId::new(4)] },
+        SystemOp::BeginDrain { node, duration: Duration::from_millis(300_500) },
+        SystemOp::EndDrain { node },
     ]
 }
 
@@ -154,7 +161,8 @@ fn rows() -> Vec<Example> {
 }
 
 pub(super) fn examples() -> Vec<Example> {
-    let mut all: Vec<Example> = ops().into_iter().map(|op| Example::variant("op", op)).collect();
+    let mut all: Vec<Example> = ops().into_iter().map(|op| Example::variant("system_op", op)).collect();
+    all.push(Example::variant("shard_op", restore_op()));
     let answer = Answer::Restored { next: 300, hash: ContentHash::from_bytes([9; 16]) };
     all.push(Example::variant("answer", answer));
     all.extend(restore_steps().map(|step| Example::variant("restore_step", step)));

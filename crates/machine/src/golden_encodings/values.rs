@@ -13,8 +13,9 @@ use crate::op::batch::{Batch, Envelope, Origin};
 use crate::op::publishes::Publishes;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{
-    Commit, CommitSettle, CompactedBlock, ConsumerIdentity, DeadLetterRange, Match, MergeSource, MergedBlock,
-    NodeRecord, Op, Publish, PublishRun, RetainedRun, RunLocation, RunRef, SeekTo, Start,
+    Commit, CommitSettle, CompactedBlock, ConsumerIdentity, DeadLetterAction, DeadLetterRange,
+    DeadLetterSource, Match, MergeSource, MergedBlock, NodeRecord, Op, Publish, PublishRun, RetainedRun,
+    RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
 };
 use crate::op_error::OpError;
 use crate::sessions::SessionKind;
@@ -138,78 +139,73 @@ fn settlement(verdict: Verdict) -> Settlement {
     Settlement { first: 70_000, last: 70_009, attempt: 2, verdict }
 }
 
-fn session_ops() -> Vec<Op> {
+fn session_ops() -> Vec<SessionOp> {
     let producer = ProducerName::parse("ingest").unwrap();
     vec![
-        Op::OpenNodeSession { node: NodeId::new(3), boot: BootId::new(300) },
-        Op::OpenSession { owner: KeyHash::of(b"anna"), timeout: Duration::from_millis(30_500) },
-        Op::OpenProducer {
+        SessionOp::OpenNodeSession { node: NodeId::new(3), boot: BootId::new(300) },
+        SessionOp::OpenSession { owner: KeyHash::of(b"anna"), timeout: Duration::from_millis(30_500) },
+        SessionOp::OpenProducer {
             producer: producer.clone(),
             instance: Some([7; 16]),
             timeout: Duration::from_secs(3_600),
             owner: KeyHash::of(b"anna"),
         },
-        Op::DeleteProducer { producer },
-        Op::CloseSession { session: SessionId::new(300) },
-        Op::ExpireNode { session: SessionId::new(301) },
-        Op::Tick,
-        Op::RaiseVersion { to: 2 },
+        SessionOp::DeleteProducer { producer },
+        SessionOp::CloseSession { session: SessionId::new(300) },
+        SessionOp::ExpireNode { session: SessionId::new(301) },
     ]
 }
 
-fn metadata_ops() -> Vec<Op> {
+fn metadata_ops() -> Vec<ShardOp> {
     let mark = MarkName::parse("before-the-release").unwrap();
     let filter = Filter::parse("orders.#").unwrap();
     vec![
-        Op::CreateTopic { topic: topic("orders"), config: topic_config() },
-        Op::ConfigureTopic {
+        ShardOp::CreateTopic { topic: topic("orders"), config: topic_config() },
+        ShardOp::ConfigureTopic {
             topic: topic("orders"),
             settings: vec![TopicSetting::Ttl(None)],
             mode: ConfigureMode::DryRun,
         },
-        Op::ConfigureSubscription {
+        ShardOp::ConfigureSubscription {
             subscription: subscription(),
             settings: vec![SubscriptionSetting::MaxAttempts(Some(5))],
             mode: ConfigureMode::AllowDeletion,
         },
-        Op::DeleteTopic { topic: topic("orders") },
-        Op::CreateSubscription {
+        ShardOp::DeleteTopic { topic: topic("orders") },
+        ShardOp::CreateSubscription {
             subscription: subscription(),
             config: subscription_config(),
             create_topic: true,
         },
-        Op::DeleteSubscription { subscription: subscription() },
-        Op::Bind {
+        ShardOp::DeleteSubscription { subscription: subscription() },
+        ShardOp::Bind {
             topic: topic("orders"),
             subscription: subscription(),
             selectors: vec![selector(), Selector::from(filter.clone())],
             start: Start::Time(Millis::new(1 << 41)),
             create_topic: true,
         },
-        Op::Unbind { topic: topic("orders"), subscription: subscription(), selector: selector() },
-        Op::BindTopic { from: topic("orders"), to: topic("archive"), filters: vec![filter.clone()] },
-        Op::UnbindTopic { from: topic("orders"), to: topic("archive"), filter },
-        Op::Purge { subscription: subscription() },
-        Op::Cancel { topic: topic("orders"), offset: 70_000 },
-        Op::Seek { subscription: subscription(), to: SeekTo::Start(Start::Offset(7)) },
-        Op::Mark { subscription: subscription(), mark: mark.clone() },
-        Op::DeleteMark { subscription: subscription(), mark },
-        Op::Redrive {
+        ShardOp::Unbind { topic: topic("orders"), subscription: subscription(), selector: selector() },
+        ShardOp::BindTopic { from: topic("orders"), to: topic("archive"), filters: vec![filter.clone()] },
+        ShardOp::UnbindTopic { from: topic("orders"), to: topic("archive"), filter },
+        ShardOp::Purge { subscription: subscription(), before: Some(70_000) },
+        ShardOp::Cancel { topic: topic("orders"), offset: 70_000 },
+        ShardOp::Seek { subscription: subscription(), to: SeekTo::Start(Start::Offset(7)) },
+        ShardOp::Mark { subscription: subscription(), mark: mark.clone() },
+        ShardOp::DeleteMark { subscription: subscription(), mark },
+        ShardOp::ResolveDeadLetters {
             subscription: subscription(),
-            numbers: vec![DeadLetterRange { first: 300, last: 70_000 }],
+            source: DeadLetterSource::Queued,
+            action: DeadLetterAction::Redrive,
+            ranges: vec![DeadLetterRange { first: 300, last: 70_000 }],
         },
-        Op::RedriveToOrigin { subscription: subscription(), positions: vec![DeadLetterRange::ALL] },
-        Op::Discard { subscription: subscription(), numbers: vec![DeadLetterRange::ALL] },
-        Op::DiscardQueued { subscription: subscription(), positions: vec![DeadLetterRange::ALL] },
-        Op::PurgeBefore { subscription: subscription(), position: 70_000 },
-        Op::Pause { subscription: subscription(), user: UserName::parse("ann").ok() },
-        Op::Resume { subscription: subscription() },
-        Op::CloseShard { revision: 300 },
-        Op::OpenShard { revision: 301, place: ShardPlace { shard: 2, shards: Shards::new(3).unwrap() } },
+        ShardOp::SetPaused { subscription: subscription(), paused: true, user: UserName::parse("ann").ok() },
+        ShardOp::CloseShard { revision: 300 },
+        ShardOp::OpenShard { revision: 301, place: ShardPlace { shard: 2, shards: Shards::new(3).unwrap() } },
     ]
 }
 
-fn message_ops() -> Vec<Op> {
+fn message_ops() -> Vec<ShardOp> {
     let publishes =
         || Publishes::new(&[publish("orders", options()), publish("rest", MessageOptions::default())]);
     let identity = ConsumerIdentity { token: [9; 16], epoch: 1 << 40 };
@@ -220,23 +216,22 @@ fn message_ops() -> Vec<Op> {
         settlements: vec![settlement(Verdict::Ack)],
     };
     vec![
-        Op::Publish(publish("orders", options())),
-        Op::PublishEach(publishes()),
-        Op::Commit(Box::new(Commit { settles: vec![settle], publishes: publishes(), must_store: true })),
-        Op::Attach {
+        ShardOp::Publish(publishes()),
+        ShardOp::Commit(Box::new(Commit { settles: vec![settle], publishes: publishes(), must_store: true })),
+        ShardOp::Attach {
             consumer: consumer(),
             subscription: subscription(),
             credit: 1_000,
             priority: -7,
             identity: Some(identity),
         },
-        Op::Detach { consumer: consumer(), written: 70_000 },
-        Op::SetCredit { consumer: consumer(), credit: 10 },
-        Op::Settle {
+        ShardOp::Detach { consumer: consumer(), written: 70_000 },
+        ShardOp::SetCredit { consumer: consumer(), credit: 10 },
+        ShardOp::Settle {
             consumer: consumer(),
             settlements: vec![settlement(Verdict::Ack), settlement(Verdict::NackAfter { delay_ms: 300 })],
         },
-        Op::Backfill {
+        ShardOp::Backfill {
             topic: TopicId::new(4),
             subscription: SubscriptionId::new(5),
             version: 6,
@@ -244,7 +239,7 @@ fn message_ops() -> Vec<Op> {
             to: 70_000,
             matches: vec![Match { offset: 301, count: 2, options: options() }],
         },
-        Op::Compact {
+        ShardOp::Compact {
             blocks: vec![CompactedBlock {
                 topic: TopicId::new(4),
                 first: 300,
@@ -256,7 +251,7 @@ fn message_ops() -> Vec<Op> {
                 }],
             }],
         },
-        Op::MergeBlocks {
+        ShardOp::MergeBlocks {
             blocks: vec![MergedBlock {
                 topic: TopicId::new(4),
                 first: 300,
@@ -267,13 +262,13 @@ fn message_ops() -> Vec<Op> {
     ]
 }
 
-fn system_ops() -> Vec<Op> {
+fn system_ops() -> Vec<SystemOp> {
     vec![
-        Op::FormCluster { nodes: vec![node_record()] },
-        Op::RegisterNode { node: node_record() },
-        Op::CreateNamespace { namespace: namespace(), shards: 4 },
-        Op::CancelNamespaceDeletion { namespace: namespace(), id: NamespaceId::new(2) },
-        Op::DeleteNamespace { namespace: namespace(), id: NamespaceId::new(2), revision: 300 },
+        SystemOp::FormCluster { nodes: vec![node_record()] },
+        SystemOp::RegisterNode { node: node_record() },
+        SystemOp::CreateNamespace { namespace: namespace(), shards: 4 },
+        SystemOp::CancelNamespaceDeletion { namespace: namespace(), id: NamespaceId::new(2) },
+        SystemOp::DeleteNamespace { namespace: namespace(), id: NamespaceId::new(2), revision: 300 },
     ]
 }
 
@@ -293,14 +288,6 @@ fn answers() -> Vec<Answer> {
         Answer::SessionOpened { session: SessionId::new(300) },
         Answer::ProducerOpened { session: SessionId::new(300), epoch: 7, last_sequence: 70_000 },
         Answer::Published {
-            first_offset: 300,
-            count: 4,
-            routed: 2,
-            log_id,
-            duplicate: true,
-            discarded: discarded(),
-        },
-        Answer::PublishedEach {
             outcomes: vec![Ok(appended()), Err(OpError::TopicNotFound("orders".to_owned()))],
             log_id,
         },
@@ -397,6 +384,10 @@ fn nested_values() -> Vec<Example> {
     all.extend(
         [RunLocation::Queued(300), RunLocation::Dead(7)].map(|place| Example::variant("run_place", place)),
     );
+    let sources = [DeadLetterSource::Retained, DeadLetterSource::Queued];
+    all.extend(sources.map(|source| Example::variant("dead_letter_source", source)));
+    let actions = [DeadLetterAction::Redrive, DeadLetterAction::Discard];
+    all.extend(actions.map(|action| Example::variant("dead_letter_action", action)));
     all.extend(deaths.map(|death| Example::variant("death", death)));
     all.extend(session_kinds.map(|party| Example::variant("party", party)));
     all.extend(
@@ -418,8 +409,9 @@ fn settings() -> Vec<Example> {
 /// Examples of the containers around operations and answers: envelopes, replies, refusals and log entries.
 fn containers() -> Vec<Example> {
     let session = Origin::Session { session: SessionId::new(300), sequence: 70_000 };
-    let tick = Envelope { origin: Origin::Leader, op: Op::Tick };
-    let detach = Envelope { origin: session, op: Op::Detach { consumer: consumer(), written: 1 } };
+    let tick = Envelope { origin: Origin::Unnumbered, op: Op::Tick };
+    let detach =
+        Envelope { origin: session, op: ShardOp::Detach { consumer: consumer(), written: 1 }.into() };
     let batch = Batch {
         timestamp: Millis::new(1 << 41),
         ops: vec![tick.clone(), detach.clone()],
@@ -428,7 +420,7 @@ fn containers() -> Vec<Example> {
     let refusal = Refusal::new(Reason::TopicNotFound, "topic orders does not exist");
     let mut all = vec![
         Example::variant("origin", session),
-        Example::variant("origin", Origin::Leader),
+        Example::variant("origin", Origin::Unnumbered),
         Example::value("refusal", "TOPIC_NOT_FOUND", refusal.clone()),
     ];
     for (name, envelope) in [("leader", tick), ("session", detach)] {
@@ -447,8 +439,19 @@ fn containers() -> Vec<Example> {
 }
 
 pub(super) fn examples() -> Vec<Example> {
-    let ops = [session_ops(), metadata_ops(), message_ops(), system_ops()];
-    let mut all: Vec<Example> = ops.into_iter().flatten().map(|op| Example::variant("op", op)).collect();
+    let ops = [
+        SessionOp::CloseSession { session: SessionId::new(300) }.into(),
+        ShardOp::CloseShard { revision: 300 }.into(),
+        SystemOp::EndDrain { node: NodeId::new(3) }.into(),
+        Op::Tick,
+        Op::RaiseVersion { to: 2 },
+    ];
+    let shard_ops = metadata_ops().into_iter().chain(message_ops());
+
+    let mut all = Vec::from(ops.map(|op| Example::variant("op", op)));
+    all.extend(session_ops().into_iter().map(|op| Example::variant("session_op", op)));
+    all.extend(shard_ops.map(|op| Example::variant("shard_op", op)));
+    all.extend(system_ops().into_iter().map(|op| Example::variant("system_op", op)));
     all.extend(answers().into_iter().map(|answer| Example::variant("answer", answer)));
     all.extend(effects().into_iter().map(|effect| Example::variant("effect", effect)));
     all.extend(nested_values());

@@ -9,7 +9,9 @@ use crate::message::provenance::DeathReason;
 use crate::op::applied::{Answer, Effect};
 use crate::op::batch::Origin;
 use crate::op::settlement::Verdict;
-use crate::op::{Op, RunLocation, SeekTo, Start};
+use crate::op::{
+    DeadLetterAction, DeadLetterSource, Op, RunLocation, SeekTo, SessionOp, ShardOp, Start, SystemOp,
+};
 use crate::rows::RowKey;
 use crate::sessions::SessionKind;
 use crate::shard::Holding;
@@ -47,16 +49,19 @@ macro_rules! variants {
 }
 
 variants! {
-    "op" Op {
-        OpenNodeSession OpenSession OpenProducer DeleteProducer CloseSession ExpireNode Tick CreateTopic ConfigureTopic DeleteTopic
-        CreateSubscription DeleteSubscription Bind Unbind BindTopic UnbindTopic Backfill Compact Purge Cancel Seek Mark DeleteMark
-        CloseShard OpenShard Publish PublishEach Commit Attach Detach SetCredit Settle FormCluster RegisterNode CreateNamespace
-        CancelNamespaceDeletion DeleteNamespace RaiseVersion MergeBlocks Restore RestoreNamespace Access PutQuota DeleteQuota JoinNode RemoveNode
-        ForgetNode MoveGroup GroupMoved BeginDrain EndDrain Redrive RedriveToOrigin Discard ConfigureSubscription
-        Pause Resume PurgeBefore DiscardQueued
+    "op" Op { Session Shard System Tick RaiseVersion }
+    "session_op" SessionOp { OpenNodeSession OpenSession OpenProducer DeleteProducer CloseSession ExpireNode }
+    "shard_op" ShardOp {
+        CreateTopic ConfigureTopic DeleteTopic CreateSubscription ConfigureSubscription DeleteSubscription Bind Unbind
+        BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit Settle SetPaused Purge Seek Mark DeleteMark
+        ResolveDeadLetters Backfill Compact MergeBlocks CloseShard OpenShard Restore
+    }
+    "system_op" SystemOp {
+        FormCluster RegisterNode JoinNode RemoveNode ForgetNode BeginDrain EndDrain MoveGroup GroupMoved CreateNamespace
+        CancelNamespaceDeletion DeleteNamespace RestoreNamespace Access PutQuota DeleteQuota
     }
     "answer" Answer {
-        Done SessionOpened ProducerOpened Published PublishedEach Committed Settled Purged Cancelled NamespaceCreated Restored DeadLetters
+        Done SessionOpened ProducerOpened Published Committed Settled Purged Cancelled NamespaceCreated Restored DeadLetters
         Configured
     }
     "key" RowKey {
@@ -65,10 +70,12 @@ variants! {
         FencedProducers Superseded DeadLetters
     }
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck }
-    "origin" Origin { Session Leader }
+    "origin" Origin { Session Unnumbered }
     "start" Start { Latest Offset Time }
     "seek" SeekTo { Start Mark }
     "verdict" Verdict { Ack Nack Reject NackAfter Extend Release }
+    "dead_letter_source" DeadLetterSource { Retained Queued }
+    "dead_letter_action" DeadLetterAction { Redrive Discard }
     "holding" Holding { One Isolated Several }
     "run_place" RunLocation { Queued Dead }
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }

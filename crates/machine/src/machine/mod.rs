@@ -245,7 +245,7 @@ impl Machine {
                 let window = ctx.limits.reply_cache_entries_max;
                 (Some(session), self.sessions.early_reply(session, sequence, window))
             }
-            Origin::Leader => (None, None),
+            Origin::Unnumbered => (None, None),
         };
         let (reply, session_to_update) = match early_reply {
             Some(reply) => (reply, None),

@@ -8,7 +8,7 @@ use super::Machine;
 use crate::message::options::MessageOptions;
 use crate::op::publishes::{RunView, Runs};
 use crate::op::settlement::{Settlement, Verdict};
-use crate::op::{CommitSettle, Op};
+use crate::op::{CommitSettle, Op, ShardOp};
 use crate::shard::{STEPS_PER_LEASE, STEPS_PER_ROUTE, Shard};
 use quorate_types::{ConsumerId, TopicId};
 
@@ -60,10 +60,10 @@ impl Machine {
             }
         };
         match op {
-            Op::Settle { consumer, settlements } => {
+            Op::Shard(ShardOp::Settle { consumer, settlements }) => {
                 add(&|remaining| shard.steps_of_settle(*consumer, settlements, estimate, remaining));
             }
-            Op::Commit(commit) => {
+            Op::Shard(ShardOp::Commit(commit)) => {
                 for CommitSettle { subscription, token, settlements, .. } in &commit.settles {
                     let subscription = shard.subscription_names.get(subscription);
                     let holder = subscription.and_then(|id| shard.consumer_by_token(*id, token));
@@ -85,19 +85,20 @@ impl Machine {
     /// The steps of an operation apart from its publishes and settlements. Some operations visit all topics or subscriptions.
     pub(super) fn base_steps(&self, op: &Op) -> u64 {
         let Some(shard) = self.shard() else { return 1 };
+        let Op::Shard(op) = op else { return 1 };
         let (topics, subscriptions) = (shard.topics.len() as u64, shard.subscriptions.len() as u64);
         match op {
-            Op::CreateTopic { config, .. } if config.alternate_topic.is_none() => 1,
-            Op::CreateTopic { .. } | Op::ConfigureTopic { .. } | Op::BindTopic { .. } => {
+            ShardOp::CreateTopic { config, .. } if config.alternate_topic.is_none() => 1,
+            ShardOp::CreateTopic { .. } | ShardOp::ConfigureTopic { .. } | ShardOp::BindTopic { .. } => {
                 1 + topics * STEPS_PER_FORWARDING_TOPIC
             }
-            Op::DeleteTopic { .. } | Op::DeleteSubscription { .. } => 1 + topics + subscriptions,
-            Op::Bind { selectors, .. } => 1 + selectors.len() as u64 * STEPS_PER_BINDING,
+            ShardOp::DeleteTopic { .. } | ShardOp::DeleteSubscription { .. } => 1 + topics + subscriptions,
+            ShardOp::Bind { selectors, .. } => 1 + selectors.len() as u64 * STEPS_PER_BINDING,
             // The leases are granted at the end of the entry.
-            Op::Attach { credit, .. } | Op::SetCredit { credit, .. } => {
+            ShardOp::Attach { credit, .. } | ShardOp::SetCredit { credit, .. } => {
                 1 + u64::from(self.limits.credit_max.min(*credit)) * STEPS_PER_LEASE
             }
-            Op::Resume { subscription } => {
+            ShardOp::SetPaused { subscription, paused: false, .. } => {
                 let leases = shard.find_subscription(subscription.as_str()).map_or(0, |s| {
                     // Each new lease takes the rest of a ready run or completes a consumer's share, and needs credit.
                     let consumers = s.consumers.len() as u64;
@@ -105,7 +106,7 @@ impl Machine {
                 });
                 1 + leases * STEPS_PER_LEASE
             }
-            Op::Detach { consumer, .. } => {
+            ShardOp::Detach { consumer, .. } => {
                 1 + shard.consumers.get(consumer).map_or(0, |c| c.lease_starts.len() as u64) * STEPS_PER_LEASE
             }
             _ => 1,

@@ -53,21 +53,6 @@ pub enum Answer {
     },
     /// The answer to `Publish`.
     Published {
-        /// The offset of the first message. The other messages have consecutive offsets.
-        first_offset: u64,
-        /// Number of messages.
-        count: u32,
-        /// See [`Appended::routed`].
-        routed: u32,
-        /// The id of the log entry that holds the messages.
-        log_id: LogId,
-        /// Whether the message id had been published before. If so, the other fields repeat the original result.
-        duplicate: bool,
-        /// See [`Appended::discarded`].
-        discarded: Vec<Discarded>,
-    },
-    /// The answer to `PublishEach`.
-    PublishedEach {
         /// The result of each publish, in order.
         outcomes: Vec<Result<Appended, OpError>>,
         /// The id of the log entry.
@@ -85,7 +70,7 @@ pub enum Answer {
         /// One result per settlement, in order.
         results: Vec<SettleResult>,
     },
-    /// The answer to `Purge`, `PurgeBefore` and `Seek`.
+    /// The answer to `Purge` and `Seek`.
     Purged {
         /// Number of purged messages: the ready and delayed messages that the operation covers, and for a seek also the
         /// leased ones. If they span more blocks than one entry may process, later ticks remove the rest, but none of
@@ -113,7 +98,7 @@ pub enum Answer {
         /// The hash of all rows that have been restored so far.
         hash: ContentHash,
     },
-    /// The answer to `Redrive`, `RedriveToOrigin`, `Discard` and `DiscardQueued`.
+    /// The answer to `ResolveDeadLetters`.
     DeadLetters {
         /// Number of messages that were redriven or discarded.
         messages: u64,

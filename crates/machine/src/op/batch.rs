@@ -40,7 +40,7 @@ pub enum Origin {
         sequence: u64,
     },
     /// An operation without a sequence number: one that opens or closes a session, or that the leader proposes itself
-    /// (a tick, the expiry of a node). A retry is not recognized and is applied again: a repeated `OpenSession`, for
-    /// example, opens a second session.
-    Leader,
+    /// (a tick, the expiry of a node). The state machine does not recognize a retry and applies it again: a repeated
+    /// `OpenSession`, for example, opens a second session.
+    Unnumbered,
 }

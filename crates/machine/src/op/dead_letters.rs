@@ -1,6 +1,25 @@
-//! Selects the dead letters that a redrive or a discard applies to.
+//! The arguments of [`crate::ShardOp::ResolveDeadLetters`].
 
 use serde::{Deserialize, Serialize};
+
+/// Where dead letters are in a subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeadLetterSource {
+    /// The subscription gave up on the messages, and retains them itself. They are selected by their numbers.
+    Retained,
+    /// The messages came from a dead-letter topic, and wait in the queue. They are selected by their positions.
+    Queued,
+}
+
+/// What happens to dead letters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeadLetterAction {
+    /// Moves each message to the end of the queue of the subscription that gave up on it, with an attempt count of 0
+    /// and no time to live. Skips the message if that subscription no longer exists.
+    Redrive,
+    /// Deletes the messages.
+    Discard,
+}
 
 /// An inclusive range of dead-letter numbers, or of positions. Numbers without a dead letter are ignored, because a
 /// dead letter may have been removed since it was listed.

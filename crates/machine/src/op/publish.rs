@@ -1,32 +1,27 @@
 //! Arguments of the publish and commit operations.
-//!
-//! The *block* is the payload section of the log entry, with one *fragment* per publish (see [`crate::block`]). The
-//! *gateway* is the node that received the client's request.
 
-use super::ConsumerToken;
-use super::publishes::{PublishView, Publishes, Runs};
+use super::publishes::{PublishView, Publishes, PublishesBuilder, RunView, Runs};
 use super::settlement::Settlement;
+use super::{ConsumerToken, Op, ShardOp};
 use crate::message::options::MessageOptions;
 use quorate_types::{Subject, SubscriptionName, TopicName};
 use serde::{Deserialize, Serialize};
 
-/// Messages for one topic. This struct holds the routing data; headers and payloads are in the entry's block.
+/// An owned [`PublishView`], from which tests build [`Publishes`]. Nodes use [`PublishesBuilder`], which does not
+/// allocate for each publish.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publish {
     /// The topic to publish to.
     pub topic: TopicName,
     /// The messages in order. Consecutive messages with the same routing data form one run.
     pub runs: Vec<PublishRun>,
-    /// Length of this publish's fragment of the block, in bytes.
+    /// See [`PublishView::fragment_bytes`].
     pub fragment_bytes: u32,
-    /// Size of the largest message, in bytes. Checked against the message size limit.
+    /// See [`PublishView::message_bytes_max`].
     pub message_bytes_max: u32,
-    /// Whether to create the topic with default settings if it does not exist (the gateway's `auto_create_topics`
-    /// setting).
+    /// See [`PublishView::create_topic`].
     pub create_topic: bool,
-    /// Whether to refuse the entire publish (`UNROUTABLE`) if one of its messages reaches no subscription, either
-    /// directly or through forwarding. Header conditions of bindings are ignored, because `apply` does not read
-    /// messages.
+    /// See [`PublishView::mandatory`].
     pub mandatory: bool,
 }
 
@@ -70,20 +65,29 @@ pub struct CommitSettle {
 }
 
 impl Publish {
-    /// Number of messages in the publish.
-    pub fn count(&self) -> u64 {
-        self.runs.iter().map(|r| u64::from(r.count)).sum()
-    }
+    /// Appends the publish to a list of encoded publishes.
+    pub(super) fn encode(&self, builder: &mut PublishesBuilder) {
+        let runs: Vec<RunView<'_>> = self.runs.iter().map(PublishRun::view).collect();
 
-    /// A borrowed view of the publish, which is the form that `apply` works with.
-    pub fn view(&self) -> PublishView<'_> {
-        PublishView {
+        builder.push(&PublishView {
             topic: self.topic.as_str(),
-            runs: Runs::Plain(&self.runs),
+            runs: Runs::Listed(&runs),
             fragment_bytes: self.fragment_bytes,
             message_bytes_max: self.message_bytes_max,
             create_topic: self.create_topic,
             mandatory: self.mandatory,
-        }
+        });
+    }
+}
+
+impl From<Publish> for Op {
+    fn from(publish: Publish) -> Self {
+        ShardOp::Publish(Publishes::new([&publish])).into()
+    }
+}
+
+impl PublishRun {
+    fn view(&self) -> RunView<'_> {
+        RunView { subject: self.subject.as_str(), count: self.count, options: self.options }
     }
 }

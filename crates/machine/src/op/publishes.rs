@@ -1,4 +1,4 @@
-//! [`Publishes`]: a list of publishes to several topics, kept in encoded form.
+//! [`Publishes`]: a list of publishes to one or more topics, kept in encoded form.
 //!
 //! An operation for a thousand topics is buffered by the node that receives it, forwarded, written, hashed and sent to
 //! every replica, but its content is only needed where it is built and where it is applied. As a single byte string it
@@ -16,7 +16,7 @@
 //! publish form one *fragment* of the log entry's block (see [`crate::block`]).
 
 use crate::message::options::MessageOptions;
-use crate::op::{Publish, PublishRun};
+use crate::op::Publish;
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -24,6 +24,8 @@ use thiserror::Error;
 
 const PUBLISH_HEADER_BYTES: usize = 14;
 const RUN_HEADER_BYTES: usize = 5;
+/// Enough for most publishes with one run, so that encoding one does not grow the buffer several times.
+const PUBLISH_BYTES_TYPICAL: usize = 128;
 const CREATE_TOPIC: u8 = 1;
 const MANDATORY: u8 = 2;
 
@@ -51,20 +53,24 @@ pub struct PublishesBuilder {
 #[error("the publishes are malformed")]
 pub struct MalformedPublishes;
 
-/// A borrowed view of a [`Publish`] or of one element of [`Publishes`].
+/// One element of [`Publishes`]: the routing data of messages for one topic. Their headers and payloads are in the
+/// entry's block.
 #[derive(Clone, Copy, Debug)]
 pub struct PublishView<'a> {
     /// The topic to publish to. The name has not necessarily been validated.
     pub topic: &'a str,
     /// The messages in order.
     pub runs: Runs<'a>,
-    /// See [`Publish::fragment_bytes`].
+    /// Length of this publish's fragment of the block, in bytes.
     pub fragment_bytes: u32,
-    /// See [`Publish::message_bytes_max`].
+    /// Size of the largest message, in bytes. Checked against the message size limit.
     pub message_bytes_max: u32,
-    /// See [`Publish::create_topic`].
+    /// Whether to create the topic with default settings if it does not exist (the gateway's `auto_create_topics`
+    /// setting).
     pub create_topic: bool,
-    /// See [`Publish::mandatory`].
+    /// Whether to refuse the entire publish (`UNROUTABLE`) if one of its messages reaches no subscription, either
+    /// directly or through forwarding. Header conditions of bindings are ignored, because `apply` does not read
+    /// messages.
     pub mandatory: bool,
 }
 
@@ -79,11 +85,9 @@ pub struct RunView<'a> {
     pub options: MessageOptions,
 }
 
-/// An iterator over the runs of a publish, in any of their representations.
+/// An iterator over the runs of a publish, in either of their representations.
 #[derive(Clone, Copy, Debug)]
 pub enum Runs<'a> {
-    /// The runs of a [`Publish`].
-    Plain(&'a [PublishRun]),
     /// Encoded runs, concatenated.
     Encoded(&'a [u8]),
     /// Runs that the caller has put together, such as the part of a publish that is forwarded.
@@ -94,7 +98,7 @@ impl Publishes {
     /// Encodes publishes.
     pub fn new<'a>(publishes: impl IntoIterator<Item = &'a Publish>) -> Self {
         let mut builder = PublishesBuilder::default();
-        publishes.into_iter().for_each(|publish| builder.push(&publish.view()));
+        publishes.into_iter().for_each(|publish| publish.encode(&mut builder));
         builder.build()
     }
 
@@ -148,6 +152,7 @@ impl PublishesBuilder {
         };
         let create = if publish.create_topic { CREATE_TOPIC } else { 0 };
         let bytes = &mut self.bytes;
+        bytes.reserve(PUBLISH_BYTES_TYPICAL);
         bytes.put_u8(length_byte(publish.topic));
         bytes.put_u8(create | if publish.mandatory { MANDATORY } else { 0 });
         bytes.put_u32_le(publish.fragment_bytes);
@@ -243,7 +248,6 @@ impl<'a> Runs<'a> {
     /// Iterates over the number of messages in each run.
     pub fn counts(mut self) -> impl Iterator<Item = u32> + use<'a> {
         std::iter::from_fn(move || match &mut self {
-            Self::Plain(runs) => runs.split_off_first().map(|run| run.count),
             Self::Encoded(bytes) => next_run(bytes).map(|(_, count, _)| count),
             Self::Listed(runs) => runs.split_off_first().map(|run| run.count),
         })
@@ -255,10 +259,6 @@ impl<'a> Iterator for Runs<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         match self {
-            Self::Plain(runs) => {
-                let run = runs.split_off_first()?;
-                Some(RunView { subject: run.subject.as_str(), count: run.count, options: run.options })
-            }
             Self::Encoded(bytes) => {
                 let mut rest = *bytes;
                 let (subject, count, options) = next_run(&mut rest)?;
@@ -275,6 +275,7 @@ impl<'a> Iterator for Runs<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::op::PublishRun;
     use proptest::prelude::*;
     use quorate_types::{Subject, TopicName};
 
@@ -306,12 +307,20 @@ mod tests {
             publishes.iter().map(|p| format!("{p:?} {:?}", p.runs.collect::<Vec<_>>())).collect();
         assert_eq!(seen.len(), 3);
         for (found, publish) in publishes.iter().zip(&all) {
-            let view = publish.view();
-            assert_eq!(found.runs.collect::<Vec<_>>(), view.runs.collect::<Vec<_>>());
-            let rest = |p: &PublishView<'_>| {
-                (p.topic.to_owned(), p.fragment_bytes, p.message_bytes_max, p.create_topic, p.mandatory)
+            let run = |run: RunView<'_>| PublishRun {
+                subject: Subject::parse(run.subject).unwrap(),
+                count: run.count,
+                options: run.options,
             };
-            assert_eq!(rest(&found), rest(&view));
+            let decoded = Publish {
+                topic: TopicName::parse(found.topic).unwrap(),
+                runs: found.runs.map(run).collect(),
+                fragment_bytes: found.fragment_bytes,
+                message_bytes_max: found.message_bytes_max,
+                create_topic: found.create_topic,
+                mandatory: found.mandatory,
+            };
+            assert_eq!(&decoded, publish);
         }
         assert_eq!(publishes.count(), 3);
         assert_eq!(publishes.messages(), u64::from(u32::MAX) + 4);

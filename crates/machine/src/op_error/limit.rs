@@ -72,10 +72,8 @@ pub enum Limit {
     Keys { topic: TopicName, max: u32 },
 
     // Limits of one request.
-    #[error("the publish to topic {topic} has more than {max} messages: send it in parts")]
-    PublishMessages { topic: String, max: u32 },
-    #[error("the publish to {topics} topics has more than {max} messages: send it in parts")]
-    PublishEachMessages { topics: u64, max: u32 },
+    #[error("the publish has more than {max} messages: send it in parts")]
+    PublishMessages { max: u32 },
     #[error(
         "nothing was stored, because routing {count} messages of topic {topic} to their subscriptions is too much work for one request: publish fewer messages at a time, or bind fewer subscriptions"
     )]

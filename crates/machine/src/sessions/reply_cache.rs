@@ -112,9 +112,7 @@ impl ReplyCache {
         self.bytes += page.bytes.len() - old_len;
         touch(first);
         let bytes_max = match encoded.reply {
-            Ok(Answer::Published { .. } | Answer::PublishedEach { .. } | Answer::Committed { .. }) => {
-                PUBLISHED_BYTES_MAX
-            }
+            Ok(Answer::Published { .. } | Answer::Committed { .. }) => PUBLISHED_BYTES_MAX,
             _ => BYTES_MAX,
         };
         while let Some(oldest) = self.pages.first_entry() {
@@ -209,7 +207,7 @@ mod tests {
                     Ok(Appended { first_offset: 60_000 + n, count: 1, routed: 1, ..Appended::default() });
                     1_000
                 ];
-            Ok(Answer::PublishedEach { outcomes, log_id: LogId { term: 9, index: 1 << 40 } })
+            Ok(Answer::Published { outcomes, log_id: LogId { term: 9, index: 1 << 40 } })
         };
         (1..=1_000).for_each(|n| push(&mut cache, n, &reply(n), 10_000, |_| {}));
         assert!(cache.bytes <= PUBLISHED_BYTES_MAX, "{}", cache.bytes);

@@ -12,7 +12,7 @@
 use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::data::delivery::{MessageReader, MessageSource};
 use crate::data::message_options::routing_options;
-use quorate_machine::{Match, MessageOptions, Op, Scan};
+use quorate_machine::{Match, MessageOptions, Op, Scan, ShardOp};
 use quorate_types::{Reason, Refusal, Rope, SubscriptionId, TopicId, simulation};
 use quorate_wire as wire;
 use std::sync::Arc;
@@ -110,7 +110,7 @@ async fn run_scan(
         matches.pop();
     }
     let bytes = range.runs.iter().map(|run| run.bytes).sum();
-    Ok((Op::Backfill { topic, subscription, version, from, to: range.end, matches }, bytes))
+    Ok((Op::Shard(ShardOp::Backfill { topic, subscription, version, from, to: range.end, matches }), bytes))
 }
 
 #[cfg(test)]
@@ -179,7 +179,7 @@ mod tests {
         let found = |(offset, count): &(u64, u64)| Match { offset: *offset, count: *count, options };
         let matches = matches.iter().map(found).collect();
         let (topic, subscription) = (TopicId::new(1), SubscriptionId::new(2));
-        Op::Backfill { topic, subscription, version: 3, from, to, matches }
+        Op::Shard(ShardOp::Backfill { topic, subscription, version: 3, from, to, matches })
     }
 
     #[tokio::test]

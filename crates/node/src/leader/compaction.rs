@@ -11,7 +11,7 @@
 
 use super::block_work::{LeaderTerm, StepResult};
 use super::rewrite::RewriteBatch;
-use quorate_machine::{CompactedBlock, Machine, Op};
+use quorate_machine::{CompactedBlock, Machine, Op, ShardOp};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -73,5 +73,5 @@ async fn step(term: &LeaderTerm, is_tombstone_search: bool, last_examined: &mut 
         }
         batch.add(block).await?;
     }
-    Ok(batch.finish(|blocks| Op::Compact { blocks }))
+    Ok(batch.finish(|blocks| Op::Shard(ShardOp::Compact { blocks })))
 }

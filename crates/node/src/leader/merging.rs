@@ -10,7 +10,7 @@
 
 use super::block_work::{LeaderTerm, StepResult};
 use super::rewrite::RewriteBatch;
-use quorate_machine::{MergedBlock, Op, Shard};
+use quorate_machine::{MergedBlock, Op, Shard, ShardOp};
 use quorate_types::TopicId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,5 +51,5 @@ async fn step(term: &LeaderTerm, parts_min: usize, resume_at: &mut Option<(Topic
         }
         batch.add(small).await?;
     }
-    Ok(batch.finish(|blocks| Op::MergeBlocks { blocks }))
+    Ok(batch.finish(|blocks| Op::Shard(ShardOp::MergeBlocks { blocks })))
 }

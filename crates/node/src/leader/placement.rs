@@ -5,7 +5,7 @@
 
 use super::{Handover, LeaderTasks};
 use quorate_consensus::Group;
-use quorate_machine::{Op, System};
+use quorate_machine::{Op, System, SystemOp};
 use quorate_types::{GroupId, NodeId, simulation};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,7 +30,7 @@ impl LeaderTasks {
         if let Some(node) = state.read(|system| find_removable_node(system, &voting)).flatten() {
             tracing::info!(%node, "removing the node from the cluster: it has no groups left");
             simulation::reached("a removed node was forgotten");
-            let op = Op::ForgetNode { node };
+            let op = Op::System(SystemOp::ForgetNode { node });
             if let Err(refusal) = self.gateway.propose_as_leader(GroupId::SYSTEM, op).await {
                 tracing::debug!(%node, %refusal, "the node was not removed: retrying");
             }
@@ -43,7 +43,7 @@ impl LeaderTasks {
         let Some(next) = next.filter(|_| self.move_cooldown.try_start(MOVE_INTERVAL)) else { return };
         tracing::info!(group = %next.group, from = ?next.from, to = ?next.to, "moving a group");
         simulation::reached("a group moved");
-        let op = Op::MoveGroup { group: next.group, from: next.from, to: next.to };
+        let op = Op::System(SystemOp::MoveGroup { group: next.group, from: next.from, to: next.to });
         if let Err(refusal) = self.gateway.propose_as_leader(GroupId::SYSTEM, op).await {
             tracing::debug!(group = %next.group, %refusal, "the move did not start: retrying");
         }
@@ -63,7 +63,10 @@ impl LeaderTasks {
                 return;
             }
             let deadline = Instant::now() + REPORT_TIMEOUT;
-            match gateway.call_as_node(GroupId::SYSTEM, Op::GroupMoved { group: id, to }, deadline).await {
+            match gateway
+                .call_as_node(GroupId::SYSTEM, SystemOp::GroupMoved { group: id, to }, deadline)
+                .await
+            {
                 Ok(_) => tracing::info!(group = %id, "the group has moved"),
                 Err(refusal) => {
                     tracing::debug!(group = %id, %refusal, "the end of the move was not recorded: retrying")

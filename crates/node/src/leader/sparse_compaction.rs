@@ -8,7 +8,7 @@
 use super::block_work::{LeaderTerm, StepResult};
 use super::rewrite::RewriteBatch;
 use quorate_consensus::Group;
-use quorate_machine::{CompactableBlock, CompactedBlock, Machine, Op, SparseSearch};
+use quorate_machine::{CompactableBlock, CompactedBlock, Machine, Op, ShardOp, SparseSearch};
 use quorate_types::{Millis, simulation};
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,6 +72,6 @@ impl SparseCompaction {
             }
             copies.add(block).await?;
         }
-        Ok(copies.finish(|blocks| Op::Compact { blocks }))
+        Ok(copies.finish(|blocks| Op::Shard(ShardOp::Compact { blocks })))
     }
 }

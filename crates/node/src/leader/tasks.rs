@@ -12,7 +12,7 @@ use crate::config::Config;
 use crate::data::gateway::Gateway;
 use futures::future::join5;
 use quorate_consensus::{Group, TickSchedule};
-use quorate_machine::{NodeRecord, Op};
+use quorate_machine::{NodeRecord, Op, SessionOp, SystemOp};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeMap;
@@ -129,7 +129,7 @@ impl LeaderTasks {
     async fn form_cluster(&self, group: &Group) {
         let is_unformed = group.read(|m| m.system().is_some_and(|s| s.nodes().is_empty()));
         if is_unformed && !self.founders.is_empty() {
-            let op = Op::FormCluster { nodes: self.founders.clone() };
+            let op = Op::System(SystemOp::FormCluster { nodes: self.founders.clone() });
             if let Err(refusal) = self.gateway.propose_as_leader(group.id(), op).await {
                 tracing::debug!(%refusal, "the cluster was not formed: retrying");
             }
@@ -172,7 +172,7 @@ impl LeaderTasks {
             if noticed_at.is_none() {
                 simulation::record(|| Fact::NodeExpiring { by: me, node: session.node });
             }
-            let op = Op::ExpireNode { session: session.session };
+            let op = Op::Session(SessionOp::ExpireNode { session: session.session });
             if self.gateway.propose_as_leader(group.id(), op).await.is_err() {
                 return;
             }

@@ -4,7 +4,7 @@
 use crate::auth::Passwords;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
-use quorate_machine::{AccessChange, Op, UserRecord};
+use quorate_machine::{AccessChange, Op, SystemOp, UserRecord};
 use quorate_types::{GroupId, Reason, Refusal, RoleName, UserName};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -58,6 +58,6 @@ async fn create_admin(gateway: &Gateway, file: &Path, passwords: &Passwords) -> 
         password: Some(password),
         roles: vec![RoleName::parse(RoleName::ADMIN).map_err(Refusal::invalid)?],
     };
-    let op = Op::Access(AccessChange::CreateUser { user, only_if_first: true });
+    let op = Op::System(SystemOp::Access(AccessChange::CreateUser { user, only_if_first: true }));
     gateway.call(GroupId::SYSTEM, op, gateway.deadline()).await.map(drop)
 }

@@ -3,7 +3,7 @@
 use crate::auth::Passwords;
 use crate::data::gateway::Gateway;
 use crate::rpc::read_system;
-use quorate_machine::{AccessChange, Grant, Op, RoleRecord, UserChange, UserRecord};
+use quorate_machine::{AccessChange, Grant, RoleRecord, SystemOp, UserChange, UserRecord};
 use quorate_types::{Filter, GroupId, NamespaceName, Permission, Refusal, RoleName, UserName};
 use quorate_wire::v1;
 
@@ -20,7 +20,7 @@ impl AccessService {
     /// Applies a change, and returns the response `R`, which has no fields.
     async fn change<R: Default>(&self, change: AccessChange) -> Result<R, Refusal> {
         let gateway = &self.gateway;
-        gateway.call(GroupId::SYSTEM, Op::Access(change), gateway.deadline()).await?;
+        gateway.call(GroupId::SYSTEM, SystemOp::Access(change), gateway.deadline()).await?;
         // Wait for the local replica, so that the next call through this node sees the change.
         gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await.map(|_| R::default())
     }

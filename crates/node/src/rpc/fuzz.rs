@@ -11,7 +11,7 @@ use crate::rpc::peers::forward::check_operation;
 use bytes::Bytes;
 use prost::Message;
 use quorate_fuzz::{InputStats, Source, peak_bytes, run};
-use quorate_machine::{Envelope, Publish, Publishes, RestoreStep, block, entry};
+use quorate_machine::{Envelope, Publish, Publishes, RestoreStep, ShardOp, block, entry};
 use quorate_types::Refusal;
 use quorate_wire::v1::{self, backup_part::Part, seek_subscription_request::To};
 
@@ -145,8 +145,9 @@ fn fuzz_forwarded() {
                 return;
             };
             fragment = all.iter().flat_map(|(_, fragment)| fragment.to_vec()).collect();
-            envelope.op =
-                quorate_machine::Op::PublishEach(Publishes::new(all.iter().map(|(publish, _)| publish)));
+            envelope.op = quorate_machine::Op::Shard(ShardOp::Publish(Publishes::new(
+                all.iter().map(|(publish, _)| publish),
+            )));
         }
         seen.count_valid();
         let mut bytes = entry::encode_envelope(&envelope).to_vec();

@@ -2,7 +2,7 @@
 
 use crate::data::gateway::Gateway;
 use crate::rpc::read_system;
-use quorate_machine::{Op, Quota, QuotaTarget, System};
+use quorate_machine::{Op, Quota, QuotaTarget, System, SystemOp};
 use quorate_types::{GroupId, Refusal};
 use quorate_wire as wire;
 use quorate_wire::v1::{self, quota};
@@ -14,7 +14,7 @@ pub(super) async fn put(
     let v1::Quota { scope, messages_per_second, bytes_per_second, streams_max } =
         request.quota.clone().unwrap_or_default();
     let quota = Quota { messages_per_second, bytes_per_second, streams_max };
-    let op = Op::PutQuota { target: parse_scope(scope.as_ref())?, quota };
+    let op = Op::System(SystemOp::PutQuota { target: parse_scope(scope.as_ref())?, quota });
     gateway.call(GroupId::SYSTEM, op, gateway.deadline()).await?;
     Ok(v1::PutQuotaResponse {})
 }
@@ -24,7 +24,7 @@ pub(super) async fn delete(
     request: &v1::DeleteQuotaRequest,
 ) -> Result<v1::DeleteQuotaResponse, Refusal> {
     let target = parse_scope(request.quota.as_ref().and_then(|quota| quota.scope.as_ref()))?;
-    gateway.call(GroupId::SYSTEM, Op::DeleteQuota { target }, gateway.deadline()).await?;
+    gateway.call(GroupId::SYSTEM, SystemOp::DeleteQuota { target }, gateway.deadline()).await?;
     Ok(v1::DeleteQuotaResponse {})
 }
 

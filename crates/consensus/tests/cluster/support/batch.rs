@@ -6,8 +6,8 @@ use bytes::Bytes;
 use quorate_consensus::{Group, ProposeError};
 use quorate_machine::block;
 use quorate_machine::{
-    Answer, Batch, Envelope, KeyHash, MessageOptions, Op, Origin, Publish, PublishRun, Reply, Start,
-    SubscriptionConfig, TopicConfig, entry,
+    Answer, Batch, Envelope, KeyHash, MessageOptions, Op, Origin, Publish, PublishRun, Reply, SessionOp,
+    ShardOp, Start, SubscriptionConfig, TopicConfig, entry,
 };
 use quorate_types::{Filter, LogId, Millis, SessionId, Subject, SubscriptionName, TopicName};
 use std::time::Duration;
@@ -27,7 +27,7 @@ fn batch(ops: Vec<Envelope>, block: Bytes) -> Batch {
 }
 
 fn leader_op(op: Op) -> Envelope {
-    Envelope { origin: Origin::Leader, op }
+    Envelope { origin: Origin::Unnumbered, op }
 }
 
 /// Returns an entry that only advances the state machine's time.
@@ -37,7 +37,10 @@ pub fn tick() -> Bytes {
 
 /// Returns an entry whose bytes contain `name` but which has no block.
 pub fn marker(name: &str) -> Bytes {
-    let op = Op::CreateTopic { topic: TopicName::parse(name).unwrap(), config: TopicConfig::default() };
+    let op = Op::Shard(ShardOp::CreateTopic {
+        topic: TopicName::parse(name).unwrap(),
+        config: TopicConfig::default(),
+    });
     entry::encode(&batch(vec![leader_op(op)], Bytes::new()))
 }
 
@@ -57,7 +60,10 @@ pub struct Publisher {
 impl Publisher {
     /// Opens the session, creates the topic and the subscription, and binds them.
     pub async fn open(cluster: &Cluster) -> Self {
-        let open = leader_op(Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(3_600) });
+        let open = leader_op(Op::Session(SessionOp::OpenSession {
+            owner: KeyHash::NONE,
+            timeout: Duration::from_secs(3_600),
+        }));
         let bytes = entry::encode(&batch(vec![open], Bytes::new()));
         let session = super::until("a session is open", || async {
             let group = cluster.group(cluster.leader().await);
@@ -68,19 +74,21 @@ impl Publisher {
         })
         .await;
         let mut publisher = Self { session, sequence: 0 };
-        publisher.execute(cluster, Op::CreateTopic { topic: topic(), config: TopicConfig::default() }).await;
+        publisher
+            .execute(cluster, ShardOp::CreateTopic { topic: topic(), config: TopicConfig::default() })
+            .await;
         let config = SubscriptionConfig::default();
         publisher
             .execute(
                 cluster,
-                Op::CreateSubscription { subscription: subscription(), config, create_topic: false },
+                ShardOp::CreateSubscription { subscription: subscription(), config, create_topic: false },
             )
             .await;
         let filter = Filter::parse("#").unwrap();
         publisher
             .execute(
                 cluster,
-                Op::Bind {
+                ShardOp::Bind {
                     topic: topic(),
                     subscription: subscription(),
                     selectors: vec![filter.into()],
@@ -97,8 +105,8 @@ impl Publisher {
         Envelope { origin: Origin::Session { session: self.session, sequence: self.sequence }, op }
     }
 
-    async fn execute(&mut self, cluster: &Cluster, op: Op) {
-        let bytes = entry::encode(&batch(vec![self.envelope(op)], Bytes::new()));
+    async fn execute(&mut self, cluster: &Cluster, op: ShardOp) {
+        let bytes = entry::encode(&batch(vec![self.envelope(op.into())], Bytes::new()));
         let (_, reply) = retry(cluster, bytes, false).await;
         assert_eq!(reply, Ok(Answer::Done));
     }
@@ -118,7 +126,7 @@ impl Publisher {
             create_topic: false,
             mandatory: false,
         };
-        let envelope = self.envelope(Op::Publish(publish));
+        let envelope = self.envelope(publish.into());
         entry::encode(&batch(vec![envelope], block))
     }
 
@@ -128,7 +136,9 @@ impl Publisher {
         let bytes = self.next_entry(body);
         let (_, reply) = retry(cluster, bytes, true).await;
         match reply {
-            Ok(Answer::Published { first_offset, log_id, .. }) => (log_id, first_offset),
+            Ok(Answer::Published { outcomes, log_id }) => {
+                (log_id, outcomes[0].as_ref().unwrap().first_offset)
+            }
             other => panic!("{other:?}"),
         }
     }

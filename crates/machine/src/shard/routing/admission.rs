@@ -127,8 +127,8 @@ impl Shard {
         let Some(subscription) = self.subscriptions.get(&id) else { return 0 };
         let mut stored = 0;
         if let Some(target) = self.dead_letter_topic(id) {
-            for (run, block) in self.dead_letter_blocks(id, removed, reason, ctx.now) {
-                if let Some(routing) = self.route_dead_letters(target, &[run], &block, steps_left) {
+            for (subject, block) in self.dead_letter_blocks(id, removed, reason, ctx.now) {
+                if let Some(routing) = self.route_dead_letters(target, &subject, &block, steps_left) {
                     stored += u64::from(block.count);
                     self.project_block(projection, &routing, (block.bytes, block.count), Some(&block));
                 }

@@ -8,7 +8,7 @@
 //! If a filter matches every message, the state machine advances the cursor by itself, within the budget of each entry.
 //! Other filters need the subjects. Priorities, key order, and messages with their own delay or TTL need the message
 //! options. Only the payloads have those, so the leader *scans* them and proposes the matches
-//! ([`crate::Op::Backfill`]).
+//! ([`crate::ShardOp::Backfill`]).
 //!
 //! A *selector* is the condition of a binding. One that compares headers needs the payloads even of new messages.
 //! Unless another selector matches every message, the backfill then never ends: the cursor waits at the end of the

@@ -121,20 +121,16 @@ impl<'a> NumberedRuns<'a> {
 mod tests {
     use super::*;
     use crate::message::options::MessageOptions;
-    use crate::op::PublishRun;
+
     use proptest::prelude::*;
-    use quorate_types::Subject;
+
     use std::collections::BTreeSet;
 
     #[test]
     fn runs_are_clipped_to_the_range() {
-        let run = |(subject, count): &(&str, u32)| PublishRun {
-            subject: Subject::parse(subject).unwrap(),
-            count: *count,
-            options: MessageOptions::default(),
-        };
-        let runs: Vec<PublishRun> = [("a", 2), ("b", 1), ("c", 3)].iter().map(run).collect();
-        let runs = NumberedRuns::new(Runs::Plain(&runs));
+        let run = |subject, count| RunView { subject, count, options: MessageOptions::default() };
+        let runs = [run("a", 2), run("b", 1), run("c", 3)];
+        let runs = NumberedRuns::new(Runs::Listed(&runs));
         let part =
             |range| runs.in_range(range).map(|(at, run)| (at, run.subject, run.count)).collect::<Vec<_>>();
         assert_eq!(part((0, 6)), [(0, "a", 2), (2, "b", 1), (3, "c", 3)]);

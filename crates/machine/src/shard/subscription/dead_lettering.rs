@@ -7,8 +7,7 @@
 use crate::message::finished::Outcome;
 use crate::message::options::MessageOptions;
 use crate::message::provenance::{Death, DeathReason};
-use crate::op::PublishRun;
-use crate::op::publishes::Runs;
+use crate::op::publishes::{RunView, Runs};
 use crate::shard::topic::Block;
 use crate::shard::{Context, DelayedRun, QueuedRun, ReadyRun, RemovedRun, Routing, STEPS_PER_ROUTE, Shard};
 use quorate_types::simulation;
@@ -40,13 +39,13 @@ impl Shard {
             return self.dead_letter_in_place((id, position), &removed, reason, ctx);
         };
         let mut handled = 0;
-        for (run, block) in self.dead_letter_blocks(id, &removed, reason, ctx.now) {
-            let part = removed.part(handled, u64::from(run.count));
+        for (subject, block) in self.dead_letter_blocks(id, &removed, reason, ctx.now) {
+            let part = removed.part(handled, u64::from(block.count));
             let start = (id, position + handled);
             handled += part.count;
-            let runs = [run];
+
             let steps_before = ctx.steps_left();
-            let routing = ctx.with_steps_left(|left| self.route_dead_letters(target, &runs, &block, left));
+            let routing = ctx.with_steps_left(|left| self.route_dead_letters(target, &subject, &block, left));
             // Routing also uses up the entry's budget, so that timeouts and expiry leave their remaining work to later
             // entries.
             let routes = (steps_before - ctx.steps_left()) / STEPS_PER_ROUTE;
@@ -59,7 +58,8 @@ impl Shard {
             let offset = self.topics.get(&target).map_or(0, |topic| topic.next_offset);
             if !simulation::bug_enabled("a dead letter is lost") {
                 simulation::reached("dead letter stored");
-                self.append_and_forward(Runs::Plain(&runs), block, &routing, ctx);
+                let runs = [dead_letter_run(&subject, &block)];
+                self.append_and_forward(Runs::Listed(&runs), block, &routing, ctx);
             }
             self.finish_messages(id, part, Outcome::DeadLettered { reason, topic: target, offset }, ctx);
         }
@@ -125,11 +125,12 @@ impl Shard {
     pub(crate) fn route_dead_letters(
         &self,
         target: TopicId,
-        runs: &[PublishRun],
+        subject: &Subject,
         block: &Block,
         steps_left: &mut u64,
     ) -> Option<Routing> {
-        let runs = Runs::Plain(runs);
+        let run = [dead_letter_run(subject, block)];
+        let runs = Runs::Listed(&run);
         let routing = self.route_within(target, runs, steps_left)?;
         (!self.certainly_retained(&routing, runs, Some(block)).is_empty()).then_some(routing)
     }
@@ -142,7 +143,7 @@ impl Shard {
         removed: &RemovedRun,
         reason: DeathReason,
         now: Millis,
-    ) -> Vec<(PublishRun, Block)> {
+    ) -> Vec<(Subject, Block)> {
         let Some(subscription) = self.subscriptions.get(&id) else { return Vec::new() };
         let Some(origin) = self.topics.get(&removed.topic) else { return Vec::new() };
         // The state machine does not know the original subjects, so dead letters are routed by the subscription's name.
@@ -155,9 +156,13 @@ impl Shard {
             at: now,
             topic: origin.name.clone(),
         };
-        let run = |count| PublishRun { subject: subject.clone(), count, options: MessageOptions::default() };
         let pieces = origin.pieces(removed.offset, removed.offset.saturating_add(removed.count));
         let blocks = pieces.filter_map(|piece| piece.reference(&origin.name, Some(&death), now));
-        blocks.map(|block| (run(block.count), block)).collect()
+        blocks.map(|block| (subject.clone(), block)).collect()
     }
+}
+
+/// The routing data of a block of dead letters.
+fn dead_letter_run<'a>(subject: &'a Subject, block: &Block) -> RunView<'a> {
+    RunView { subject: subject.as_str(), count: block.count, options: MessageOptions::default() }
 }

@@ -4,14 +4,14 @@
 //! apply it and return the reply and the effects.
 
 use super::{
-    BODY, SHARD, attach, bind, bind_from, commit, create_subscription, create_topic, node_record,
+    BODY, SHARD, attach, bind, bind_from, commit, create_subscription, create_topic, flatten, node_record,
     opened_session, publish_each, publish_with_bodies, sub, topic,
 };
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
     Answer, Applied, Batch, CommitSettle, Effect, Envelope, FinishedRun, Machine, MessageOptions, Op, Origin,
-    Publish, Reply, SettleResult, Settlement, Shard, Start, SubscriptionView, TopicConfig, TopicView,
-    Verdict,
+    Publish, Reply, SessionOp, SettleResult, Settlement, Shard, ShardOp, Start, SubscriptionView, SystemOp,
+    TopicConfig, TopicView, Verdict,
 };
 use quorate_types::{BootId, ConsumerId, GroupId, Limits, LogId, Millis, NodeId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +71,7 @@ impl Driver {
     pub fn formed_cluster(nodes: u64) -> Self {
         let mut driver = Self::new(GroupId::SYSTEM);
         driver
-            .run_leader(Op::FormCluster { nodes: (1..=nodes).map(|n| node_record(n, n)).collect() })
+            .run_leader(SystemOp::FormCluster { nodes: (1..=nodes).map(|n| node_record(n, n)).collect() })
             .0
             .unwrap();
         driver
@@ -103,11 +103,11 @@ impl Driver {
     }
 
     /// Gives an operation the session's next sequence number.
-    pub fn step(&mut self, session: SessionId, op: Op) -> Step {
+    pub fn step(&mut self, session: SessionId, op: impl Into<Op>) -> Step {
         let sequence = self.last_sequences.entry(session).or_default();
         *sequence += 1;
         Step {
-            envelope: Envelope { origin: Origin::Session { session, sequence: *sequence }, op },
+            envelope: Envelope { origin: Origin::Session { session, sequence: *sequence }, op: op.into() },
             fragment: Bytes::new(),
         }
     }
@@ -115,7 +115,7 @@ impl Driver {
     /// Builds the session's next publish from (subject, count) runs.
     pub fn publish_step(&mut self, session: SessionId, topic: &str, runs: &[(&str, u32)]) -> Step {
         let (publish, fragment) = self.new_publish(topic, runs);
-        let step = self.step(session, Op::Publish(publish));
+        let step = self.step(session, publish);
         Step { fragment, ..step }
     }
 
@@ -127,7 +127,7 @@ impl Driver {
         runs: &[(&str, u32, MessageOptions)],
     ) -> Step {
         let (publish, fragment) = publish_with_bodies(topic, runs, self.bodies);
-        let step = self.step(session, Op::Publish(publish));
+        let step = self.step(session, publish);
         Step { fragment, ..step }
     }
 
@@ -166,23 +166,27 @@ impl Driver {
     }
 
     /// Applies an entry that contains only the session's next operation.
-    pub fn run(&mut self, session: SessionId, op: Op) -> (Reply, Vec<Effect>) {
+    pub fn run(&mut self, session: SessionId, op: impl Into<Op>) -> (Reply, Vec<Effect>) {
         let step = self.step(session, op);
         self.run_step(&step)
     }
 
+    /// Applies an entry that contains only this step. See [`flatten`] for the reply to a publish.
     pub fn run_step(&mut self, step: &Step) -> (Reply, Vec<Effect>) {
         let mut applied = self.apply(std::slice::from_ref(step));
-        (applied.replies.remove(0), applied.effects)
+        (flatten(applied.replies.remove(0)), applied.effects)
     }
 
     /// Applies an entry that contains only one operation of the leader, which needs no session.
-    pub fn run_leader(&mut self, op: Op) -> (Reply, Vec<Effect>) {
-        self.run_step(&Step { envelope: Envelope { origin: Origin::Leader, op }, fragment: Bytes::new() })
+    pub fn run_leader(&mut self, op: impl Into<Op>) -> (Reply, Vec<Effect>) {
+        self.run_step(&Step {
+            envelope: Envelope { origin: Origin::Unnumbered, op: op.into() },
+            fragment: Bytes::new(),
+        })
     }
 
     /// Like [`Self::run`], but panics if the operation is refused.
-    pub fn run_ok(&mut self, session: SessionId, op: Op) -> Vec<Effect> {
+    pub fn run_ok(&mut self, session: SessionId, op: impl Into<Op>) -> Vec<Effect> {
         let (reply, effects) = self.run(session, op);
         reply.unwrap_or_else(|refusal| panic!("refused: {refusal}"));
         effects
@@ -190,7 +194,9 @@ impl Driver {
 
     pub fn hello(&mut self, node: u64, boot: u64) -> SessionId {
         opened_session(
-            &self.run_leader(Op::OpenNodeSession { node: NodeId::new(node), boot: BootId::new(boot) }).0,
+            &self
+                .run_leader(SessionOp::OpenNodeSession { node: NodeId::new(node), boot: BootId::new(boot) })
+                .0,
         )
     }
 
@@ -252,7 +258,7 @@ impl Driver {
         let Some(lease) = leases.get(lease % leases.len().max(1)) else { return };
         let (first, last) = (lease.position + skip % lease.count, lease.position + lease.count - 1);
         let settlements = vec![Settlement { first, last, attempt: lease.attempt, verdict }];
-        self.run_ok(consumer.session, Op::Settle { consumer, settlements });
+        self.run_ok(consumer.session, ShardOp::Settle { consumer, settlements });
     }
 
     /// Creates a subscription that starts with the topic's retained messages at offset `from`.
@@ -271,7 +277,7 @@ impl Driver {
         verdict: Verdict,
     ) -> (SettleResult, Vec<Effect>) {
         let settlements = vec![Settlement { first, last, attempt, verdict }];
-        let (reply, effects) = self.run(consumer.session, Op::Settle { consumer, settlements });
+        let (reply, effects) = self.run(consumer.session, ShardOp::Settle { consumer, settlements });
         match reply {
             Ok(Answer::Settled { results }) if results.len() == 1 => (results[0], effects),
             other => panic!("not settled: {other:?}"),

@@ -12,10 +12,11 @@ pub use driver::{Driver, Step};
 use bytes::{Bytes, BytesMut};
 use quorate_machine::block;
 use quorate_machine::{
-    Answer, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock, CompactedBlock, ConfigureMode,
-    ConsumerIdentity, Effect, Envelope, KeyHash, LeaseRun, Match, MergedBlock, MessageOptions, NodeRecord,
-    Op, Origin, Publish, PublishRun, Publishes, Reply, RetainedRun, Scan, SmallBlocks, SparseSearch, Start,
-    SubscriptionConfig, TopicConfig,
+    Answer, Appended, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock, CompactedBlock,
+    ConfigureMode, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterSource, Effect, Envelope,
+    KeyHash, LeaseRun, Match, MergedBlock, MessageOptions, NodeRecord, Op, Origin, Publish, PublishRun,
+    PublishView, Publishes, PublishesBuilder, Reply, RetainedRun, Scan, SessionOp, ShardOp, SmallBlocks,
+    SparseSearch, Start, SubscriptionConfig, TopicConfig,
 };
 use quorate_types::{
     ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
@@ -41,7 +42,13 @@ pub fn node_record(node: u64, incarnation: u64) -> NodeRecord {
 
 /// Attaches a consumer without an identity.
 pub fn attach(consumer: ConsumerId, subscription: &str, credit: u32) -> Op {
-    Op::Attach { consumer, subscription: sub(subscription), credit, priority: 0, identity: None }
+    Op::Shard(ShardOp::Attach {
+        consumer,
+        subscription: sub(subscription),
+        credit,
+        priority: 0,
+        identity: None,
+    })
 }
 
 /// A consumer identity whose token is derived from `identity_number`, or `None` for 0.
@@ -53,12 +60,12 @@ pub fn identity(identity_number: u8, epoch: u64) -> Option<ConsumerIdentity> {
 /// Opens a producer with a timeout of `ms` milliseconds. Instance 0 means that no instance is given.
 pub fn open_producer(name: &str, instance: u8, ms: u64) -> Op {
     let instance = (instance > 0).then_some([instance; 16]);
-    Op::OpenProducer {
+    Op::Session(SessionOp::OpenProducer {
         producer: producer(name),
         instance,
         timeout: Duration::from_millis(ms),
         owner: KeyHash::NONE,
-    }
+    })
 }
 
 pub fn producer(name: &str) -> ProducerName {
@@ -85,12 +92,16 @@ pub fn mark(name: &str) -> MarkName {
 }
 
 pub fn create_topic(name: &str, config: TopicConfig) -> Op {
-    Op::CreateTopic { topic: topic(name), config }
+    Op::Shard(ShardOp::CreateTopic { topic: topic(name), config })
 }
 
 /// Replaces all settings, even if that deletes messages.
 pub fn configure_topic(topic: TopicName, config: TopicConfig) -> Op {
-    Op::ConfigureTopic { topic, settings: config.into_settings(), mode: ConfigureMode::AllowDeletion }
+    Op::Shard(ShardOp::ConfigureTopic {
+        topic,
+        settings: config.into_settings(),
+        mode: ConfigureMode::AllowDeletion,
+    })
 }
 
 /// The default settings, except that a failed message is ready again at once.
@@ -99,7 +110,7 @@ pub fn without_backoff() -> SubscriptionConfig {
 }
 
 pub fn create_subscription(name: &str, config: SubscriptionConfig) -> Op {
-    Op::CreateSubscription { subscription: sub(name), config, create_topic: false }
+    Op::Shard(ShardOp::CreateSubscription { subscription: sub(name), config, create_topic: false })
 }
 
 pub fn bind(topic_name: &str, subscription: &str, filter: &str) -> Op {
@@ -107,13 +118,13 @@ pub fn bind(topic_name: &str, subscription: &str, filter: &str) -> Op {
 }
 
 pub fn bind_from(topic_name: &str, subscription: &str, filters: &[&str], start: Start) -> Op {
-    Op::Bind {
+    Op::Shard(ShardOp::Bind {
         topic: topic(topic_name),
         subscription: sub(subscription),
         selectors: filters.iter().map(|filter| selector(filter)).collect(),
         start,
         create_topic: false,
-    }
+    })
 }
 
 /// Parses a subject filter with optional header conditions: `a.*{all:k=v&j=w}` or `#{any:k=v}`.
@@ -150,7 +161,7 @@ pub fn route_by_message<'a>(
     };
     let matches = (scan.from..to).filter_map(match_at).collect();
     let Scan { topic, subscription, version, from, .. } = *scan;
-    Op::Backfill { topic, subscription, version, from, to, matches }
+    Op::Shard(ShardOp::Backfill { topic, subscription, version, from, to, matches })
 }
 
 /// The leader's compaction proposal, or `None` if there is nothing to compact. Blocks that delay the removal of
@@ -184,7 +195,7 @@ fn build_compaction(driver: &Driver, compactable: Vec<CompactableBlock>) -> Opti
         let runs = slices.iter().map(&mut run).collect();
         blocks.push(CompactedBlock { topic, first, index, runs, unsettled });
     }
-    let envelope = Envelope { origin: Origin::Leader, op: Op::Compact { blocks } };
+    let envelope = Envelope { origin: Origin::Unnumbered, op: Op::Shard(ShardOp::Compact { blocks }) };
     (!fragments.is_empty()).then(|| Step { envelope, fragment: fragments.freeze() })
 }
 
@@ -220,7 +231,7 @@ fn build_merge(driver: &Driver, parts_min: usize, pad: bool) -> Option<Step> {
         let fragment_bytes = u32::try_from(fragments.len() - before).unwrap();
         blocks.push(MergedBlock { topic, first, parts, fragment_bytes });
     }
-    let envelope = Envelope { origin: Origin::Leader, op: Op::MergeBlocks { blocks } };
+    let envelope = Envelope { origin: Origin::Unnumbered, op: Op::Shard(ShardOp::MergeBlocks { blocks }) };
     (!fragments.is_empty()).then(|| Step { envelope, fragment: fragments.freeze() })
 }
 
@@ -266,14 +277,17 @@ pub fn publish_with_bodies(
 /// Combines publishes into one operation and concatenates their fragments.
 pub fn publish_each(parts: impl Iterator<Item = (Publish, Bytes)>) -> (Op, Bytes) {
     let (publishes, fragments): (Vec<_>, Vec<_>) = parts.unzip();
-    (Op::PublishEach(Publishes::new(&publishes)), fragments.concat().into())
+    (Op::Shard(ShardOp::Publish(Publishes::new(&publishes))), fragments.concat().into())
 }
 
 /// Builds a commit and concatenates the fragments of its publishes.
 pub fn commit(settles: Vec<CommitSettle>, parts: impl Iterator<Item = (Publish, Bytes)>) -> (Op, Bytes) {
     let (publishes, fragments): (Vec<_>, Vec<_>) = parts.unzip();
     let publishes = Publishes::new(&publishes);
-    (Op::Commit(Box::new(Commit { settles, publishes, must_store: false })), fragments.concat().into())
+    (
+        Op::Shard(ShardOp::Commit(Box::new(Commit { settles, publishes, must_store: false }))),
+        fragments.concat().into(),
+    )
 }
 
 /// The runs delivered to a consumer, in order.
@@ -293,4 +307,56 @@ pub fn positions(effects: &[Effect], consumer: ConsumerId) -> Vec<(u64, u32)> {
 
 pub fn reason(reply: &Reply) -> Option<Reason> {
     reply.as_ref().err().map(|refusal| refusal.reason())
+}
+
+/// Turns the refusal of the only publish in an operation into a refusal of the operation, as a client sees it.
+pub fn flatten(reply: Reply) -> Reply {
+    if let Ok(Answer::Published { outcomes, .. }) = &reply
+        && let [Err(error)] = outcomes.as_slice()
+    {
+        return Err(error.clone());
+    }
+    reply
+}
+
+/// The result of a publish to one topic. Panics if the publish was refused.
+pub fn appended(reply: &Reply) -> &Appended {
+    match reply {
+        Ok(Answer::Published { outcomes, .. }) if outcomes.len() == 1 => outcomes[0].as_ref().unwrap(),
+        other => panic!("not a publish to one topic: {other:?}"),
+    }
+}
+
+/// Makes all publishes of a publish operation mandatory.
+pub fn make_mandatory(op: &mut Op) {
+    let mut builder = PublishesBuilder::default();
+    for publish in op.publishes() {
+        builder.push(&PublishView { mandatory: true, ..publish });
+    }
+    *op = ShardOp::Publish(builder.build()).into();
+}
+
+pub fn redrive(subscription: SubscriptionName, ranges: Vec<DeadLetterRange>) -> Op {
+    resolve_dead_letters(subscription, DeadLetterSource::Retained, DeadLetterAction::Redrive, ranges)
+}
+
+pub fn redrive_to_origin(subscription: SubscriptionName, ranges: Vec<DeadLetterRange>) -> Op {
+    resolve_dead_letters(subscription, DeadLetterSource::Queued, DeadLetterAction::Redrive, ranges)
+}
+
+pub fn discard(subscription: SubscriptionName, ranges: Vec<DeadLetterRange>) -> Op {
+    resolve_dead_letters(subscription, DeadLetterSource::Retained, DeadLetterAction::Discard, ranges)
+}
+
+pub fn discard_queued(subscription: SubscriptionName, ranges: Vec<DeadLetterRange>) -> Op {
+    resolve_dead_letters(subscription, DeadLetterSource::Queued, DeadLetterAction::Discard, ranges)
+}
+
+fn resolve_dead_letters(
+    subscription: SubscriptionName,
+    source: DeadLetterSource,
+    action: DeadLetterAction,
+    ranges: Vec<DeadLetterRange>,
+) -> Op {
+    ShardOp::ResolveDeadLetters { subscription, source, action, ranges }.into()
 }

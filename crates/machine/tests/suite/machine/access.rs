@@ -2,7 +2,8 @@
 
 use crate::common::Driver;
 use quorate_machine::{
-    AccessChange, Answer, Effect, Grant, Machine, Op, PasswordHash, Reply, RoleRecord, UserChange, UserRecord,
+    AccessChange, Answer, Effect, Grant, Machine, Op, PasswordHash, Reply, RoleRecord, SystemOp, UserChange,
+    UserRecord,
 };
 use quorate_types::{Filter, GroupId, Permission, Reason, RoleName, UserName};
 
@@ -20,7 +21,7 @@ fn hash(text: &str) -> PasswordHash {
 
 fn create_user(user: &str, role_names: &[&str], only_if_first: bool) -> Op {
     let user = UserRecord { name: name(user), password: Some(hash(user)), roles: roles(role_names) };
-    Op::Access(AccessChange::CreateUser { user, only_if_first })
+    Op::System(SystemOp::Access(AccessChange::CreateUser { user, only_if_first }))
 }
 
 fn put_role(role: &str, grants: usize) -> Op {
@@ -30,19 +31,19 @@ fn put_role(role: &str, grants: usize) -> Op {
         names: Filter::parse("orders.#").unwrap(),
     };
     let role = RoleRecord { name: roles(&[role])[0].clone(), grants: vec![grant; grants] };
-    Op::Access(AccessChange::PutRole { role })
+    Op::System(SystemOp::Access(AccessChange::PutRole { role }))
 }
 
 fn change_user(user: &str, change: UserChange) -> Op {
-    Op::Access(AccessChange::ChangeUser { user: name(user), change })
+    Op::System(SystemOp::Access(AccessChange::ChangeUser { user: name(user), change }))
 }
 
 fn delete_user(user: &str) -> Op {
-    Op::Access(AccessChange::DeleteUser { user: name(user) })
+    Op::System(SystemOp::Access(AccessChange::DeleteUser { user: name(user) }))
 }
 
 fn delete_role(role: &str) -> Op {
-    Op::Access(AccessChange::DeleteRole { role: roles(&[role])[0].clone() })
+    Op::System(SystemOp::Access(AccessChange::DeleteRole { role: roles(&[role])[0].clone() }))
 }
 
 fn reason(reply: Reply) -> Reason {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_fuzz::cases;
 use quorate_machine::{
-    Answer, KeyHash, MessageOptions, Op, Publish, PublishRun, Reply, SubscriptionConfig, TopicConfig,
+    Answer, KeyHash, MessageOptions, Publish, PublishRun, Reply, ShardOp, SubscriptionConfig, TopicConfig,
     Verdict, block,
 };
 use quorate_types::{Limits, Millis, Reason, SessionId, Subject};
@@ -55,7 +55,7 @@ fn publish(driver: &mut Driver, session: SessionId, name: &str, first: u64, keys
         create_topic: false,
         mandatory: false,
     };
-    let step = driver.step(session, Op::Publish(publish));
+    let step = driver.step(session, publish);
     driver.run_step(&Step { fragment, ..step }).0
 }
 
@@ -132,7 +132,7 @@ fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
         create_topic("dead", TopicConfig { retention_bytes: Some(200), ..TopicConfig::default() }),
     );
     let filters = vec![common::selector("#").filter];
-    driver.run_ok(session, Op::BindTopic { from: topic("t"), to: topic("copy"), filters });
+    driver.run_ok(session, ShardOp::BindTopic { from: topic("t"), to: topic("copy"), filters });
     let config =
         SubscriptionConfig { dead_letter_topic: Some(topic("dead")), ..SubscriptionConfig::default() };
     driver.run_ok(session, create_subscription("s", config));
@@ -153,7 +153,9 @@ fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
                     driver.run_step(step).0.unwrap();
                 }
             }
-            Action::Purge => drop(driver.run(session, Op::Purge { subscription: sub("s") })),
+            Action::Purge => {
+                drop(driver.run(session, ShardOp::Purge { subscription: sub("s"), before: None }))
+            }
             Action::Event(event) => apply_event(&mut driver, consumer, &event),
         }
         driver.check();
@@ -168,7 +170,7 @@ fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
 fn check_late_reader(driver: &mut Driver, session: SessionId, published: &Published) {
     let names: Vec<_> = driver.state().subscriptions().iter().map(|s| s.name.clone()).collect();
     for subscription in names {
-        driver.run_ok(session, Op::Purge { subscription });
+        driver.run_ok(session, ShardOp::Purge { subscription, before: None });
     }
     driver.advance(DAY);
     driver.subscribe_from(session, "t", "all", 0);
@@ -246,7 +248,7 @@ impl Writer {
             create_topic: false,
             mandatory: false,
         };
-        let step = self.driver.step(self.session, Op::Publish(publish));
+        let step = self.driver.step(self.session, publish);
         let reply = self.driver.run_step(&Step { fragment, ..step }).0;
         if reply.is_ok() {
             self.next += bodies.len() as u64;
@@ -303,7 +305,7 @@ fn key_limit_refuses_new_keys_but_accepts_existing_ones() {
     let Writer { mut driver, session, .. } = writer;
     driver.create_topic(session, "from");
     let filters = vec![common::selector("#").filter];
-    driver.run_ok(session, Op::BindTopic { from: topic("from"), to: topic("t"), filters });
+    driver.run_ok(session, ShardOp::BindTopic { from: topic("from"), to: topic("t"), filters });
     let part = |name: &str, key: u64| {
         let options = MessageOptions { key: KeyHash::of(&key.to_le_bytes()), ..MessageOptions::default() };
         common::publish_with(name, &[("a", 1, options)])
@@ -322,14 +324,14 @@ fn key_limit_refuses_new_keys_but_accepts_existing_ones() {
         ..MessageOptions::default()
     };
     let (publish, fragment) = common::publish_with("t", &[("a", 1, options)]);
-    let step = driver.step(session, Op::Publish(publish));
+    let step = driver.step(session, publish);
     driver.run_step(&Step { fragment, ..step }).0.unwrap();
     // The tombstone is retained until no block contains a superseded message.
     while compact(&mut driver) {}
     driver.advance(DAY);
     assert_eq!(driver.topic_view("t").keys, 2);
     let (publish, fragment) = part("from", 4);
-    let step = driver.step(session, Op::Publish(publish));
+    let step = driver.step(session, publish);
     assert!(matches!(driver.run_step(&Step { fragment, ..step }).0, Ok(Answer::Published { .. })));
     driver.check();
 }
@@ -347,7 +349,7 @@ fn keys_are_removed_in_bounded_steps_after_compaction_is_disabled() {
     driver.run_ok(session, common::configure_topic(topic("t"), compacted_config(None)));
     driver.advance(0);
     assert_eq!(driver.topic_view("t").keys, 90, "re-enabling compaction keeps the remaining keys");
-    driver.run_ok(session, Op::DeleteTopic { topic: topic("t") });
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t") });
     driver.advance(0);
     driver.check();
     assert_eq!(driver.machine.live_blocks(), [] as [u64; 0]);
@@ -369,7 +371,7 @@ fn delayed_tombstones_leave_room_for_new_keys() {
             ("a", 1, MessageOptions { key, tombstone, ..MessageOptions::default() })
         };
         let (publish, fragment) = common::publish_with("t", &keys.map(run).collect::<Vec<_>>());
-        let step = driver.step(session, Op::Publish(publish));
+        let step = driver.step(session, publish);
         driver.run_step(&Step { fragment, ..step }).0.unwrap();
     };
     write(0..1, false);

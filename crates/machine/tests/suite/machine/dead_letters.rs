@@ -1,7 +1,7 @@
 //! Tests of the dead letters that a subscription retains.
 
 use crate::common::{self, Driver, SHARD, bind, bind_from, selector, sub, topic};
-use quorate_machine::{Answer, DeadLetterRange, Op, SeekTo, Start, SubscriptionConfig, Verdict};
+use quorate_machine::{Answer, DeadLetterRange, Op, SeekTo, ShardOp, Start, SubscriptionConfig, Verdict};
 use quorate_types::{Limits, SessionId};
 
 /// Creates 20 dead letters, each in its own block, with a budget of 4 transitions per entry. They stay in subscription
@@ -47,10 +47,10 @@ fn run_in_steps(
 #[test]
 fn one_wide_range_selects_exactly_the_dead_letters_up_to_its_end() {
     for (use_topic, op) in [
-        (false, (|numbers| Op::Redrive { subscription: sub("s"), numbers }) as fn(_) -> _),
-        (false, |numbers| Op::Discard { subscription: sub("s"), numbers }),
-        (true, |positions| Op::RedriveToOrigin { subscription: sub("triage"), positions }),
-        (true, |positions| Op::DiscardQueued { subscription: sub("triage"), positions }),
+        (false, (|numbers| common::redrive(sub("s"), numbers)) as fn(_) -> _),
+        (false, |numbers| common::discard(sub("s"), numbers)),
+        (true, |positions| common::redrive_to_origin(sub("triage"), positions)),
+        (true, |positions| common::discard_queued(sub("triage"), positions)),
     ] {
         let (mut driver, session) = twenty_dead_letters(use_topic);
         let left = |driver: &Driver| {
@@ -68,14 +68,17 @@ fn seek_removes_dead_letters_of_messages_that_were_routed_twice() {
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "#");
     driver.publish(session, "t", &[("a", 5)]);
-    driver.run_ok(session, Op::Unbind { topic: topic("t"), subscription: sub("s"), selector: selector("#") });
+    driver.run_ok(
+        session,
+        ShardOp::Unbind { topic: topic("t"), subscription: sub("s"), selector: selector("#") },
+    );
     driver.run_ok(session, bind_from("t", "s", &["#"], Start::Offset(0)));
     // Offsets 0 to 4 are now at positions 0 to 4, and again at positions 5 to 9.
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     driver.settle(consumer, 0, 4, 1, Verdict::Reject);
     driver.settle(consumer, 6, 6, 1, Verdict::Reject);
     assert_eq!(driver.subscription("s").counters.dead, 6);
-    driver.run_ok(session, Op::Seek { subscription: sub("s"), to: SeekTo::Start(Start::Offset(3)) });
+    driver.run_ok(session, ShardOp::Seek { subscription: sub("s"), to: SeekTo::Start(Start::Offset(3)) });
     assert_eq!(driver.subscription("s").counters.dead, 4, "offsets 3 and 4 are delivered again");
     driver.check();
 }

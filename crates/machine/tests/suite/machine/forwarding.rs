@@ -1,12 +1,12 @@
 //! Tests of the limits on forwarding messages from topic to topic.
 
 use crate::common::{Driver, SHARD, create_topic, reason, topic};
-use quorate_machine::{Op, TopicConfig};
+use quorate_machine::{Op, ShardOp, TopicConfig};
 use quorate_types::{Filter, Limits, Reason, SessionId};
 
 fn bind_topic(from: &str, to: &str, filters: &[&str]) -> Op {
     let filters = filters.iter().map(|filter| Filter::parse(filter).unwrap()).collect();
-    Op::BindTopic { from: topic(from), to: topic(to), filters }
+    Op::Shard(ShardOp::BindTopic { from: topic(from), to: topic(to), filters })
 }
 
 fn retain_all() -> TopicConfig {
@@ -83,7 +83,7 @@ fn binding_limit_applies_to_source_and_target_topics() {
     driver.run_ok(session, bind_topic("t3", "t1", &["a"]));
     let refused = driver.run(session, bind_topic("t4", "t1", &["a"])).0;
     assert_eq!(reason(&refused), Some(Reason::LimitReached));
-    driver.run_ok(session, Op::DeleteTopic { topic: topic("t3") });
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t3") });
     driver.run_ok(session, bind_topic("t4", "t1", &["a"]));
     driver.check();
 }

@@ -7,8 +7,8 @@ use crate::common::{
     self, Driver, SHARD, bind, bind_from, create_topic, positions, route_by_subject, sub, topic,
 };
 use quorate_machine::{
-    Answer, BacklogLimit, Effect, MessageOptions, Op, SeekTo, Start, SubscriptionConfig, TopicConfig,
-    Verdict, WhenFull,
+    Answer, BacklogLimit, Effect, MessageOptions, Op, SeekTo, SessionOp, ShardOp, Start, SubscriptionConfig,
+    TopicConfig, Verdict, WhenFull,
 };
 use quorate_types::{ConsumerId, Limits, SessionId};
 use std::time::Duration;
@@ -73,7 +73,7 @@ fn leases_that_expire_together_are_all_redelivered() {
 fn all_leases_of_an_expired_node_are_requeued() {
     let (mut driver, session) = setup();
     many_leases(&mut driver, session);
-    let (reply, _) = driver.run_leader(Op::ExpireNode { session });
+    let (reply, _) = driver.run_leader(SessionOp::ExpireNode { session });
     assert_eq!(reply, Ok(Answer::Done));
     driver.check();
     finish_timer_tasks(&mut driver);
@@ -93,7 +93,7 @@ fn all_leases_of_an_expired_node_are_requeued() {
 fn deleting_a_subscription_with_many_leases_drops_its_blocks() {
     let (mut driver, session) = setup();
     many_leases(&mut driver, session);
-    driver.run_ok(session, Op::DeleteSubscription { subscription: sub("s") });
+    driver.run_ok(session, ShardOp::DeleteSubscription { subscription: sub("s") });
     driver.check();
     finish_timer_tasks(&mut driver);
     assert_eq!(driver.machine.live_blocks(), Vec::<u64>::new());
@@ -109,10 +109,10 @@ fn subscription_can_be_deleted_while_leases_of_a_dead_node_are_requeued() {
     driver.subscribe(session, "few", "u", "#");
     driver.attach(session, 3, "few", 10);
     driver.publish(session, "u", &[("a", 1)]);
-    driver.run_leader(Op::ExpireNode { session }).0.unwrap();
+    driver.run_leader(SessionOp::ExpireNode { session }).0.unwrap();
     assert_eq!(driver.subscription("few").counters.leased, 1, "requeueing must still be in progress");
     let other = driver.hello(2, 1);
-    driver.run_ok(other, Op::DeleteSubscription { subscription: sub("few") });
+    driver.run_ok(other, ShardOp::DeleteSubscription { subscription: sub("few") });
     driver.check();
     assert_eq!(driver.reloaded().image(), driver.machine.image());
     finish_timer_tasks(&mut driver);
@@ -130,9 +130,9 @@ fn ending_session_is_forgotten_when_its_last_subscription_is_deleted() {
     };
     driver.run_ok(session, common::create_subscription("s", config));
     (1..10).for_each(|number| drop(driver.attach(session, number, "s", 10)));
-    driver.run_leader(Op::ExpireNode { session }).0.unwrap();
+    driver.run_leader(SessionOp::ExpireNode { session }).0.unwrap();
     assert!(driver.machine.next_due().is_some(), "one entry must not remove all consumers");
-    driver.run_ok(other, Op::DeleteSubscription { subscription: sub("s") });
+    driver.run_ok(other, ShardOp::DeleteSubscription { subscription: sub("s") });
     assert_eq!(driver.reloaded().next_due(), driver.machine.next_due());
 }
 
@@ -165,7 +165,7 @@ fn deleting_a_topic_spares_interleaved_messages_of_another() {
             [driver.publish_step(session, "t", &[("a", 1)]), driver.publish_step(session, "u", &[("a", 1)])];
         driver.apply(&steps);
     }
-    driver.run_ok(session, Op::DeleteTopic { topic: topic("t") });
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t") });
     driver.check();
     finish_timer_tasks(&mut driver);
     let counters = driver.subscription("s").counters;
@@ -178,7 +178,7 @@ fn messages_are_not_delivered_while_being_purged_or_deleted() {
     driver.create_topic(session, "u");
     driver.run_ok(session, bind("u", "s", "a"));
     publish_separate_runs(&mut driver, session, "u");
-    driver.run_ok(session, Op::Purge { subscription: sub("s") });
+    driver.run_ok(session, ShardOp::Purge { subscription: sub("s"), before: None });
     assert_ne!(driver.subscription("s").counters.ready, 0, "the purge must still be in progress");
     driver.publish(session, "u", &[("a", 1)]);
     let (first, effects) = driver.attach(session, 1, "s", 10);
@@ -186,11 +186,11 @@ fn messages_are_not_delivered_while_being_purged_or_deleted() {
     got.extend(positions(&finish_timer_tasks(&mut driver).1, first));
     assert_eq!(got, [(MANY, 1)], "only the message published after the purge is delivered");
     driver.settle(first, MANY, MANY, 1, Verdict::Ack);
-    driver.run_ok(session, Op::Detach { consumer: first, written: 1 });
+    driver.run_ok(session, ShardOp::Detach { consumer: first, written: 1 });
 
     publish_separate_runs(&mut driver, session, "u");
     driver.publish(session, "t", &[("a", 1)]);
-    driver.run_ok(session, Op::DeleteTopic { topic: topic("u") });
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("u") });
     assert!(driver.subscription("s").counters.ready > 1, "the deletion must still be in progress");
     let (second, effects) = driver.attach(session, 2, "s", 10);
     let mut got = positions(&effects, second);
@@ -204,7 +204,7 @@ fn large_purge_spares_messages_that_are_requeued_later() {
     let (mut driver, session) = setup();
     (0..3).for_each(|_| drop(driver.publish(session, "t", &[("a", 10_000)])));
     let (consumer, _) = driver.attach(session, 1, "s", 5);
-    let (reply, _) = driver.run(session, Op::Purge { subscription: sub("s") });
+    let (reply, _) = driver.run(session, ShardOp::Purge { subscription: sub("s"), before: None });
     assert!(matches!(reply, Ok(Answer::Purged { .. })));
     finish_timer_tasks(&mut driver);
     let counters = driver.subscription("s").counters;
@@ -220,7 +220,7 @@ fn large_purge_before_a_position_counts_each_message_once_and_keeps_later_messag
     let (mut driver, session) = setup();
     publish_separate_runs(&mut driver, session, "t");
     let purge = |driver: &mut Driver, position| {
-        let reply = driver.run(session, Op::PurgeBefore { subscription: sub("s"), position }).0;
+        let reply = driver.run(session, ShardOp::Purge { subscription: sub("s"), before: Some(position) }).0;
         driver.check();
         reply
     };
@@ -243,9 +243,9 @@ fn large_purge_before_a_position_counts_each_message_once_and_keeps_later_messag
 fn purge_before_a_position_does_not_shorten_a_seek() {
     let (mut driver, session) = setup();
     publish_separate_runs(&mut driver, session, "t");
-    driver.run_ok(session, Op::Seek { subscription: sub("s"), to: SeekTo::Start(Start::Latest) });
+    driver.run_ok(session, ShardOp::Seek { subscription: sub("s"), to: SeekTo::Start(Start::Latest) });
     assert!(driver.subscription("s").counters.ready > 1, "the seek must still be in progress");
-    let (reply, _) = driver.run(session, Op::PurgeBefore { subscription: sub("s"), position: MANY - 1 });
+    let (reply, _) = driver.run(session, ShardOp::Purge { subscription: sub("s"), before: Some(MANY - 1) });
     assert_eq!(reply, Ok(Answer::Purged { messages: 0 }));
     finish_timer_tasks(&mut driver);
     assert_eq!(driver.subscription("s").counters.purged, MANY);
@@ -318,7 +318,7 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
     let acked = driver.subscription("s").counters.acked;
 
     let (reply, _) =
-        driver.run(session, Op::Seek { subscription: sub("s"), to: SeekTo::Start(Start::Offset(10)) });
+        driver.run(session, ShardOp::Seek { subscription: sub("s"), to: SeekTo::Start(Start::Offset(10)) });
     assert_eq!(reply, Ok(Answer::Purged { messages: MANY - acked }));
     driver.check();
     assert_ne!(driver.subscription("s").counters.leased, 0, "one entry must not remove all leases");
@@ -330,7 +330,7 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
         let (result, _) = driver.settle(second, 0, MANY, 1, verdict);
         assert_eq!(result.settled, 0);
     }
-    driver.run_ok(session, Op::Detach { consumer: first, written: u64::MAX });
+    driver.run_ok(session, ShardOp::Detach { consumer: first, written: u64::MAX });
     driver.check();
     assert_eq!(driver.reloaded().image(), driver.machine.image());
     let (_, effects) = finish_timer_tasks(&mut driver);
@@ -346,11 +346,11 @@ fn large_seek_pauses_delivery_and_then_delivers_in_order() {
 fn seek_and_purge_during_a_seek_leave_consistent_counters() {
     let (mut driver, session) = setup();
     many_leases(&mut driver, session);
-    let seek = |to| Op::Seek { subscription: sub("s"), to: SeekTo::Start(to) };
+    let seek = |to| Op::Shard(ShardOp::Seek { subscription: sub("s"), to: SeekTo::Start(to) });
     drop(driver.run(session, seek(Start::Offset(0))));
     drop(driver.run(session, seek(Start::Offset(1))));
     driver.check();
-    drop(driver.run(session, Op::Purge { subscription: sub("s") }));
+    drop(driver.run(session, ShardOp::Purge { subscription: sub("s"), before: None }));
     driver.check();
     while driver.state().has_scan() || driver.machine.next_due().is_some_and(|at| at.get() <= driver.time) {
         finish_timer_tasks(&mut driver);
@@ -375,7 +375,7 @@ fn mark_over_budget_falls_back_to_the_oldest_retained_offset() {
     driver.run_ok(session, create_topic("u", config));
     driver.publish(session, "u", &[("a", 7)]);
     driver.run_ok(session, bind("u", "s", "#"));
-    let mark = |name: &str| Op::Mark { subscription: sub("s"), mark: common::mark(name) };
+    let mark = |name: &str| Op::Shard(ShardOp::Mark { subscription: sub("s"), mark: common::mark(name) });
     let marked = |driver: &Driver| {
         let marks = driver.subscription("s").marks;
         marks
@@ -407,8 +407,9 @@ fn mark_during_purge() -> u64 {
     driver.publish(session, "u", &[("a", 3)]);
     let (consumer, _) = driver.attach(session, 1, "v", 2);
     driver.settle(consumer, 0, 1, 1, Verdict::Ack);
-    let mark = Op::Mark { subscription: sub("v"), mark: common::mark("m") };
-    let steps = [Op::Purge { subscription: sub("s") }, mark].map(|op| driver.step(session, op));
+    let mark = Op::Shard(ShardOp::Mark { subscription: sub("v"), mark: common::mark("m") });
+    let steps = [Op::Shard(ShardOp::Purge { subscription: sub("s"), before: None }), mark]
+        .map(|op| driver.step(session, op));
     driver.apply(&steps);
     driver.check();
     assert_ne!(driver.subscription("s").counters.ready, 0, "the purge must still be in progress");
@@ -439,7 +440,7 @@ fn overflow_during_purge() -> (u64, u64) {
     }
     ["a", "c"].iter().for_each(|to| drop(driver.publish(session, to, &[("a", 1)])));
     let steps = [
-        driver.step(session, Op::Purge { subscription: sub("s") }),
+        driver.step(session, ShardOp::Purge { subscription: sub("s"), before: None }),
         driver.publish_step(session, "a", &[("a", 1)]),
         driver.publish_step(session, "c", &[("a", 1)]),
     ];

@@ -3,7 +3,7 @@
 #![allow(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use crate::common::{Driver, node_record};
-use quorate_machine::{Move, Op, Reply, System};
+use quorate_machine::{Move, Op, Reply, System, SystemOp};
 use quorate_types::{GroupId, NamespaceName, NodeId, Reason};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn system(driver: &Driver) -> &System {
 
 fn join(driver: &mut Driver, node: u64, incarnation: u64, zone: &str) -> Reply {
     driver
-        .run_leader(Op::JoinNode {
+        .run_leader(SystemOp::JoinNode {
             node: node_record(node, incarnation),
             zone: zone.to_owned(),
             allow_new: true,
@@ -34,7 +34,7 @@ fn join(driver: &mut Driver, node: u64, incarnation: u64, zone: &str) -> Reply {
 
 fn create_namespace(driver: &mut Driver, name: &str, shards: u32) {
     let namespace = NamespaceName::parse(name).unwrap();
-    driver.run_leader(Op::CreateNamespace { namespace, shards }).0.unwrap();
+    driver.run_leader(SystemOp::CreateNamespace { namespace, shards }).0.unwrap();
 }
 
 fn reason(reply: Reply) -> Option<Reason> {
@@ -48,9 +48,9 @@ fn rebalance(driver: &mut Driver, usable: &[u64]) -> usize {
             return moves;
         };
         assert!(to.iter().filter(|n| !from.contains(n)).count() <= 2, "move too large: {from:?} to {to:?}");
-        driver.run_leader(Op::MoveGroup { group, from: from.clone(), to: to.clone() }).0.unwrap();
+        driver.run_leader(SystemOp::MoveGroup { group, from: from.clone(), to: to.clone() }).0.unwrap();
         assert!(from.iter().chain(&to).all(|n| system(driver).has_replica_on(group, *n)));
-        driver.run_leader(Op::GroupMoved { group, to: to.clone() }).0.unwrap();
+        driver.run_leader(SystemOp::GroupMoved { group, to: to.clone() }).0.unwrap();
         assert_eq!(system(driver).voters_of(group), Some(&to[..]));
         assert_eq!(driver.reloaded().system(), driver.machine.system());
     }
@@ -61,7 +61,8 @@ fn rebalance(driver: &mut Driver, usable: &[u64]) -> usize {
 fn node_must_join_as_new_and_then_gets_its_share_of_replicas() {
     let mut driver = Driver::formed_cluster(3);
     create_namespace(&mut driver, "orders", 9);
-    let unknown = Op::JoinNode { node: node_record(4, 4), zone: "a".to_owned(), allow_new: false };
+    let unknown =
+        Op::System(SystemOp::JoinNode { node: node_record(4, 4), zone: "a".to_owned(), allow_new: false });
     assert_eq!(reason(driver.run_leader(unknown).0), Some(Reason::InvalidArgument));
     join(&mut driver, 4, 4, "").unwrap();
     join(&mut driver, 5, 5, "").unwrap();
@@ -115,16 +116,16 @@ fn replicas_are_spread_over_all_zones() {
 fn removed_node_is_forgotten_only_after_its_replicas_moved() {
     let mut driver = Driver::formed_cluster(4);
     create_namespace(&mut driver, "orders", 8);
-    driver.run_leader(Op::RemoveNode { node: id(2) }).0.unwrap();
-    assert_eq!(reason(driver.run_leader(Op::ForgetNode { node: id(2) }).0), Some(Reason::QuorumAtRisk));
+    driver.run_leader(SystemOp::RemoveNode { node: id(2) }).0.unwrap();
+    assert_eq!(reason(driver.run_leader(SystemOp::ForgetNode { node: id(2) }).0), Some(Reason::QuorumAtRisk));
     assert_eq!(system(&driver).system_voters(&ids(&[1, 2, 3])), ids(&[1, 3, 4]));
     rebalance(&mut driver, &[1, 2, 3, 4]);
     let nodes: BTreeSet<NodeId> = system(&driver).groups().into_iter().flat_map(|p| p.nodes).collect();
     assert_eq!(nodes, ids(&[1, 3, 4]).into_iter().collect());
-    driver.run_leader(Op::ForgetNode { node: id(2) }).0.unwrap();
+    driver.run_leader(SystemOp::ForgetNode { node: id(2) }).0.unwrap();
     assert_eq!(system(&driver).node(id(2)), None);
 
-    let register = |incarnation| Op::RegisterNode { node: node_record(2, incarnation) };
+    let register = |incarnation| Op::System(SystemOp::RegisterNode { node: node_record(2, incarnation) });
     assert_eq!(reason(driver.run_leader(register(2)).0), Some(Reason::NodeRemoved));
     assert_eq!(reason(join(&mut driver, 2, 2, "")), Some(Reason::NodeRemoved));
     join(&mut driver, 2, 22, "").unwrap();
@@ -135,12 +136,12 @@ fn removed_node_is_forgotten_only_after_its_replicas_moved() {
 #[test]
 fn removal_that_leaves_too_few_nodes_is_refused() {
     let mut driver = Driver::formed_cluster(4);
-    assert_eq!(reason(driver.run_leader(Op::RemoveNode { node: id(9) }).0), Some(Reason::NodeNotFound));
-    driver.run_leader(Op::RemoveNode { node: id(4) }).0.unwrap();
-    driver.run_leader(Op::RemoveNode { node: id(4) }).0.unwrap();
-    assert_eq!(reason(driver.run_leader(Op::RemoveNode { node: id(3) }).0), Some(Reason::QuorumAtRisk));
+    assert_eq!(reason(driver.run_leader(SystemOp::RemoveNode { node: id(9) }).0), Some(Reason::NodeNotFound));
+    driver.run_leader(SystemOp::RemoveNode { node: id(4) }).0.unwrap();
+    driver.run_leader(SystemOp::RemoveNode { node: id(4) }).0.unwrap();
+    assert_eq!(reason(driver.run_leader(SystemOp::RemoveNode { node: id(3) }).0), Some(Reason::QuorumAtRisk));
     assert_eq!(
-        reason(Driver::formed_cluster(1).run_leader(Op::RemoveNode { node: id(1) }).0),
+        reason(Driver::formed_cluster(1).run_leader(SystemOp::RemoveNode { node: id(1) }).0),
         Some(Reason::QuorumAtRisk)
     );
 }
@@ -151,13 +152,13 @@ fn stale_moves_are_ignored_and_a_moved_group_has_no_initial_voters() {
     let group = GroupId::new(1);
     assert_eq!(system(&driver).groups()[0].initial_voters.len(), 3);
     let (from, to) = (ids(&[1, 2, 3]), ids(&[1, 2, 4]));
-    let stale = Op::MoveGroup { group, from: to.clone(), to: from.clone() };
+    let stale = Op::System(SystemOp::MoveGroup { group, from: to.clone(), to: from.clone() });
     driver.run_leader(stale).0.unwrap();
     assert!(system(&driver).moves().is_empty());
-    driver.run_leader(Op::MoveGroup { group, from: from.clone(), to: to.clone() }).0.unwrap();
-    driver.run_leader(Op::GroupMoved { group, to: from.clone() }).0.unwrap();
+    driver.run_leader(SystemOp::MoveGroup { group, from: from.clone(), to: to.clone() }).0.unwrap();
+    driver.run_leader(SystemOp::GroupMoved { group, to: from.clone() }).0.unwrap();
     assert_eq!(system(&driver).moves().len(), 1, "a report of another target must not end the move");
-    driver.run_leader(Op::GroupMoved { group, to }).0.unwrap();
+    driver.run_leader(SystemOp::GroupMoved { group, to }).0.unwrap();
     assert!(system(&driver).groups()[0].initial_voters.is_empty());
 }
 
@@ -169,23 +170,23 @@ fn move_to_a_removed_node_is_retargeted() {
     // Start the maximum number of concurrent moves to node 4, which then fails.
     let usable = |lost: u64| move |n: NodeId| n.get() != lost;
     while let Some(Move { group, from, to }) = system(&driver).next_move(usable(0)) {
-        driver.run_leader(Op::MoveGroup { group, from, to }).0.unwrap();
+        driver.run_leader(SystemOp::MoveGroup { group, from, to }).0.unwrap();
     }
     let moving: Vec<GroupId> = system(&driver).moves().keys().copied().collect();
     assert_eq!(moving.len(), 2);
     assert_eq!(system(&driver).next_move(usable(4)), None, "an unreachable node may still return");
-    driver.run_leader(Op::RemoveNode { node: id(4) }).0.unwrap();
+    driver.run_leader(SystemOp::RemoveNode { node: id(4) }).0.unwrap();
     for _ in &moving {
         let Move { group, from, to } = system(&driver).next_move(usable(4)).unwrap();
         assert_eq!((&from, &to), (&ids(&[1, 2, 3]), &ids(&[1, 2, 3])));
-        driver.run_leader(Op::MoveGroup { group, from, to: to.clone() }).0.unwrap();
+        driver.run_leader(SystemOp::MoveGroup { group, from, to: to.clone() }).0.unwrap();
         assert!(system(&driver).has_replica_on(group, id(4)), "node 4 may already be a voter");
         assert_eq!(driver.reloaded().system(), driver.machine.system());
-        driver.run_leader(Op::GroupMoved { group, to }).0.unwrap();
+        driver.run_leader(SystemOp::GroupMoved { group, to }).0.unwrap();
         assert!(!system(&driver).has_replica_on(group, id(4)));
     }
     assert!(system(&driver).moves().is_empty());
-    driver.run_leader(Op::ForgetNode { node: id(4) }).0.unwrap();
+    driver.run_leader(SystemOp::ForgetNode { node: id(4) }).0.unwrap();
     assert_eq!(system(&driver).node(id(4)), None);
 }
 
@@ -195,35 +196,35 @@ fn move_completes_although_its_source_and_target_are_removed() {
     join(&mut driver, 4, 4, "").unwrap();
     join(&mut driver, 5, 5, "").unwrap();
     let (group, from) = (GroupId::new(1), ids(&[1, 2, 3]));
-    driver.run_leader(Op::MoveGroup { group, from, to: ids(&[1, 2, 4]) }).0.unwrap();
+    driver.run_leader(SystemOp::MoveGroup { group, from, to: ids(&[1, 2, 4]) }).0.unwrap();
     for removed in [1, 4] {
-        driver.run_leader(Op::RemoveNode { node: id(removed) }).0.unwrap();
+        driver.run_leader(SystemOp::RemoveNode { node: id(removed) }).0.unwrap();
     }
     // The failed node never catches up, so no move can complete until its target excludes that node.
     while system(&driver).voters_of(group).unwrap().contains(&id(4)) {
         let Move { group, from, to } = system(&driver).next_move(|n| n != id(4)).unwrap();
-        driver.run_leader(Op::MoveGroup { group, from, to }).0.unwrap();
+        driver.run_leader(SystemOp::MoveGroup { group, from, to }).0.unwrap();
     }
     rebalance(&mut driver, &[1, 2, 3, 5]);
     let to = system(&driver).moves().get(&group).cloned().unwrap();
-    driver.run_leader(Op::GroupMoved { group, to }).0.unwrap();
+    driver.run_leader(SystemOp::GroupMoved { group, to }).0.unwrap();
     assert_eq!(system(&driver).voters_of(group), Some(&ids(&[2, 3, 5])[..]));
 }
 
 #[test]
 fn one_node_drains_at_a_time_and_the_drain_expires() {
     let mut driver = Driver::formed_cluster(3);
-    let begin = |node| Op::BeginDrain { node: id(node), duration: MINUTE };
+    let begin = |node| Op::System(SystemOp::BeginDrain { node: id(node), duration: MINUTE });
     driver.run_leader(begin(1)).0.unwrap();
     driver.run_leader(begin(1)).0.unwrap();
     assert_eq!(reason(driver.run_leader(begin(2)).0), Some(Reason::DrainBusy));
     assert_eq!(reason(driver.run_leader(begin(9)).0), Some(Reason::NodeNotFound));
-    driver.run_leader(Op::EndDrain { node: id(2) }).0.unwrap();
+    driver.run_leader(SystemOp::EndDrain { node: id(2) }).0.unwrap();
     assert_eq!(system(&driver).drain().map(|drain| drain.node), Some(id(1)));
     assert_eq!(driver.reloaded().system(), driver.machine.system());
     driver.advance(60_000);
     assert_eq!(system(&driver).drain(), None);
     driver.run_leader(begin(2)).0.unwrap();
-    driver.run_leader(Op::EndDrain { node: id(2) }).0.unwrap();
+    driver.run_leader(SystemOp::EndDrain { node: id(2) }).0.unwrap();
     driver.run_leader(begin(3)).0.unwrap();
 }

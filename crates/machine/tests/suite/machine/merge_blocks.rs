@@ -7,7 +7,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_fuzz::cases;
 use quorate_machine::{
-    MessageOptions, Op, Publish, PublishRun, Settlement, SubscriptionConfig, TopicConfig, Verdict, block,
+    MessageOptions, Publish, PublishRun, Settlement, ShardOp, SubscriptionConfig, TopicConfig, Verdict, block,
 };
 use quorate_types::{Limits, Millis, SessionId, Subject};
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn publish(driver: &mut Driver, session: SessionId, name: &str, first: u64, coun
         create_topic: false,
         mandatory: false,
     };
-    let step = driver.step(session, Op::Publish(publish));
+    let step = driver.step(session, publish);
     driver.run_step(&Step { fragment, ..step }).0.unwrap();
 }
 
@@ -160,14 +160,14 @@ fn single_messages_are_merged_and_released_when_settled() {
     assert_eq!(driver.reloaded().image(), driver.machine.image());
     let (consumer, _) = driver.attach(session, 1, "s", 10_000);
     let ack = |first, last| Settlement { first, last, attempt: 1, verdict: Verdict::Ack };
-    driver.run_ok(session, Op::Settle { consumer, settlements: vec![ack(0, 4), ack(6, 9_999)] });
+    driver.run_ok(session, ShardOp::Settle { consumer, settlements: vec![ack(0, 4), ack(6, 9_999)] });
     driver.check();
     assert_eq!(
         retained_messages(&driver, "t").len(),
         512,
         "one unsettled message retains its whole merged block"
     );
-    driver.run_ok(session, Op::Settle { consumer, settlements: vec![ack(5, 5)] });
+    driver.run_ok(session, ShardOp::Settle { consumer, settlements: vec![ack(5, 5)] });
     assert_eq!(driver.state().retained_entries(), 0);
     assert_eq!(driver.machine.live_blocks(), [] as [u64; 0]);
 }

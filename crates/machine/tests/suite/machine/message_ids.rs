@@ -1,7 +1,7 @@
 //! Tests of deduplication by message id: a topic remembers a bounded number of ids, and expires them in bounded steps.
 
 use crate::common::{self, Driver, SHARD, create_topic, publish_with, topic};
-use quorate_machine::{Answer, KeyHash, MessageOptions, Op, Reply, TopicConfig};
+use quorate_machine::{KeyHash, MessageOptions, Op, Reply, ShardOp, TopicConfig};
 use quorate_types::{Limits, Reason, SessionId};
 use std::time::Duration;
 
@@ -16,14 +16,14 @@ fn publish(driver: &mut Driver, session: SessionId, id: u64) -> Reply {
     let message_id = KeyHash::of(&id.to_le_bytes());
     let (publish, fragment) =
         publish_with("t", &[("a", 1, MessageOptions { message_id, ..MessageOptions::default() })]);
-    let step = driver.step(session, Op::Publish(publish));
+    let step = driver.step(session, publish);
     let reply = driver.run_step(&common::Step { fragment, ..step }).0;
     driver.check();
     reply
 }
 
 fn is_new(reply: &Reply) -> bool {
-    matches!(reply, Ok(Answer::Published { duplicate: false, .. }))
+    common::appended(reply).duplicate_of.is_none()
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn publish_beyond_the_id_limit_is_refused() {
     let reply = publish(&mut driver, session, 3);
     assert_eq!(common::reason(&reply), Some(Reason::LimitReached));
     assert_eq!(driver.topic_view("t").next_offset, 3);
-    assert!(matches!(publish(&mut driver, session, 0), Ok(Answer::Published { duplicate: true, .. })));
+    assert!(!is_new(&publish(&mut driver, session, 0)));
     // A commit with two new ids is refused when there is room for only one.
     driver.time += 700;
     let part = |id: u64| {
@@ -77,7 +77,7 @@ fn expired_ids_never_match_and_are_removed_in_bounded_steps() {
     driver.run_ok(session, common::configure_topic(topic("t"), config_with_window(1_000_000)));
     assert!(remembered(&driver) > 10);
     assert!(is_new(&publish(&mut driver, session, 95)));
-    driver.run_ok(session, Op::DeleteTopic { topic: topic("t") });
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t") });
     driver.run_ok(session, create_topic("t", config_with_window(1_000_000)));
     assert!(is_new(&publish(&mut driver, session, 95)));
     driver.advance(0);

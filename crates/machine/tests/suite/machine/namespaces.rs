@@ -6,7 +6,9 @@
 use crate::common::{self, Driver, create_topic, topic};
 use proptest::prelude::*;
 use quorate_fuzz::cases;
-use quorate_machine::{Answer, NamespaceView, Op, Reply, SubscriptionConfig, SubscriptionView, TopicConfig};
+use quorate_machine::{
+    Answer, NamespaceView, Op, Reply, ShardOp, SubscriptionConfig, SubscriptionView, SystemOp, TopicConfig,
+};
 use quorate_types::{GroupId, NamespaceName, ShardPlace};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,12 +66,12 @@ fn name() -> NamespaceName {
 }
 
 fn create() -> (GroupId, Op) {
-    (GroupId::SYSTEM, Op::CreateNamespace { namespace: name(), shards: 2 })
+    (GroupId::SYSTEM, Op::System(SystemOp::CreateNamespace { namespace: name(), shards: 2 }))
 }
 
 /// Opens a shard as the only one of its namespace, so that it accepts every topic name.
 fn open(revision: u64) -> Op {
-    Op::OpenShard { revision, place: ShardPlace::ONLY }
+    Op::Shard(ShardOp::OpenShard { revision, place: ShardPlace::ONLY })
 }
 
 impl Cluster {
@@ -112,8 +114,10 @@ impl Cluster {
             Action::Delete(ago) => {
                 let view = self.views[self.views.len().saturating_sub(ago + 1)].clone();
                 let revision = view.revision;
-                let delete = Op::DeleteNamespace { namespace: name(), id: view.id, revision };
-                let closes = view.groups.iter().map(|group| (*group, Op::CloseShard { revision }));
+                let delete =
+                    Op::System(SystemOp::DeleteNamespace { namespace: name(), id: view.id, revision });
+                let closes =
+                    view.groups.iter().map(|group| (*group, Op::Shard(ShardOp::CloseShard { revision })));
                 self.workflows.push(closes.chain([(GroupId::SYSTEM, delete)]).collect());
             }
             Action::Create => self.workflows.push(vec![create()]),
@@ -131,9 +135,12 @@ impl Cluster {
                         // before it.
                         let keep = match (message.1, self.workflows[at].pop()) {
                             (
-                                Op::CloseShard { .. },
-                                Some((system, Op::DeleteNamespace { namespace, id, .. })),
-                            ) => Some((system, Op::CancelNamespaceDeletion { namespace, id })),
+                                Op::Shard(ShardOp::CloseShard { .. }),
+                                Some((system, Op::System(SystemOp::DeleteNamespace { namespace, id, .. }))),
+                            ) => Some((
+                                system,
+                                Op::System(SystemOp::CancelNamespaceDeletion { namespace, id }),
+                            )),
                             _ => None,
                         };
                         self.workflows[at] = keep.into_iter().collect();
@@ -156,21 +163,22 @@ impl Cluster {
             }
             Action::DeleteTopic(pick) => {
                 let group = shard(pick, &self.shards);
-                drop(self.deliver(&(group, Op::DeleteTopic { topic: topic("t") })));
+                drop(self.deliver(&(group, Op::Shard(ShardOp::DeleteTopic { topic: topic("t") }))));
             }
             Action::CreateSubscription(pick) => {
                 let (subscription, config) = (common::sub("s"), SubscriptionConfig::default());
                 let group = shard(pick, &self.shards);
-                drop(
-                    self.deliver(&(
-                        group,
-                        Op::CreateSubscription { subscription, config, create_topic: false },
-                    )),
-                );
+                drop(self.deliver(&(
+                    group,
+                    Op::Shard(ShardOp::CreateSubscription { subscription, config, create_topic: false }),
+                )));
             }
             Action::DeleteSubscription(pick) => {
                 let group = shard(pick, &self.shards);
-                drop(self.deliver(&(group, Op::DeleteSubscription { subscription: common::sub("s") })));
+                drop(self.deliver(&(
+                    group,
+                    Op::Shard(ShardOp::DeleteSubscription { subscription: common::sub("s") }),
+                )));
             }
         }
     }
@@ -216,7 +224,7 @@ proptest! {
         let groups: Vec<GroupId> = cluster.views.last().unwrap().groups.clone();
         for group in &groups {
             prop_assert!(!cluster.shards[group].state().is_closed());
-            for op in [Op::DeleteTopic { topic: topic("t") }, Op::DeleteSubscription { subscription: common::sub("s") }] {
+            for op in [Op::Shard(ShardOp::DeleteTopic { topic: topic("t") }), Op::Shard(ShardOp::DeleteSubscription { subscription: common::sub("s") })] {
                 drop(cluster.deliver(&(*group, op)));
             }
         }

@@ -1,7 +1,7 @@
 //! Tests of the quotas that the system group stores.
 
 use crate::common::{self, Driver};
-use quorate_machine::{Answer, Effect, Op, Quota, QuotaTarget};
+use quorate_machine::{Answer, Effect, Op, Quota, QuotaTarget, SystemOp};
 use quorate_types::{GroupId, NamespaceName, Reason};
 
 fn namespace(name: &str) -> QuotaTarget {
@@ -13,7 +13,7 @@ fn messages(per_second: u64) -> Quota {
 }
 
 fn try_put(driver: &mut Driver, target: QuotaTarget, quota: Quota) -> Option<Reason> {
-    common::reason(&driver.run_leader(Op::PutQuota { target, quota }).0)
+    common::reason(&driver.run_leader(SystemOp::PutQuota { target, quota }).0)
 }
 
 #[test]
@@ -28,7 +28,7 @@ fn quota_can_be_replaced_and_deleted_and_survives_a_restart() {
     assert_eq!(quotas(&driver), [(namespace("shop"), messages(20)), (user.clone(), messages(5))]);
     // Deleting is idempotent, and the row number of a deleted quota is reused.
     for _ in 0..2 {
-        assert!(driver.run_leader(Op::DeleteQuota { target: namespace("shop") }).0.is_ok());
+        assert!(driver.run_leader(SystemOp::DeleteQuota { target: namespace("shop") }).0.is_ok());
     }
     assert_eq!(quotas(&driver), [(user, messages(5))]);
     assert_eq!(try_put(&mut driver, namespace("a"), messages(1)), None);
@@ -55,10 +55,14 @@ fn quota_changes_notify_nodes() {
     let mut driver = Driver::new(GroupId::SYSTEM);
     let target = namespace("shop");
     for op in [
-        Op::PutQuota { target: target.clone(), quota: messages(1) },
-        Op::DeleteQuota { target: target.clone() },
+        Op::System(SystemOp::PutQuota { target: target.clone(), quota: messages(1) }),
+        Op::System(SystemOp::DeleteQuota { target: target.clone() }),
     ] {
         assert_eq!(driver.run_leader(op), (Ok(Answer::Done), vec![Effect::PlacementChanged]));
     }
-    assert_eq!(driver.run_leader(Op::DeleteQuota { target }), (Ok(Answer::Done), vec![]), "already deleted");
+    assert_eq!(
+        driver.run_leader(SystemOp::DeleteQuota { target }),
+        (Ok(Answer::Done), vec![]),
+        "already deleted"
+    );
 }

@@ -7,7 +7,7 @@ use crate::common::{self, Driver, SHARD, Step};
 use bytes::Bytes;
 use quorate_machine::{
     Answer, EncodedRow, Envelope, KeyHash, NamespaceRestore, Op, Origin, Reply, Restore, RestoreError,
-    RestoreStep, RestoreToken, ShardBackup,
+    RestoreStep, RestoreToken, SessionOp, ShardBackup, ShardOp, SystemOp,
 };
 use quorate_types::{NamespaceId, NamespaceName, ProducerName, Reason, ShardPlace};
 use std::time::Duration;
@@ -16,7 +16,7 @@ const TOKEN: RestoreToken = [1; 16];
 const OTHER: RestoreToken = [2; 16];
 
 fn step(target: &mut Driver, token: RestoreToken, number: u64, step: RestoreStep) -> Reply {
-    let op = Op::Restore(Box::new(Restore { token, number, step }));
+    let op = Op::Shard(ShardOp::Restore(Box::new(Restore { token, number, step })));
     target.run_leader(op).0
 }
 
@@ -32,8 +32,12 @@ fn make_backup() -> (ShardBackup, Vec<Bytes>) {
     driver.subscribe(session, "s", "t", "#");
     driver.publish(session, "t", &[("a", 2)]);
     let producer = ProducerName::parse("p").unwrap();
-    let open =
-        Op::OpenProducer { producer, instance: None, timeout: Duration::from_secs(60), owner: KeyHash::NONE };
+    let open = Op::Session(SessionOp::OpenProducer {
+        producer,
+        instance: None,
+        timeout: Duration::from_secs(60),
+        owner: KeyHash::NONE,
+    });
     driver.run_leader(open).0.unwrap();
     let blocks = driver.log.iter().map(|(_, batch)| batch.block.clone()).collect();
     (driver.machine.into_backup().unwrap(), blocks)
@@ -47,7 +51,7 @@ fn restoring_shard_accepts_only_its_restore_steps_in_order() {
     step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
     let create = common::create_topic("other", quorate_machine::TopicConfig::default());
     assert_eq!(reason(target.run(session, create).0), Reason::NamespaceRestoring);
-    assert_eq!(reason(target.run_leader(Op::CloseShard { revision: 9 }).0), Reason::NamespaceRestoring);
+    assert_eq!(reason(target.run_leader(ShardOp::CloseShard { revision: 9 }).0), Reason::NamespaceRestoring);
     assert_eq!(reason(step(&mut target, OTHER, 1, RestoreStep::End)), Reason::InvalidArgument);
     assert_eq!(reason(step(&mut target, TOKEN, 2, RestoreStep::End)), Reason::InvalidArgument);
     assert_eq!(
@@ -137,11 +141,14 @@ fn duplicate_and_invalid_rows_are_refused() {
     let block = blocks[usize::try_from(entry.index()).unwrap()].clone();
     let cut = entry.extract(&block).unwrap().remove(0);
     let short = quorate_machine::RestoreEntry { rows: cut.rows, fragment_bytes: 3 };
-    let op =
-        Op::Restore(Box::new(Restore { token: TOKEN, number: 2, step: RestoreStep::Blocks(vec![short]) }));
+    let op = Op::Shard(ShardOp::Restore(Box::new(Restore {
+        token: TOKEN,
+        number: 2,
+        step: RestoreStep::Blocks(vec![short]),
+    })));
     let fragment = block.slice(..3);
     let replies =
-        target.apply(&[Step { envelope: Envelope { origin: Origin::Leader, op }, fragment }]).replies;
+        target.apply(&[Step { envelope: Envelope { origin: Origin::Unnumbered, op }, fragment }]).replies;
     assert_eq!(replies[0].as_ref().unwrap_err().reason(), Reason::InvalidArgument);
 }
 
@@ -186,7 +193,7 @@ fn begin_with(
 }
 
 fn run_restore(system: &mut Driver, restore: NamespaceRestore) -> Reply {
-    let reply = system.run_leader(Op::RestoreNamespace(Box::new(restore))).0;
+    let reply = system.run_leader(SystemOp::RestoreNamespace(Box::new(restore))).0;
     system.check();
     reply
 }
@@ -201,9 +208,9 @@ fn namespace_is_closed_until_its_restore_opens_it() {
     assert!(is_restoring(&system));
     assert_eq!(begin(&mut system, "shop", TOKEN, None).map(drop), Ok(()), "a retry must succeed");
     assert_eq!(reason(begin(&mut system, "shop", OTHER, None)), Reason::NamespaceRestoring);
-    let create = Op::CreateNamespace { namespace: name("shop"), shards: 2 };
+    let create = Op::System(SystemOp::CreateNamespace { namespace: name("shop"), shards: 2 });
     assert_eq!(reason(system.run_leader(create).0), Reason::NamespaceRestoring);
-    let delete = Op::DeleteNamespace { namespace: name("shop"), id, revision: 1 };
+    let delete = Op::System(SystemOp::DeleteNamespace { namespace: name("shop"), id, revision: 1 });
     assert_eq!(reason(system.run_leader(delete).0), Reason::NamespaceRestoring);
     assert_eq!(
         reason(run_restore(&mut system, NamespaceRestore::Open { id, token: OTHER })),
@@ -240,7 +247,7 @@ fn default_namespace_is_restored_only_when_empty_and_is_recreated_on_abort() {
     let before = default_namespace(&system);
     assert_eq!(reason(begin(&mut system, "default", TOKEN, None)), Reason::NamespaceExists);
     // A client creates the namespace again after its shards were closed, which raises its revision.
-    system.run_leader(Op::CreateNamespace { namespace: name("default"), shards: 1 }).0.unwrap();
+    system.run_leader(SystemOp::CreateNamespace { namespace: name("default"), shards: 1 }).0.unwrap();
     let stale = Some((before.id, before.revision));
     assert_eq!(reason(begin(&mut system, "default", TOKEN, stale)), Reason::NamespaceExists);
     let closed = default_namespace(&system);

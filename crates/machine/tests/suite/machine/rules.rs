@@ -3,8 +3,8 @@
 
 use crate::common::{self, Driver, Step, bind, delivered, opened_session, positions, reason, sub, topic};
 use quorate_machine::{
-    Answer, Batch, BlockSlice, Effect, Envelope, KeyHash, LeaseRun, Machine, Op, Origin, Reply, SettleResult,
-    Settlement, SubscriptionConfig, TopicConfig, Verdict,
+    Answer, Appended, Batch, BlockSlice, Effect, Envelope, KeyHash, LeaseRun, Machine, Op, Origin, Reply,
+    SessionOp, SettleResult, Settlement, ShardOp, SubscriptionConfig, TopicConfig, Verdict,
 };
 use quorate_types::{BootId, ConsumerId, Limits, LogId, Millis, NodeId, Reason, SessionId};
 use std::time::Duration;
@@ -26,17 +26,8 @@ fn rule_1_message_reaches_every_matching_subscription_once() {
     let (reply, _) =
         driver.try_publish(session, "t", &[("orders.7.packed", 2), ("stock", 1), ("orders.8.packed", 1)]);
     let log_id = driver.machine.applied().unwrap();
-    assert_eq!(
-        reply,
-        Ok(Answer::Published {
-            first_offset: 0,
-            count: 4,
-            routed: 2,
-            log_id,
-            duplicate: false,
-            discarded: Vec::new()
-        })
-    );
+    let appended = Appended { first_offset: 0, count: 4, routed: 2, ..Appended::default() };
+    assert_eq!(reply, Ok(Answer::Published { outcomes: vec![Ok(appended)], log_id }));
     assert_eq!(driver.subscription("s").counters.routed, 4);
     assert_eq!(driver.subscription("packed").counters.routed, 3, "two matching bindings are one delivery");
     assert_eq!(driver.subscription("other").counters.routed, 0);
@@ -52,7 +43,7 @@ fn rule_2_acked_message_is_never_redelivered() {
     assert_eq!(result, SettleResult { settled: 2, stale: 0 });
     let (result, _) = driver.settle(consumer, 0, 3, 1, Verdict::Nack);
     assert_eq!(result, SettleResult { settled: 2, stale: 2 }, "a nack after the ack does not undo it");
-    driver.run_ok(session, Op::Detach { consumer, written: 8 });
+    driver.run_ok(session, ShardOp::Detach { consumer, written: 8 });
     let (second, effects) = driver.attach(session, 2, "s", 10);
     assert_eq!(positions(&effects, second), [(0, 3), (3, 3)]);
     driver.settle(second, 0, 3, 3, Verdict::Ack);
@@ -102,13 +93,13 @@ fn rule_3_a_settle_under_another_session_is_refused() {
     driver.publish(session, "t", &[("a", 1)]);
     let settlements = vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack }];
     for op in [
-        Op::Settle { consumer, settlements: settlements.clone() },
-        Op::Detach { consumer, written: 0 },
-        Op::SetCredit { consumer, credit: 5 },
+        Op::Shard(ShardOp::Settle { consumer, settlements: settlements.clone() }),
+        Op::Shard(ShardOp::Detach { consumer, written: 0 }),
+        Op::Shard(ShardOp::SetCredit { consumer, credit: 5 }),
     ] {
         assert_eq!(reason(&driver.run(other, op).0), Some(Reason::ConsumerNotFound));
     }
-    let unnumbered = driver.run_leader(Op::Settle { consumer, settlements }).0;
+    let unnumbered = driver.run_leader(ShardOp::Settle { consumer, settlements }).0;
     assert!(unnumbered.is_err());
     assert_eq!(driver.subscription("s").counters.leased, 1);
     driver.check();
@@ -152,7 +143,7 @@ fn rule_3_granted_run_is_held_only_while_leased_in_that_attempt() {
     let [run, _] = delivered(&again, consumer)[..] else { panic!("{again:?}") };
     assert_eq!((run.count, run.attempt), (2, 2));
     assert_eq!(held(&driver, run), [(0, 0, 2, 10)]);
-    driver.run_ok(session, Op::Detach { consumer, written: 0 });
+    driver.run_ok(session, ShardOp::Detach { consumer, written: 0 });
     assert_eq!(held(&driver, run), []);
     driver.check();
 }
@@ -178,7 +169,7 @@ fn rule_5_requeued_message_is_delivered_before_later_ones() {
     driver.publish(session, "t", &[("a", 9)]);
     let (_, effects) = driver.settle(consumer, 1, 1, 1, Verdict::Nack);
     assert_eq!(positions(&effects, consumer), [(1, 2)], "the requeued message is delivered first");
-    driver.run_ok(session, Op::Detach { consumer, written: 4 });
+    driver.run_ok(session, ShardOp::Detach { consumer, written: 4 });
     let (next, effects) = driver.attach(session, 2, "s", 9);
     let order: Vec<u64> = positions(&effects, next).iter().map(|(p, _)| *p).collect();
     assert_eq!(order, (0..9).collect::<Vec<_>>());
@@ -216,10 +207,10 @@ fn rule_7_an_entry_carries_settles_and_publishes_together() {
     let (consumer, _) = driver.attach(session, 1, "s", 1);
     driver.publish(session, "t", &[("a", 1)]);
     let settlements = vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack }];
-    let settle = driver.step(session, Op::Settle { consumer, settlements });
+    let settle = driver.step(session, ShardOp::Settle { consumer, settlements });
     let publish = driver.publish_step(session, "t", &[("b", 1)]);
     let applied = driver.apply(&[settle, publish]);
-    assert!(applied.replies.iter().all(Result::is_ok));
+    assert!(applied.replies.iter().all(|reply| common::flatten(reply.clone()).is_ok()));
     assert_eq!(positions(&applied.effects, consumer), [(1, 1)]);
     assert_eq!(driver.subscription("s").counters.acked, 1);
     driver.check();
@@ -258,7 +249,7 @@ fn rule_8_a_gap_is_retryable_and_changes_nothing() {
     assert_eq!(reason(&reply), Some(Reason::SequenceGap));
     assert_eq!(driver.topic_view("t").next_offset, 0);
     let applied = driver.apply(&[lost, early]);
-    assert!(applied.replies.iter().all(Result::is_ok));
+    assert!(applied.replies.iter().all(|reply| common::flatten(reply.clone()).is_ok()));
     assert_eq!(driver.topic_view("t").next_offset, 2);
     driver.check();
 }
@@ -267,7 +258,9 @@ fn rule_8_a_gap_is_retryable_and_changes_nothing() {
 fn rule_8_an_unknown_or_expired_session_is_refused_and_never_recreated() {
     let (mut driver, session) = setup();
     let client = opened_session(
-        &driver.run_leader(Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(60) }).0,
+        &driver
+            .run_leader(SessionOp::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(60) })
+            .0,
     );
     driver.publish(client, "t", &[("a", 1)]);
     let step = driver.publish_step(client, "t", &[("a", 1)]);
@@ -276,7 +269,9 @@ fn rule_8_an_unknown_or_expired_session_is_refused_and_never_recreated() {
     let (reply, _) = driver.try_publish(SessionId::new(999), "t", &[("a", 1)]);
     assert_eq!(reason(&reply), Some(Reason::SessionNotFound));
     let newer = opened_session(
-        &driver.run_leader(Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(60) }).0,
+        &driver
+            .run_leader(SessionOp::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(60) })
+            .0,
     );
     assert!(newer > client && newer > session, "ids are not used twice");
     driver.check();
@@ -363,7 +358,7 @@ fn producers_have_a_limit_of_their_own() {
     }
     let reply = driver.run_leader(common::open_producer("r", 0, 0)).0;
     assert_eq!(reason(&reply), Some(Reason::LimitReached));
-    driver.run_ok(node, Op::DeleteProducer { producer: common::producer("q") });
+    driver.run_ok(node, SessionOp::DeleteProducer { producer: common::producer("q") });
     opened_producer(&driver.run_leader(common::open_producer("r", 0, 0)).0);
     driver.check();
 }
@@ -388,11 +383,11 @@ fn rule_8_node_restart_closes_the_old_session_and_requeues_its_leases() {
     let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 5);
     driver.publish(session, "t", &[("a", 5)]);
-    let stale = Op::OpenNodeSession { node: NodeId::new(1), boot: BootId::new(0) };
+    let stale = Op::Session(SessionOp::OpenNodeSession { node: NodeId::new(1), boot: BootId::new(0) });
     assert_eq!(reason(&driver.run_leader(stale).0), Some(Reason::StaleBoot));
     let session = driver.hello(1, 2);
     assert_eq!(driver.subscription("s").counters.ready, 5);
-    let (late, _) = driver.run(consumer.session, Op::Detach { consumer, written: 0 });
+    let (late, _) = driver.run(consumer.session, ShardOp::Detach { consumer, written: 0 });
     assert_eq!(reason(&late), Some(Reason::SessionNotFound));
     let (next, effects) = driver.attach(session, 1, "s", 5);
     assert_eq!(positions(&effects, next).first(), Some(&(0, 2)));
@@ -406,8 +401,8 @@ fn rule_9_every_routed_message_is_in_exactly_one_state() {
     driver.publish(session, "t", &[("a", 10)]);
     driver.settle(consumer, 0, 1, 1, Verdict::Ack);
     driver.settle(consumer, 2, 2, 1, Verdict::Reject);
-    driver.run_ok(session, Op::SetCredit { consumer, credit: 1 });
-    let (reply, _) = driver.run(session, Op::Purge { subscription: sub("s") });
+    driver.run_ok(session, ShardOp::SetCredit { consumer, credit: 1 });
+    let (reply, _) = driver.run(session, ShardOp::Purge { subscription: sub("s"), before: None });
     assert_eq!(reply, Ok(Answer::Purged { messages: 1 }));
     let counters = driver.subscription("s").counters;
     assert_eq!(
@@ -491,7 +486,7 @@ fn an_unsent_grant_is_not_an_attempt() {
     let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 10);
     driver.publish(session, "t", &[("a", 10)]);
-    driver.run_ok(session, Op::Detach { consumer, written: 4 });
+    driver.run_ok(session, ShardOp::Detach { consumer, written: 4 });
     let (next, effects) = driver.attach(session, 2, "s", 10);
     let attempts: Vec<u32> = positions(&effects, next).iter().map(|(_, attempt)| *attempt).collect();
     assert_eq!(attempts, [2, 2, 2, 2, 1, 1, 1, 1, 1, 1]);
@@ -503,7 +498,7 @@ fn deleted_topic_disappears_at_once_and_its_leases_are_stale() {
     let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 3);
     driver.publish(session, "t", &[("a", 5)]);
-    driver.run_ok(session, Op::DeleteTopic { topic: topic("t") });
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t") });
     assert_eq!(driver.state().topic(&topic("t")), None);
     let result = driver.settle(consumer, 0, 2, 1, Verdict::Ack).0;
     assert_eq!(result, SettleResult { settled: 0, stale: 3 });
@@ -554,8 +549,10 @@ fn consumer_must_be_attached_by_its_own_session() {
     let consumer = ConsumerId { session: SessionId::new(session.get() + 7), number: 1 };
     let (reply, _) = driver.run(session, common::attach(consumer, "s", 1));
     assert!(reply.is_err());
-    let unnumbered =
-        Envelope { origin: Origin::Leader, op: common::attach(ConsumerId { session, number: 1 }, "s", 1) };
+    let unnumbered = Envelope {
+        origin: Origin::Unnumbered,
+        op: common::attach(ConsumerId { session, number: 1 }, "s", 1),
+    };
     let step = Step { envelope: unnumbered, fragment: bytes::Bytes::new() };
     assert!(driver.run_step(&step).0.is_err());
     driver.check();
@@ -571,7 +568,7 @@ fn rule_3_reused_consumer_number_does_not_inherit_leases() {
     driver.subscribe(session, "other", "t", "y");
     driver.attach(session, 1, "s", 10);
     (0..5).for_each(|_| drop(driver.publish(session, "t", &[("x", 1), ("y", 1)])));
-    driver.run_ok(session, Op::DeleteSubscription { subscription: sub("s") });
+    driver.run_ok(session, ShardOp::DeleteSubscription { subscription: sub("s") });
     let (consumer, effects) = driver.attach(session, 1, "other", 3);
     assert_eq!(positions(&effects, consumer), [(0, 1), (1, 1), (2, 1)]);
     driver.check();
@@ -587,9 +584,9 @@ fn shard_closes_only_after_pending_deletions_finish() {
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "#");
     (0..20).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
-    driver.run_ok(session, Op::DeleteTopic { topic: topic("t") });
-    driver.run_ok(session, Op::DeleteSubscription { subscription: sub("s") });
-    let close = Op::CloseShard { revision: 1 };
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t") });
+    driver.run_ok(session, ShardOp::DeleteSubscription { subscription: sub("s") });
+    let close = Op::Shard(ShardOp::CloseShard { revision: 1 });
     assert_eq!(reason(&driver.run(session, close.clone()).0), Some(Reason::NotReady));
     assert!(!driver.state().is_closed());
     driver.advance(1);

@@ -1,7 +1,7 @@
 //! Tests that a shard's stats agree with its views, and list no more topics and subscriptions than requested.
 
 use crate::common::{Driver, bind, create_subscription, sub, topic};
-use quorate_machine::{BacklogLimit, Op, SubscriptionConfig, SubscriptionStats, TopicStats};
+use quorate_machine::{BacklogLimit, ShardOp, SubscriptionConfig, SubscriptionStats, TopicStats};
 
 fn setup() -> Driver {
     let (mut driver, session) = Driver::shard();
@@ -18,7 +18,7 @@ fn setup() -> Driver {
     driver.time += 100;
     driver.publish(session, "m", &[("a", 1)]);
     driver.attach(session, 1, "plain", 4);
-    driver.run_ok(session, Op::DeleteTopic { topic: topic("a") });
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("a") });
     driver
 }
 

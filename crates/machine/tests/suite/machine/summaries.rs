@@ -1,8 +1,9 @@
 //! Tests the rule for subscriptions that are behind, and the other values of a summary.
 
-use crate::common::{Driver, bind, create_subscription, sub, topic};
+use crate::common::{Driver, bind, create_subscription, redrive, sub, topic};
 use quorate_machine::{
-    DeadLetterRange, MessageOptions, Op, SubscriptionConfig, SubscriptionKind, SubscriptionSummary, Verdict,
+    DeadLetterRange, MessageOptions, ShardOp, SubscriptionConfig, SubscriptionKind, SubscriptionSummary,
+    Verdict,
 };
 use quorate_types::{Millis, SessionId};
 
@@ -69,7 +70,7 @@ fn redriven_dead_letter_ages_from_the_redrive() {
     driver.advance(HOUR_MS);
     assert_eq!((age_secs(&driver, "s"), summary(&driver, "s").dead_letters()), (None, 1));
     let numbers = vec![DeadLetterRange { first: 0, last: 0 }];
-    driver.run_ok(session, Op::Redrive { subscription: sub("s"), numbers });
+    driver.run_ok(session, redrive(sub("s"), numbers));
     assert_eq!(age_secs(&driver, "s"), Some(0));
     driver.check();
 }
@@ -120,11 +121,11 @@ fn subscription_that_holds_dead_letters_is_never_behind() {
     let (mut driver, session) = setup();
     reject_into_t(&mut driver, session);
     driver.run_ok(session, create_subscription("second", dead_letters_to("t")));
-    driver.run_ok(session, Op::DeleteSubscription { subscription: sub("work") });
+    driver.run_ok(session, ShardOp::DeleteSubscription { subscription: sub("work") });
     assert_eq!(backlog(&driver, "s"), (false, 0, 1));
     driver.run_ok(session, bind("jobs", "s", "#"));
     assert_eq!(backlog(&driver, "s"), (true, 1, 0));
-    driver.run_ok(session, Op::DeleteSubscription { subscription: sub("second") });
+    driver.run_ok(session, ShardOp::DeleteSubscription { subscription: sub("second") });
     assert_eq!(driver.state().dead_letter_topic_names().count(), 0);
 }
 

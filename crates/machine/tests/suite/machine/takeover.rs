@@ -1,20 +1,20 @@
 //! Tests of consumer takeover: a consumer that attaches with the identity of an attached consumer replaces it.
 
 use crate::common::{self, Driver, identity, sub};
-use quorate_machine::{Answer, Effect, LeaseRun, Op, Reply, Verdict};
+use quorate_machine::{Answer, Effect, LeaseRun, Op, Reply, SessionOp, ShardOp, Verdict};
 use quorate_types::{ConsumerId, Limits, NodeId, Reason, SessionId};
 
 const CREDIT: u32 = 10_000;
 
 fn attach(session: SessionId, number: u64, identity_number: u8, epoch: u64) -> Op {
     let consumer = ConsumerId { session, number };
-    Op::Attach {
+    Op::Shard(ShardOp::Attach {
         consumer,
         subscription: sub("s"),
         credit: CREDIT,
         priority: 0,
         identity: identity(identity_number, epoch),
-    }
+    })
 }
 
 /// Opens sessions for two nodes, and creates a topic and a subscription that selects all its messages.
@@ -73,7 +73,7 @@ fn rule_5_takeover_requeues_remaining_leases_of_an_expired_node() {
     let limits = Limits { transitions_max: 3, ..Limits::default() };
     let (mut driver, [one, two]) = two_nodes(limits);
     consumer_with_many_leases(&mut driver, one, 40);
-    assert_eq!(driver.run_leader(Op::ExpireNode { session: one }).0, Ok(Answer::Done));
+    assert_eq!(driver.run_leader(SessionOp::ExpireNode { session: one }).0, Ok(Answer::Done));
     assert!(driver.subscription("s").counters.leased > 0, "one entry must not requeue all leases");
     let effects = driver.run_ok(two, attach(two, 1, 1, 2));
     let consumer = ConsumerId { session: two, number: 1 };
@@ -87,7 +87,7 @@ fn rule_5_takeover_requeues_remaining_leases_of_an_expired_node() {
 #[test]
 fn only_the_leader_expires_a_node() {
     let (mut driver, [one, two]) = two_nodes(Limits::default());
-    let (reply, _) = driver.run(two, Op::ExpireNode { session: one });
+    let (reply, _) = driver.run(two, SessionOp::ExpireNode { session: one });
     assert_eq!(common::reason(&reply), Some(Reason::InvalidArgument));
     assert_eq!(driver.machine.node_sessions().len(), 2);
 }
@@ -120,7 +120,7 @@ fn rule_3_replaced_consumer_cannot_settle_in_the_takeover_entry() {
     let former = consumer_with_many_leases(&mut driver, one, 4);
     let settle = |consumer, attempt| {
         let settlement = quorate_machine::Settlement { first: 0, last: 2, attempt, verdict: Verdict::Ack };
-        Op::Settle { consumer, settlements: vec![settlement] }
+        Op::Shard(ShardOp::Settle { consumer, settlements: vec![settlement] })
     };
     let steps = [driver.step(two, attach(two, 1, 1, 2)), driver.step(one, settle(former, 1))];
     let applied = driver.apply(&steps);

@@ -5,8 +5,8 @@ use crate::common::{
     self, Driver, SHARD, Step, bind, bind_from, create_subscription, opened_session, reason,
 };
 use quorate_machine::{
-    Answer, BacklogLimit, CommitSettle, KeyHash, MessageOptions, Op, Settlement, Start, SubscriptionConfig,
-    SubscriptionKind, Verdict, WhenFull,
+    Answer, BacklogLimit, CommitSettle, KeyHash, MessageOptions, Op, SessionOp, Settlement, ShardOp, Start,
+    SubscriptionConfig, SubscriptionKind, Verdict, WhenFull,
 };
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn steps_of_one_message(subscriptions: usize, filters: usize) -> u64 {
     let step = driver.publish_step(session, "t", &[("a.0.x0", 1)]);
     let steps = driver.machine.steps_of(&step.envelope.op);
     let (reply, _) = driver.run_step(&step);
-    assert!(matches!(reply, Ok(Answer::Published { routed: 1, .. })), "{reply:?}");
+    assert_eq!(common::appended(&reply).routed, 1);
     steps
 }
 
@@ -59,11 +59,12 @@ fn publish_over_the_step_limit_is_refused_and_stores_nothing() {
     assert_eq!(reason(&reply), Some(Reason::LimitReached));
     assert_eq!(driver.topic_view("t").next_offset, 0);
     let (reply, _) = driver.try_publish(session, "t", &alternating_runs(10));
-    assert!(matches!(reply, Ok(Answer::Published { count: 20, routed: 10, .. })), "{reply:?}");
+    let appended = common::appended(&reply);
+    assert_eq!((appended.count, appended.routed), (20, 10));
     // All publishes of a multi-topic request or a commit share one budget.
     let parts: Vec<(&str, Vec<(&str, u32)>)> = (0..3).map(|_| ("t", alternating_runs(10))).collect();
     let step = driver.publish_each_step(session, &parts);
-    let Ok(Answer::PublishedEach { outcomes, .. }) = driver.run_step(&step).0 else { panic!("refused") };
+    let Ok(Answer::Published { outcomes, .. }) = driver.run_step(&step).0 else { panic!("refused") };
     assert_eq!(outcomes.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, false]);
     let step = driver.commit_step(session, Vec::new(), &parts);
     assert_eq!(reason(&driver.run_step(&step).0), Some(Reason::LimitReached));
@@ -109,13 +110,17 @@ fn grants_beyond_the_entry_budget_continue_in_ticks() {
         let config = SubscriptionConfig { kind, ..SubscriptionConfig::default() };
         driver.run_ok(session, create_subscription("s", config));
         driver.run_ok(session, bind("t", "s", "a"));
-        driver.run_ok(session, Op::Pause { subscription: common::sub("s"), user: None });
+        driver
+            .run_ok(session, ShardOp::SetPaused { subscription: common::sub("s"), paused: true, user: None });
         driver.publish(session, "t", &alternating_runs(70));
         for number in 1..=30 {
             driver.attach(session, number, "s", 2);
         }
 
-        driver.run_ok(session, Op::Resume { subscription: common::sub("s") });
+        driver.run_ok(
+            session,
+            ShardOp::SetPaused { subscription: common::sub("s"), paused: false, user: None },
+        );
         for leased in [20, 40, 60] {
             assert_eq!(driver.subscription("s").counters.leased, leased, "{kind:?}");
             driver.check();
@@ -184,7 +189,7 @@ fn consumer_with_dead_letter_topic(steps_max: u32) -> (Driver, ConsumerId) {
     driver.run_ok(session, bind("t", "s", "a"));
     let consumer = ConsumerId { session, number: 1 };
     let (subscription, identity) = (common::sub("s"), common::identity(1, 1));
-    driver.run_ok(session, Op::Attach { consumer, subscription, credit: 100, priority: 0, identity });
+    driver.run_ok(session, ShardOp::Attach { consumer, subscription, credit: 100, priority: 0, identity });
     driver.publish(session, "t", &alternating_runs(100));
     (driver, consumer)
 }
@@ -195,7 +200,7 @@ fn end_all_leases(consumer: ConsumerId, verdict: Verdict) -> [Op; 2] {
     let token = common::identity(1, 1).unwrap().token;
     let settle =
         CommitSettle { subscription: common::sub("s"), token, epoch: 0, settlements: settlements.clone() };
-    [Op::Settle { consumer, settlements }, common::commit(vec![settle], std::iter::empty()).0]
+    [Op::Shard(ShardOp::Settle { consumer, settlements }), common::commit(vec![settle], std::iter::empty()).0]
 }
 
 #[test]
@@ -254,7 +259,7 @@ fn checking_that_a_commit_stores_its_messages_does_not_compare_each_binding() {
     let [unchecked, checked] = [false, true].map(|must_store| {
         apply_time(&mut driver, |driver| {
             let mut step = driver.commit_step(session, Vec::new(), &parts);
-            let Op::Commit(commit) = &mut step.envelope.op else { panic!("not a commit") };
+            let Op::Shard(ShardOp::Commit(commit)) = &mut step.envelope.op else { panic!("not a commit") };
             commit.must_store = must_store;
             step
         })
@@ -291,9 +296,9 @@ fn settle_that_covers_too_many_leases_is_refused() {
     let (mut driver, session) = Driver::shard();
     let consumer = consumer_with_many_leases(&mut driver, session);
     let all = Settlement { first: 0, last: u64::MAX, attempt: 1, verdict: Verdict::Extend };
-    let (reply, _) = driver.run(session, Op::Settle { consumer, settlements: vec![all; 9] });
+    let (reply, _) = driver.run(session, ShardOp::Settle { consumer, settlements: vec![all; 9] });
     assert_eq!(reason(&reply), Some(Reason::LimitReached));
-    let (reply, _) = driver.run(session, Op::Settle { consumer, settlements: vec![all] });
+    let (reply, _) = driver.run(session, ShardOp::Settle { consumer, settlements: vec![all] });
     let Ok(Answer::Settled { results }) = reply else { panic!("{reply:?}") };
     assert_eq!(results[0].settled, 10_000);
 }
@@ -322,14 +327,15 @@ fn one_owner_cannot_take_all_sessions_of_a_shard() {
     let mut driver = Driver::with_limits(SHARD, limits);
     let mut open = |name: &str| {
         let owner = KeyHash::of(name.as_bytes());
-        driver.run_leader(Op::OpenSession { owner, timeout: Duration::from_secs(60) }).0
+        driver.run_leader(SessionOp::OpenSession { owner, timeout: Duration::from_secs(60) }).0
     };
     let [first, _] = [open("anna"), open("anna")].map(|reply| opened_session(&reply));
     assert_eq!(reason(&open("anna")), Some(Reason::LimitReached));
     opened_session(&open("bert"));
-    driver.run_leader(Op::CloseSession { session: first }).0.unwrap();
+    driver.run_leader(SessionOp::CloseSession { session: first }).0.unwrap();
     let mut loaded = driver.reloaded();
-    let op = Op::OpenSession { owner: KeyHash::of(b"anna"), timeout: Duration::from_secs(60) };
+    let op =
+        Op::Session(SessionOp::OpenSession { owner: KeyHash::of(b"anna"), timeout: Duration::from_secs(60) });
     opened_session(&driver.run_leader(op.clone()).0);
     assert_eq!(reason(&driver.run_leader(op).0), Some(Reason::LimitReached));
     for (id, batch) in &driver.log[driver.log.len() - 2..] {
@@ -341,14 +347,17 @@ fn one_owner_cannot_take_all_sessions_of_a_shard() {
 /// Opens a session for a user and sends `count` requests. Returns whether a retry of the first gets its original
 /// result.
 fn caches_replies(driver: &mut Driver, user: &str, count: usize) -> bool {
-    let open = Op::OpenSession { owner: KeyHash::of(user.as_bytes()), timeout: Duration::from_secs(60) };
+    let open = Op::Session(SessionOp::OpenSession {
+        owner: KeyHash::of(user.as_bytes()),
+        timeout: Duration::from_secs(60),
+    });
     let session = opened_session(&driver.run_leader(open).0);
     session_caches_replies(driver, session, count)
 }
 
 fn session_caches_replies(driver: &mut Driver, session: SessionId, count: usize) -> bool {
     // The error holds the name, so each reply takes about 75 bytes.
-    let purge = Op::Purge { subscription: common::sub(&"missing".repeat(10)) };
+    let purge = Op::Shard(ShardOp::Purge { subscription: common::sub(&"missing".repeat(10)), before: None });
     let steps: Vec<Step> = (0..count).map(|_| driver.step(session, purge.clone())).collect();
     let first = driver.apply(&steps).replies.remove(0);
     driver.run_step(&steps[0]).0 == first
@@ -379,7 +388,12 @@ fn one_owner_cannot_take_all_producers_of_a_shard() {
         let (producer, owner) = (common::producer(name), KeyHash::of(user.as_bytes()));
         reason(
             &driver
-                .run_leader(Op::OpenProducer { producer, instance: None, timeout: Duration::ZERO, owner })
+                .run_leader(SessionOp::OpenProducer {
+                    producer,
+                    instance: None,
+                    timeout: Duration::ZERO,
+                    owner,
+                })
                 .0,
         )
     };
@@ -388,6 +402,6 @@ fn one_owner_cannot_take_all_producers_of_a_shard() {
     driver.machine = driver.reloaded();
     assert_eq!(open(&mut driver, "anna", "q"), Some(Reason::LimitReached));
     assert_eq!(open(&mut driver, "bert", "q"), None);
-    driver.run_leader(Op::DeleteProducer { producer: common::producer("p") }).0.unwrap();
+    driver.run_leader(SessionOp::DeleteProducer { producer: common::producer("p") }).0.unwrap();
     assert_eq!(open(&mut driver, "anna", "r"), None);
 }

@@ -6,8 +6,9 @@ use crate::model::action::{Action, LeaseChoice, SeekChoice};
 use crate::model::backlog::{self, MESSAGE_BYTES};
 use crate::model::shard::Model;
 use quorate_machine::{
-    Answer, BacklogLimit, Backoff, CommitSettle, ConsumerIdentity, DeadLetterLimits, MessageOptions, Op,
-    Origin, SeekTo, Settlement, Start, SubscriptionConfig, SubscriptionKind, TopicConfig, WhenFull,
+    Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConsumerIdentity, DeadLetterLimits, MessageOptions,
+    Op, Origin, SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind,
+    TopicConfig, WhenFull,
 };
 use quorate_types::{BootId, ConsumerId, Filter, Millis, NodeId, Reason, SessionId, ShardPlace};
 use std::time::Duration;
@@ -76,7 +77,10 @@ impl Pair {
             }
             Action::RestartNode => {
                 self.boot += 1;
-                let hello = Op::OpenNodeSession { node: NodeId::new(1), boot: BootId::new(self.boot) };
+                let hello = Op::Session(SessionOp::OpenNodeSession {
+                    node: NodeId::new(1),
+                    boot: BootId::new(self.boot),
+                });
                 let (reply, effects) = self.driver.run_leader(hello);
                 self.model.now = self.driver.time;
                 self.model.end_session(self.session);
@@ -88,7 +92,7 @@ impl Pair {
             Action::OpenProducer(which, number, ms) => {
                 let name = PRODUCERS[which % 2];
                 let op = common::open_producer(name, *number, *ms);
-                let Op::OpenProducer { instance, .. } = op else { return };
+                let Op::Session(SessionOp::OpenProducer { instance, .. }) = op else { return };
                 let (reply, effects) = self.driver.run_leader(op);
                 self.model.now = self.driver.time;
                 let expected = self.model.open_producer(name, instance, *ms, &reply);
@@ -113,7 +117,7 @@ impl Pair {
                     let message = self.model.message(scan.topic, offset);
                     (&message.subject, message.has_header.then_some(("k", "v")), message.options)
                 });
-                let Op::Backfill { to, .. } = op else { return };
+                let Op::Shard(ShardOp::Backfill { to, .. }) = op else { return };
                 let (reply, effects) = self.driver.run_leader(op);
                 assert_eq!(reply, Ok(Answer::Done));
                 self.model.apply_scan(scan.topic, scan.subscription, (scan.from, to));
@@ -152,8 +156,8 @@ impl Pair {
             Action::Publish(t, runs, mandatory) => {
                 let runs: Vec<(&str, u32)> = runs.iter().map(|(s, n)| (SUBJECTS[s % 3], *n)).collect();
                 let mut step = self.driver.publish_step(self.session, TOPICS[t % 4], &runs);
-                if let Op::Publish(publish) = &mut step.envelope.op {
-                    publish.mandatory = *mandatory;
+                if *mandatory {
+                    common::make_mandatory(&mut step.envelope.op);
                 }
                 return step;
             }
@@ -162,19 +166,23 @@ impl Pair {
                 let runs: Vec<_> = runs.iter().map(run).collect();
                 return self.driver.publish_with_step(self.session, TOPICS[t % 2], &runs);
             }
-            Action::Cancel(t, offset) => Op::Cancel { topic: topic(TOPICS[t % 2]), offset: *offset },
+            Action::Cancel(t, offset) => {
+                Op::Shard(ShardOp::Cancel { topic: topic(TOPICS[t % 2]), offset: *offset })
+            }
             Action::PublishEach(parts) => {
                 return self.driver.publish_each_step(self.session, &resolve_names(parts));
             }
             Action::SettleHeld(held) => match self.settlement_for(held) {
-                Some((consumer, settlement)) => Op::Settle { consumer, settlements: vec![settlement] },
+                Some((consumer, settlement)) => {
+                    Op::Shard(ShardOp::Settle { consumer, settlements: vec![settlement] })
+                }
                 // No lease exists to settle.
-                None => Op::Purge { subscription: sub(SUBSCRIPTIONS[0]) },
+                None => Op::Shard(ShardOp::Purge { subscription: sub(SUBSCRIPTIONS[0]), before: None }),
             },
             Action::Commit(held, parts) => {
                 let settles = held.iter().filter_map(|held| self.commit_settle_for(held)).collect();
                 let mut step = self.driver.commit_step(self.session, settles, &resolve_names(parts));
-                if let Op::Commit(commit) = &mut step.envelope.op {
+                if let Op::Shard(ShardOp::Commit(commit)) = &mut step.envelope.op {
                     commit.must_store = held.len() == 1;
                 }
                 return step;
@@ -185,79 +193,92 @@ impl Pair {
                     common::publish_with(TOPICS[t % 2], &[(SUBJECTS[s % 3], 1, *options)])
                 };
                 let (mut op, fragment) = common::commit(settles, messages.iter().map(part));
-                if let Op::Commit(commit) = &mut op {
+                if let Op::Shard(ShardOp::Commit(commit)) = &mut op {
                     commit.must_store = held.len() == 1;
                 }
                 return Step { fragment, ..self.driver.step(self.session, op) };
             }
-            Action::CreateTopic(t, to) => {
-                Op::CreateTopic { topic: topic(TOPICS[t % 4]), config: topic_config(*t, *to, self.variant) }
-            }
+            Action::CreateTopic(t, to) => Op::Shard(ShardOp::CreateTopic {
+                topic: topic(TOPICS[t % 4]),
+                config: topic_config(*t, *to, self.variant),
+            }),
             Action::ConfigureTopic(t, to) => {
                 // An automatically created dead-letter topic keeps its initial settings.
                 let t = if self.model.auto_created.contains(TOPICS[t % 4]) { 2 } else { *t };
                 common::configure_topic(topic(TOPICS[t % 4]), topic_config(t, *to, self.variant))
             }
-            Action::BindTopic(from, to, f) => Op::BindTopic {
+            Action::BindTopic(from, to, f) => Op::Shard(ShardOp::BindTopic {
                 from: topic(TOPICS[2 + from % 2]),
                 to: topic(TOPICS[to % 4]),
                 filters: vec![Filter::parse(FILTERS[f % 3]).unwrap()],
-            },
-            Action::UnbindTopic(from, to, f) => Op::UnbindTopic {
+            }),
+            Action::UnbindTopic(from, to, f) => Op::Shard(ShardOp::UnbindTopic {
                 from: topic(TOPICS[2 + from % 2]),
                 to: topic(TOPICS[to % 4]),
                 filter: Filter::parse(FILTERS[f % 3]).unwrap(),
-            },
-            Action::DeleteTopic(t) => Op::DeleteTopic { topic: topic(TOPICS[t % 4]) },
+            }),
+            Action::DeleteTopic(t) => Op::Shard(ShardOp::DeleteTopic { topic: topic(TOPICS[t % 4]) }),
             Action::CreateSubscription(s, kind) => {
                 let create_topic = kind % 2 == 1;
-                Op::CreateSubscription {
+                Op::Shard(ShardOp::CreateSubscription {
                     subscription: sub(SUBSCRIPTIONS[s % 2]),
                     config: subscription_config(*kind, self.variant),
                     create_topic,
-                }
+                })
             }
             Action::DeleteSubscription(s) => {
-                Op::DeleteSubscription { subscription: sub(SUBSCRIPTIONS[s % 2]) }
+                Op::Shard(ShardOp::DeleteSubscription { subscription: sub(SUBSCRIPTIONS[s % 2]) })
             }
             Action::Bind(t, s, f, start) => {
                 let start = start.filter(|_| t % 4 == 1).map_or(Start::Latest, Start::Offset);
                 common::bind_from(TOPICS[t % 4], SUBSCRIPTIONS[s % 2], &[FILTERS[f % 5]], start)
             }
-            Action::Unbind(t, s, f) => Op::Unbind {
+            Action::Unbind(t, s, f) => Op::Shard(ShardOp::Unbind {
                 topic: topic(TOPICS[t % 4]),
                 subscription: sub(SUBSCRIPTIONS[s % 2]),
                 selector: common::selector(FILTERS[f % 5]),
-            },
-            Action::Attach(c, s, (credit, priority), (number, epoch)) => Op::Attach {
+            }),
+            Action::Attach(c, s, (credit, priority), (number, epoch)) => Op::Shard(ShardOp::Attach {
                 consumer: consumer(*c),
                 subscription: sub(SUBSCRIPTIONS[s % 2]),
                 credit: *credit,
                 priority: *priority,
                 identity: common::identity(*number, *epoch),
-            },
-            Action::Credit(c, credit) => Op::SetCredit { consumer: consumer(*c), credit: *credit },
-            Action::Detach(c, written) => Op::Detach { consumer: consumer(*c), written: *written },
-            Action::Settle(c, list) => Op::Settle { consumer: consumer(*c), settlements: list.clone() },
-            Action::Redrive(s, letters) => {
-                Op::Redrive { subscription: sub(SUBSCRIPTIONS[s % 2]), numbers: letters.clone() }
+            }),
+            Action::Credit(c, credit) => {
+                Op::Shard(ShardOp::SetCredit { consumer: consumer(*c), credit: *credit })
             }
+            Action::Detach(c, written) => {
+                Op::Shard(ShardOp::Detach { consumer: consumer(*c), written: *written })
+            }
+            Action::Settle(c, list) => {
+                Op::Shard(ShardOp::Settle { consumer: consumer(*c), settlements: list.clone() })
+            }
+            Action::Redrive(s, letters) => common::redrive(sub(SUBSCRIPTIONS[s % 2]), letters.clone()),
             Action::RedriveToOrigin(s, positions) => {
-                Op::RedriveToOrigin { subscription: sub(SUBSCRIPTIONS[s % 2]), positions: positions.clone() }
+                common::redrive_to_origin(sub(SUBSCRIPTIONS[s % 2]), positions.clone())
             }
-            Action::Discard(s, letters) => {
-                Op::Discard { subscription: sub(SUBSCRIPTIONS[s % 2]), numbers: letters.clone() }
-            }
+            Action::Discard(s, letters) => common::discard(sub(SUBSCRIPTIONS[s % 2]), letters.clone()),
             Action::DiscardQueued(s, positions) => {
-                Op::DiscardQueued { subscription: sub(SUBSCRIPTIONS[s % 2]), positions: positions.clone() }
+                common::discard_queued(sub(SUBSCRIPTIONS[s % 2]), positions.clone())
             }
-            Action::Purge(s) => Op::Purge { subscription: sub(SUBSCRIPTIONS[s % 2]) },
+            Action::Purge(s) => {
+                Op::Shard(ShardOp::Purge { subscription: sub(SUBSCRIPTIONS[s % 2]), before: None })
+            }
             Action::PurgeBefore(s, position) => {
-                Op::PurgeBefore { subscription: sub(SUBSCRIPTIONS[s % 2]), position: *position }
+                Op::Shard(ShardOp::Purge { subscription: sub(SUBSCRIPTIONS[s % 2]), before: Some(*position) })
             }
-            Action::Pause(s) => Op::Pause { subscription: sub(SUBSCRIPTIONS[s % 2]), user: None },
-            Action::Resume(s) => Op::Resume { subscription: sub(SUBSCRIPTIONS[s % 2]) },
-            Action::Seek(s, to) => Op::Seek {
+            Action::Pause(s) => Op::Shard(ShardOp::SetPaused {
+                subscription: sub(SUBSCRIPTIONS[s % 2]),
+                paused: true,
+                user: None,
+            }),
+            Action::Resume(s) => Op::Shard(ShardOp::SetPaused {
+                subscription: sub(SUBSCRIPTIONS[s % 2]),
+                paused: false,
+                user: None,
+            }),
+            Action::Seek(s, to) => Op::Shard(ShardOp::Seek {
                 subscription: sub(SUBSCRIPTIONS[s % 2]),
                 to: match to {
                     SeekChoice::Latest => SeekTo::Start(Start::Latest),
@@ -267,18 +288,21 @@ impl Pair {
                     }
                     SeekChoice::Mark(m) => SeekTo::Mark(mark(MARKS[m % 2])),
                 },
-            },
+            }),
             Action::Mark(s, m) => {
-                Op::Mark { subscription: sub(SUBSCRIPTIONS[s % 2]), mark: mark(MARKS[m % 2]) }
+                Op::Shard(ShardOp::Mark { subscription: sub(SUBSCRIPTIONS[s % 2]), mark: mark(MARKS[m % 2]) })
             }
-            Action::DeleteMark(s, m) => {
-                Op::DeleteMark { subscription: sub(SUBSCRIPTIONS[s % 2]), mark: mark(MARKS[m % 2]) }
-            }
+            Action::DeleteMark(s, m) => Op::Shard(ShardOp::DeleteMark {
+                subscription: sub(SUBSCRIPTIONS[s % 2]),
+                mark: mark(MARKS[m % 2]),
+            }),
             Action::DeleteProducer(which) => {
-                Op::DeleteProducer { producer: common::producer(PRODUCERS[which % 2]) }
+                Op::Session(SessionOp::DeleteProducer { producer: common::producer(PRODUCERS[which % 2]) })
             }
-            Action::Close(revision) => Op::CloseShard { revision: *revision },
-            Action::Open(revision) => Op::OpenShard { revision: *revision, place: ShardPlace::ONLY },
+            Action::Close(revision) => Op::Shard(ShardOp::CloseShard { revision: *revision }),
+            Action::Open(revision) => {
+                Op::Shard(ShardOp::OpenShard { revision: *revision, place: ShardPlace::ONLY })
+            }
             Action::RestartNode
             | Action::Clear
             | Action::Tick(_)
@@ -318,10 +342,11 @@ impl Pair {
 
     /// Applies an entry with one session operation, and checks that the model gives the same reply.
     pub(crate) fn send(&mut self, step: &Step) {
-        if matches!(step.envelope.op, Op::Seek { .. }) {
+        if matches!(step.envelope.op, Op::Shard(ShardOp::Seek { .. })) {
             self.record_unretained();
         }
-        let (reply, effects) = self.driver.run_step(step);
+        let Applied { mut replies, effects, .. } = self.driver.apply(std::slice::from_ref(step));
+        let reply = replies.remove(0);
         let log_id = self.driver.machine.applied().unwrap();
         let Origin::Session { session, sequence } = step.envelope.origin else {
             panic!("no sequence number")
@@ -344,11 +369,7 @@ impl Pair {
             }
         };
         let with_log_id = |answer| match answer {
-            Answer::Published { first_offset, count, routed, log_id: first, duplicate, discarded } => {
-                let log_id = if duplicate { first } else { log_id };
-                Answer::Published { first_offset, count, routed, log_id, duplicate, discarded }
-            }
-            Answer::PublishedEach { outcomes, .. } => Answer::PublishedEach { outcomes, log_id },
+            Answer::Published { outcomes, .. } => Answer::Published { outcomes, log_id },
             Answer::Committed { appended, .. } => Answer::Committed { appended, log_id },
             other => other,
         };
@@ -484,10 +505,10 @@ fn backlog_limit(which: usize) -> BacklogLimit {
 
 /// Replaces the errors of single topics, because the model predicts only their reasons.
 fn with_placeholder_errors(answer: Answer) -> Answer {
-    let Answer::PublishedEach { mut outcomes, log_id } = answer else { return answer };
+    let Answer::Published { mut outcomes, log_id } = answer else { return answer };
     outcomes
         .iter_mut()
         .filter_map(|o| o.as_mut().err())
         .for_each(|error| *error = placeholder_error(error.reason()));
-    Answer::PublishedEach { outcomes, log_id }
+    Answer::Published { outcomes, log_id }
 }

@@ -9,8 +9,9 @@ use crate::model::requeue::{ExpectedProvenance, completes};
 use crate::model::subscription::{Message, MessageState, ModelSubscription, is_held};
 use crate::model::topics::StoredMessage;
 use quorate_machine::{
-    Answer, Appended, Backoff, Commit, ConsumerIdentity, Deletion, Op, OpError, Reply, RunView, Settlement,
-    Start, SubscriptionConfig, SubscriptionKind, TopicConfig, Verdict, WhenFull,
+    Answer, Appended, Backoff, Commit, ConsumerIdentity, DeadLetterAction, DeadLetterSource, Deletion, Op,
+    OpError, Reply, RunView, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind,
+    TopicConfig, Verdict, WhenFull,
 };
 use quorate_types::{ConsumerId, LogId, Reason, Selector, SessionId, SubscriptionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,41 +76,47 @@ pub(crate) fn static_name(names: &[&'static str], name: &str) -> &'static str {
 impl Model {
     pub(crate) fn perform(&mut self, op: &Op) -> Result<Answer, Reason> {
         match op {
-            Op::Publish(publish) => {
-                let Appended { first_offset, count, routed, duplicate_of, discarded } =
-                    self.publish(&publish.view())?;
-                let (log_id, duplicate) = (duplicate_of.unwrap_or_default(), duplicate_of.is_some());
-                Ok(Answer::Published { first_offset, count, routed, log_id, duplicate, discarded })
-            }
-            Op::PublishEach(publishes) => {
+            Op::Shard(op) => self.perform_shard_op(op),
+            Op::Session(SessionOp::DeleteProducer { producer }) => self.delete_producer(producer),
+            other => panic!("not modelled: {other:?}"),
+        }
+    }
+
+    fn perform_shard_op(&mut self, op: &ShardOp) -> Result<Answer, Reason> {
+        match op {
+            ShardOp::Publish(publishes) => {
                 let outcomes =
                     publishes.iter().map(|p| self.publish(&p).map_err(placeholder_error)).collect();
-                Ok(Answer::PublishedEach { outcomes, log_id: LogId::default() })
+                Ok(Answer::Published { outcomes, log_id: LogId::default() })
             }
-            Op::Commit(commit) => self.commit(commit),
-            Op::CreateTopic { topic, config } => self.create_topic(topic, config),
-            Op::ConfigureTopic { topic, settings, .. } => {
+            ShardOp::Commit(commit) => self.commit(commit),
+            ShardOp::CreateTopic { topic, config } => self.create_topic(topic, config),
+            ShardOp::ConfigureTopic { topic, settings, .. } => {
                 // The test cases name all settings, and never shorten a retention.
                 self.configure_topic(topic, &TopicConfig::default().with(settings))?;
                 Ok(Answer::Configured(Deletion::default()))
             }
-            Op::BindTopic { from, to, filters } => self.bind_topic(from.as_str(), to.as_str(), &filters[0]),
-            Op::UnbindTopic { from, to, filter } => self.unbind_topic(from.as_str(), to.as_str(), filter),
-            Op::DeleteTopic { topic } => self.delete_topic(static_name(&TOPICS, topic.as_str())),
-            Op::CreateSubscription { subscription, config, create_topic } => {
+            ShardOp::BindTopic { from, to, filters } => {
+                self.bind_topic(from.as_str(), to.as_str(), &filters[0])
+            }
+            ShardOp::UnbindTopic { from, to, filter } => {
+                self.unbind_topic(from.as_str(), to.as_str(), filter)
+            }
+            ShardOp::DeleteTopic { topic } => self.delete_topic(static_name(&TOPICS, topic.as_str())),
+            ShardOp::CreateSubscription { subscription, config, create_topic } => {
                 self.create_subscription(subscription.as_str(), config, *create_topic)
             }
-            Op::DeleteSubscription { subscription } => {
+            ShardOp::DeleteSubscription { subscription } => {
                 let name = static_name(&SUBSCRIPTIONS, subscription.as_str());
                 self.consumers.retain(|_, h| h.subscription != name);
                 let queue = self.subscriptions.remove(name).ok_or(Reason::SubscriptionNotFound)?;
                 self.used_positions = self.used_positions.max(queue.messages.len());
                 Ok(Answer::Done)
             }
-            Op::Bind { topic, subscription, selectors, start, .. } => {
+            ShardOp::Bind { topic, subscription, selectors, start, .. } => {
                 self.bind(topic.as_str(), subscription.as_str(), &selectors[0], *start)
             }
-            Op::Unbind { topic, subscription, selector } => {
+            ShardOp::Unbind { topic, subscription, selector } => {
                 let binding = self.binding(topic.as_str(), selector);
                 let queue = self.subscription_mut(subscription.as_str())?;
                 let binding = binding?;
@@ -120,20 +127,20 @@ impl Model {
                 self.update_backfill(static_name(&SUBSCRIPTIONS, subscription.as_str()), binding.0);
                 Ok(Answer::Done)
             }
-            Op::Attach { consumer, subscription, credit, priority, identity } => {
+            ShardOp::Attach { consumer, subscription, credit, priority, identity } => {
                 self.attach(*consumer, subscription.as_str(), (*credit, *priority), *identity)
             }
-            Op::SetCredit { consumer, credit } => {
+            ShardOp::SetCredit { consumer, credit } => {
                 check_credit((*credit).max(1))?;
                 let holder = self.consumers.get_mut(consumer).ok_or(Reason::ConsumerNotFound)?;
                 holder.credit = u64::from(*credit);
                 Ok(Answer::Done)
             }
-            Op::Detach { consumer, written } => {
+            ShardOp::Detach { consumer, written } => {
                 self.detach(*consumer, *written);
                 Ok(Answer::Done)
             }
-            Op::Settle { consumer, settlements } => {
+            ShardOp::Settle { consumer, settlements } => {
                 let queue = self.consumers.get(consumer).ok_or(Reason::ConsumerNotFound)?.subscription;
                 check_delays(settlements.iter())?;
                 let settle = |s: &Settlement| {
@@ -145,32 +152,38 @@ impl Model {
                 let results = settlements.iter().map(settle).collect();
                 Ok(Answer::Settled { results })
             }
-            Op::Purge { subscription } => self.purge(subscription.as_str(), u64::MAX),
-            Op::PurgeBefore { subscription, position } => self.purge(subscription.as_str(), *position),
-            Op::Pause { subscription, .. } | Op::Resume { subscription } => {
-                self.subscription_mut(subscription.as_str())?.is_paused = matches!(op, Op::Pause { .. });
+            ShardOp::Purge { subscription, before } => {
+                self.purge(subscription.as_str(), before.unwrap_or(u64::MAX))
+            }
+            ShardOp::SetPaused { subscription, paused, .. } => {
+                self.subscription_mut(subscription.as_str())?.is_paused = *paused;
                 Ok(Answer::Done)
             }
-            Op::DiscardQueued { subscription, positions } => {
-                self.discard_queued(subscription.as_str(), positions)
+            ShardOp::ResolveDeadLetters { subscription, source, action, ranges } => {
+                let name = subscription.as_str();
+                match (source, action) {
+                    (DeadLetterSource::Retained, DeadLetterAction::Redrive) => self.redrive(name, ranges),
+                    (DeadLetterSource::Retained, DeadLetterAction::Discard) => self.discard(name, ranges),
+                    (DeadLetterSource::Queued, DeadLetterAction::Redrive) => {
+                        self.redrive_to_origin(name, ranges)
+                    }
+                    (DeadLetterSource::Queued, DeadLetterAction::Discard) => {
+                        self.discard_queued(name, ranges)
+                    }
+                }
             }
-            Op::Redrive { subscription, numbers } => self.redrive(subscription.as_str(), numbers),
-            Op::RedriveToOrigin { subscription, positions } => {
-                self.redrive_to_origin(subscription.as_str(), positions)
-            }
-            Op::Discard { subscription, numbers } => self.discard(subscription.as_str(), numbers),
-            Op::Cancel { topic, offset } => self.cancel(static_name(&TOPICS, topic.as_str()), *offset),
-            Op::Seek { subscription, to } => {
+            ShardOp::Cancel { topic, offset } => self.cancel(static_name(&TOPICS, topic.as_str()), *offset),
+            ShardOp::Seek { subscription, to } => {
                 self.seek(static_name(&SUBSCRIPTIONS, subscription.as_str()), to)
             }
-            Op::Mark { subscription, mark } => self.mark(subscription.as_str(), mark.as_str()),
-            Op::DeleteMark { subscription, mark } => {
+            ShardOp::Mark { subscription, mark } => self.mark(subscription.as_str(), mark.as_str()),
+            ShardOp::DeleteMark { subscription, mark } => {
                 let marks = &mut self.subscription_mut(subscription.as_str())?.marks;
                 marks.remove(mark.as_str()).map(|_| Answer::Done).ok_or(Reason::MarkNotFound)
             }
-            Op::DeleteProducer { producer } => self.delete_producer(producer),
-            Op::CloseShard { revision } => self.close(*revision),
-            Op::OpenShard { revision, .. } => self.open(*revision),
+
+            ShardOp::CloseShard { revision } => self.close(*revision),
+            ShardOp::OpenShard { revision, .. } => self.open(*revision),
             other => panic!("not modelled: {other:?}"),
         }
     }

@@ -5,7 +5,7 @@ use crate::properties::runner::limits;
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
     Answer, ContentHash, EncodedRow, Envelope, ExtractedEntry, Op, Origin, Reply, Restore, RestoreEntry,
-    RestoreStep,
+    RestoreStep, ShardOp,
 };
 
 const TOKEN: [u8; 16] = [3; 16];
@@ -30,7 +30,7 @@ pub(crate) fn backup_and_restore(
     steps.push((RestoreStep::End, Bytes::new()));
     let mut last_hash = None;
     for (number, (step, fragment)) in (0..).zip(steps) {
-        let op = Op::Restore(Box::new(Restore { token: TOKEN, number, step }));
+        let op = Op::Shard(ShardOp::Restore(Box::new(Restore { token: TOKEN, number, step })));
         let answer = apply(&mut target, op.clone(), fragment.clone()).unwrap();
         let Answer::Restored { hash, .. } = answer else { panic!("{answer:?}") };
         assert_eq!(apply(&mut target, op, fragment), Ok(answer), "a retried step must get the same reply");
@@ -56,6 +56,6 @@ fn blocks(cut: &[ExtractedEntry]) -> (RestoreStep, Bytes) {
 }
 
 fn apply(target: &mut Driver, op: Op, fragment: Bytes) -> Reply {
-    let step = Step { envelope: Envelope { origin: Origin::Leader, op }, fragment };
+    let step = Step { envelope: Envelope { origin: Origin::Unnumbered, op }, fragment };
     target.apply(&[step]).replies.remove(0)
 }

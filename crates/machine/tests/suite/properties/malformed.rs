@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use quorate_machine::{
     Batch, Commit, CommitSettle, CompactedBlock, ConsumerIdentity, Envelope, KeyHash, Match, MergeSource,
     MergedBlock, MessageOptions, Op, Origin, Publish, PublishRun, Publishes, RetainedRun, RunLocation,
-    RunRef, SeekTo, Settlement, Start, TopicConfig,
+    RunRef, SeekTo, SessionOp, Settlement, ShardOp, Start, SystemOp, TopicConfig,
 };
 use quorate_types::{
     BootId, ConsumerId, Millis, NodeId, SessionId, ShardPlace, Shards, Subject, SubscriptionId, TopicId,
@@ -57,8 +57,9 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
         },
     );
     let op = prop_oneof![
-        publish.clone().prop_map(Op::Publish),
-        prop::collection::vec(publish.clone(), 0..4).prop_map(|all| Op::PublishEach(Publishes::new(&all))),
+        publish.clone().prop_map(Op::from),
+        prop::collection::vec(publish.clone(), 0..4)
+            .prop_map(|all| Op::Shard(ShardOp::Publish(Publishes::new(&all)))),
         (prop::collection::vec((0u8..3, settlements.clone()), 0..3), prop::collection::vec(publish, 0..3))
             .prop_map(|(settles, all)| {
                 let settle = |(who, settlements)| CommitSettle {
@@ -68,32 +69,35 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                     settlements,
                 };
                 let settles = settles.into_iter().map(settle).collect();
-                Op::Commit(Box::new(Commit {
+                Op::Shard(ShardOp::Commit(Box::new(Commit {
                     settles,
                     publishes: Publishes::new(&all),
                     must_store: all.len().is_multiple_of(2),
-                }))
+                })))
             }),
-        (consumer(), settlements).prop_map(|(consumer, settlements)| Op::Settle { consumer, settlements }),
-        (consumer(), number()).prop_map(|(consumer, written)| Op::Detach { consumer, written }),
-        (consumer(), any::<u32>()).prop_map(|(consumer, credit)| Op::SetCredit { consumer, credit }),
+        (consumer(), settlements)
+            .prop_map(|(consumer, settlements)| Op::Shard(ShardOp::Settle { consumer, settlements })),
+        (consumer(), number())
+            .prop_map(|(consumer, written)| Op::Shard(ShardOp::Detach { consumer, written })),
+        (consumer(), any::<u32>())
+            .prop_map(|(consumer, credit)| Op::Shard(ShardOp::SetCredit { consumer, credit })),
         (consumer(), any::<u32>(), any::<i32>(), 0u8..3, number()).prop_map(
-            |(consumer, credit, priority, who, epoch)| Op::Attach {
+            |(consumer, credit, priority, who, epoch)| Op::Shard(ShardOp::Attach {
                 consumer,
                 subscription: sub("s0"),
                 credit,
                 priority,
                 identity: common::identity(who, epoch),
-            }
+            })
         ),
-        number().prop_map(|offset| Op::Cancel { topic: topic(TOPICS[0]), offset }),
+        number().prop_map(|offset| Op::Shard(ShardOp::Cancel { topic: topic(TOPICS[0]), offset })),
         (
             number(),
             number(),
             (number(), number()),
             prop::collection::vec((number(), number(), options()), 0..3)
         )
-            .prop_map(|(topic, version, (from, to), matches)| Op::Backfill {
+            .prop_map(|(topic, version, (from, to), matches)| Op::Shard(ShardOp::Backfill {
                 topic: TopicId::new(topic),
                 subscription: SubscriptionId::new(topic),
                 version,
@@ -103,23 +107,25 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                     .into_iter()
                     .map(|(offset, count, options)| Match { offset, count, options })
                     .collect(),
-            }),
-        (number(), prop::bool::ANY).prop_map(|(at, time)| Op::Bind {
+            })),
+        (number(), prop::bool::ANY).prop_map(|(at, time)| Op::Shard(ShardOp::Bind {
             topic: topic(TOPICS[0]),
             subscription: sub("s1"),
             selectors: vec![common::selector("a.*"); 2],
             start: if time { Start::Time(Millis::new(at)) } else { Start::Offset(at) },
             create_topic: false,
-        }),
-        (number(), prop::bool::ANY).prop_map(|(at, time)| Op::Seek {
+        })),
+        (number(), prop::bool::ANY).prop_map(|(at, time)| Op::Shard(ShardOp::Seek {
             subscription: sub("s1"),
             to: SeekTo::Start(if time { Start::Time(Millis::new(at)) } else { Start::Offset(at) }),
-        }),
-        (0..TOPICS.len(), 0..TOPICS.len(), 0usize..3).prop_map(|(from, to, count)| Op::BindTopic {
-            from: topic(TOPICS[from]),
-            to: topic(TOPICS[to]),
-            filters: vec![common::selector("a.*").filter; count],
-        }),
+        })),
+        (0..TOPICS.len(), 0..TOPICS.len(), 0usize..3).prop_map(|(from, to, count)| Op::Shard(
+            ShardOp::BindTopic {
+                from: topic(TOPICS[from]),
+                to: topic(TOPICS[to]),
+                filters: vec![common::selector("a.*").filter; count],
+            }
+        )),
         (0..TOPICS.len(), 0..TOPICS.len()).prop_map(|(t, to)| common::configure_topic(
             topic(TOPICS[t]),
             TopicConfig {
@@ -138,7 +144,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                 let unsettled = [RunLocation::Queued(first), RunLocation::Dead(index)]
                     .map(|location| RunRef { subscription, location })
                     .to_vec();
-                Op::Compact {
+                Op::Shard(ShardOp::Compact {
                     blocks: vec![CompactedBlock {
                         topic: TopicId::new(topic),
                         first,
@@ -146,32 +152,39 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                         runs,
                         unsettled,
                     }],
-                }
+                })
             }),
         (number(), number(), prop::collection::vec((number(), 0u32..9), 0..4), 0u32..60).prop_map(
             |(topic, first, parts, fragment_bytes)| {
                 let parts = parts.into_iter().map(|(index, count)| MergeSource { index, count }).collect();
                 let topic = TopicId::new(topic);
-                Op::MergeBlocks { blocks: vec![MergedBlock { topic, first, parts, fragment_bytes }] }
+                Op::Shard(ShardOp::MergeBlocks {
+                    blocks: vec![MergedBlock { topic, first, parts, fragment_bytes }],
+                })
             }
         ),
-        number().prop_map(|s| Op::ExpireNode { session: SessionId::new(s) }),
-        number().prop_map(|s| Op::CloseSession { session: SessionId::new(s) }),
-        number().prop_map(|ms| Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_millis(ms) }),
+        number().prop_map(|s| Op::Session(SessionOp::ExpireNode { session: SessionId::new(s) })),
+        number().prop_map(|s| Op::Session(SessionOp::CloseSession { session: SessionId::new(s) })),
+        number().prop_map(|ms| Op::Session(SessionOp::OpenSession {
+            owner: KeyHash::NONE,
+            timeout: Duration::from_millis(ms)
+        })),
         (number(), 0u8..3).prop_map(|(ms, who)| common::open_producer("p0", who, ms)),
-        Just(Op::DeleteProducer { producer: common::producer("p0") }),
-        (number(), number())
-            .prop_map(|(n, b)| Op::OpenNodeSession { node: NodeId::new(n), boot: BootId::new(b) }),
+        Just(Op::Session(SessionOp::DeleteProducer { producer: common::producer("p0") })),
+        (number(), number()).prop_map(|(n, b)| Op::Session(SessionOp::OpenNodeSession {
+            node: NodeId::new(n),
+            boot: BootId::new(b)
+        })),
         Just(Op::Tick),
-        Just(Op::FormCluster { nodes: Vec::new() }),
-        number().prop_map(|revision| Op::CloseShard { revision }),
+        Just(Op::System(SystemOp::FormCluster { nodes: Vec::new() })),
+        number().prop_map(|revision| Op::Shard(ShardOp::CloseShard { revision })),
         (number(), 0..5u32, 1..=16u32).prop_map(|(revision, shard, shards)| {
             let shards = Shards::new(shards).unwrap();
-            Op::OpenShard { revision, place: ShardPlace { shard, shards } }
+            Op::Shard(ShardOp::OpenShard { revision, place: ShardPlace { shard, shards } })
         }),
     ];
     let origin = prop_oneof![
-        Just(Origin::Leader),
+        Just(Origin::Unnumbered),
         (number(), number())
             .prop_map(|(s, sequence)| Origin::Session { session: SessionId::new(s), sequence }),
     ];

@@ -15,7 +15,7 @@ use malformed::malformed_batch;
 use proptest::prelude::*;
 use quorate_fuzz::cases;
 use quorate_machine::{
-    Applied, Batch, Machine, MessageOptions, Op, Start, SubscriptionConfig, TopicConfig, Verdict,
+    Applied, Batch, Machine, MessageOptions, Op, ShardOp, Start, SubscriptionConfig, TopicConfig, Verdict,
 };
 use quorate_types::{LogId, Millis};
 use runner::{FILTERS, SUBJECTS, ScenarioRunner, limits, new_machine};
@@ -215,7 +215,7 @@ proptest! {
         driver.run_ok(session, common::create_subscription("s", config));
         driver.run_ok(session, common::bind_from("t", "s", &[FILTERS[filter]], Start::Offset(start)));
         let selector = common::selector("#");
-        driver.run_ok(session, Op::Unbind { topic: common::topic("t"), subscription: common::sub("holds"), selector });
+        driver.run_ok(session, ShardOp::Unbind { topic: common::topic("t"), subscription: common::sub("holds"), selector });
         for (subject, count) in concurrent {
             match subject {
                 Some(subject) => {

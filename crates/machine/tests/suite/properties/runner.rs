@@ -5,8 +5,9 @@ use crate::properties::action::{Action, Scenario};
 use bytes::Bytes;
 use quorate_machine::{
     Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterLimits,
-    DeadLetterRange, Effect, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, SeekTo, Settlement,
-    Start, SubscriptionConfig, SubscriptionKind, SubscriptionView, TopicConfig, Verdict, WhenFull,
+    DeadLetterRange, Effect, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, SeekTo, SessionOp,
+    Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, SubscriptionView, TopicConfig, Verdict,
+    WhenFull,
 };
 use quorate_types::{BootId, ConsumerId, Limits, Millis, NodeId, SessionId, ShardPlace, SubscriptionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -233,7 +234,7 @@ impl ScenarioRunner {
 
     fn step(&mut self, action: &Action) -> Option<Step> {
         let lead =
-            |op| Some(Step { envelope: Envelope { origin: Origin::Leader, op }, fragment: Bytes::new() });
+            |op| Some(Step { envelope: Envelope { origin: Origin::Unnumbered, op }, fragment: Bytes::new() });
         let config = |(age, bytes): &(Option<u64>, Option<u64>), to: &usize| TopicConfig {
             retention_age: age.map(Duration::from_millis),
             retention_bytes: *bytes,
@@ -255,7 +256,10 @@ impl ScenarioRunner {
             Action::Hello(node) => {
                 let boot = self.boots.entry(*node).or_default();
                 *boot += 1;
-                return lead(Op::OpenNodeSession { node: NodeId::new(*node), boot: BootId::new(*boot) });
+                return lead(Op::Session(SessionOp::OpenNodeSession {
+                    node: NodeId::new(*node),
+                    boot: BootId::new(*boot),
+                }));
             }
             Action::Scan(count, every) => {
                 let scan = self.driver.state().scans(None, 1).pop()?;
@@ -288,15 +292,22 @@ impl ScenarioRunner {
             }
             Action::StaleMerge => return self.prepared_merge.clone(),
             Action::StaleScan => return lead(self.last_scan.clone()?),
-            Action::ExpireNode(pick) => return lead(Op::ExpireNode { session: self.session(*pick)? }),
+            Action::ExpireNode(pick) => {
+                return lead(Op::Session(SessionOp::ExpireNode { session: self.session(*pick)? }));
+            }
             Action::OpenClient(ms) => {
-                return lead(Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_millis(*ms) });
+                return lead(Op::Session(SessionOp::OpenSession {
+                    owner: KeyHash::NONE,
+                    timeout: Duration::from_millis(*ms),
+                }));
             }
             Action::OpenProducer(pick, who, ms) => {
                 return lead(common::open_producer(PRODUCERS[pick % PRODUCERS.len()], *who, *ms));
             }
             Action::CloseClient(pick) => {
-                return lead(Op::CloseSession { session: SessionId::new(*pick as u64 % 8) });
+                return lead(Op::Session(SessionOp::CloseSession {
+                    session: SessionId::new(*pick as u64 % 8),
+                }));
             }
             Action::AdvanceTime(ms) => {
                 self.driver.time += ms;
@@ -310,8 +321,8 @@ impl ScenarioRunner {
                 let run = |(s, n): &(usize, u32)| (SUBJECTS[s % SUBJECTS.len()], *n, options(*s));
                 let runs: Vec<_> = runs.iter().map(run).collect();
                 let mut step = self.driver.publish_with_step(session, TOPICS[pick % TOPICS.len()], &runs);
-                if let Op::Publish(publish) = &mut step.envelope.op {
-                    publish.mandatory = *mandatory;
+                if *mandatory {
+                    common::make_mandatory(&mut step.envelope.op);
                 }
                 return Some(step);
             }
@@ -330,75 +341,97 @@ impl ScenarioRunner {
                 let identity = common::identity(*who, *epoch);
                 self.identities.insert(consumer, identity);
                 let (credit, priority) = (*credit, *priority);
-                let op = Op::Attach { consumer, subscription: s(subscription), credit, priority, identity };
+                let op = Op::Shard(ShardOp::Attach {
+                    consumer,
+                    subscription: s(subscription),
+                    credit,
+                    priority,
+                    identity,
+                });
                 return Some(self.driver.step(session, op));
             }
             Action::Detach(..) | Action::SetCredit(..) | Action::SettleHeld(..) | Action::SettleAny(..) => {
                 return self.consumer_step(action);
             }
             Action::CreateTopic(pick, retained, to) => {
-                Op::CreateTopic { topic: t(pick), config: config(retained, to) }
+                Op::Shard(ShardOp::CreateTopic { topic: t(pick), config: config(retained, to) })
             }
             Action::ConfigureTopic(pick, retained, to) => {
                 common::configure_topic(t(pick), config(retained, to))
             }
-            Action::BindTopic(from, to, pick) => Op::BindTopic {
+            Action::BindTopic(from, to, pick) => Op::Shard(ShardOp::BindTopic {
                 from: t(from),
                 to: t(to),
                 filters: vec![f(pick).filter, f(&(pick / 2)).filter],
-            },
+            }),
             Action::UnbindTopic(from, to, pick) => {
-                Op::UnbindTopic { from: t(from), to: t(to), filter: f(pick).filter }
+                Op::Shard(ShardOp::UnbindTopic { from: t(from), to: t(to), filter: f(pick).filter })
             }
-            Action::DeleteTopic(pick) => Op::DeleteTopic { topic: t(pick) },
+            Action::DeleteTopic(pick) => Op::Shard(ShardOp::DeleteTopic { topic: t(pick) }),
             Action::CreateSubscription(pick, ms, kind) => {
                 let (config, create_topic) = (settings(*ms, *kind), kind % 2 == 0);
-                Op::CreateSubscription { subscription: s(pick), config, create_topic }
+                Op::Shard(ShardOp::CreateSubscription { subscription: s(pick), config, create_topic })
             }
             Action::ConfigureSubscription(pick, kind, mask) => {
                 let all = (0..).zip(settings(3_000, *kind).into_settings());
                 let settings =
                     all.filter(|(bit, _)| mask >> bit & 1 == 1).map(|(_, setting)| setting).collect();
-                Op::ConfigureSubscription {
+                Op::Shard(ShardOp::ConfigureSubscription {
                     subscription: s(pick),
                     settings,
                     mode: ConfigureMode::AllowDeletion,
-                }
+                })
             }
-            Action::DeleteSubscription(pick) => Op::DeleteSubscription { subscription: s(pick) },
+            Action::DeleteSubscription(pick) => {
+                Op::Shard(ShardOp::DeleteSubscription { subscription: s(pick) })
+            }
             Action::Bind(a, b, c, start) => {
                 let start = start.map_or(Start::Latest, Start::Offset);
                 let (topic, subscription) = (t(a), s(b));
-                Op::Bind { topic, subscription, selectors: vec![f(c)], start, create_topic: c % 5 == 0 }
+                Op::Shard(ShardOp::Bind {
+                    topic,
+                    subscription,
+                    selectors: vec![f(c)],
+                    start,
+                    create_topic: c % 5 == 0,
+                })
             }
-            Action::Unbind(a, b, c) => Op::Unbind { topic: t(a), subscription: s(b), selector: f(c) },
-            Action::Cancel(pick, offset) => Op::Cancel { topic: t(pick), offset: *offset },
-            Action::Redrive(pick, first, more) => {
-                Op::Redrive { subscription: s(pick), numbers: dead_letters(*first, *more) }
+            Action::Unbind(a, b, c) => {
+                Op::Shard(ShardOp::Unbind { topic: t(a), subscription: s(b), selector: f(c) })
             }
+            Action::Cancel(pick, offset) => Op::Shard(ShardOp::Cancel { topic: t(pick), offset: *offset }),
+            Action::Redrive(pick, first, more) => common::redrive(s(pick), dead_letters(*first, *more)),
             Action::RedriveToOrigin(pick, first, more) => {
-                Op::RedriveToOrigin { subscription: s(pick), positions: dead_letters(*first, *more) }
+                common::redrive_to_origin(s(pick), dead_letters(*first, *more))
             }
-            Action::Discard(pick, first, more) => {
-                Op::Discard { subscription: s(pick), numbers: dead_letters(*first, *more) }
-            }
+            Action::Discard(pick, first, more) => common::discard(s(pick), dead_letters(*first, *more)),
             Action::DiscardQueued(pick, first, more) => {
-                Op::DiscardQueued { subscription: s(pick), positions: dead_letters(*first, *more) }
+                common::discard_queued(s(pick), dead_letters(*first, *more))
             }
-            Action::Purge(pick) => Op::Purge { subscription: s(pick) },
+            Action::Purge(pick) => Op::Shard(ShardOp::Purge { subscription: s(pick), before: None }),
             Action::PurgeBefore(pick, position) => {
-                Op::PurgeBefore { subscription: s(pick), position: *position }
+                Op::Shard(ShardOp::Purge { subscription: s(pick), before: Some(*position) })
             }
-            Action::Pause(pick) => Op::Pause { subscription: s(pick), user: None },
-            Action::Resume(pick) => Op::Resume { subscription: s(pick) },
-            Action::Seek(pick, to) => Op::Seek { subscription: s(pick), to: self.seek_target(*to) },
-            Action::Mark(pick, name) => Op::Mark { subscription: s(pick), mark: m(name) },
-            Action::DeleteMark(pick, name) => Op::DeleteMark { subscription: s(pick), mark: m(name) },
-            Action::DeleteProducer(pick) => {
-                Op::DeleteProducer { producer: common::producer(PRODUCERS[pick % PRODUCERS.len()]) }
+            Action::Pause(pick) => {
+                Op::Shard(ShardOp::SetPaused { subscription: s(pick), paused: true, user: None })
             }
-            Action::Close(revision) => Op::CloseShard { revision: *revision },
-            Action::Open(revision) => Op::OpenShard { revision: *revision, place: ShardPlace::ONLY },
+            Action::Resume(pick) => {
+                Op::Shard(ShardOp::SetPaused { subscription: s(pick), paused: false, user: None })
+            }
+            Action::Seek(pick, to) => {
+                Op::Shard(ShardOp::Seek { subscription: s(pick), to: self.seek_target(*to) })
+            }
+            Action::Mark(pick, name) => Op::Shard(ShardOp::Mark { subscription: s(pick), mark: m(name) }),
+            Action::DeleteMark(pick, name) => {
+                Op::Shard(ShardOp::DeleteMark { subscription: s(pick), mark: m(name) })
+            }
+            Action::DeleteProducer(pick) => Op::Session(SessionOp::DeleteProducer {
+                producer: common::producer(PRODUCERS[pick % PRODUCERS.len()]),
+            }),
+            Action::Close(revision) => Op::Shard(ShardOp::CloseShard { revision: *revision }),
+            Action::Open(revision) => {
+                Op::Shard(ShardOp::OpenShard { revision: *revision, place: ShardPlace::ONLY })
+            }
         };
         let session = self.session(0)?;
         Some(self.driver.step(session, op))
@@ -439,10 +472,10 @@ impl ScenarioRunner {
             return None;
         };
         let consumer = self.consumer(*pick)?;
-        let settle = |settlement| Op::Settle { consumer, settlements: vec![settlement] };
+        let settle = |settlement| Op::Shard(ShardOp::Settle { consumer, settlements: vec![settlement] });
         let op = match *action {
-            Action::Detach(_, written) => Op::Detach { consumer, written },
-            Action::SetCredit(_, credit) => Op::SetCredit { consumer, credit },
+            Action::Detach(_, written) => Op::Shard(ShardOp::Detach { consumer, written }),
+            Action::SetCredit(_, credit) => Op::Shard(ShardOp::SetCredit { consumer, credit }),
             Action::SettleAny(_, first, last, attempt, verdict) => {
                 settle(Settlement { first, last, attempt, verdict })
             }
@@ -462,8 +495,8 @@ impl ScenarioRunner {
         let owners = self.consumer_subscriptions();
         let of = |step: &Step| {
             let asked: Vec<(ConsumerId, &[Settlement])> = match &step.envelope.op {
-                Op::Settle { consumer, settlements } => vec![(*consumer, settlements)],
-                Op::Commit(commit) => {
+                Op::Shard(ShardOp::Settle { consumer, settlements }) => vec![(*consumer, settlements)],
+                Op::Shard(ShardOp::Commit(commit)) => {
                     let holder = |s: &CommitSettle| {
                         let of = self.driver.state().subscription(&s.subscription)?.id;
                         let token =

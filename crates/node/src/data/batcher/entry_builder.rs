@@ -5,7 +5,7 @@
 
 use super::{ReplyTo, Submission};
 use crate::observe::traces::Spans;
-use quorate_machine::{Envelope, Op};
+use quorate_machine::{Envelope, Op, ShardOp};
 use quorate_types::Rope;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -30,13 +30,12 @@ pub(super) struct QueuedOp {
 /// Returns the number of messages that an operation counts for in [`Size`].
 pub(super) fn message_count(op: &Op) -> u64 {
     match op {
-        Op::Publish(publish) => publish.count().max(1),
-        Op::PublishEach(publishes) => publishes.messages().max(publishes.count()).max(1),
-        Op::Commit(commit) => {
+        Op::Shard(ShardOp::Publish(publishes)) => publishes.messages().max(publishes.count()).max(1),
+        Op::Shard(ShardOp::Commit(commit)) => {
             let settlements: usize = commit.settles.iter().map(|s| s.settlements.len()).sum();
             (commit.publishes.messages() + settlements as u64).max(1)
         }
-        Op::Settle { settlements, .. } => settlements.len().max(1) as u64,
+        Op::Shard(ShardOp::Settle { settlements, .. }) => settlements.len().max(1) as u64,
         _ => 1,
     }
 }
@@ -74,7 +73,8 @@ impl EntryBuilder {
         let messages = self.size.messages.saturating_add(queued.size.messages);
         if (bytes <= max.bytes && messages <= max.messages) || self.queued.is_empty() {
             self.size = Size { bytes, messages };
-            self.is_latency_sensitive |= !matches!(queued.submission.envelope.op, Op::Settle { .. });
+            self.is_latency_sensitive |=
+                !matches!(queued.submission.envelope.op, Op::Shard(ShardOp::Settle { .. }));
             self.queued.push(queued);
         } else {
             self.overflow = Some(queued);

@@ -4,7 +4,7 @@ use crate::data::batcher::LinkResponse;
 use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
-use quorate_machine::{Answer, MessageOptions, Op, Origin, Publish, PublishRun, Start};
+use quorate_machine::{Answer, MessageOptions, Op, Origin, Publish, PublishRun, ShardOp, Start};
 use quorate_storage::BODY_BYTES_MAX;
 use quorate_types::{
     ConsumerId, Filter, HeaderMatch, MatchRule, Millis, Selector, SessionId, Subject, SubscriptionName,
@@ -100,7 +100,7 @@ impl Fixture {
         let reply = ReplyTo { link: 0, id, answers: self.answers_tx.clone(), window_permit: None };
         let batcher = self.batcher.clone();
         async move {
-            let envelope = Envelope { origin: Origin::Leader, op };
+            let envelope = Envelope { origin: Origin::Unnumbered, op };
             batcher.submit(Submission { envelope, fragment, reply }).await;
         }
     }
@@ -118,12 +118,12 @@ impl Fixture {
             create_topic: false,
             mandatory: false,
         };
-        self.submit(id, Op::Publish(publish), Bytes::from_static(fragment).into());
+        self.submit(id, publish.into(), Bytes::from_static(fragment).into());
     }
 
     fn settling(&self, id: u64) -> impl Future<Output = ()> + use<> {
         let consumer = ConsumerId { session: SessionId::new(1), number: id };
-        self.submitting(id, Op::Settle { consumer, settlements: Vec::new() }, Rope::new())
+        self.submitting(id, Op::Shard(ShardOp::Settle { consumer, settlements: Vec::new() }), Rope::new())
     }
 
     async fn next_entry(&mut self) -> ProposedEntry {
@@ -281,13 +281,13 @@ fn large_bind() -> Op {
         .map(|n| (format!("{n:0255}"), Bytes::from_static(&[b'v'; HeaderMatch::BYTES_MAX])));
     let headers = Some(HeaderMatch::new(MatchRule::All, pairs).unwrap());
     let selector = Selector { filter: Filter::parse(Filter::ALL).unwrap(), headers };
-    Op::Bind {
+    Op::Shard(ShardOp::Bind {
         topic: TopicName::parse("t").unwrap(),
         subscription: SubscriptionName::parse("s").unwrap(),
         selectors: vec![selector; 1_000],
         start: Start::Latest,
         create_topic: false,
-    }
+    })
 }
 
 #[tokio::test(start_paused = true)]

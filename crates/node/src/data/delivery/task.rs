@@ -8,7 +8,7 @@ use super::replica::Replica;
 use crate::data::forwarder::{Answer, Forwarder, Numbering, Operation};
 use parking_lot::Mutex;
 use quorate_consensus::GroupEvent;
-use quorate_machine::{Effect, Op};
+use quorate_machine::{Effect, Op, ShardOp};
 use quorate_types::{ConsumerId, NodeId, Reason, Refusal, Rope, simulation};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -133,7 +133,7 @@ impl Delivery {
     }
 
     fn detach(&self, consumer: ConsumerId, written: u64) -> Result<oneshot::Receiver<Answer>, Refusal> {
-        let op = Op::Detach { consumer, written };
+        let op = Op::Shard(ShardOp::Detach { consumer, written });
         self.forwarder.submit(Operation { numbering: Numbering::Gateway, op, fragment: Rope::new() })
     }
 

@@ -5,7 +5,7 @@ use crate::data::delivery::replica::{MessageLocations, MessageSource};
 use crate::data::forwarder::test_support::{FakeLink, Fixture as ForwarderFixture, TEST_TIMEOUT, remote};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_machine::{Deliver, LeaseRun};
+use quorate_machine::{Deliver, LeaseRun, ShardOp};
 use quorate_types::{LogId, SessionId, TopicId};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::timeout;
@@ -136,7 +136,7 @@ async fn a_consumer_without_a_connection_is_detached() {
     *fixture.replica.consumers.lock() = vec![consumer(9)];
     fixture.delivery.handle_event(GroupEvent::Installed);
     let request = fixture.link.request().await;
-    assert_eq!(request.envelope.op, Op::Detach { consumer: consumer(9), written: 0 });
+    assert_eq!(request.envelope.op, Op::Shard(ShardOp::Detach { consumer: consumer(9), written: 0 }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,7 +145,7 @@ async fn ended_connection_is_detached_with_written_count() {
     let _channel = fixture.attach(1);
     fixture.delivery.record_disconnect(consumer(1), 17);
     let request = fixture.link.request().await;
-    assert_eq!(request.envelope.op, Op::Detach { consumer: consumer(1), written: 17 });
+    assert_eq!(request.envelope.op, Op::Shard(ShardOp::Detach { consumer: consumer(1), written: 17 }));
     assert_eq!(fixture.delivery.connected_count(), 0);
 }
 

@@ -119,7 +119,7 @@ fn message() -> Operation {
         mandatory: false,
     };
     let fragment = Bytes::from(vec![7; MESSAGE_BYTES]).into();
-    Operation { numbering: Numbering::Gateway, op: Op::Publish(publish), fragment }
+    Operation { numbering: Numbering::Gateway, op: publish.into(), fragment }
 }
 
 /// Publishes as fast as the forwarder accepts messages, and returns their offsets in publish order.
@@ -139,7 +139,9 @@ async fn publish(forwarder: Forwarder) -> Vec<u64> {
             }
         }
         match waiting.pop_front().unwrap().await.unwrap().reply {
-            Ok(Answer::Published { first_offset, .. }) => offsets.push(first_offset),
+            Ok(Answer::Published { outcomes, .. }) => {
+                offsets.push(outcomes[0].as_ref().unwrap().first_offset)
+            }
             other => panic!("{other:?}"),
         }
     }

@@ -6,7 +6,7 @@
 
 use super::handle::{Answer, Command, Numbering, OnCallerGone};
 use crate::data::batcher::Outcome;
-use quorate_machine::{Envelope, Op, Origin, RenderedReply};
+use quorate_machine::{Envelope, Op, Origin, RenderedReply, ShardOp};
 use quorate_types::{Reason, Refusal, Rope, SessionId, simulation};
 use std::collections::VecDeque;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -112,7 +112,7 @@ impl Queue {
                     Origin::Session { session, sequence }
                 }
                 Numbering::Client { session, sequence } => Origin::Session { session, sequence },
-                Numbering::None => Origin::Leader,
+                Numbering::None => Origin::Unnumbered,
             };
             let op = with_session(&queued_op.op, session);
             return Some((id, Envelope { origin, op }, queued_op.fragment.clone()));
@@ -280,7 +280,7 @@ fn discarded() -> Refusal {
 /// Fills in the session of an attach: a consumer belongs to the session in which its attach is sent.
 fn with_session(op: &Op, session: SessionId) -> Op {
     let mut op = op.clone();
-    if let Op::Attach { consumer, .. } = &mut op {
+    if let Op::Shard(ShardOp::Attach { consumer, .. }) = &mut op {
         consumer.session = session;
     }
     op
@@ -290,8 +290,12 @@ fn with_session(op: &Op, session: SessionId) -> Op {
 /// so the operation need not be sent.
 fn reply_for_stale_consumer(op: &Op, session: SessionId) -> Option<RenderedReply> {
     match op {
-        Op::Detach { consumer, .. } if consumer.session != session => Some(Ok(quorate_machine::Answer::Done)),
-        Op::SetCredit { consumer, .. } | Op::Settle { consumer, .. } if consumer.session != session => {
+        Op::Shard(ShardOp::Detach { consumer, .. }) if consumer.session != session => {
+            Some(Ok(quorate_machine::Answer::Done))
+        }
+        Op::Shard(ShardOp::SetCredit { consumer, .. }) | Op::Shard(ShardOp::Settle { consumer, .. })
+            if consumer.session != session =>
+        {
             let text = format!("consumer {consumer} ended with its node's session: attach again");
             Some(Err(Refusal::new(Reason::ConsumerNotFound, text)))
         }

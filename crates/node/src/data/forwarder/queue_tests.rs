@@ -2,6 +2,7 @@
 use super::*;
 use crate::data::forwarder::Operation;
 use quorate_machine::Answer as Done;
+use quorate_machine::ShardOp;
 use quorate_types::ConsumerId;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -208,8 +209,13 @@ fn rule_8_operation_in_flight_at_gateway_session_loss_has_unknown_outcome() {
 fn operations_of_stale_consumers_are_answered_locally() {
     let mut queue = open();
     let old = ConsumerId { session: SessionId::new(3), number: 1 };
-    let mut settle = push(&mut queue, Numbering::Gateway, Op::Settle { consumer: old, settlements: vec![] });
-    let mut detach = push(&mut queue, Numbering::Gateway, Op::Detach { consumer: old, written: 0 });
+    let mut settle = push(
+        &mut queue,
+        Numbering::Gateway,
+        Op::Shard(ShardOp::Settle { consumer: old, settlements: vec![] }),
+    );
+    let mut detach =
+        push(&mut queue, Numbering::Gateway, Op::Shard(ShardOp::Detach { consumer: old, written: 0 }));
     assert!(queue.send_next().is_none());
     assert_eq!(settle.try_recv().unwrap().reply.unwrap_err().reason, Reason::ConsumerNotFound);
     assert_eq!(detach.try_recv().unwrap().reply, Ok(Done::Done));
@@ -224,10 +230,10 @@ fn an_attach_belongs_to_the_session_in_which_it_is_sent() {
     let mut answer = push(
         &mut queue,
         Numbering::Gateway,
-        Op::Attach { consumer, subscription, credit: 1, priority: 0, identity: None },
+        Op::Shard(ShardOp::Attach { consumer, subscription, credit: 1, priority: 0, identity: None }),
     );
     let (id, envelope, _) = queue.send_next().unwrap();
-    let Op::Attach { consumer, .. } = envelope.op else { panic!("{envelope:?}") };
+    let Op::Shard(ShardOp::Attach { consumer, .. }) = envelope.op else { panic!("{envelope:?}") };
     assert_eq!(consumer, ConsumerId { session: SESSION, number: 4 });
     queue.answer(id, done());
     assert_eq!(answer.try_recv().unwrap().session, SESSION);

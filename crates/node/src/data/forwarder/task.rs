@@ -7,7 +7,7 @@ use super::handle::{Command, ForwarderParts, stopped};
 use super::link::{Link, LinkEvents, Request, Route, link_lost};
 use super::queue::{NextStep, Queue};
 use crate::data::batcher::{LinkResponse, Outcome};
-use quorate_machine::{Answer, Envelope, Op, Origin};
+use quorate_machine::{Answer, Envelope, Op, Origin, SessionOp};
 use quorate_types::{Reason, Refusal, Rope, SessionId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -180,8 +180,11 @@ impl Task {
                     // back.
                     self.parts.boots.raise_above(newest);
                 }
-                let op = Op::OpenNodeSession { node: self.parts.me, boot: self.parts.boots.next() };
-                self.send(OPEN_SESSION_ID, Envelope { origin: Origin::Leader, op }, Rope::new());
+                let op = Op::Session(SessionOp::OpenNodeSession {
+                    node: self.parts.me,
+                    boot: self.parts.boots.next(),
+                });
+                self.send(OPEN_SESSION_ID, Envelope { origin: Origin::Unnumbered, op }, Rope::new());
             }
             return;
         }

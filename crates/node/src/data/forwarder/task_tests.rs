@@ -3,7 +3,7 @@ use super::super::handle::{Answer as ForwarderAnswer, Numbering, Operation};
 use super::super::test_support::{Fixture, TEST_TIMEOUT, remote};
 use super::*;
 use bytes::Bytes;
-use quorate_machine::RenderedReply;
+use quorate_machine::{RenderedReply, SessionOp};
 use quorate_types::{BootId, GroupId};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 fn sequence(request: &Request) -> u64 {
     match request.envelope.origin {
         Origin::Session { sequence, .. } => sequence,
-        Origin::Leader => panic!("{request:?} has no number"),
+        Origin::Unnumbered => panic!("{request:?} has no number"),
     }
 }
 
@@ -91,7 +91,9 @@ async fn an_unknown_session_is_replaced_by_one_of_a_newer_boot() {
     let mut fixture = Fixture::new(Some(remote(2)));
     let mut link = fixture.link().await;
     let first = link.request().await;
-    let Op::OpenNodeSession { boot: old, .. } = first.envelope.op else { panic!("{first:?}") };
+    let Op::Session(SessionOp::OpenNodeSession { boot: old, .. }) = first.envelope.op else {
+        panic!("{first:?}")
+    };
     link.answer(first.id, Outcome::Replied(Ok(Answer::SessionOpened { session: SessionId::new(7) })));
     let answer = fixture.submit();
     let request = link.request().await;
@@ -99,7 +101,7 @@ async fn an_unknown_session_is_replaced_by_one_of_a_newer_boot() {
     link.answer(request.id, Outcome::Replied(Err(gone)));
     let mut link = fixture.link().await;
     let hello = link.request().await;
-    let Op::OpenNodeSession { boot, .. } = hello.envelope.op else { panic!("{hello:?}") };
+    let Op::Session(SessionOp::OpenNodeSession { boot, .. }) = hello.envelope.op else { panic!("{hello:?}") };
     assert!(boot > old);
     link.answer(hello.id, Outcome::Replied(Ok(Answer::SessionOpened { session: SessionId::new(8) })));
     let again = link.request().await;
@@ -115,7 +117,7 @@ async fn boot_id_is_raised_above_the_one_the_group_knows() {
     *fixture.routes.newest_boot.lock() = Some(BootId::new(1_000_000));
     fixture.set_leader(Some(remote(2)));
     let hello = fixture.link().await.request().await;
-    let Op::OpenNodeSession { boot, .. } = hello.envelope.op else { panic!("{hello:?}") };
+    let Op::Session(SessionOp::OpenNodeSession { boot, .. }) = hello.envelope.op else { panic!("{hello:?}") };
     assert!(boot > BootId::new(1_000_000));
 }
 

@@ -9,7 +9,7 @@ use crate::data::batcher::Outcome;
 use crate::observe::metrics::DataMetrics;
 use parking_lot::Mutex;
 use quorate_consensus::Leadership;
-use quorate_machine::{Answer, Op};
+use quorate_machine::{Answer, Op, SessionOp};
 use quorate_types::{BootId, GroupId, Incarnation, NodeId, Refusal, Rope, SessionId, Voter};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl FakeLink {
     /// Receives the `OpenNodeSession` request and answers it with the given session.
     pub(crate) async fn open(&mut self, session: u64) {
         let hello = self.request().await;
-        assert!(matches!(hello.envelope.op, Op::OpenNodeSession { .. }), "{hello:?}");
+        assert!(matches!(hello.envelope.op, Op::Session(SessionOp::OpenNodeSession { .. })), "{hello:?}");
         self.answer(
             hello.id,
             Outcome::Replied(Ok(Answer::SessionOpened { session: SessionId::new(session) })),

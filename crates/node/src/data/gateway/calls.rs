@@ -21,10 +21,10 @@ impl Gateway {
     pub(crate) fn call(
         &self,
         group: GroupId,
-        op: Op,
+        op: impl Into<Op>,
         deadline: Instant,
     ) -> impl Future<Output = Result<Answer, Refusal>> {
-        self.call_with_origin(group, Envelope { origin: Origin::Leader, op }, deadline)
+        self.call_with_origin(group, Envelope { origin: Origin::Unnumbered, op: op.into() }, deadline)
     }
 
     /// Like [`Self::call`], but the envelope may name a client's session and sequence number. The operation is then
@@ -49,14 +49,13 @@ impl Gateway {
     pub(crate) fn call_as_node(
         &self,
         group: GroupId,
-        op: Op,
+        op: impl Into<Op>,
         deadline: Instant,
     ) -> impl Future<Output = Result<Answer, Refusal>> {
-        self.call_local(group, Envelope { origin: Origin::Leader, op }, deadline)
+        self.call_local(group, Envelope { origin: Origin::Unnumbered, op: op.into() }, deadline)
     }
 
-    /// Submits one operation to a group that has a replica on this node. `Origin::Leader` only means that no client has
-    /// numbered the operation: this node need not lead the group.
+    /// Submits one operation to a group that has a replica on this node.
     pub(super) async fn call_local(
         &self,
         group: GroupId,
@@ -72,8 +71,8 @@ impl Gateway {
             }
             // Operations that open or close sessions are not numbered. Otherwise their refusal could be mistaken for
             // the loss of this node's session.
-            Origin::Leader if op.opens_or_closes_session() => Numbering::None,
-            Origin::Leader => Numbering::Gateway,
+            Origin::Unnumbered if op.opens_or_closes_session() => Numbering::None,
+            Origin::Unnumbered => Numbering::Gateway,
         };
         local_group.forwarder.call(Operation { numbering, op, fragment: Rope::new() }, deadline).await?.reply
     }
@@ -99,7 +98,7 @@ impl Gateway {
         let (answers, mut responses) = mpsc::unbounded_channel();
         // This channel carries only one answer, so the IDs do not matter.
         let reply = ReplyTo { link: 0, id: 0, answers, window_permit: None };
-        let envelope = Envelope { origin: Origin::Leader, op };
+        let envelope = Envelope { origin: Origin::Unnumbered, op };
         local_group.batcher.submit(Submission { envelope, fragment, reply }).await;
         match responses.recv().await.ok_or_else(|| group_stopping(group))?.outcome {
             Outcome::Replied(reply) => reply,

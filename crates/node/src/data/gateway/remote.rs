@@ -5,7 +5,9 @@ use super::Gateway;
 use crate::data::forwarder::reply_from_peer;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_machine::{Answer, Envelope, NodeRecord, Op, RenderedReply, RestoreToken, Shard, System, entry};
+use quorate_machine::{
+    Answer, Envelope, NodeRecord, Op, RenderedReply, RestoreToken, SessionOp, Shard, System, entry,
+};
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{self as wire, peer, refusal_of};
@@ -78,7 +80,7 @@ impl Gateway {
         let op = &envelope.op;
         if group == GroupId::SYSTEM
             || op.fragment_bytes() > 0
-            || matches!(op, Op::Tick | Op::ExpireNode { .. })
+            || matches!(op, Op::Tick | Op::Session(SessionOp::ExpireNode { .. }))
         {
             let text = format!("node {} does not accept this operation from another node", self.me().node);
             return Err(Refusal::invalid(text));

@@ -8,7 +8,7 @@ use crate::data::gateway::{Gateway, NamespaceShards, ShardLocation};
 use crate::rpc::admin::operations::{ChangeContext, ShardChange};
 use crate::rpc::session;
 use futures::future::try_join_all;
-use quorate_machine::{Answer, Envelope, Op, Origin};
+use quorate_machine::{Answer, Envelope, Op, Origin, ShardOp};
 use quorate_types::{Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{Scope, change_shards, v1};
@@ -96,12 +96,12 @@ async fn change_shard<Q: ShardChange>(
     }
     let mut answer = Answer::Done;
     for (index, op) in (0..).zip(request.operations(context)?) {
-        if let Op::Cancel { topic, offset } = &op {
+        if let Op::Shard(ShardOp::Cancel { topic, offset }) = &op {
             check_backfills_passed(gateway, location, topic, *offset).await?;
         }
         let origin = match request.request_id() {
             // The client sent no sequence number, so the gateway numbers the operation in this node's session.
-            None => Origin::Leader,
+            None => Origin::Unnumbered,
             Some(v1::RequestId { session, sequence }) => Origin::Session {
                 session: session::from_client(location.group, session)?,
                 sequence: sequence.saturating_add(index),

@@ -7,7 +7,7 @@ use crate::data::gateway::Gateway;
 use crate::rpc::admin::convert::namespace_to_proto;
 use crate::rpc::admin::merge::page;
 use crate::rpc::{read_system, unexpected_answer};
-use quorate_machine::{Answer, NamespaceRestore, NamespaceView, Op, OpError, System};
+use quorate_machine::{Answer, NamespaceRestore, NamespaceView, Op, OpError, ShardOp, System, SystemOp};
 use quorate_types::{GroupId, NamespaceId, NamespaceName, Reason, Refusal, ShardPlace, Shards};
 use quorate_wire::{self as wire, v1};
 use tokio::time::Instant;
@@ -41,7 +41,8 @@ pub(crate) async fn create_and_open_namespace(
     request: &v1::CreateNamespaceRequest,
 ) -> Result<v1::CreateNamespaceResponse, Refusal> {
     let namespace = wire::namespace(&request.namespace)?;
-    let op = Op::CreateNamespace { namespace: namespace.clone(), shards: request.shards.max(1) };
+    let op =
+        Op::System(SystemOp::CreateNamespace { namespace: namespace.clone(), shards: request.shards.max(1) });
     let deadline = gateway.deadline();
     loop {
         let answer = gateway.call(GroupId::SYSTEM, op.clone(), deadline).await?;
@@ -58,7 +59,7 @@ pub(crate) async fn create_and_open_namespace(
     }
 }
 
-/// Closes the shards of a namespace ([`Op::CloseShard`]), so that nothing can be created in them, then deletes it from group 0,
+/// Closes the shards of a namespace ([`ShardOp::CloseShard`]), so that nothing can be created in them, then deletes it from group 0,
 /// unless it was created again in the meantime.
 ///
 /// A delete that stops halfway leaves some or all of the shards closed. Deleting it again completes the delete, and
@@ -73,7 +74,7 @@ pub(crate) async fn close_and_delete_namespace(
     let NamespaceView { id, revision, .. } = view;
     if is_restoring {
         // The shards need not be closed, because only the restore can write to them.
-        let op = Op::RestoreNamespace(Box::new(NamespaceRestore::Abort { id }));
+        let op = Op::System(SystemOp::RestoreNamespace(Box::new(NamespaceRestore::Abort { id })));
         gateway.call(GroupId::SYSTEM, op, deadline).await?;
         return Ok(v1::DeleteNamespaceResponse {});
     }
@@ -83,7 +84,7 @@ pub(crate) async fn close_and_delete_namespace(
     close_shards(gateway, &view, deadline).await.map_err(|refusal| {
         Refusal::new(refusal.reason, format!("cannot delete namespace {namespace}: {}", refusal.message))
     })?;
-    let op = Op::DeleteNamespace { namespace, id, revision };
+    let op = Op::System(SystemOp::DeleteNamespace { namespace, id, revision });
     gateway.call(GroupId::SYSTEM, op, deadline).await?;
     Ok(v1::DeleteNamespaceResponse {})
 }
@@ -98,7 +99,7 @@ pub(crate) async fn close_shards(
     deadline: Instant,
 ) -> Result<(), Refusal> {
     for (already_closed, group) in view.groups.iter().enumerate() {
-        let closed = gateway.call(*group, Op::CloseShard { revision: view.revision }, deadline).await;
+        let closed = gateway.call(*group, ShardOp::CloseShard { revision: view.revision }, deadline).await;
         let Err(refusal) = closed else { continue };
         if already_closed > 0 && refusal.reason == Reason::NamespaceNotEmpty {
             reopen_shards(gateway, view).await;
@@ -112,7 +113,7 @@ pub(crate) async fn close_shards(
 pub(crate) async fn reopen_shards(gateway: &Gateway, view: &NamespaceView) {
     let deadline = gateway.deadline();
     let reopen = async {
-        let op = Op::CancelNamespaceDeletion { namespace: view.name.clone(), id: view.id };
+        let op = Op::System(SystemOp::CancelNamespaceDeletion { namespace: view.name.clone(), id: view.id });
         open_shards(gateway, gateway.call(GroupId::SYSTEM, op, deadline).await?, deadline).await
     };
     if let Err(refusal) = Box::pin(reopen).await {
@@ -135,7 +136,7 @@ pub(crate) async fn open_shards(
     let shards = Shards::new(shards).map_err(|e| Refusal::new(Reason::NotReady, e.to_string()))?;
     for (shard, group) in shards.numbers().zip(&groups) {
         gateway.wait_serving(*group, deadline).await?;
-        let op = Op::OpenShard { revision, place: ShardPlace { shard, shards } };
+        let op = Op::Shard(ShardOp::OpenShard { revision, place: ShardPlace { shard, shards } });
         gateway.call(*group, op, deadline).await?;
     }
     Ok((id, groups))

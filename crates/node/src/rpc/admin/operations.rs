@@ -5,7 +5,10 @@ use crate::rpc::admin::parse::{
 };
 use crate::rpc::admin::update_mask;
 use crate::rpc::unexpected_answer;
-use quorate_machine::{Answer, ConfigureMode, DeadLetterRange, Deletion, Op};
+use quorate_machine::{
+    Answer, ConfigureMode, DeadLetterAction, DeadLetterRange, DeadLetterSource, Deletion, Op, SessionOp,
+    ShardOp,
+};
 use quorate_types::{Refusal, UserName};
 use quorate_wire::{self as wire, ChangeRequest, filter, mark, producer, subscription, topic, v1};
 use std::collections::BTreeMap;
@@ -44,7 +47,7 @@ macro_rules! single_operations {
         impl ShardChange for v1::$request {
             fn operations(&self, _: &ChangeContext) -> Result<Vec<Op>, Refusal> {
                 let $this = self;
-                Ok(vec![$op])
+                Ok(vec![$op.into()])
             }
 
             $(fn response($answer: &Answer) -> Result<Self::Response, Refusal> {
@@ -55,66 +58,58 @@ macro_rules! single_operations {
 }
 
 single_operations! {
-    CreateTopicRequest: |r| Op::CreateTopic { topic: topic(&r.topic)?, config: parse_topic_config(r.config.clone())? };
-    DeleteTopicRequest: |r| Op::DeleteTopic { topic: topic(&r.topic)? };
-    DeleteSubscriptionRequest: |r| Op::DeleteSubscription { subscription: subscription(&r.subscription)? };
-    ResumeSubscriptionRequest: |r| Op::Resume { subscription: subscription(&r.subscription)? };
-    DeleteProducerRequest: |r| Op::DeleteProducer { producer: producer(&r.producer)? };
-    MarkSubscriptionRequest: |r| Op::Mark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
-    DeleteMarkRequest: |r| Op::DeleteMark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
+    CreateTopicRequest: |r| ShardOp::CreateTopic { topic: topic(&r.topic)?, config: parse_topic_config(r.config.clone())? };
+    DeleteTopicRequest: |r| ShardOp::DeleteTopic { topic: topic(&r.topic)? };
+    DeleteSubscriptionRequest: |r| ShardOp::DeleteSubscription { subscription: subscription(&r.subscription)? };
+    ResumeSubscriptionRequest: |r| ShardOp::SetPaused { subscription: subscription(&r.subscription)?, paused: false, user: None };
+    DeleteProducerRequest: |r| SessionOp::DeleteProducer { producer: producer(&r.producer)? };
+    MarkSubscriptionRequest: |r| ShardOp::Mark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
+    DeleteMarkRequest: |r| ShardOp::DeleteMark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
 
     ConfigureTopicRequest:
-        |r| Op::ConfigureTopic {
+        |r| ShardOp::ConfigureTopic {
             topic: topic(&r.topic)?,
             settings: update_mask::topic_settings(r)?,
             mode: configure_mode(r.dry_run, r.allow_deletion),
         },
         |answer| v1::ConfigureTopicResponse { deleted: Some(deletion(answer)?) };
     ConfigureSubscriptionRequest:
-        |r| Op::ConfigureSubscription {
+        |r| ShardOp::ConfigureSubscription {
             subscription: subscription(&r.subscription)?,
             settings: update_mask::subscription_settings(r)?,
             mode: configure_mode(r.dry_run, r.allow_deletion),
         },
         |answer| v1::ConfigureSubscriptionResponse { deleted: Some(deletion(answer)?) };
     PurgeSubscriptionRequest:
-        |r| {
-            let subscription = subscription(&r.subscription)?;
-            match r.before_position {
-                None => Op::Purge { subscription },
-                Some(position) => Op::PurgeBefore { subscription, position },
-            }
-        },
+        |r| ShardOp::Purge { subscription: subscription(&r.subscription)?, before: r.before_position },
         |answer| v1::PurgeSubscriptionResponse { messages: purged_messages(answer)? };
     SeekSubscriptionRequest:
-        |r| Op::Seek { subscription: subscription(&r.subscription)?, to: parse_seek(r.to.as_ref())? },
+        |r| ShardOp::Seek { subscription: subscription(&r.subscription)?, to: parse_seek(r.to.as_ref())? },
         |answer| v1::SeekSubscriptionResponse { messages: purged_messages(answer)? };
     RedriveDeadLettersRequest:
-        |r| {
-            let (subscription, ranges) = (subscription(&r.subscription)?, dead_letter_ranges(&r.ranges));
-            match r.to_origin {
-                false => Op::Redrive { subscription, numbers: ranges },
-                true => Op::RedriveToOrigin { subscription, positions: ranges },
-            }
+        |r| ShardOp::ResolveDeadLetters {
+            subscription: subscription(&r.subscription)?,
+            source: if r.to_origin { DeadLetterSource::Queued } else { DeadLetterSource::Retained },
+            action: DeadLetterAction::Redrive,
+            ranges: dead_letter_ranges(&r.ranges),
         },
         |answer| {
             let (messages, remaining) = dead_letter_result(answer)?;
             v1::RedriveDeadLettersResponse { messages, remaining }
         };
     DiscardDeadLettersRequest:
-        |r| {
-            let (subscription, ranges) = (subscription(&r.subscription)?, dead_letter_ranges(&r.ranges));
-            match r.queued {
-                false => Op::Discard { subscription, numbers: ranges },
-                true => Op::DiscardQueued { subscription, positions: ranges },
-            }
+        |r| ShardOp::ResolveDeadLetters {
+            subscription: subscription(&r.subscription)?,
+            source: if r.queued { DeadLetterSource::Queued } else { DeadLetterSource::Retained },
+            action: DeadLetterAction::Discard,
+            ranges: dead_letter_ranges(&r.ranges),
         },
         |answer| {
             let (messages, remaining) = dead_letter_result(answer)?;
             v1::DiscardDeadLettersResponse { messages, remaining }
         };
     CancelScheduledRequest:
-        |r| Op::Cancel { topic: topic(&r.topic)?, offset: r.offset },
+        |r| ShardOp::Cancel { topic: topic(&r.topic)?, offset: r.offset },
         |answer| match *answer {
             Answer::Cancelled { subscriptions } => v1::CancelScheduledResponse { subscriptions },
             _ => return Err(unexpected_answer(answer)),
@@ -123,15 +118,15 @@ single_operations! {
     UnbindRequest: |r| {
         let binding = r.binding.clone().unwrap_or_default();
         let (topic, subscription) = (topic(&binding.topic)?, subscription(&binding.subscription)?);
-        Op::Unbind { topic, subscription, selector: parse_selector(&binding)? }
+        ShardOp::Unbind { topic, subscription, selector: parse_selector(&binding)? }
     };
     BindTopicRequest: |r| {
         let binding = r.binding.clone().unwrap_or_default();
-        Op::BindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, filters: vec![filter(&binding.filter)?] }
+        ShardOp::BindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, filters: vec![filter(&binding.filter)?] }
     };
     UnbindTopicRequest: |r| {
         let binding = r.binding.clone().unwrap_or_default();
-        Op::UnbindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, filter: filter(&binding.filter)? }
+        ShardOp::UnbindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, filter: filter(&binding.filter)? }
     };
 }
 
@@ -145,8 +140,11 @@ impl ShardChange for v1::CreateSubscriptionRequest {
             return Err(Refusal::invalid(text));
         }
         let config = parse_subscription_config(self.config.clone())?;
-        let mut operations =
-            vec![Op::CreateSubscription { subscription, config, create_topic: create_topics }];
+        let mut operations = vec![Op::Shard(ShardOp::CreateSubscription {
+            subscription,
+            config,
+            create_topic: create_topics,
+        })];
         let mut by_topic: BTreeMap<&str, Vec<&v1::Binding>> = BTreeMap::new();
         for binding in &self.bindings {
             by_topic.entry(&binding.topic).or_default().push(binding);
@@ -172,7 +170,8 @@ impl ShardChange for v1::BindRequest {
 
 impl ShardChange for v1::PauseSubscriptionRequest {
     fn operations(&self, context: &ChangeContext) -> Result<Vec<Op>, Refusal> {
-        Ok(vec![Op::Pause { subscription: subscription(&self.subscription)?, user: context.user.clone() }])
+        let subscription = subscription(&self.subscription)?;
+        Ok(vec![ShardOp::SetPaused { subscription, paused: true, user: context.user.clone() }.into()])
     }
 }
 
@@ -184,13 +183,13 @@ fn bind(
     start: Option<v1::Start>,
     create_topic: bool,
 ) -> Result<Op, Refusal> {
-    Ok(Op::Bind {
+    Ok(Op::Shard(ShardOp::Bind {
         topic: wire::topic(topic)?,
         subscription: wire::subscription(subscription)?,
         selectors: bindings.iter().map(|binding| parse_selector(binding)).collect::<Result<_, _>>()?,
         start: parse_start(start),
         create_topic,
-    })
+    }))
 }
 
 /// Converts the ranges of dead letters in a request. No ranges means all dead letters.
@@ -267,7 +266,7 @@ mod tests {
         let bound: Vec<(String, Vec<String>)> = operations
             .into_iter()
             .filter_map(|op| match op {
-                Op::Bind { topic, selectors, start: Start::Offset(0), .. } => {
+                Op::Shard(ShardOp::Bind { topic, selectors, start: Start::Offset(0), .. }) => {
                     Some((topic.to_string(), selectors.iter().map(|s| s.filter.to_string()).collect()))
                 }
                 _ => None,

@@ -9,7 +9,7 @@ use crate::data::gateway::{Gateway, NamespaceShards};
 use crate::rpc::admin::namespaces::{close_shards, open_shards, reopen_shards};
 use crate::rpc::backup::parts::{hash_to_proto, invalid_restore, parse_part, parse_restore_token};
 use crate::rpc::unexpected_answer;
-use quorate_machine::{Answer, NamespaceRestore, NamespaceView, Op, Restore, RestoreStep};
+use quorate_machine::{Answer, NamespaceRestore, NamespaceView, Op, Restore, RestoreStep, ShardOp, SystemOp};
 use quorate_types::{GroupId, Reason, Refusal};
 use quorate_wire::peer::query_request::Target;
 use quorate_wire::{self as wire, v1};
@@ -49,7 +49,7 @@ pub(crate) async fn restore_part(
     if matches!(step, RestoreStep::Blocks(_)) {
         gateway.pressure().check(group)?;
     }
-    let op = Op::Restore(Box::new(Restore { token, number: request.part_number, step }));
+    let op = Op::Shard(ShardOp::Restore(Box::new(Restore { token, number: request.part_number, step })));
     let operation = Operation { numbering: Numbering::Gateway, op, fragment: payload };
     let answer = gateway.serving_group(group)?.forwarder.call(operation, gateway.deadline()).await?.reply?;
     let Answer::Restored { hash, .. } = answer else { return Err(unexpected_answer(&answer)) };
@@ -100,5 +100,5 @@ async fn close_existing_namespace(
 }
 
 async fn namespace_step(gateway: &Gateway, step: NamespaceRestore) -> Result<Answer, Refusal> {
-    gateway.call(GroupId::SYSTEM, Op::RestoreNamespace(Box::new(step)), gateway.deadline()).await
+    gateway.call(GroupId::SYSTEM, SystemOp::RestoreNamespace(Box::new(step)), gateway.deadline()).await
 }

@@ -11,7 +11,7 @@ use super::reports::{Reports, collect_reports};
 use crate::data::gateway::Gateway;
 use crate::rpc::remote_result;
 use quorate_consensus::Group;
-use quorate_machine::Op;
+use quorate_machine::{Op, SystemOp};
 use quorate_types::{GroupId, NodeId, Reason, Refusal, simulation};
 use quorate_wire::v1;
 use std::pin::pin;
@@ -101,7 +101,7 @@ impl ClusterService {
         duration: Duration,
         caller_gone: &CancellationToken,
     ) -> Result<u32, Refusal> {
-        let begin = Op::BeginDrain { node: self.local.me(), duration };
+        let begin = Op::System(SystemOp::BeginDrain { node: self.local.me(), duration });
         self.local.gateway.call_as_node(GroupId::SYSTEM, begin, deadline).await?;
         simulation::reached("a node took the drain slot");
         let result = self.leave_groups(deadline, caller_gone).await;
@@ -225,5 +225,5 @@ impl ClusterService {
 /// # Errors
 /// Retryable, if group 0 does not answer.
 pub(crate) async fn end_drain(gateway: &Gateway, node: NodeId) -> Result<(), Refusal> {
-    gateway.call_as_node(GroupId::SYSTEM, Op::EndDrain { node }, gateway.deadline()).await.map(drop)
+    gateway.call_as_node(GroupId::SYSTEM, SystemOp::EndDrain { node }, gateway.deadline()).await.map(drop)
 }

@@ -13,7 +13,7 @@ use crate::auth::AsNode;
 use crate::leader::Handover;
 use crate::rpc::node_status::NodeStatus;
 use crate::rpc::remote_result;
-use quorate_machine::{Op, OpError};
+use quorate_machine::{OpError, SystemOp};
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::PEER_BYTES_MAX;
 use quorate_wire::v1::{self, cluster_client::ClusterClient};
@@ -70,7 +70,7 @@ impl ClusterService {
             return Err(Refusal::new(Reason::QuorumAtRisk, text));
         }
         let gateway = &self.local.gateway;
-        gateway.call_as_node(GroupId::SYSTEM, Op::RemoveNode { node }, gateway.deadline()).await?;
+        gateway.call_as_node(GroupId::SYSTEM, SystemOp::RemoveNode { node }, gateway.deadline()).await?;
         Ok(v1::RemoveNodeResponse {})
     }
 

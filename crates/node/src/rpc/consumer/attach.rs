@@ -10,7 +10,7 @@ use crate::data::forwarder::{Numbering, Operation, wait_for_answer};
 use crate::data::gateway::{CREDIT_DEFAULT, Gateway, LocalGroup};
 use crate::data::quotas::{self, OpenStream};
 use crate::net::ConsumerDetails;
-use quorate_machine::{ConsumerIdentity, ConsumerToken, Op};
+use quorate_machine::{ConsumerIdentity, ConsumerToken, Op, ShardOp};
 use quorate_types::{ConsumerId, Reason, Refusal, Rope, SessionId};
 use quorate_wire as wire;
 use quorate_wire::v1::{self, consume_request::Request, consume_response::Response};
@@ -108,7 +108,13 @@ async fn attach(
     let consumer = ConsumerId { session: SessionId::NONE, number };
     let reader = MessageReader::new(local_group.delivery.replica()).for_subscription(subscription.clone());
     let priority = request.priority;
-    let op = Op::Attach { consumer, subscription: subscription.clone(), credit, priority, identity };
+    let op = Op::Shard(ShardOp::Attach {
+        consumer,
+        subscription: subscription.clone(),
+        credit,
+        priority,
+        identity,
+    });
     let operation = Operation { numbering: Numbering::Gateway, op, fragment: Rope::new() };
     let pending =
         local_group.forwarder.submit(operation).inspect_err(|_| local_group.delivery.forget(number))?;

@@ -16,7 +16,7 @@ use crate::net::LastAck;
 use crate::rpc::millis;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
-use quorate_machine::{LeaseRun, Op};
+use quorate_machine::{LeaseRun, Op, ShardOp};
 use quorate_types::{ConsumerId, Reason, Refusal, Rope};
 use quorate_wire::v1::{self, consume_request::Request, consume_response::Response};
 use quorate_wire::{REASON_KEY, refusal_of};
@@ -211,7 +211,8 @@ impl Connection {
     /// Sets the credit to 0. Otherwise each settle would lease another message to this consumer, which would never be sent.
     fn zero_credit(&mut self) {
         if !self.is_credit_zeroed {
-            self.is_credit_zeroed = self.submit(Op::SetCredit { consumer: self.consumer, credit: 0 }).is_ok();
+            self.is_credit_zeroed =
+                self.submit(Op::Shard(ShardOp::SetCredit { consumer: self.consumer, credit: 0 })).is_ok();
         }
     }
 
@@ -323,7 +324,7 @@ impl Connection {
                 }
                 let credit = if self.is_credit_zeroed { 0 } else { credit };
                 // The client receives no answer; it sees the effect in its deliveries.
-                let op = Op::SetCredit { consumer: self.consumer, credit };
+                let op = Op::Shard(ShardOp::SetCredit { consumer: self.consumer, credit });
                 self.submit(op).map(|answer| self.pending_credit = Some(answer))
             }
         }
@@ -353,7 +354,8 @@ impl Connection {
         let leases = self.local_group.delivery.replica().leases(self.consumer);
         let settlements = unsent::extensions(&leases, self.queued_messages);
         if !settlements.is_empty() {
-            self.pending_extension = self.submit(Op::Settle { consumer: self.consumer, settlements }).ok();
+            self.pending_extension =
+                self.submit(Op::Shard(ShardOp::Settle { consumer: self.consumer, settlements })).ok();
         }
     }
 
@@ -363,8 +365,9 @@ impl Connection {
             self.last_ack.record();
         }
         let spans = self.traced.settle(&self.gateway, requested);
-        let submitted = settle::settlements(requested)
-            .and_then(|settlements| self.submit(Op::Settle { consumer: self.consumer, settlements }));
+        let submitted = settle::settlements(requested).and_then(|settlements| {
+            self.submit(Op::Shard(ShardOp::Settle { consumer: self.consumer, settlements }))
+        });
         let settling = settle::covered_messages(requested);
         self.settling.0.push_back(settling);
         self.settling.1 += settling;

@@ -144,7 +144,7 @@ fn accept(
 /// Validates a forwarded operation instead of trusting the peer. The fragment must have the layout that the operation
 /// declares, because applying the entry relies on it.
 pub(crate) fn check_operation(envelope: &Envelope, fragment: &bytes::Bytes) -> Result<(), Refusal> {
-    if envelope.origin == Origin::Leader && !envelope.op.opens_or_closes_session() {
+    if envelope.origin == Origin::Unnumbered && !envelope.op.opens_or_closes_session() {
         return Err(Refusal::invalid(
             "only operations that open or close a session may omit the sequence number",
         ));

@@ -16,7 +16,7 @@ use crate::rpc::node_status::NodeStatus;
 use crate::rpc::{Responses, RpcResult};
 use forward::forward;
 use quorate_consensus::Group;
-use quorate_machine::{NodeRecord, Op, entry};
+use quorate_machine::{NodeRecord, Op, SystemOp, entry};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, NodeId, Reason, Refusal};
 use quorate_wire::peer::{self, peers_server::Peers};
@@ -130,9 +130,9 @@ impl Peers for PeersService {
         let deadline = local.gateway.deadline();
         let zone_changed = local.state.read(|s| s.zone(node.node) != request.zone).unwrap_or_default();
         let op = if request.join || zone_changed {
-            Op::JoinNode { node, zone: request.zone, allow_new: request.join }
+            Op::System(SystemOp::JoinNode { node, zone: request.zone, allow_new: request.join })
         } else {
-            Op::RegisterNode { node }
+            Op::System(SystemOp::RegisterNode { node })
         };
         local.gateway.call_as_node(GroupId::SYSTEM, op, deadline).await.map_err(|r| status_of(&r))?;
         Ok(Response::new(peer::RegisterResponse {}))

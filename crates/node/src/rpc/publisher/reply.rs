@@ -59,13 +59,7 @@ impl Outcomes {
     /// The outcomes of a submitted publish or commit, given the shard's reply.
     fn from_reply(group: GroupId, reply: RenderedReply, contents: Contents) -> Self {
         match reply {
-            Ok(Answer::Published { first_offset, count, routed, log_id, duplicate, discarded }) => {
-                let duplicate_of = duplicate.then_some(log_id);
-                let appended = Appended { first_offset, count, routed, duplicate_of, discarded };
-                let first = receipt(group, appended, log_id);
-                Self { first: Ok(first), more: Vec::new(), bytes: if duplicate { 0 } else { contents.bytes } }
-            }
-            Ok(Answer::PublishedEach { outcomes, log_id }) => {
+            Ok(Answer::Published { outcomes, log_id }) => {
                 Self::from_topic_outcomes(group, outcomes, log_id, contents)
             }
             Ok(Answer::Committed { appended, log_id }) if appended.is_empty() => {
@@ -84,7 +78,7 @@ impl Outcomes {
     /// instead.
     fn from_refused_request(group: GroupId, reply: RenderedReply, refusal: Refusal) -> Self {
         match reply {
-            // An empty operation never succeeds. This is the result of an earlier attempt, which was stored.
+            // An empty operation never succeeds. This is the result of an earlier attempt.
             Ok(_) => Self::from_reply(group, reply, Contents::default()),
             // The sequence number was not used up, or had been used before. The client needs to know that more than why
             // this node refused the request.
@@ -119,7 +113,7 @@ impl Outcomes {
         });
         match outcomes.next() {
             Some(first) => Self { first, more: outcomes.collect(), bytes },
-            None => Self::refused(unexpected_answer(&Answer::PublishedEach { outcomes: Vec::new(), log_id })),
+            None => Self::refused(unexpected_answer(&Answer::Published { outcomes: Vec::new(), log_id })),
         }
     }
 

@@ -11,7 +11,7 @@ fn stored(first_offset: u64, count: u32) -> Result<Appended, OpError> {
 }
 
 fn of(outcomes: Vec<Result<Appended, OpError>>, contents: Contents) -> Outcomes {
-    Outcomes::from_reply(GroupId::new(1), Ok(Answer::PublishedEach { outcomes, log_id: log_id() }), contents)
+    Outcomes::from_reply(GroupId::new(1), Ok(Answer::Published { outcomes, log_id: log_id() }), contents)
 }
 
 fn contents(topic_bytes: Vec<u32>, refused: Vec<(usize, Refusal)>) -> Contents {
@@ -70,17 +70,9 @@ fn refused_request_that_was_stored_in_an_earlier_attempt_gets_its_receipt() {
         let outcomes = Outcomes::from_refused_request(GroupId::new(1), reply, refusal);
         outcomes.first.map(|receipt| receipt.first_offset).map_err(|refusal| refusal.reason)
     };
-    let log_id = log_id();
-    let stored = Answer::Published {
-        first_offset: 7,
-        count: 1,
-        routed: 0,
-        log_id,
-        duplicate: false,
-        discarded: Vec::new(),
-    };
+    let stored = Answer::Published { outcomes: vec![stored(7, 1)], log_id: log_id() };
     assert_eq!(outcome(Ok(stored)), Ok(7));
-    let empty = Refusal::new(Reason::InvalidArgument, "the publish to topic void has no message");
+    let empty = Refusal::new(Reason::InvalidArgument, "the publish names no topic");
     assert_eq!(outcome(Err(empty)), Err(Reason::PermissionDenied));
     for reason in [Reason::NoQuorum, Reason::Duplicate] {
         assert_eq!(outcome(Err(Refusal::new(reason, "text"))), Err(reason));

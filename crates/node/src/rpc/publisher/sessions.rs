@@ -4,7 +4,7 @@
 use super::route::shard_of_session;
 use crate::data::gateway::{Gateway, ShardLocation};
 use crate::rpc::{caller, not_from_client, session, unexpected_answer};
-use quorate_machine::{Answer, KeyHash, Op, ProducerInstance};
+use quorate_machine::{Answer, KeyHash, Op, ProducerInstance, SessionOp};
 use quorate_types::{GroupId, Refusal, SessionId};
 use quorate_wire::{self as wire, ConnectionInfo, v1};
 use std::ops::RangeInclusive;
@@ -27,7 +27,7 @@ pub(crate) async fn open_session(
 ) -> Result<v1::OpenSessionResponse, Refusal> {
     let timeout_ms = timeout_or_default(request.timeout_ms, &SESSION_TIMEOUT_MS, SESSION_TIMEOUT_MS_DEFAULT)?;
     let group = shard(gateway, &request.namespace, request.shard, &request.topic).await?.group;
-    let op = Op::OpenSession { owner, timeout: Duration::from_millis(timeout_ms) };
+    let op = Op::Session(SessionOp::OpenSession { owner, timeout: Duration::from_millis(timeout_ms) });
     let answer = gateway.call(group, op, gateway.deadline()).await?;
     let Answer::SessionOpened { session } = answer else { return Err(unexpected_answer(&answer)) };
     let (session, leader) = register_session(gateway, group, session);
@@ -44,7 +44,12 @@ pub(crate) async fn open_producer(
     let producer = wire::producer(&request.producer)?;
     let instance = producer_instance(&request.instance)?;
     let group = shard(gateway, &request.namespace, request.shard, &request.topic).await?.group;
-    let op = Op::OpenProducer { producer, instance, timeout: Duration::from_millis(timeout_ms), owner };
+    let op = Op::Session(SessionOp::OpenProducer {
+        producer,
+        instance,
+        timeout: Duration::from_millis(timeout_ms),
+        owner,
+    });
     let answer = gateway.call(group, op, gateway.deadline()).await?;
     let Answer::ProducerOpened { session, epoch, last_sequence } = answer else {
         return Err(unexpected_answer(&answer));
@@ -67,7 +72,7 @@ pub(crate) async fn close_session(
 ) -> Result<v1::CloseSessionResponse, Refusal> {
     let namespace_shards = gateway.shards(&request.namespace).await?;
     let group = shard_of_session(&namespace_shards, request.session)?.group;
-    let op = Op::CloseSession { session: session::from_client(group, request.session)? };
+    let op = Op::Session(SessionOp::CloseSession { session: session::from_client(group, request.session)? });
     gateway.call(group, op, gateway.deadline()).await?;
     Ok(v1::CloseSessionResponse {})
 }

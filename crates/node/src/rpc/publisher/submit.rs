@@ -54,7 +54,7 @@ pub(super) async fn submit(
     let (op, fragment, contents) = match encoded {
         Ok(Encoded { op, fragment, contents }) => (op, fragment, Ok(contents)),
         Err(refusal) if numbering == Numbering::Gateway => return Err(refusal),
-        Err(refusal) => (empty_publish()?, Rope::new(), Err(refusal)),
+        Err(refusal) => (empty_publish(), Rope::new(), Err(refusal)),
     };
     let operation = Operation { numbering, op, fragment };
     let answer = match call {

@@ -50,8 +50,8 @@ use crate::common::{self, Driver, Step, mark, node_record, sub, topic};
 use bytes::Bytes;
 use quorate_machine::{
     BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterLimits, DeadLetterRange,
-    Envelope, KeyHash, Machine, Match, MessageOptions, Op, Origin, Publish, SeekTo, Settlement, Start,
-    SubscriptionConfig, SubscriptionKind, TopicConfig, Verdict, WhenFull,
+    Envelope, KeyHash, Machine, Match, MessageOptions, Op, Origin, Publish, SeekTo, SessionOp, Settlement,
+    ShardOp, Start, SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig, Verdict, WhenFull,
 };
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, Millis, NamespaceId, NamespaceName, NodeId, SessionId, ShardPlace,
@@ -154,7 +154,7 @@ impl Script {
         let session = SessionId::new(session);
         let (op, fragment) = parse_operation(line, session);
         if needs_no_session(&op) {
-            return Step { envelope: Envelope { origin: Origin::Leader, op }, fragment };
+            return Step { envelope: Envelope { origin: Origin::Unnumbered, op }, fragment };
         }
         match sequence {
             Some(sequence) => {
@@ -170,20 +170,20 @@ impl Script {
 fn needs_no_session(op: &Op) -> bool {
     matches!(
         op,
-        Op::OpenNodeSession { .. }
-            | Op::OpenSession { .. }
-            | Op::OpenProducer { .. }
-            | Op::CloseSession { .. }
-            | Op::ExpireNode { .. }
+        Op::Session(SessionOp::OpenNodeSession { .. })
+            | Op::Session(SessionOp::OpenSession { .. })
+            | Op::Session(SessionOp::OpenProducer { .. })
+            | Op::Session(SessionOp::CloseSession { .. })
+            | Op::Session(SessionOp::ExpireNode { .. })
             | Op::Tick
-            | Op::Backfill { .. }
-            | Op::FormCluster { .. }
-            | Op::RegisterNode { .. }
-            | Op::CreateNamespace { .. }
-            | Op::CancelNamespaceDeletion { .. }
-            | Op::DeleteNamespace { .. }
-            | Op::PutQuota { .. }
-            | Op::DeleteQuota { .. }
+            | Op::Shard(ShardOp::Backfill { .. })
+            | Op::System(SystemOp::FormCluster { .. })
+            | Op::System(SystemOp::RegisterNode { .. })
+            | Op::System(SystemOp::CreateNamespace { .. })
+            | Op::System(SystemOp::CancelNamespaceDeletion { .. })
+            | Op::System(SystemOp::DeleteNamespace { .. })
+            | Op::System(SystemOp::PutQuota { .. })
+            | Op::System(SystemOp::DeleteQuota { .. })
     )
 }
 
@@ -192,7 +192,7 @@ fn parse_operation(line: &str, session: SessionId) -> (Op, Bytes) {
     let [name, args @ ..] = &words[..] else { panic!("an empty operation") };
     if *name == "publish" {
         let (publish, fragment) = publish(args);
-        return (Op::Publish(publish), fragment);
+        return (publish.into(), fragment);
     }
     if *name == "publish-each" {
         return common::publish_each(args.split(|word| *word == "/").map(publish));
@@ -214,7 +214,7 @@ fn parse_operation(line: &str, session: SessionId) -> (Op, Bytes) {
             }
         }
         let (mut op, fragment) = common::commit(settles, publishes.into_iter());
-        if let Op::Commit(commit) = &mut op {
+        if let Op::Shard(ShardOp::Commit(commit)) = &mut op {
             commit.must_store = *name == "commit-stored";
         }
         return (op, fragment);
@@ -267,19 +267,23 @@ fn parse_run(word: &str) -> (&str, u32, MessageOptions) {
 
 fn session_op(name: &str, args: &[&str]) -> Option<Op> {
     Some(match (name, args) {
-        ("open-node-session", [node, boot]) => {
-            Op::OpenNodeSession { node: NodeId::new(number(node)), boot: BootId::new(number(boot)) }
-        }
-        ("open-session", [ms]) => {
-            Op::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_millis(number(ms)) }
-        }
+        ("open-node-session", [node, boot]) => Op::Session(SessionOp::OpenNodeSession {
+            node: NodeId::new(number(node)),
+            boot: BootId::new(number(boot)),
+        }),
+        ("open-session", [ms]) => Op::Session(SessionOp::OpenSession {
+            owner: KeyHash::NONE,
+            timeout: Duration::from_millis(number(ms)),
+        }),
         ("open-producer", [p, ms, options @ ..]) => {
             let instance = u8::try_from(number_option(options, "as").unwrap_or(0)).unwrap();
             common::open_producer(p, instance, number(ms))
         }
-        ("delete-producer", [p]) => Op::DeleteProducer { producer: common::producer(p) },
-        ("close-session", [id]) => Op::CloseSession { session: SessionId::new(number(id)) },
-        ("expire-node", [id]) => Op::ExpireNode { session: SessionId::new(number(id)) },
+        ("delete-producer", [p]) => Op::Session(SessionOp::DeleteProducer { producer: common::producer(p) }),
+        ("close-session", [id]) => {
+            Op::Session(SessionOp::CloseSession { session: SessionId::new(number(id)) })
+        }
+        ("expire-node", [id]) => Op::Session(SessionOp::ExpireNode { session: SessionId::new(number(id)) }),
         ("tick", []) => Op::Tick,
         _ => return None,
     })
@@ -288,77 +292,76 @@ fn session_op(name: &str, args: &[&str]) -> Option<Op> {
 fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
     Some(match (name, args) {
         ("create-topic", [t, options @ ..]) => {
-            Op::CreateTopic { topic: topic(t), config: topic_config(options) }
+            Op::Shard(ShardOp::CreateTopic { topic: topic(t), config: topic_config(options) })
         }
         ("configure-topic", [t, options @ ..]) => common::configure_topic(topic(t), topic_config(options)),
         ("change-topic", [t, options @ ..]) => {
             let settings = named_settings(options, |options| topic_config(options).into_settings());
-            Op::ConfigureTopic { topic: topic(t), settings, mode: mode(options) }
+            Op::Shard(ShardOp::ConfigureTopic { topic: topic(t), settings, mode: mode(options) })
         }
         ("change-subscription", [s, options @ ..]) => {
             let settings = named_settings(options, |options| subscription_config(options).into_settings());
-            Op::ConfigureSubscription { subscription: sub(s), settings, mode: mode(options) }
+            Op::Shard(ShardOp::ConfigureSubscription { subscription: sub(s), settings, mode: mode(options) })
         }
-        ("delete-topic", [t]) => Op::DeleteTopic { topic: topic(t) },
+        ("delete-topic", [t]) => Op::Shard(ShardOp::DeleteTopic { topic: topic(t) }),
         ("create-subscription", [s, options @ ..]) => {
             let create_topic = options.contains(&"auto");
-            Op::CreateSubscription {
+            Op::Shard(ShardOp::CreateSubscription {
                 subscription: sub(s),
                 config: subscription_config(options),
                 create_topic,
-            }
+            })
         }
-        ("delete-subscription", [s]) => Op::DeleteSubscription { subscription: sub(s) },
-        ("cancel", [t, offset]) => Op::Cancel { topic: topic(t), offset: number(offset) },
-        ("redrive", [s, ranges @ ..]) => Op::Redrive { subscription: sub(s), numbers: dead_letters(ranges) },
-        ("redrive-to-origin", [s, ranges @ ..]) => {
-            Op::RedriveToOrigin { subscription: sub(s), positions: dead_letters(ranges) }
+        ("delete-subscription", [s]) => Op::Shard(ShardOp::DeleteSubscription { subscription: sub(s) }),
+        ("cancel", [t, offset]) => Op::Shard(ShardOp::Cancel { topic: topic(t), offset: number(offset) }),
+        ("redrive", [s, ranges @ ..]) => common::redrive(sub(s), dead_letters(ranges)),
+        ("redrive-to-origin", [s, ranges @ ..]) => common::redrive_to_origin(sub(s), dead_letters(ranges)),
+        ("discard", [s, ranges @ ..]) => common::discard(sub(s), dead_letters(ranges)),
+        ("discard-queued", [s, ranges @ ..]) => common::discard_queued(sub(s), dead_letters(ranges)),
+        ("purge", [s, options @ ..]) => {
+            Op::Shard(ShardOp::Purge { subscription: sub(s), before: number_option(options, "before") })
         }
-        ("discard", [s, ranges @ ..]) => Op::Discard { subscription: sub(s), numbers: dead_letters(ranges) },
-        ("discard-queued", [s, ranges @ ..]) => {
-            Op::DiscardQueued { subscription: sub(s), positions: dead_letters(ranges) }
-        }
-        ("purge", [s, options @ ..]) => match number_option(options, "before") {
-            None => Op::Purge { subscription: sub(s) },
-            Some(position) => Op::PurgeBefore { subscription: sub(s), position },
-        },
         ("pause", [s, options @ ..]) => {
             let user = text_option(options, "user").map(|name| UserName::parse(name).unwrap());
-            Op::Pause { subscription: sub(s), user }
+            Op::Shard(ShardOp::SetPaused { subscription: sub(s), paused: true, user })
         }
-        ("resume", [s]) => Op::Resume { subscription: sub(s) },
-        ("seek", [s, to]) => Op::Seek { subscription: sub(s), to: seek_to(to) },
-        ("mark", [s, m]) => Op::Mark { subscription: sub(s), mark: mark(m) },
-        ("unmark", [s, m]) => Op::DeleteMark { subscription: sub(s), mark: mark(m) },
-        ("bind", [t, s, filters, rest @ ..]) => Op::Bind {
+        ("resume", [s]) => Op::Shard(ShardOp::SetPaused { subscription: sub(s), paused: false, user: None }),
+        ("seek", [s, to]) => Op::Shard(ShardOp::Seek { subscription: sub(s), to: seek_to(to) }),
+        ("mark", [s, m]) => Op::Shard(ShardOp::Mark { subscription: sub(s), mark: mark(m) }),
+        ("unmark", [s, m]) => Op::Shard(ShardOp::DeleteMark { subscription: sub(s), mark: mark(m) }),
+        ("bind", [t, s, filters, rest @ ..]) => Op::Shard(ShardOp::Bind {
             topic: topic(t),
             subscription: sub(s),
             selectors: filters.split(',').map(common::selector).collect(),
             start: start(rest),
             create_topic: rest.contains(&"auto"),
-        },
+        }),
         ("backfill", [t, s, version, range, matches @ ..]) => {
             let (from, to) = range.split_once('-').unwrap();
-            Op::Backfill {
+            Op::Shard(ShardOp::Backfill {
                 topic: TopicId::new(number(t)),
                 subscription: SubscriptionId::new(number(s)),
                 version: number(version),
                 from: number(from),
                 to: number(to),
                 matches: matches.iter().map(|m| parse_match(m)).collect(),
-            }
+            })
         }
-        ("unbind", [t, s, f]) => {
-            Op::Unbind { topic: topic(t), subscription: sub(s), selector: common::selector(f) }
-        }
-        ("bind-topic", [from, to, filters]) => Op::BindTopic {
+        ("unbind", [t, s, f]) => Op::Shard(ShardOp::Unbind {
+            topic: topic(t),
+            subscription: sub(s),
+            selector: common::selector(f),
+        }),
+        ("bind-topic", [from, to, filters]) => Op::Shard(ShardOp::BindTopic {
             from: topic(from),
             to: topic(to),
             filters: filters.split(',').map(|f| Filter::parse(f).unwrap()).collect(),
-        },
-        ("unbind-topic", [from, to, f]) => {
-            Op::UnbindTopic { from: topic(from), to: topic(to), filter: Filter::parse(f).unwrap() }
-        }
+        }),
+        ("unbind-topic", [from, to, f]) => Op::Shard(ShardOp::UnbindTopic {
+            from: topic(from),
+            to: topic(to),
+            filter: Filter::parse(f).unwrap(),
+        }),
         _ => return None,
     })
 }
@@ -366,27 +369,32 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
 fn delivery_op(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
     let consumer = |n: &str| ConsumerId { session, number: number(n) };
     Some(match (name, args) {
-        ("attach", [n, s, credit, options @ ..]) => Op::Attach {
+        ("attach", [n, s, credit, options @ ..]) => Op::Shard(ShardOp::Attach {
             consumer: consumer(n),
             subscription: sub(s),
             credit: number_u32(credit),
             priority: priority(options),
             identity: identity(options),
-        },
-        ("credit", [n, credit]) => Op::SetCredit { consumer: consumer(n), credit: number_u32(credit) },
-        ("detach", [n, written]) => Op::Detach { consumer: consumer(n), written: number(written) },
-        ("ack" | "nack" | "reject" | "extend" | "release", [n, ranges @ ..]) => {
-            Op::Settle { consumer: consumer(n), settlements: settlements(parse_verdict(name), ranges) }
+        }),
+        ("credit", [n, credit]) => {
+            Op::Shard(ShardOp::SetCredit { consumer: consumer(n), credit: number_u32(credit) })
         }
+        ("detach", [n, written]) => {
+            Op::Shard(ShardOp::Detach { consumer: consumer(n), written: number(written) })
+        }
+        ("ack" | "nack" | "reject" | "extend" | "release", [n, ranges @ ..]) => Op::Shard(ShardOp::Settle {
+            consumer: consumer(n),
+            settlements: settlements(parse_verdict(name), ranges),
+        }),
         ("settle", [n, parts @ ..]) => {
             let parts = parts
                 .split(|word| *word == "/")
                 .flat_map(|part| settlements(parse_verdict(part[0]), &part[1..]));
-            Op::Settle { consumer: consumer(n), settlements: parts.collect() }
+            Op::Shard(ShardOp::Settle { consumer: consumer(n), settlements: parts.collect() })
         }
         ("nack-after", [ms, n, ranges @ ..]) => {
             let verdict = Verdict::NackAfter { delay_ms: number_u32(ms) };
-            Op::Settle { consumer: consumer(n), settlements: settlements(verdict, ranges) }
+            Op::Shard(ShardOp::Settle { consumer: consumer(n), settlements: settlements(verdict, ranges) })
         }
         _ => return None,
     })
@@ -395,27 +403,28 @@ fn delivery_op(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
 fn system_op(name: &str, args: &[&str]) -> Option<Op> {
     let namespace = |n: &str| NamespaceName::parse(n).unwrap();
     Some(match (name, args) {
-        ("form", nodes) => {
-            Op::FormCluster { nodes: nodes.iter().map(|n| node_record(number(n), number(n))).collect() }
-        }
+        ("form", nodes) => Op::System(SystemOp::FormCluster {
+            nodes: nodes.iter().map(|n| node_record(number(n), number(n))).collect(),
+        }),
         ("register", [node, incarnation]) => {
-            Op::RegisterNode { node: node_record(number(node), number(incarnation)) }
+            Op::System(SystemOp::RegisterNode { node: node_record(number(node), number(incarnation)) })
         }
         ("create-namespace", [n, shards]) => {
-            Op::CreateNamespace { namespace: namespace(n), shards: number_u32(shards) }
+            Op::System(SystemOp::CreateNamespace { namespace: namespace(n), shards: number_u32(shards) })
         }
         ("delete-namespace", [n, id, revision]) => {
             let id = NamespaceId::new(number(id));
-            Op::DeleteNamespace { namespace: namespace(n), id, revision: number(revision) }
+            Op::System(SystemOp::DeleteNamespace { namespace: namespace(n), id, revision: number(revision) })
         }
-        ("close-shard", [revision]) => Op::CloseShard { revision: number(revision) },
-        ("cancel-namespace-deletion", [n, id]) => {
-            Op::CancelNamespaceDeletion { namespace: namespace(n), id: NamespaceId::new(number(id)) }
-        }
-        ("open-shard", [revision, place @ ..]) => Op::OpenShard {
+        ("close-shard", [revision]) => Op::Shard(ShardOp::CloseShard { revision: number(revision) }),
+        ("cancel-namespace-deletion", [n, id]) => Op::System(SystemOp::CancelNamespaceDeletion {
+            namespace: namespace(n),
+            id: NamespaceId::new(number(id)),
+        }),
+        ("open-shard", [revision, place @ ..]) => Op::Shard(ShardOp::OpenShard {
             revision: number(revision),
             place: place.first().map_or(ShardPlace::ONLY, |p| shard_place(p)),
-        },
+        }),
         _ => return None,
     })
 }

@@ -25,16 +25,7 @@ fn reply(reply: &Reply) -> String {
         Ok(Answer::ProducerOpened { session, epoch, last_sequence }) => {
             format!("producer in session {session}: epoch {epoch} last sequence {last_sequence}")
         }
-        Ok(Answer::Published { first_offset, count, routed, log_id, duplicate, discarded }) => {
-            published(&Appended {
-                first_offset: *first_offset,
-                count: *count,
-                routed: *routed,
-                duplicate_of: duplicate.then_some(*log_id),
-                discarded: discarded.clone(),
-            })
-        }
-        Ok(Answer::PublishedEach { outcomes, .. }) => {
+        Ok(Answer::Published { outcomes, .. }) => {
             let each = |o: &Result<Appended, OpError>| match o {
                 Ok(appended) => published(appended),
                 Err(error) => refused(error),

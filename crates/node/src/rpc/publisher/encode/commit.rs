@@ -2,7 +2,7 @@
 
 use super::{Contents, Encoded, Encoder, request};
 use crate::rpc::consumer;
-use quorate_machine::{Commit, CommitSettle, Invalid, Op, OpError, Publishes};
+use quorate_machine::{Commit, CommitSettle, Invalid, Op, OpError, Publishes, ShardOp};
 use quorate_types::{Refusal, Rope};
 use quorate_wire::{self as wire, v1};
 
@@ -21,7 +21,11 @@ impl Encoder<'_> {
         if let Some((_, refusal)) = contents.refused.first() {
             return Err(refusal.clone());
         }
-        let op = Op::Commit(Box::new(Commit { settles, publishes, must_store: commit.must_store }));
+        let op = Op::Shard(ShardOp::Commit(Box::new(Commit {
+            settles,
+            publishes,
+            must_store: commit.must_store,
+        })));
         Ok(Encoded { op, fragment, contents })
     }
 }
@@ -83,7 +87,7 @@ mod tests {
         };
         let limits = GatewayLimits::new(&Config::default());
         let Encoded { op, fragment, .. } = encode(&request, &limits, ShardPlace::ONLY, &Denied::default())?;
-        let Op::Commit(commit) = op else { panic!("{op:?}") };
+        let Op::Shard(ShardOp::Commit(commit)) = op else { panic!("{op:?}") };
         Ok((*commit, fragment))
     }
 

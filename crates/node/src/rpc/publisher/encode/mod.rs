@@ -7,9 +7,9 @@ mod messages;
 use super::authorize::Denied;
 use super::request;
 use crate::data::gateway::GatewayLimits;
-use quorate_machine::{Op, Publish, PublishRun, PublishView, Publishes, PublishesBuilder, RunView, Runs};
+use quorate_machine::{Op, PublishView, Publishes, PublishesBuilder, Runs, ShardOp};
 use quorate_types::{Refusal, Rope, ShardPlace};
-use quorate_wire::{self as wire, v1};
+use quorate_wire::v1;
 use std::collections::BTreeMap;
 
 /// A request that can be submitted.
@@ -26,7 +26,7 @@ pub(super) struct Encoded {
 pub(super) struct Contents {
     /// Length of the fragment.
     pub(super) bytes: u64,
-    /// Length of each topic's part of the fragment. Empty for an `Op::Publish`, which has only one topic.
+    /// Length of each topic's part of the fragment.
     pub(super) topic_bytes: Vec<u32>,
     /// The topics that this node refused, by their index, and why. The shard refuses them as well, but cannot know the reason.
     pub(super) refused: Vec<(usize, Refusal)>,
@@ -49,11 +49,7 @@ pub(super) fn encode(
     let encoder = Encoder { request, limits, shard, denied: &denied.topics };
     match &request.commit {
         Some(commit) => encoder.commit(commit),
-        None if request.extra_topics.is_empty() => encoder.publish(),
-        None => {
-            let (publishes, fragment, contents) = encoder.publishes()?;
-            Ok(Encoded { op: Op::PublishEach(publishes), fragment, contents })
-        }
+        None => encoder.publish(),
     }
 }
 
@@ -65,20 +61,15 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    /// Encodes a publish to one topic.
+    /// Encodes a request that is not a commit.
     fn publish(&self) -> Result<Encoded, Refusal> {
-        if let Some(refusal) = self.denied.get(&0) {
+        let (publishes, fragment, contents) = self.publishes()?;
+
+        // If the only topic is refused, the shard has nothing to store.
+        if let ([(_, refusal)], 1) = (contents.refused.as_slice(), publishes.count()) {
             return Err(refusal.clone());
         }
-        let v1::PublishRequest { topic, messages, mandatory, .. } = self.request;
-        wire::topic_of_bytes(topic.as_bytes())?;
-        self.check_limits()?;
-        let mut runs = Vec::new();
-        let publish = self.check_publish(0, (topic.as_bytes(), messages, *mandatory), &mut runs)?;
-        let op = Op::Publish(to_owned(publish)?);
-        let fragment = fragment::encode(self.request, std::iter::once(&messages[..]));
-        let contents = Contents { bytes: fragment.len() as u64, ..Contents::default() };
-        Ok(Encoded { op, fragment, contents })
+        Ok(Encoded { op: ShardOp::Publish(publishes).into(), fragment, contents })
     }
 
     /// Encodes the publishes to all topics of the request. Their fragments are concatenated.
@@ -121,17 +112,8 @@ const EMPTY_PUBLISH: PublishView<'static> = PublishView {
 
 /// An operation that only uses up a sequence number. It takes the place of a request that [`encode`] has refused, so
 /// that the client can continue its session with the next number.
-pub(super) fn empty_publish() -> Result<Op, Refusal> {
-    to_owned(EMPTY_PUBLISH).map(Op::Publish)
-}
-
-fn to_owned(publish: PublishView<'_>) -> Result<Publish, Refusal> {
-    let PublishView { topic, runs, fragment_bytes, message_bytes_max, create_topic, mandatory } = publish;
-    let run = |RunView { subject, count, options }| {
-        Ok(PublishRun { subject: wire::subject(subject)?, count, options })
-    };
-    let (topic, runs) = (wire::topic(topic)?, runs.map(run).collect::<Result<_, Refusal>>()?);
-    Ok(Publish { topic, runs, fragment_bytes, message_bytes_max, create_topic, mandatory })
+pub(super) fn empty_publish() -> Op {
+    ShardOp::Publish(Publishes::default()).into()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use super::*;
 use crate::config::Config;
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_machine::ShardOp;
 use quorate_machine::block;
 use quorate_types::Reason;
 
@@ -34,8 +35,8 @@ fn refused(messages: Vec<Bytes>) -> Refusal {
 fn messages_stay_encoded_and_consecutive_equal_subjects_share_a_run() {
     let messages = vec![encoded("a", 3), encoded("a", 300), encoded("b", 1), encoded("a", 1)];
     let Encoded { op, fragment, .. } = encode_request(&request(messages.clone())).unwrap();
-    let Op::Publish(publish) = op else { panic!("{op:?}") };
-    let runs: Vec<(&str, u32)> = publish.runs.iter().map(|r| (r.subject.as_str(), r.count)).collect();
+    let publish = op.publishes().next().unwrap();
+    let runs: Vec<(&str, u32)> = publish.runs.map(|run| (run.subject, run.count)).collect();
     assert_eq!(runs, [("a", 2), ("b", 1), ("a", 1)]);
     assert_eq!(publish.fragment_bytes as usize, fragment.len());
     assert_eq!(publish.message_bytes_max as usize, messages[1].len());
@@ -73,12 +74,6 @@ fn refusal_of_an_invalid_message_names_its_index() {
     assert_eq!(encode_request(&unnamed).unwrap_err().reason, Reason::InvalidArgument);
 }
 
-#[test]
-fn empty_publish_has_no_messages_and_creates_no_topic() {
-    let Ok(Op::Publish(publish)) = empty_publish() else { panic!("the topic's name must be valid") };
-    assert_eq!((publish.count(), publish.fragment_bytes, publish.create_topic), (0, 0, false));
-}
-
 fn more(topic: &'static [u8], messages: Vec<Bytes>) -> v1::TopicMessages {
     v1::TopicMessages { topic: Bytes::from_static(topic), messages, mandatory: false }
 }
@@ -99,7 +94,7 @@ fn each_topic_is_refused_on_its_own_and_accepted_fragments_are_concatenated() {
         ..request(vec![b.clone(), a.clone()])
     };
     let Encoded { op, fragment, contents } = encode_request(&request).unwrap();
-    let Op::PublishEach(publishes) = op else { panic!("{op:?}") };
+    let Op::Shard(ShardOp::Publish(publishes)) = op else { panic!("{op:?}") };
     let topics: Vec<_> = publishes.iter().map(|p| (p.topic, p.count())).collect();
     let void = ("void", 0);
     assert_eq!(topics, [("orders", 2), void, ("stock", 2), void, void, void, ("orders", 1)]);

@@ -1,0 +1,302 @@
+//! [`ShardOp`]: the operations of a shard.
+//!
+//! The *entry's block* is the payload section of the log entry, and consists of *fragments* (see [`crate::block`]). The
+//! *gateway* is the node that received the client's request.
+
+use super::publishes::Publishes;
+use super::settlement::Settlement;
+use super::{
+    Commit, CompactedBlock, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterSource, Match,
+    MergedBlock, Op, SeekTo, Start,
+};
+use crate::backup::Restore;
+use crate::config::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
+use crate::config::{SubscriptionConfig, TopicConfig};
+use quorate_types::{
+    ConsumerId, Filter, MarkName, Selector, ShardPlace, SubscriptionId, SubscriptionName, TopicId, TopicName,
+    UserName,
+};
+use serde::{Deserialize, Serialize};
+
+/// An operation of a shard. The system group refuses it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ShardOp {
+    // Topics, subscriptions and bindings.
+    /// Creates a topic. Does nothing if the topic already exists with the same settings. Its alternate topic, if any,
+    /// must exist.
+    CreateTopic {
+        /// The name of the topic.
+        topic: TopicName,
+        /// The settings of the topic.
+        config: TopicConfig,
+    },
+    /// Changes some settings of a topic. Answer: [`crate::Answer::Configured`].
+    ConfigureTopic {
+        /// The topic to change.
+        topic: TopicName,
+        /// The settings that change.
+        settings: Vec<TopicSetting>,
+        /// Whether retained messages may be deleted.
+        mode: ConfigureMode,
+    },
+    /// Deletes a topic and its bindings. Its unsettled messages are counted as purged. Refused (`TOPIC_IN_USE`) while
+    /// the topic is the dead-letter topic of a subscription or the alternate topic of another topic.
+    DeleteTopic {
+        /// The topic to delete.
+        topic: TopicName,
+    },
+    /// Creates a subscription without bindings. Its dead-letter topic, if any, must exist unless `create_topic` is set.
+    CreateSubscription {
+        /// The name of the subscription.
+        subscription: SubscriptionName,
+        /// The settings of the subscription.
+        config: SubscriptionConfig,
+        /// Whether to create the dead-letter topic if it does not exist (the gateway's `auto_create_topics` setting).
+        create_topic: bool,
+    },
+    /// Changes some settings of a subscription. Its consumers stay attached. Answer: [`crate::Answer::Configured`].
+    ConfigureSubscription {
+        /// The subscription to change.
+        subscription: SubscriptionName,
+        /// The settings that change.
+        settings: Vec<SubscriptionSetting>,
+        /// Whether messages and dead letters beyond the new limits may be deleted.
+        mode: ConfigureMode,
+    },
+    /// Deletes a subscription; its consumers are closed.
+    DeleteSubscription {
+        /// The subscription to delete.
+        subscription: SubscriptionName,
+    },
+    /// Binds a subscription to a topic. The subscription receives the matching messages that the topic retains from
+    /// `start` on, and then all new matching messages. A selector that is already bound is ignored, even if its start
+    /// was different.
+    ///
+    /// Only the first bind between a topic and a subscription may start in the past (`BINDING_EXISTS`). Otherwise
+    /// messages that an existing selector has routed could be routed again.
+    Bind {
+        /// The topic that the messages come from.
+        topic: TopicName,
+        /// The subscription that receives the messages.
+        subscription: SubscriptionName,
+        /// A message is routed if it matches any of these selectors.
+        selectors: Vec<Selector>,
+        /// The point in the topic at which routing starts.
+        start: Start,
+        /// Whether to create the topic with default settings if it does not exist (the gateway's `auto_create_topics`
+        /// setting).
+        create_topic: bool,
+    },
+    /// Removes a binding. Messages that were already routed stay in the subscription.
+    Unbind {
+        /// The topic of the binding.
+        topic: TopicName,
+        /// The subscription of the binding.
+        subscription: SubscriptionName,
+        /// The selector of the binding.
+        selector: Selector,
+    },
+    /// Forwards new messages of a topic to another topic if their subject matches one of the filters.
+    ///
+    /// A forwarded message is appended to the target by reference, in the log entry that stores the original, and is
+    /// routed there by its subject. It is appended only once, even if several paths lead to the target. Refused
+    /// (`BINDING_LOOP`) if the binding would create a cycle.
+    BindTopic {
+        /// The source topic.
+        from: TopicName,
+        /// The target topic.
+        to: TopicName,
+        /// A message is forwarded if its subject matches any of these filters. A filter that is already bound is
+        /// ignored.
+        filters: Vec<Filter>,
+    },
+    /// Removes a binding between two topics. Messages that were already forwarded stay in the target.
+    UnbindTopic {
+        /// The source topic.
+        from: TopicName,
+        /// The target topic.
+        to: TopicName,
+        /// The filter of the binding.
+        filter: Filter,
+    },
+
+    // Publishing.
+    /// Appends messages to one or more topics, in order, and routes them. Each publish is stored completely or refused,
+    /// independently of the others. Answer: [`crate::Answer::Published`].
+    Publish(Publishes),
+    /// Settles leases and appends messages atomically: one stale lease or one missing topic refuses the entire commit.
+    /// Any session may send it, because the commit names the identity of the consumer that holds the leases. Answer:
+    /// [`crate::Answer::Committed`].
+    Commit(Box<Commit>),
+    /// Cancels a scheduled message: removes it from every subscription in which it is waiting for its first delivery
+    /// time. Refused (`NOT_SCHEDULED`) if there is no such subscription. Answer: [`crate::Answer::Cancelled`].
+    Cancel {
+        /// The topic that the message was published to.
+        topic: TopicName,
+        /// The offset of the message in that topic.
+        offset: u64,
+    },
+
+    // Consuming.
+    /// Attaches a consumer to a subscription. The origin must be the node session in `consumer`.
+    ///
+    /// If the subscription has a consumer with the same identity, that consumer is taken over: it is detached first and
+    /// its messages are requeued, as if its node had failed.
+    Attach {
+        /// The new consumer.
+        consumer: ConsumerId,
+        /// The subscription to consume from.
+        subscription: SubscriptionName,
+        /// The most unsettled messages that the consumer may hold.
+        credit: u32,
+        /// Consumers with a higher priority are served first.
+        priority: i32,
+        /// The identity by which the consumer is recognized when it attaches again after losing its connection.
+        identity: Option<ConsumerIdentity>,
+    },
+    /// Detaches a consumer. Its leased messages are requeued at their old positions.
+    Detach {
+        /// The consumer to detach.
+        consumer: ConsumerId,
+        /// Number of messages that were written to the consumer's connection since it attached, in the order in which
+        /// they were leased. Only these messages count as an attempt.
+        written: u64,
+    },
+    /// Replaces a consumer's credit.
+    SetCredit {
+        /// The consumer to change.
+        consumer: ConsumerId,
+        /// The most unsettled messages that the consumer may hold. 0 stops deliveries.
+        credit: u32,
+    },
+    /// Settles or extends leases. Answer: [`crate::Answer::Settled`].
+    Settle {
+        /// The consumer that holds the leases.
+        consumer: ConsumerId,
+        /// The ranges of positions to settle, each with its verdict.
+        settlements: Vec<Settlement>,
+    },
+
+    // The messages of a subscription.
+    /// Pauses or resumes a subscription. A paused subscription grants no leases. Does nothing if the subscription is
+    /// already in the requested state.
+    SetPaused {
+        /// The subscription to pause or resume.
+        subscription: SubscriptionName,
+        /// Whether the subscription is paused afterwards.
+        paused: bool,
+        /// The user who is recorded with a pause; `None` if authentication is disabled.
+        user: Option<UserName>,
+    },
+    /// Removes the ready and delayed messages of a subscription. Leased messages stay with their consumers. Answer:
+    /// [`crate::Answer::Purged`].
+    ///
+    /// A large purge is completed by later ticks. Until then no leases are granted, and requeued messages are purged
+    /// too.
+    Purge {
+        /// The subscription to purge.
+        subscription: SubscriptionName,
+        /// The first position that stays. `None` purges all positions.
+        before: Option<u64>,
+    },
+    /// Moves a subscription to another point in its topics. Answer: [`crate::Answer::Purged`].
+    ///
+    /// All unsettled messages, including leased ones, are removed and counted as purged. Each bound topic is then
+    /// routed from its new start on, including messages that were settled or dead-lettered before. No leases are
+    /// granted until the removal is complete, and settlements of earlier leases are stale.
+    Seek {
+        /// The subscription to move.
+        subscription: SubscriptionName,
+        /// The new start.
+        to: SeekTo,
+    },
+    /// Saves a mark: for each topic bound to a subscription, the offset of the oldest unsettled message. A mark does
+    /// not retain messages.
+    Mark {
+        /// The subscription to mark.
+        subscription: SubscriptionName,
+        /// The name of the mark. An existing mark with this name is replaced.
+        mark: MarkName,
+    },
+    /// Deletes a mark.
+    DeleteMark {
+        /// The subscription that has the mark.
+        subscription: SubscriptionName,
+        /// The mark to delete.
+        mark: MarkName,
+    },
+    /// Redrives or discards dead letters. Stops when the entry's work budget is used up. A redrive also stops when a
+    /// backlog is full (`BACKLOG_FULL` if no message could be moved). Answer: [`crate::Answer::DeadLetters`].
+    ResolveDeadLetters {
+        /// The subscription that holds the dead letters.
+        subscription: SubscriptionName,
+        /// Where in that subscription the dead letters are.
+        source: DeadLetterSource,
+        /// What happens to the dead letters.
+        action: DeadLetterAction,
+        /// The numbers or positions of the dead letters, in ascending order.
+        ranges: Vec<DeadLetterRange>,
+    },
+
+    // Work for which the leader has read payloads.
+    /// Advances the backfill of a subscription, which routes messages that a topic stored before the binding or seek.
+    ///
+    /// Needed when routing depends on subjects or headers: `apply` does not read blocks, so the leader scans them
+    /// ([`crate::Scan`]) and proposes the matches. Refused if the backfill's cursor or selectors have changed since the
+    /// scan.
+    Backfill {
+        /// The topic that was scanned.
+        topic: TopicId,
+        /// The subscription that is being backfilled.
+        subscription: SubscriptionId,
+        /// The version of the selectors that the scan used.
+        version: u64,
+        /// The first offset that was scanned.
+        from: u64,
+        /// The offset at which the scan ended (exclusive).
+        to: u64,
+        /// The messages in `from..to` that match the selectors, in ascending order.
+        matches: Vec<Match>,
+    },
+    /// Replaces sparse blocks ([`crate::CompactableBlock`]) with copies of the messages that are still needed, which the
+    /// leader has read. A block is left unchanged if the copies lack a message that is needed when the operation is
+    /// applied.
+    Compact {
+        /// The blocks to replace. The entry's block contains one fragment for each of their runs, in the same order.
+        blocks: Vec<CompactedBlock>,
+    },
+    /// Merges consecutive small blocks of a topic ([`crate::SmallBlocks`]), which the leader has read, into one
+    /// block. Blocks that have changed since they were read are left unchanged.
+    MergeBlocks {
+        /// The merged blocks. The entry's block contains one fragment for each, in the same order.
+        blocks: Vec<MergedBlock>,
+    },
+
+    // The shard as a whole.
+    /// Closes an empty shard before its namespace is deleted. A closed shard accepts no new topics or subscriptions.
+    ///
+    /// Refused if the shard is not empty (`NAMESPACE_NOT_EMPTY`) or was opened at a later revision
+    /// (`NAMESPACE_CHANGED`).
+    CloseShard {
+        /// The revision of the namespace that is to be deleted.
+        revision: u64,
+    },
+    /// Opens a shard because its namespace was created, or its deletion was cancelled. The shard then accepts topics
+    /// and subscriptions, and refuses a [`Self::CloseShard`] with an earlier revision. Refused (`NAMESPACE_CHANGED`) if
+    /// the shard was closed at this revision or a later one.
+    OpenShard {
+        /// The revision to which the namespace was raised.
+        revision: u64,
+        /// The shard's index among the shards of its namespace. Once opened, the shard refuses topics and messages that
+        /// belong on another shard.
+        place: ShardPlace,
+    },
+    /// One step of restoring a shard from a backup. Answer: [`crate::Answer::Restored`].
+    Restore(Box<Restore>),
+}
+
+impl From<ShardOp> for Op {
+    fn from(op: ShardOp) -> Self {
+        Self::Shard(op)
+    }
+}

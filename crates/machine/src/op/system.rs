@@ -1,0 +1,134 @@
+//! [`SystemOp`]: the operations of the system group.
+//!
+//! The *revision* of a namespace is a counter that orders its concurrent creations and deletions.
+
+use super::{NodeRecord, Op};
+use crate::backup::NamespaceRestore;
+use crate::system::quota::{Quota, QuotaTarget};
+use crate::system::users::AccessChange;
+use quorate_types::{GroupId, NamespaceId, NamespaceName, NodeId};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// An operation of the system group. A shard refuses it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SystemOp {
+    // Nodes.
+    /// Initializes a new cluster: records its nodes, and creates the `default` namespace with one shard.
+    FormCluster {
+        /// The initial nodes, each with its own id.
+        nodes: Vec<NodeRecord>,
+    },
+    /// Updates the record of a known node that has started, possibly with a new incarnation or address.
+    RegisterNode {
+        /// The record that the node reports.
+        node: NodeRecord,
+    },
+    /// Records the addresses and the zone of a node, and adds an unknown node to the cluster if `allow_new` is set.
+    /// Refused (`NODE_REMOVED`) for an incarnation that was removed from the cluster.
+    JoinNode {
+        /// The record that the node reports.
+        node: NodeRecord,
+        /// The zone of the node; empty if it has none.
+        zone: String,
+        /// Whether the node may be added if the cluster does not know it.
+        allow_new: bool,
+    },
+    /// Starts to remove a node: its replicas are moved to other nodes, and then the node is forgotten. Refused
+    /// (`QUORUM_AT_RISK`) if too few nodes would remain.
+    RemoveNode {
+        /// The node to remove.
+        node: NodeId,
+    },
+    /// Completes the removal of a node that has no replicas left. Only the leader of the system group proposes it,
+    /// because only the leader knows for certain that the node is not a voter of that group.
+    ForgetNode {
+        /// The node to forget.
+        node: NodeId,
+    },
+    /// Acquires or extends the cluster's single drain slot for a node that is about to stop. Refused (`DRAIN_BUSY`)
+    /// while another node holds the slot.
+    BeginDrain {
+        /// The node to drain.
+        node: NodeId,
+        /// How long the node holds the slot. Clamped to between 1 second and 1 day.
+        duration: Duration,
+    },
+    /// Releases the drain slot, because the node is serving again or an operator has ended the drain. Does nothing
+    /// unless this node holds the slot.
+    EndDrain {
+        /// The node that holds the slot.
+        node: NodeId,
+    },
+
+    // Placement.
+    /// Starts to move the replicas of a group to other nodes. Changes nothing if the group's placement is not `from`,
+    /// or if the group is already moving and none of its target nodes is being removed.
+    MoveGroup {
+        /// The group to move.
+        group: GroupId,
+        /// The group's nodes, as the leader of the system group saw them.
+        from: Vec<NodeId>,
+        /// The nodes that the group moves to.
+        to: Vec<NodeId>,
+    },
+    /// Completes a move: the group's voters are on the target nodes, so its former nodes can delete their replicas.
+    GroupMoved {
+        /// The group that has moved.
+        group: GroupId,
+        /// The nodes that the group's voters are on now.
+        to: Vec<NodeId>,
+    },
+
+    // Namespaces.
+    /// Creates a namespace and places its shards on nodes. If the namespace already exists with the same number of
+    /// shards, its revision is raised, which makes a concurrent deletion fail. Answer:
+    /// [`crate::Answer::NamespaceCreated`].
+    CreateNamespace {
+        /// The name of the namespace.
+        namespace: NamespaceName,
+        /// The number of shards. It cannot be changed later.
+        shards: u32,
+    },
+    /// Raises the revision of a namespace after its deletion was refused, so that the shards which the deletion had
+    /// closed can be opened again. Answer: [`crate::Answer::NamespaceCreated`].
+    CancelNamespaceDeletion {
+        /// The name of the namespace.
+        namespace: NamespaceName,
+        /// The id of the namespace. If it has been deleted in the meantime, it is not created again.
+        id: NamespaceId,
+    },
+    /// Deletes a namespace. The proposer must have closed all of its shards at this revision.
+    DeleteNamespace {
+        /// The name of the namespace.
+        namespace: NamespaceName,
+        /// The id of the namespace. A namespace that was created again with the same name has a different id.
+        id: NamespaceId,
+        /// The revision at which the deletion began. The deletion is refused if the revision has been raised since.
+        revision: u64,
+    },
+    /// Begins, completes or aborts the restore of a namespace.
+    RestoreNamespace(Box<NamespaceRestore>),
+
+    // Users and quotas.
+    /// Changes users and roles.
+    Access(AccessChange),
+    /// Sets a quota, or replaces it.
+    PutQuota {
+        /// The namespace or user that the quota applies to.
+        target: QuotaTarget,
+        /// The limits of the quota.
+        quota: Quota,
+    },
+    /// Deletes a quota, if it exists.
+    DeleteQuota {
+        /// The namespace or user that the quota applies to.
+        target: QuotaTarget,
+    },
+}
+
+impl From<SystemOp> for Op {
+    fn from(op: SystemOp) -> Self {
+        Self::System(op)
+    }
+}
