@@ -1,0 +1,128 @@
+"""Starts real `quorate serve` processes with authentication, on free loopback ports."""
+
+import contextlib
+import json
+import os
+import random
+import secrets
+import socket
+import subprocess
+import time
+
+# The time limit of every wait. It is long because only a failing test uses it up.
+DEADLINE_S = 60
+POLL_INTERVAL_S = 0.1
+
+# This process's environment, without the developer's own settings for Quorate.
+ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("QUORATE_")}
+
+
+class Failure(Exception):
+    """A check did not hold."""
+
+
+def eventually(check):
+    """Calls `check` until it raises no Failure, and returns its result. After the deadline, raises its last Failure."""
+    deadline = time.monotonic() + DEADLINE_S
+    while True:
+        try:
+            return check()
+        except Failure:
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(POLL_INTERVAL_S)
+
+
+class Cluster:
+    """Three nodes with the administrator `admin`. They run inside a `with` block."""
+
+    def __init__(self, binary, directory):
+        self.binary = binary
+        self.directory = directory
+        self.password = secrets.token_hex(16)
+        self.password_file = directory / "password"
+
+        ports = free_ports()
+        self.nodes = [Node(self, number, ports) for number in (1, 2, 3)]
+
+    def __enter__(self):
+        self.password_file.touch(mode=0o600)
+        self.password_file.write_text(self.password)
+
+        for node in self.nodes:
+            node.start()
+        self.wait_until_healthy()
+        return self
+
+    def __exit__(self, *_error):
+        for node in self.nodes:
+            node.kill()
+
+    def wait_until_healthy(self):
+        """Waits until all nodes are up and accept the administrator."""
+        for node in self.nodes:
+            eventually(lambda: self.run("cluster status", via=[node]))
+
+    def make_leader(self, node):
+        """Makes the node the leader of the virtual host `/`. Fails if another node still leads it afterwards."""
+        group = self._default_group()
+        if group["leader"] != node.number:
+            self.run(f"cluster transfer-leader {group['id']} --to {node.number}")
+
+        if self._default_group()["leader"] != node.number:
+            raise Failure(f"node {node.number} did not become the leader")
+
+    def run(self, words, via=None):
+        """Runs a `quorate` command as the administrator, and returns its output."""
+        addresses = ",".join(node.addresses["client"] for node in via or self.nodes)
+        options = [f"--nodes={addresses}", "--user=admin", f"--password-file={self.password_file}", "--output=json"]
+        result = subprocess.run([self.binary, *words.split(), *options], env=ENVIRONMENT, capture_output=True, text=True)
+
+        if result.returncode != 0:
+            raise Failure(f"`quorate {words}` failed: {result.stderr}{result.stdout}")
+        return result.stdout
+
+    def _default_group(self):
+        groups = json.loads(self.run("cluster status"))["groups"]
+        return next(group for group in groups if group.get("namespace") == "default")
+
+
+class Node:
+    def __init__(self, cluster, number, ports):
+        self.cluster = cluster
+        self.number = number
+        self.addresses = {name: f"127.0.0.1:{next(ports)}" for name in ("client", "peer", "http", "dashboard", "amqp")}
+        self.url = f"amqp://admin:{cluster.password}@{self.addresses['amqp']}"
+        self._process = None
+
+    def start(self):
+        """Starts the node. It exits by itself if this process dies."""
+        peers = ",".join(f"{node.number}={node.addresses['peer']}" for node in self.cluster.nodes)
+        command = [
+            self.cluster.binary,
+            "serve",
+            f"--node={self.number}",
+            f"--peers={peers}",
+            f"--data-dir={self.cluster.directory}/node-{self.number}",
+            *(f"--listen-{name}={address}" for name, address in self.addresses.items()),
+            "--auth",
+            f"--auth-admin-password-file={self.cluster.password_file}",
+            "--worker-threads=1",
+            "--exit-with-parent",
+        ]
+
+        with open(self.cluster.directory / f"node-{self.number}.log", "a") as log:
+            self._process = subprocess.Popen(command, env=ENVIRONMENT, stdin=subprocess.PIPE, stdout=log, stderr=log)
+
+    def kill(self):
+        """Does `kill -9`."""
+        self._process.kill()
+        self._process.communicate()
+
+
+def free_ports():
+    """Yields free ports below the range of outgoing connections, which could take a port while its node is down."""
+    for port in range(random.randrange(20_000, 30_000), 32_768):
+        with contextlib.suppress(OSError):
+            socket.create_server(("127.0.0.1", port)).close()
+            yield port

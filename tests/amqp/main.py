@@ -1,0 +1,66 @@
+"""Runs one AMQP check against a new cluster. `run` calls this program after it has built what the check needs."""
+
+import argparse
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from cluster import Cluster, Failure
+from failover import COMMANDS, check_failover
+
+HERE = Path(__file__).resolve().parent
+LOG_LINES_SHOWN = 15
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", help="the quorate binary")
+
+    checks = parser.add_subparsers(dest="check", required=True)
+    checks.add_parser("conformance").add_argument("pattern", nargs="?", default="")
+    checks.add_parser("examples").add_argument("languages", nargs="+", choices=COMMANDS)
+    return parser.parse_args()
+
+
+def check_conformance(cluster, pattern):
+    command = [
+        sys.executable,
+        HERE / "conformance/run.py",
+        f"--url={cluster.nodes[0].url}",
+        f"--url2={cluster.nodes[1].url}",
+        f"--known-failures={HERE / 'known-failures.txt'}",
+        pattern,
+    ]
+    if subprocess.run(command).returncode != 0:
+        raise Failure("the conformance cases did not pass")
+
+
+def print_log_ends(directory):
+    for log in sorted(directory.glob("*.log")):
+        lines = log.read_text(errors="replace").splitlines()
+        print(f"\n-- {log.name}", *lines[-LOG_LINES_SHOWN:], sep="\n")
+
+
+def main():
+    options = parse_arguments()
+    directory = Path(tempfile.mkdtemp(prefix="quorate-amqp-"))
+
+    try:
+        with Cluster(options.binary, directory) as cluster:
+            if options.check == "conformance":
+                check_conformance(cluster, options.pattern)
+            else:
+                check_failover(cluster, options.languages)
+    except Failure as failure:
+        print_log_ends(directory)
+        print(f"\nFAILED: {failure}\nThe logs and data are in {directory}")
+        return 1
+
+    shutil.rmtree(directory)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
