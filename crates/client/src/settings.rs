@@ -232,6 +232,18 @@ impl SubscriptionSettings {
         self.mark_changed("backlog.when_full")
     }
 
+    /// Sets whether the subscription is deleted when its last consumer leaves.
+    pub fn delete_when_unused(&mut self, enabled: bool) -> &mut Self {
+        self.config.delete_when_unused = enabled;
+        self.mark_changed("delete_when_unused")
+    }
+
+    /// Sets the time without a consumer after which the subscription is deleted. `None`: it does not expire.
+    pub fn expires_after(&mut self, time: Option<Duration>) -> &mut Self {
+        self.config.expires_after_ms = time.map(millis);
+        self.mark_changed("expires_after_ms")
+    }
+
     fn mark_changed(&mut self, path: &str) -> &mut Self {
         self.paths.push(path.to_owned());
         self

@@ -37,6 +37,7 @@ pub use codec::entry;
 pub use commands::UnsupportedVersion;
 pub use config::backlog::{BacklogLimit, WhenFull};
 pub use config::backoff::Backoff;
+pub use config::lifetime::{Lifetime, Owner};
 pub use config::settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
 pub use config::{DeadLetterLimits, SubscriptionConfig, SubscriptionKind, TopicConfig};
 pub use machine::Machine;
@@ -52,9 +53,10 @@ pub use op::batch::{Batch, Envelope, Origin};
 pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBuilder, RunView, Runs};
 pub use op::settlement::{Settlement, Verdict};
 pub use op::{
-    Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerToken, DeadLetterAction, DeadLetterRange,
-    DeadLetterSource, Match, MergeSource, MergedBlock, NodeRecord, Op, ProducerInstance, Publish, PublishRun,
-    RetainedRun, RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
+    Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, ConsumerToken, DeadLetterAction,
+    DeadLetterRange, DeadLetterSource, DeleteConditions, Match, MergeSource, MergedBlock, NodeRecord, Op,
+    ProducerInstance, Publish, PublishRun, RetainedRun, RunLocation, RunRef, SeekTo, SessionOp, ShardOp,
+    Start, SystemOp,
 };
 pub use op_error::{
     Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, WrongShard,
@@ -65,8 +67,8 @@ pub use sessions::producers::ProducerView;
 pub use shard::{
     BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, MarkView, Pause,
     PeekPage, PeekStates, PeekedRun, PeekedState, Scan, Shard, ShardStats, SmallBlocks, SparseSearch,
-    SubscriptionStats, SubscriptionSummary, SubscriptionView, TopicBindingView, TopicStats, TopicView,
-    TraceRoute, Violation,
+    SubscriptionState, SubscriptionStats, SubscriptionSummary, SubscriptionView, TopicBindingView,
+    TopicStats, TopicView, TraceRoute, Violation,
 };
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};

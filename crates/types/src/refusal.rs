@@ -92,6 +92,14 @@ reasons! {
     NamespaceNotEmpty = "NAMESPACE_NOT_EMPTY", Refused;
     /// The topic is the dead-letter topic of a subscription or the alternate topic of another topic.
     TopicInUse = "TOPIC_IN_USE", Refused;
+    /// The subscription has a consumer, and the request deletes it only if it is unused.
+    SubscriptionInUse = "SUBSCRIPTION_IN_USE", Refused;
+    /// The subscription has messages, and the request deletes it only if it is empty.
+    SubscriptionNotEmpty = "SUBSCRIPTION_NOT_EMPTY", Refused;
+    /// The subscription does not have the owner that the request names.
+    WrongOwner = "WRONG_OWNER", Refused;
+    /// The node session that would own the new subscription has ended.
+    OwnerNotFound = "OWNER_NOT_FOUND", Refused;
     /// The binding would forward messages in a cycle.
     BindingLoop = "BINDING_LOOP", Refused;
     /// A mandatory publish contains a message that matches no subscription, or a commit that must store its messages
@@ -113,7 +121,7 @@ reasons! {
     LimitReached = "LIMIT_REACHED", Refused;
     /// A matching subscription has reached its backlog limit. No message of the publish was stored.
     BacklogFull = "BACKLOG_FULL", Refused;
-    /// The subscription allows only one consumer, and one is already attached.
+    /// A consumer is already attached, and the subscription or one of the two consumers is exclusive.
     SubscriptionExclusive = "SUBSCRIPTION_EXCLUSIVE", Refused;
     /// The lease is not held by this consumer in this attempt, or a commit would settle messages out of key order.
     StaleLease = "STALE_LEASE", Refused;

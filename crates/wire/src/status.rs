@@ -33,6 +33,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::ConsumerNotFound
         | Reason::MarkNotFound
         | Reason::ProducerNotFound
+        | Reason::OwnerNotFound
         | Reason::NoInbox
         | Reason::NodeNotFound
         | Reason::ConnectionNotFound
@@ -55,6 +56,9 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::WrongShard
         | Reason::CrossShard
         | Reason::SubscriptionExclusive
+        | Reason::SubscriptionInUse
+        | Reason::SubscriptionNotEmpty
+        | Reason::WrongOwner
         | Reason::StaleLease
         | Reason::NotScheduled
         | Reason::ProducerFenced

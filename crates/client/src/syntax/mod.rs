@@ -4,12 +4,14 @@
 //! Each `parse_…` function fails with a message for the user who typed the text.
 
 mod backoff;
+mod lifetime;
 mod position;
 mod routing;
 mod size;
 mod time;
 
 pub use backoff::{format_backoff, parse_backoff};
+pub use lifetime::format_lifetime;
 pub use position::{parse_seek_target, parse_start};
 pub use routing::format_binding;
 pub use size::{format_size, format_when_full, parse_size};

@@ -116,6 +116,22 @@ pub(super) const OF_SUBSCRIPTION: &[Setting<v1::SubscriptionConfig, Subscription
             Ok(settings.when_full(v1::WhenFull::from_str_name(&name).ok_or("unknown value")?))
         },
     },
+    Setting {
+        option: "delete-when-unused",
+        label: "Delete when unused",
+        hint: "Deletes the subscription and its messages when its last consumer leaves.",
+        choices: BOOLEAN,
+        get: |config| Some(config.delete_when_unused.to_string()),
+        set: |settings, text| Ok(settings.delete_when_unused(parse(text)?)),
+    },
+    Setting {
+        option: "expires-after",
+        label: "Expires after",
+        hint: "Deletes the subscription and its messages after this time without a consumer. A duration, or none.",
+        choices: &[],
+        get: |config| config.expires_after_ms.map(format_duration_ms),
+        set: |settings, text| Ok(settings.expires_after(or_none(text, parse_duration)?)),
+    },
 ];
 
 pub(super) const OF_TOPIC: &[Setting<v1::TopicConfig, TopicSettings>] = &[
@@ -210,6 +226,8 @@ mod tests {
                 bytes_max: None,
                 when_full: v1::WhenFull::DropOldest.into(),
             }),
+            delete_when_unused: true,
+            expires_after_ms: Some(90_000),
             ..Default::default()
         };
         let mut settings = SubscriptionSettings::default();

@@ -10,7 +10,7 @@ use crate::view::{
 };
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_client::syntax::{format_backoff, format_binding};
+use quorate_client::syntax::{format_backoff, format_binding, format_lifetime};
 use quorate_client::{PeekOptions, PeekedMessage, PeekedState, v1};
 use quorate_types::Permission::{Configure, Consume};
 use std::cmp::Reverse;
@@ -243,6 +243,8 @@ fn facts(
         Fact::new("Dead letters", dead_letters),
         Fact::new("Routed so far", counters.routed.grouped()).note(outcomes.join(", ")),
     ]);
+    let lifetime = format_lifetime(&config, details.owner.as_ref());
+    facts.extend(lifetime.into_iter().map(|condition| Fact::new("Deleted", condition)));
     facts.extend(
         details
             .marks

@@ -6,9 +6,9 @@ use bytes::{Bytes, BytesMut};
 use criterion::Criterion;
 use quorate_machine::block;
 use quorate_machine::{
-    Answer, Applied, Batch, Deliver, Effect, Envelope, LeaseRun, Machine, MessageOptions, Op, Origin,
-    Publish, PublishRun, Publishes, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, TopicConfig,
-    Verdict,
+    Answer, Applied, Batch, ConsumerMode, Deliver, Effect, Envelope, LeaseRun, Machine, MessageOptions, Op,
+    Origin, Publish, PublishRun, Publishes, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig,
+    TopicConfig, Verdict,
 };
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, LogId, Millis, NodeId, SessionId, Subject, SubscriptionName,
@@ -150,6 +150,7 @@ impl BenchShard {
             credit,
             priority: 0,
             identity: None,
+            mode: ConsumerMode::Normal,
         });
     }
 

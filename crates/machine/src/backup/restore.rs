@@ -311,7 +311,10 @@ impl Machine {
     }
 
     fn end_restore(&mut self, ctx: &mut Context) -> Result<(), OpError> {
-        self.require_shard()?.finish_loading(|_| false).map_err(|_| RestoreError::Inconsistent)?;
+        let shard = self.require_shard()?;
+        shard.finish_loading(|_| false).map_err(|_| RestoreError::Inconsistent)?;
+        shard.renew_all(ctx);
+
         let restoring = self.restore_progress()?;
         restoring.is_complete = true;
         let first = restoring.last_session_before.saturating_add(1);

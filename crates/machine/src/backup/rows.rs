@@ -10,7 +10,7 @@ use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
 use crate::sessions::{Session, SessionKind};
 use crate::shard::{Block, Context};
-use quorate_types::{LogId, Millis, SessionId};
+use quorate_types::{Limits, LogId, Millis, SessionId};
 use std::collections::BTreeMap;
 
 /// The content of a shard, except for the message payloads. A restore loads `header`, `rows`, `entries` and
@@ -36,16 +36,23 @@ impl Machine {
     /// Converts this shard into a backup. Returns `None` for the system group, during a restore, and before the first
     /// log entry.
     ///
-    /// Leased messages are requeued and keep their attempt counts. Time and memory grow with the number of rows, so
-    /// call this on a state machine that was loaded from a copy of the rows, not on a live replica.
+    /// Leased messages are requeued and keep their attempt counts. Subscriptions that have an owner are left out.
+    ///
+    /// Time and memory grow with the number of rows, so call this on a state machine that was loaded from a copy of the
+    /// rows, not on a live replica.
     #[must_use]
     pub fn into_backup(mut self) -> Option<ShardBackup> {
         let log_id = self.applied()?;
         let now = self.now();
         let producers = self.numbered_producers();
-        let mut ctx = Context::new(log_id, now, self.limits().clone(), DirtyRows::default());
+
+        // No tick follows, so the messages of deleted subscriptions must be removed at once.
+        let limits = Limits { transitions_max: u32::MAX, ..self.limits().clone() };
+        let mut ctx = Context::new(log_id, now, limits, DirtyRows::default());
         let shard = self.shard_mut().filter(|shard| !shard.is_restoring())?;
         shard.detach_all_consumers(&mut ctx);
+        shard.reset_lifetimes(&mut ctx);
+
         let header = ShardHeader {
             place: shard.place,
             now,

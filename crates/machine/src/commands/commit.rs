@@ -196,7 +196,7 @@ impl Shard {
         token: &ConsumerToken,
     ) -> Option<ConsumerId> {
         let state = self.subscriptions.get(&subscription)?;
-        state.identities.get(token).copied().filter(|id| state.consumers.contains(id))
+        state.identities.get(token).copied().filter(|id| state.is_attached(*id))
     }
 
     /// Checks that all publishes of the commit can be stored, and routes them.

@@ -1,47 +1,54 @@
-//! Attaches and detaches consumers, and changes their credit.
+//! Attaches and detaches consumers, and changes their credit and mode.
 //!
 //! A consumer that reconnects presents the same [`ConsumerIdentity`] and *takes over* from its former self: the former
 //! consumer is detached, and the new one inherits its place in the order in which consumers attached.
 
 use crate::config::SubscriptionKind;
-use crate::op::ConsumerIdentity;
 use crate::op::applied::{Answer, Effect, Reply};
+use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{Consumer, Context, Shard};
+use crate::shard::{Consumer, Context, Shard, Subscription};
 use quorate_types::{ConsumerId, NodeId, SubscriptionId, SubscriptionName, simulation};
 
+/// A consumer that asks to be attached. The fields are those of the attach operation.
+#[derive(Clone, Copy)]
+pub(crate) struct NewConsumer {
+    pub(crate) id: ConsumerId,
+    /// The node that owns the session in `id`.
+    pub(crate) node: NodeId,
+    pub(crate) credit: u32,
+    pub(crate) priority: i32,
+    pub(crate) identity: Option<ConsumerIdentity>,
+    pub(crate) mode: ConsumerMode,
+}
+
 impl Shard {
-    /// Attaches consumer `id` to a subscription. `node` is the node that owns the session in `id`. A refused attach
-    /// changes nothing; in particular, it takes over no consumer.
-    pub(crate) fn attach(
-        &mut self,
-        (id, node): (ConsumerId, NodeId),
-        name: &SubscriptionName,
-        (credit, priority): (u32, i32),
-        identity: Option<ConsumerIdentity>,
-        ctx: &mut Context,
-    ) -> Reply {
+    /// Attaches a consumer to a subscription. A refused attach changes nothing; in particular, it takes over no
+    /// consumer.
+    pub(crate) fn attach(&mut self, new: NewConsumer, name: &SubscriptionName, ctx: &mut Context) -> Reply {
+        let NewConsumer { id, node, credit, priority, identity, mode } = new;
         let max = ctx.limits.credit_max;
-        refuse_if!(!(1..=max).contains(&credit), Invalid::Credit { credit, max });
+        let has_valid_credit = mode == ConsumerMode::Passive || (1..=max).contains(&credit);
+        refuse_if!(!has_valid_credit, Invalid::Credit { credit, max });
+
         let subscription = self.subscription_id(name)?;
         refuse_if!(self.consumers.contains_key(&id), Invalid::ConsumerAttached(id));
         let identity =
             identity.filter(|_| !simulation::bug_enabled("ignore the identity of a reattaching consumer"));
         let former = self.consumer_with_identity(subscription, identity)?;
+
         let Some(state) = self.subscriptions.get(&subscription) else { return Ok(Answer::Done) };
-        let replaced = usize::from(former.is_some_and(|former| state.consumers.contains(&former)));
-        if state.config.kind == SubscriptionKind::Exclusive
-            && state.consumers.len() > replaced
-            && let Some(&consumer) = state.consumers.first()
-        {
-            return Err(OpError::SubscriptionExclusive { subscription: name.clone(), consumer });
-        }
-        let (others, max) = (state.consumers.len() - replaced, ctx.limits.consumers_max);
+        self.check_exclusivity(state, mode, former)?;
+        let replaced = usize::from(former.is_some_and(|former| state.is_attached(former)));
+        let others = state.attached_count() - replaced;
+        let max = ctx.limits.consumers_max;
         refuse_if!(others >= max as usize, Limit::Consumers { subscription: name.clone(), max });
+
         let former_order = former.and_then(|former| Some(self.consumers.get(&former)?.attach_order));
         if let Some(former) = former {
             self.take_over(former, id, ctx);
         }
+
         let Some(state) = self.subscriptions.get_mut(&subscription) else { return Ok(Answer::Done) };
         state.attach_count += 1;
         let attach_order = former_order.unwrap_or(state.attach_count);
@@ -53,16 +60,45 @@ impl Shard {
             priority,
             attach_order,
             identity,
+            mode,
             ..Consumer::default()
         };
+
         state.add_consumer(&consumer);
         if let Some(identity) = identity {
             state.identities.insert(identity.token, id);
         }
+        self.lifetimes.update(state);
         ctx.touch(consumer.row_key());
         ctx.touch_subscription(subscription);
         self.consumers.insert(id, consumer);
         Ok(Answer::Done)
+    }
+
+    /// Refuses a second consumer if the subscription, the new consumer or the attached one is exclusive. `former` is
+    /// the consumer that the new one replaces.
+    fn check_exclusivity(
+        &self,
+        subscription: &Subscription,
+        mode: ConsumerMode,
+        former: Option<ConsumerId>,
+    ) -> Result<(), OpError> {
+        if mode == ConsumerMode::Passive {
+            return Ok(());
+        }
+
+        // An exclusive consumer is alone, so it is enough to look at one other consumer.
+        let other = subscription.consumers.iter().find(|id| Some(**id) != former);
+        let Some(other) = other.and_then(|id| self.consumers.get(id)) else { return Ok(()) };
+        let name = &subscription.name;
+
+        if subscription.config.kind == SubscriptionKind::Exclusive {
+            return Err(OpError::SubscriptionExclusive { subscription: name.clone(), consumer: other.id });
+        }
+        if mode == ConsumerMode::Exclusive || other.mode == ConsumerMode::Exclusive {
+            return Err(OpError::ConsumerExclusive { subscription: name.clone(), consumer: other.id });
+        }
+        Ok(())
     }
 
     /// The consumer of the subscription that has the same identity, if any. Refuses an identity with an outdated epoch.
@@ -86,7 +122,7 @@ impl Shard {
     fn take_over(&mut self, former: ConsumerId, id: ConsumerId, ctx: &mut Context) {
         let Some(consumer) = self.consumers.get(&former) else { return };
         let subscription = self.subscriptions.get(&consumer.subscription);
-        if subscription.is_some_and(|s| s.consumers.contains(&former)) {
+        if subscription.is_some_and(|s| s.is_attached(former)) {
             simulation::reached("attached consumer taken over");
             let refusal = OpError::ConsumerReplaced(id);
             ctx.effects.push(Effect::CloseConsumer { node: consumer.node, consumer: former, refusal });
@@ -98,10 +134,27 @@ impl Shard {
     /// Detaches a consumer and requeues its leased messages at their old positions.
     ///
     /// Succeeds without effect if the consumer is not attached. All of its leases are requeued in this log entry; its
-    /// credit bounds their number. `written` is the number of messages that its node has written to the connection.
-    /// Messages granted after those do not count as an attempt.
+    /// credit, or the limit of [`Self::pull`], bounds their number. `written` is the number of messages that its node
+    /// has written to the connection. Messages granted after those do not count as an attempt.
     pub(crate) fn detach_consumer(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) -> Reply {
         self.detach(id, written, ctx);
+        Ok(Answer::Done)
+    }
+
+    /// Makes a consumer passive. It keeps its leases, and leaves the subscription in all other respects.
+    pub(crate) fn make_passive(&mut self, id: ConsumerId, ctx: &mut Context) -> Reply {
+        let consumer = self.consumers.get_mut(&id).ok_or(OpError::ConsumerNotFound(id))?;
+        let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) else {
+            return Err(OpError::ConsumerNotFound(id));
+        };
+
+        subscription.remove_consumer(consumer, ctx.now);
+        consumer.mode = ConsumerMode::Passive;
+        subscription.add_consumer(consumer);
+
+        self.lifetimes.update(subscription);
+        ctx.touch(consumer.row_key());
+        ctx.touch_subscription(subscription.id);
         Ok(Answer::Done)
     }
 

@@ -16,6 +16,7 @@ mod nodes;
 mod pause;
 mod producers;
 mod publish;
+mod pull;
 mod quotas;
 mod raise_version;
 mod restore_namespace;
@@ -27,5 +28,6 @@ mod tick;
 mod topics;
 mod users;
 
+pub(crate) use consumers::NewConsumer;
 pub(crate) use publish::{discarded_ranges, keyed_ranges};
 pub use raise_version::UnsupportedVersion;

@@ -6,11 +6,11 @@
 use crate::config::backlog::BacklogLimit;
 use crate::config::settings::{ConfigureMode, Deletion, SubscriptionSetting};
 use crate::config::{SubscriptionConfig, SubscriptionKind, TopicConfig};
-use crate::op::applied::{Answer, Effect, Reply};
+use crate::op::DeleteConditions;
+use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, InvalidSetting, Limit, OpError, refuse_if};
-use crate::rows::RowKey;
 use crate::shard::{Block, Context, Shard, Subscription};
-use quorate_types::{SubscriptionId, SubscriptionName, TopicName};
+use quorate_types::{Shards, SubscriptionId, SubscriptionName, TopicName};
 use std::time::Duration;
 
 /// The retention of an automatically created dead-letter topic. It may have no subscription yet, and would lose its
@@ -22,7 +22,7 @@ const DEAD_LETTER_TOPIC_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 
 const STEPS_PER_BLOCK: u64 = crate::shard::STEPS_PER_LEASE;
 
 impl Shard {
-    /// Creates a subscription, without bindings. Does nothing if it already exists with the same settings.
+    /// Creates a subscription, without bindings. Only renews it if it already exists with the same settings.
     pub(crate) fn create_subscription(
         &mut self,
         name: &SubscriptionName,
@@ -30,24 +30,45 @@ impl Shard {
         create_topic: bool,
         ctx: &mut Context,
     ) -> Reply {
-        validate(name, config)?;
+        validate(name, config, self.place.shards)?;
+
+        // An abandoned subscription would be deleted right after the answer that it exists.
+        if let Some(abandoned) = self.find_subscription(name.as_str()).filter(|s| s.abandonment.is_some()) {
+            ctx.count_steps(abandoned.deletion_steps());
+            self.start_subscription_deletion(abandoned.id, ctx);
+        }
+
         if let Some(existing) = self.find_subscription(name.as_str()) {
             refuse_if!(existing.config != *config, OpError::SubscriptionExists(name.clone()));
-            return Ok(Answer::Done);
+            self.renew(existing.id, ctx);
+            return Ok(Answer::Created { is_new: false });
         }
+
         self.check_open(Entity::Subscription(name.clone()))?;
         let max = ctx.limits.subscriptions_max;
         refuse_if!(self.subscription_names.len() >= max as usize, Limit::Subscriptions { max });
         if let Some(topic) = &config.dead_letter_topic {
             self.ensure_dead_letter_topic(name, topic, create_topic, ctx)?;
         }
+
         self.last_subscription_id += 1;
         let id = SubscriptionId::new(self.last_subscription_id);
-        let subscription = Subscription::new(id, name.clone(), config.clone());
-        self.subscriptions.insert(id, Subscription { next_position: self.first_position, ..subscription });
+        let mut subscription = Subscription::new(id, name.clone(), config.clone());
+        subscription.next_position = self.first_position;
+        subscription.restart_expiry(ctx.now);
+
+        self.lifetimes.update(&subscription);
+        self.subscriptions.insert(id, subscription);
         self.subscription_names.insert(name.clone(), id);
         self.config_counts.add(config);
         ctx.touch_subscription(id);
+        Ok(Answer::Created { is_new: true })
+    }
+
+    /// Restarts the time after which an unused subscription expires.
+    pub(crate) fn renew_subscription(&mut self, name: &SubscriptionName, ctx: &mut Context) -> Reply {
+        let id = self.subscription_id(name)?;
+        self.renew(id, ctx);
         Ok(Answer::Done)
     }
 
@@ -104,37 +125,34 @@ impl Shard {
         Ok(Answer::Purged { messages })
     }
 
-    /// Deletes a subscription; its consumers are closed.
+    /// Deletes a subscription if it meets the conditions. Answers with the number of its ready and delayed messages.
     ///
     /// The name is freed and the consumers are closed immediately. The messages are removed within the work budget of
     /// this log entry and of later ticks.
-    pub(crate) fn delete_subscription(&mut self, name: &SubscriptionName, ctx: &mut Context) -> Reply {
-        let id = self.subscription_id(name)?;
-        self.subscription_names.remove(name);
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
-        subscription.deleting = true;
-        self.first_position = self.first_position.max(subscription.next_position);
-        self.config_counts.remove(&subscription.config);
-        subscription.with_credit.clear();
-        subscription.standby_order.clear();
-        subscription.identities.clear();
-        for mark in std::mem::take(&mut subscription.marks).into_values() {
-            ctx.touch(RowKey::Mark(id, mark.number));
+    pub(crate) fn delete_subscription(
+        &mut self,
+        name: &SubscriptionName,
+        conditions: DeleteConditions,
+        ctx: &mut Context,
+    ) -> Reply {
+        let subscription = self
+            .find_subscription(name.as_str())
+            .ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))?;
+        let messages = subscription.unleased_after_purge(ctx);
+        let consumers = subscription.consumers.len();
+
+        if conditions.owner.is_some() && conditions.owner != subscription.config.lifetime.owner {
+            return Err(OpError::WrongOwner(name.clone()));
         }
-        let consumers = std::mem::take(&mut subscription.consumers);
-        for topic in subscription.topics.clone() {
-            self.unbind_all(topic, id, ctx);
+        if conditions.if_empty && messages > 0 {
+            return Err(OpError::SubscriptionNotEmpty { subscription: name.clone(), messages });
         }
-        for consumer in consumers {
-            let Some(removed) = self.consumers.remove(&consumer) else { continue };
-            ctx.touch(removed.row_key());
-            ctx.cancel_deliveries(consumer);
-            let refusal = OpError::SubscriptionDeleted(name.clone());
-            ctx.effects.push(Effect::CloseConsumer { node: removed.node, consumer, refusal });
+        if conditions.if_unused && consumers > 0 {
+            return Err(OpError::SubscriptionInUse { subscription: name.clone(), consumers });
         }
-        self.remove_closed_consumers(id, ctx);
-        self.start_purge(id, ctx);
-        Ok(Answer::Done)
+
+        self.start_subscription_deletion(subscription.id, ctx);
+        Ok(Answer::Purged { messages })
     }
 
     /// Changes some settings of a subscription while it is in use.
@@ -151,7 +169,7 @@ impl Shard {
         let id = self.subscription_id(name)?;
         let Some(subscription) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
         let config = subscription.config.with(settings);
-        validate(name, &config)?;
+        validate(name, &config, self.place.shards)?;
         if let Some(topic) = &config.dead_letter_topic {
             self.ensure_dead_letter_topic(name, topic, false, ctx)?;
         }
@@ -255,17 +273,22 @@ impl Shard {
         }
         self.config_counts.remove(&subscription.config);
         self.config_counts.add(&config);
+
+        let has_new_expiry = config.lifetime.expires_after != subscription.config.lifetime.expires_after;
         subscription.config = config;
         ctx.touch_subscription(id);
+        if has_new_expiry {
+            self.renew(id, ctx);
+        }
     }
 }
 
 /// Checks the settings of a new or reconfigured subscription.
-fn validate(name: &SubscriptionName, config: &SubscriptionConfig) -> Result<(), Invalid> {
-    check_settings(config).map_err(|problem| Invalid::Setting { subscription: name.clone(), problem })
+fn validate(name: &SubscriptionName, config: &SubscriptionConfig, shards: Shards) -> Result<(), Invalid> {
+    check_settings(config, shards).map_err(|problem| Invalid::Setting { subscription: name.clone(), problem })
 }
 
-fn check_settings(config: &SubscriptionConfig) -> Result<(), InvalidSetting> {
+fn check_settings(config: &SubscriptionConfig, shards: Shards) -> Result<(), InvalidSetting> {
     refuse_if!(config.lease_timeout.as_millis() == 0, InvalidSetting::ZeroLeaseTimeout);
     refuse_if!(config.max_attempts == Some(0), InvalidSetting::ZeroAttempts);
     let has_key_order = config.kind == SubscriptionKind::KeyShared;
@@ -281,5 +304,6 @@ fn check_settings(config: &SubscriptionConfig) -> Result<(), InvalidSetting> {
         InvalidSetting::ExpiredWithoutDeadLetters
     );
     config.backlog.check(retains_dead_letters)?;
+    config.lifetime.check(shards)?;
     config.backoff.check()
 }

@@ -18,9 +18,9 @@ impl Shard {
     ) -> Reply {
         validate(name, config)?;
         match self.find_topic(name.as_str()) {
-            Some(topic) if topic.config == *config => Ok(Answer::Done),
+            Some(topic) if topic.config == *config => Ok(Answer::Created { is_new: false }),
             Some(_) => Err(OpError::TopicExists(name.clone())),
-            None => self.add_topic(name, config, ctx).map(|_| Answer::Done),
+            None => self.add_topic(name, config, ctx).map(|_| Answer::Created { is_new: true }),
         }
     }
 

@@ -2,11 +2,13 @@
 
 pub(crate) mod backlog;
 pub(crate) mod backoff;
+pub(crate) mod lifetime;
 pub(crate) mod settings;
 
 use crate::op_error::{InvalidSetting, refuse_if};
 use backlog::{BacklogLimit, WhenFull};
 use backoff::Backoff;
+use lifetime::Lifetime;
 use quorate_types::TopicName;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -84,6 +86,8 @@ pub struct SubscriptionConfig {
     pub priorities: bool,
     /// How messages are distributed among the consumers.
     pub kind: SubscriptionKind,
+    /// When the subscription is deleted automatically.
+    pub lifetime: Lifetime,
 }
 
 impl Default for SubscriptionConfig {
@@ -98,6 +102,7 @@ impl Default for SubscriptionConfig {
             backlog: BacklogLimit::default(),
             priorities: false,
             kind: SubscriptionKind::default(),
+            lifetime: Lifetime::default(),
         }
     }
 }

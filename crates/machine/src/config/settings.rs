@@ -88,6 +88,10 @@ settings! {
     BacklogBytesMax(Option<u64>) => backlog.bytes_max,
     /// Sets [`crate::BacklogLimit::when_full`].
     WhenFull(WhenFull) => backlog.when_full,
+    /// Sets [`crate::Lifetime::delete_when_unused`].
+    DeleteWhenUnused(bool) => lifetime.delete_when_unused,
+    /// Sets [`crate::Lifetime::expires_after`]. A new value restarts the time.
+    ExpiresAfter(Option<Duration>) => lifetime.expires_after,
 }
 
 /// How a change of settings treats messages that the new settings no longer retain.

@@ -1,9 +1,9 @@
 //! Sample states and operations from which the fuzz targets start.
 
 use crate::{
-    Answer, Batch, Envelope, Machine, MessageOptions, NodeRecord, Op, Origin, Publish, PublishRun, Reply,
-    SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, SystemOp,
-    TopicConfig, Verdict, block,
+    Answer, Batch, ConsumerMode, DeleteConditions, Envelope, Machine, MessageOptions, NodeRecord, Op, Origin,
+    Publish, PublishRun, Reply, SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig,
+    SubscriptionKind, SystemOp, TopicConfig, Verdict, block,
 };
 use bytes::Bytes;
 use quorate_types::{
@@ -88,7 +88,14 @@ impl Driver {
         let (credit, priority, identity) = (2, 0, None);
         let subscription = subscription(to);
         self.apply_in_session((
-            Op::Shard(ShardOp::Attach { consumer, subscription, credit, priority, identity }),
+            Op::Shard(ShardOp::Attach {
+                consumer,
+                subscription,
+                credit,
+                priority,
+                identity,
+                mode: ConsumerMode::Normal,
+            }),
             Bytes::new(),
         ))
     }
@@ -213,7 +220,11 @@ pub(super) fn cleanup_ops() -> Vec<(Op, Bytes)> {
     let purge = Op::Shard(ShardOp::Purge { subscription: subscription("s-2"), before: None });
     let (delete_topic, subscription) =
         (Op::Shard(ShardOp::DeleteTopic { topic: topic("keys") }), subscription("s-1"));
-    [purge, delete_topic, Op::Shard(ShardOp::DeleteSubscription { subscription })]
-        .map(|op| (op, Bytes::new()))
-        .into()
+    [
+        purge,
+        delete_topic,
+        Op::Shard(ShardOp::DeleteSubscription { subscription, conditions: DeleteConditions::default() }),
+    ]
+    .map(|op| (op, Bytes::new()))
+    .into()
 }

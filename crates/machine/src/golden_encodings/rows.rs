@@ -9,15 +9,16 @@ use crate::config::{SubscriptionConfig, TopicConfig};
 use crate::message::counters::MessageCounters;
 use crate::message::options::{KeyHash, Label};
 use crate::message::provenance::{Death, DeathReason, Provenance};
-use crate::op::ConsumerIdentity;
+use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::rows::group::Meta;
 use crate::rows::{self, RowKey};
 use crate::sessions::producers::{FencedSession, Producer};
 use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
 use crate::sessions::{Session, SessionKind};
 use crate::shard::{
-    Backfill, Block, Closing, Consumer, DeadLetters, DeadRun, DelayedRun, KeyIndex, LatestEntry, Lease, Mark,
-    MessageIdRecord, MessageIds, Origin, Pause, ReadyRun, Subscription, SweepCursor, Timestamps, Topic,
+    Abandonment, Backfill, Block, Closing, Consumer, DeadLetters, DeadRun, DelayedRun, KeyIndex, LatestEntry,
+    Lease, Mark, MessageIdRecord, MessageIds, Origin, Pause, ReadyRun, Subscription, SweepCursor, Timestamps,
+    Topic,
 };
 use crate::system::{NamespaceView, Placement};
 use quorate_types::{
@@ -196,6 +197,8 @@ fn subscription_rows() -> Vec<Example> {
     let mut all = Vec::new();
     let mut full = Subscription::new(SUBSCRIPTION, subscription(), subscription_config());
     full.pause = Some(Pause { user: UserName::parse("ann").ok(), at: Millis::new(1 << 41) });
+    full.abandonment = Some(Abandonment::OwnerEnded);
+    full.expires_at = Some(Millis::new(1 << 42));
     let plain = Subscription::new(SUBSCRIPTION, subscription(), SubscriptionConfig::default());
     for (name, mut subscription) in [("plain", plain), ("full", full)] {
         (subscription.attach_count, subscription.backlog_bytes) = (1 << 40, 1 << 50);
@@ -269,6 +272,7 @@ fn subscription_rows() -> Vec<Example> {
             priority: -7,
             attach_order: 1 << 40,
             identity,
+            mode: ConsumerMode::Passive,
             ..Consumer::default()
         };
         consumer.granted = 1 << 40;

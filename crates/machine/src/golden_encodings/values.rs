@@ -4,6 +4,7 @@ use super::Example;
 use crate::codec::entry;
 use crate::config::backlog::{BacklogLimit, WhenFull};
 use crate::config::backoff::Backoff;
+use crate::config::lifetime::{Lifetime, Owner};
 use crate::config::settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
 use crate::config::{DeadLetterLimits, SubscriptionConfig, SubscriptionKind, TopicConfig};
 use crate::message::options::{KeyHash, Label, MessageOptions};
@@ -13,14 +14,14 @@ use crate::op::batch::{Batch, Envelope, Origin};
 use crate::op::publishes::Publishes;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{
-    Commit, CommitSettle, CompactedBlock, ConsumerIdentity, DeadLetterAction, DeadLetterRange,
-    DeadLetterSource, Match, MergeSource, MergedBlock, NodeRecord, Op, Publish, PublishRun, RetainedRun,
-    RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
+    Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange,
+    DeadLetterSource, DeleteConditions, Match, MergeSource, MergedBlock, NodeRecord, Op, Publish, PublishRun,
+    RetainedRun, RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
 };
 use crate::op_error::OpError;
 use crate::sessions::SessionKind;
 use crate::sessions::producers::Producer;
-use crate::shard::Holding;
+use crate::shard::{Abandonment, Holding};
 use bytes::Bytes;
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName, MatchRule, Millis,
@@ -95,7 +96,16 @@ pub(super) fn subscription_config() -> SubscriptionConfig {
         },
         priorities: true,
         kind: SubscriptionKind::KeyShared,
+        lifetime: Lifetime {
+            owner: Some(owner()),
+            delete_when_unused: true,
+            expires_after: Some(Duration::from_secs(300)),
+        },
     }
+}
+
+fn owner() -> Owner {
+    Owner { session: SessionId::new(300), connection: 70_000 }
 }
 
 pub(super) fn selector() -> Selector {
@@ -177,7 +187,11 @@ fn metadata_ops() -> Vec<ShardOp> {
             config: subscription_config(),
             create_topic: true,
         },
-        ShardOp::DeleteSubscription { subscription: subscription() },
+        ShardOp::DeleteSubscription {
+            subscription: subscription(),
+            conditions: DeleteConditions { if_unused: true, if_empty: false, owner: Some(owner()) },
+        },
+        ShardOp::RenewSubscription { subscription: subscription() },
         ShardOp::Bind {
             topic: topic("orders"),
             subscription: subscription(),
@@ -224,7 +238,10 @@ fn message_ops() -> Vec<ShardOp> {
             credit: 1_000,
             priority: -7,
             identity: Some(identity),
+            mode: ConsumerMode::Exclusive,
         },
+        ShardOp::MakePassive { consumer: consumer() },
+        ShardOp::Pull { consumer: consumer() },
         ShardOp::Detach { consumer: consumer(), written: 70_000 },
         ShardOp::SetCredit { consumer: consumer(), credit: 10 },
         ShardOp::Settle {
@@ -295,6 +312,8 @@ fn answers() -> Vec<Answer> {
         Answer::Settled { results: vec![SettleResult { settled: 300, stale: 1 }] },
         Answer::Purged { messages: 70_000 },
         Answer::Configured(Deletion { messages: 300, bytes: 70_000 }),
+        Answer::Created { is_new: true },
+        Answer::Pulled { run: Some(lease_run()), remaining: 300 },
         Answer::Cancelled { subscriptions: 2 },
         Answer::NamespaceCreated {
             id: NamespaceId::new(2),
@@ -305,17 +324,20 @@ fn answers() -> Vec<Answer> {
     ]
 }
 
-fn effects() -> Vec<Effect> {
-    let run = LeaseRun {
+fn lease_run() -> LeaseRun {
+    LeaseRun {
         position: 70_000,
         topic: TopicId::new(4),
         offset: 300,
         count: 10,
         attempt: 2,
         granted_before: 1 << 40,
-    };
+    }
+}
+
+fn effects() -> Vec<Effect> {
     vec![
-        Effect::Deliver(Deliver { node: NodeId::new(3), consumer: consumer(), runs: vec![run] }),
+        Effect::Deliver(Deliver { node: NodeId::new(3), consumer: consumer(), runs: vec![lease_run()] }),
         Effect::CloseConsumer {
             node: NodeId::new(3),
             consumer: consumer(),
@@ -388,6 +410,10 @@ fn nested_values() -> Vec<Example> {
     all.extend(sources.map(|source| Example::variant("dead_letter_source", source)));
     let actions = [DeadLetterAction::Redrive, DeadLetterAction::Discard];
     all.extend(actions.map(|action| Example::variant("dead_letter_action", action)));
+    let modes = [ConsumerMode::Normal, ConsumerMode::Exclusive, ConsumerMode::Passive];
+    all.extend(modes.map(|mode| Example::variant("consumer_mode", mode)));
+    let abandonments = [Abandonment::LastConsumerLeft, Abandonment::OwnerEnded];
+    all.extend(abandonments.map(|reason| Example::variant("abandonment", reason)));
     all.extend(deaths.map(|death| Example::variant("death", death)));
     all.extend(session_kinds.map(|party| Example::variant("party", party)));
     all.extend(

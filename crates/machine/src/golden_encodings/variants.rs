@@ -10,11 +10,12 @@ use crate::op::applied::{Answer, Effect};
 use crate::op::batch::Origin;
 use crate::op::settlement::Verdict;
 use crate::op::{
-    DeadLetterAction, DeadLetterSource, Op, RunLocation, SeekTo, SessionOp, ShardOp, Start, SystemOp,
+    ConsumerMode, DeadLetterAction, DeadLetterSource, Op, RunLocation, SeekTo, SessionOp, ShardOp, Start,
+    SystemOp,
 };
 use crate::rows::RowKey;
 use crate::sessions::SessionKind;
-use crate::shard::Holding;
+use crate::shard::{Abandonment, Holding};
 use crate::system::quota::QuotaTarget;
 use crate::system::users::AccessChange;
 use quorate_types::{Kind, MatchRule, Permission};
@@ -52,8 +53,8 @@ variants! {
     "op" Op { Session Shard System Tick RaiseVersion }
     "session_op" SessionOp { OpenNodeSession OpenSession OpenProducer DeleteProducer CloseSession ExpireNode }
     "shard_op" ShardOp {
-        CreateTopic ConfigureTopic DeleteTopic CreateSubscription ConfigureSubscription DeleteSubscription Bind Unbind
-        BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit Settle SetPaused Purge Seek Mark DeleteMark
+        CreateTopic ConfigureTopic DeleteTopic CreateSubscription ConfigureSubscription DeleteSubscription RenewSubscription Bind Unbind
+        BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek Mark DeleteMark
         ResolveDeadLetters Backfill Compact MergeBlocks CloseShard OpenShard Restore
     }
     "system_op" SystemOp {
@@ -62,7 +63,7 @@ variants! {
     }
     "answer" Answer {
         Done SessionOpened ProducerOpened Published Committed Settled Purged Cancelled NamespaceCreated Restored DeadLetters
-        Configured
+        Configured Created Pulled
     }
     "key" RowKey {
         Meta Limits Session ReplyPage Topic Binding Block Subscription MessagePage Consumer Node Namespace Placement Backfill ShardStatus Mark
@@ -77,12 +78,14 @@ variants! {
     "dead_letter_source" DeadLetterSource { Retained Queued }
     "dead_letter_action" DeadLetterAction { Redrive Discard }
     "holding" Holding { One Isolated Several }
+    "consumer_mode" ConsumerMode { Normal Exclusive Passive }
+    "abandonment" Abandonment { LastConsumerLeft OwnerEnded }
     "run_place" RunLocation { Queued Dead }
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }
     "topic_setting" TopicSetting { RetentionAge RetentionBytes Ttl AlternateTopic Compacted MessageIdWindow }
     "subscription_setting" SubscriptionSetting {
         LeaseTimeout MaxAttempts Backoff DeadLetterTopic DeadLetterExpired DeadLetterAge DeadLetterMessagesMax DeadLetterBytesMax
-        BacklogMessagesMax BacklogBytesMax WhenFull
+        BacklogMessagesMax BacklogBytesMax WhenFull DeleteWhenUnused ExpiresAfter
     }
     "backoff" Backoff { None Fixed Linear Exponential }
     "when_full" WhenFull { RejectPublish DropOldest DeadLetterOldest }

@@ -1,12 +1,14 @@
 //! Dispatches each operation to its implementation in `commands/`, after checking the kind of group and the origin.
 
 use super::{GroupState, Machine};
+use crate::commands::NewConsumer;
+use crate::config::lifetime::{Lifetime, Owner};
 use crate::op::applied::Reply;
 use crate::op::{Op, SessionOp, ShardOp, SystemOp};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::sessions::Sessions;
 use crate::shard::{Context, Shard};
-use quorate_types::{ConsumerId, NodeId, SessionId};
+use quorate_types::{ConsumerId, NodeId, SessionId, SubscriptionName};
 
 impl Machine {
     /// Executes an operation that has passed the sequence number check.
@@ -67,12 +69,16 @@ impl Machine {
             ShardOp::DeleteTopic { topic } => shard.delete_topic(topic, ctx),
 
             ShardOp::CreateSubscription { subscription, config, create_topic } => {
+                check_owner(subscription, config.lifetime, &self.sessions)?;
                 shard.create_subscription(subscription, config, *create_topic, ctx)
             }
             ShardOp::ConfigureSubscription { subscription, settings, mode } => {
                 shard.configure_subscription(subscription, settings, *mode, ctx)
             }
-            ShardOp::DeleteSubscription { subscription } => shard.delete_subscription(subscription, ctx),
+            ShardOp::DeleteSubscription { subscription, conditions } => {
+                shard.delete_subscription(subscription, *conditions, ctx)
+            }
+            ShardOp::RenewSubscription { subscription } => shard.renew_subscription(subscription, ctx),
 
             ShardOp::Bind { topic, subscription, selectors, start, create_topic } => {
                 shard.bind((topic, subscription), selectors, *start, *create_topic, ctx)
@@ -87,12 +93,14 @@ impl Machine {
             ShardOp::Commit(commit) => shard.commit(commit, payloads(fragment)?, ctx),
             ShardOp::Cancel { topic, offset } => shard.cancel(topic, *offset, ctx),
 
-            ShardOp::Attach { consumer, subscription, credit, priority, identity } => {
-                let node = node_of_consumer(*consumer, origin, &self.sessions)?;
-                shard.attach((*consumer, node), subscription, (*credit, *priority), *identity, ctx)
+            &ShardOp::Attach { consumer: id, ref subscription, credit, priority, identity, mode } => {
+                let node = node_of_consumer(id, origin, &self.sessions)?;
+                shard.attach(NewConsumer { id, node, credit, priority, identity, mode }, subscription, ctx)
             }
             ShardOp::Detach { consumer, written } => shard.detach_consumer(*consumer, *written, ctx),
             ShardOp::SetCredit { consumer, credit } => shard.set_credit(*consumer, *credit, ctx),
+            ShardOp::MakePassive { consumer } => shard.make_passive(*consumer, ctx),
+            ShardOp::Pull { consumer } => shard.pull(*consumer, ctx),
             ShardOp::Settle { consumer, settlements } => shard.settle(*consumer, settlements, ctx),
 
             ShardOp::SetPaused { subscription, paused, user } => {
@@ -169,6 +177,8 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         ShardOp::Attach { consumer, .. }
         | ShardOp::Detach { consumer, .. }
         | ShardOp::SetCredit { consumer, .. }
+        | ShardOp::MakePassive { consumer }
+        | ShardOp::Pull { consumer }
         | ShardOp::Settle { consumer, .. } => node_of_consumer(*consumer, origin, sessions).map(drop),
 
         ShardOp::Publish(_)
@@ -187,6 +197,7 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         | ShardOp::CreateSubscription { .. }
         | ShardOp::ConfigureSubscription { .. }
         | ShardOp::DeleteSubscription { .. }
+        | ShardOp::RenewSubscription { .. }
         | ShardOp::Bind { .. }
         | ShardOp::Unbind { .. }
         | ShardOp::BindTopic { .. }
@@ -209,6 +220,16 @@ fn node_of_consumer(
 ) -> Result<NodeId, OpError> {
     let node = sessions.node(id.session).filter(|_| origin == Some(id.session));
     node.ok_or(OpError::ConsumerOfOtherSession(id))
+}
+
+/// Refuses an owner without an open node session, because its subscription would never be deleted.
+fn check_owner(name: &SubscriptionName, lifetime: Lifetime, sessions: &Sessions) -> Result<(), OpError> {
+    let Some(Owner { session, .. }) = lifetime.owner else { return Ok(()) };
+    refuse_if!(
+        sessions.node(session).is_none(),
+        OpError::OwnerNotFound { subscription: name.clone(), session }
+    );
+    Ok(())
 }
 
 /// Refuses an operation that was sent without a session, because a late retry would apply it again.

@@ -277,11 +277,12 @@ impl Machine {
         self.execute(op, origin, fragment, ctx)
     }
 
-    /// Ends a node's session and detaches its consumers.
+    /// Ends a node's session, detaches its consumers and abandons the subscriptions that it owns.
     pub(crate) fn end_node_session(&mut self, session: SessionId, reason: &OpError, ctx: &mut Context) {
         self.sessions.end(session, &mut ctx.dirty);
         if let Some(shard) = self.shard_mut() {
             shard.close_session_consumers(session, reason, ctx);
+            shard.abandon_subscriptions_of(session, ctx);
         }
     }
 

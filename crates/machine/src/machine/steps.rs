@@ -8,8 +8,8 @@ use super::Machine;
 use crate::message::options::MessageOptions;
 use crate::op::publishes::{RunView, Runs};
 use crate::op::settlement::{Settlement, Verdict};
-use crate::op::{CommitSettle, Op, ShardOp};
-use crate::shard::{STEPS_PER_LEASE, STEPS_PER_ROUTE, Shard};
+use crate::op::{CommitSettle, ConsumerIdentity, ConsumerMode, Op, ShardOp};
+use crate::shard::{STEPS_PER_LEASE, STEPS_PER_ROUTE, Shard, Subscription};
 use quorate_types::{ConsumerId, TopicId};
 
 /// Steps per topic for an operation that checks the forwarding between all topics. Each topic can lead to up to 64
@@ -92,11 +92,19 @@ impl Machine {
             ShardOp::CreateTopic { .. } | ShardOp::ConfigureTopic { .. } | ShardOp::BindTopic { .. } => {
                 1 + topics * STEPS_PER_FORWARDING_TOPIC
             }
-            ShardOp::DeleteTopic { .. } | ShardOp::DeleteSubscription { .. } => 1 + topics + subscriptions,
+            ShardOp::DeleteTopic { .. } => 1 + topics + subscriptions,
             ShardOp::Bind { selectors, .. } => 1 + selectors.len() as u64 * STEPS_PER_BINDING,
             // The leases are granted at the end of the entry.
-            ShardOp::Attach { credit, .. } | ShardOp::SetCredit { credit, .. } => {
-                1 + u64::from(self.limits.credit_max.min(*credit)) * STEPS_PER_LEASE
+            ShardOp::Attach { subscription, credit, identity, mode, .. } => {
+                let credit = if *mode == ConsumerMode::Passive { 0 } else { *credit };
+                let subscription = shard.find_subscription(subscription.as_str());
+                1 + subscription
+                    .map_or(0, |subscription| shard.steps_of_attach(subscription, credit, *identity))
+            }
+            ShardOp::SetCredit { consumer, credit } => {
+                1 + shard
+                    .subscription_of(*consumer)
+                    .map_or(0, |subscription| steps_of_grants(subscription, *credit))
             }
             ShardOp::SetPaused { subscription, paused: false, .. } => {
                 let leases = shard.find_subscription(subscription.as_str()).map_or(0, |s| {
@@ -107,14 +115,58 @@ impl Machine {
                 1 + leases * STEPS_PER_LEASE
             }
             ShardOp::Detach { consumer, .. } => {
-                1 + shard.consumers.get(consumer).map_or(0, |c| c.lease_starts.len() as u64) * STEPS_PER_LEASE
+                1 + shard.steps_of_requeue(*consumer) + shard.steps_of_leaving(*consumer)
+            }
+            ShardOp::MakePassive { consumer } => 1 + shard.steps_of_leaving(*consumer),
+            ShardOp::Pull { .. } => 1 + STEPS_PER_LEASE,
+            ShardOp::DeleteSubscription { subscription, .. } => {
+                1 + shard.find_subscription(subscription.as_str()).map_or(0, Subscription::deletion_steps)
             }
             _ => 1,
         }
     }
 }
 
+/// The steps of granting ready messages to one consumer. Each lease takes a ready run or a part of it, and needs credit.
+fn steps_of_grants(subscription: &Subscription, credit: u32) -> u64 {
+    (subscription.ready.len() as u64).min(credit.into()) * STEPS_PER_LEASE
+}
+
 impl Shard {
+    fn subscription_of(&self, consumer: ConsumerId) -> Option<&Subscription> {
+        self.subscriptions.get(&self.consumers.get(&consumer)?.subscription)
+    }
+
+    /// The steps of granting messages to a new consumer. A takeover requeues leases first, which are granted again.
+    fn steps_of_attach(
+        &self,
+        subscription: &Subscription,
+        credit: u32,
+        identity: Option<ConsumerIdentity>,
+    ) -> u64 {
+        let former = identity.and_then(|identity| subscription.identities.get(&identity.token));
+        let takeover = former.map_or(0, |former| 2 * self.steps_of_requeue(*former));
+        takeover + steps_of_grants(subscription, credit)
+    }
+
+    /// The steps of requeuing all leases of a consumer.
+    fn steps_of_requeue(&self, id: ConsumerId) -> u64 {
+        self.consumers.get(&id).map_or(0, |consumer| consumer.lease_starts.len() as u64 * STEPS_PER_LEASE)
+    }
+
+    /// The steps of deleting the consumer's subscription, if the consumer's departure causes that. Counting them ensures
+    /// that the end of the entry has room for the deletion.
+    fn steps_of_leaving(&self, id: ConsumerId) -> u64 {
+        let Some(subscription) = self.subscription_of(id) else { return 0 };
+        let is_last = subscription.consumers.len() == 1 && subscription.consumers.contains(&id);
+
+        if is_last && subscription.config.lifetime.delete_when_unused {
+            subscription.deletion_steps()
+        } else {
+            0
+        }
+    }
+
     fn steps_of_routing(&self, topic: TopicId, runs: Runs<'_>, estimate: Estimate, steps_max: u64) -> u64 {
         match estimate {
             Estimate::UpperBound => self.routing_steps_bound(topic, runs.counts().count() as u64),

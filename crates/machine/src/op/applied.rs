@@ -70,7 +70,7 @@ pub enum Answer {
         /// One result per settlement, in order.
         results: Vec<SettleResult>,
     },
-    /// The answer to `Purge` and `Seek`.
+    /// The answer to `Purge`, `Seek` and `DeleteSubscription`.
     Purged {
         /// Number of purged messages: the ready and delayed messages that the operation covers, and for a seek also the
         /// leased ones. If they span more blocks than one entry may process, later ticks remove the rest, but none of
@@ -109,6 +109,19 @@ pub enum Answer {
     /// The answer to `ConfigureTopic` and `ConfigureSubscription`: the messages that the change deletes, or would
     /// delete in a dry run.
     Configured(Deletion),
+    /// The answer to `CreateTopic` and `CreateSubscription`.
+    Created {
+        /// `false` if the topic or subscription already existed with the same settings.
+        is_new: bool,
+    },
+    /// The answer to `Pull`.
+    Pulled {
+        /// The leased message, or `None` if no message can be leased now. The entry also has an [`Effect::Deliver`] for
+        /// the message, unless a later operation of the entry removes the consumer.
+        run: Option<LeaseRun>,
+        /// Number of messages that are still ready; 0 if `run` is `None`.
+        remaining: u64,
+    },
 }
 
 /// Consecutive messages of a publish that were stored nowhere: no subscription matched them, and no topic that they

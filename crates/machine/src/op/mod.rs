@@ -6,7 +6,9 @@
 pub(crate) mod applied;
 pub(crate) mod batch;
 mod blocks;
+mod consumer_mode;
 mod dead_letters;
+mod delete_conditions;
 mod identity;
 mod node_record;
 mod publish;
@@ -18,7 +20,9 @@ mod start;
 mod system;
 
 pub use blocks::{CompactedBlock, Match, MergeSource, MergedBlock, RetainedRun, RunLocation, RunRef};
+pub use consumer_mode::ConsumerMode;
 pub use dead_letters::{DeadLetterAction, DeadLetterRange, DeadLetterSource};
+pub use delete_conditions::DeleteConditions;
 pub use identity::{ConsumerIdentity, ConsumerToken, ProducerInstance};
 pub use node_record::NodeRecord;
 pub use publish::{Commit, CommitSettle, Publish, PublishRun};

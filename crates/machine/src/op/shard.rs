@@ -6,8 +6,8 @@
 use super::publishes::Publishes;
 use super::settlement::Settlement;
 use super::{
-    Commit, CompactedBlock, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterSource, Match,
-    MergedBlock, Op, SeekTo, Start,
+    Commit, CompactedBlock, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange,
+    DeadLetterSource, DeleteConditions, Match, MergedBlock, Op, SeekTo, Start,
 };
 use crate::backup::Restore;
 use crate::config::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
@@ -24,6 +24,8 @@ pub enum ShardOp {
     // Topics, subscriptions and bindings.
     /// Creates a topic. Does nothing if the topic already exists with the same settings. Its alternate topic, if any,
     /// must exist.
+    ///
+    /// Answer: [`crate::Answer::Created`].
     CreateTopic {
         /// The name of the topic.
         topic: TopicName,
@@ -46,6 +48,9 @@ pub enum ShardOp {
         topic: TopicName,
     },
     /// Creates a subscription without bindings. Its dead-letter topic, if any, must exist unless `create_topic` is set.
+    ///
+    /// A subscription that already exists with the same settings is only renewed. Refused (`OWNER_NOT_FOUND`) if the
+    /// session of its owner is not an open node session. Answer: [`crate::Answer::Created`].
     CreateSubscription {
         /// The name of the subscription.
         subscription: SubscriptionName,
@@ -63,9 +68,17 @@ pub enum ShardOp {
         /// Whether messages and dead letters beyond the new limits may be deleted.
         mode: ConfigureMode,
     },
-    /// Deletes a subscription; its consumers are closed.
+    /// Deletes a subscription; its consumers are closed with `SUBSCRIPTION_NOT_FOUND`. Answer:
+    /// [`crate::Answer::Purged`].
     DeleteSubscription {
         /// The subscription to delete.
+        subscription: SubscriptionName,
+        /// The conditions that the subscription must meet.
+        conditions: DeleteConditions,
+    },
+    /// Restarts the time after which an unused subscription is deleted ([`crate::Lifetime::expires_after`]).
+    RenewSubscription {
+        /// The subscription to renew.
         subscription: SubscriptionName,
     },
     /// Binds a subscription to a topic. The subscription receives the matching messages that the topic retains from
@@ -153,6 +166,8 @@ pub enum ShardOp {
         priority: i32,
         /// The identity by which the consumer is recognized when it attaches again after losing its connection.
         identity: Option<ConsumerIdentity>,
+        /// Whether the consumer is exclusive or passive. Exclusivity refuses with `SUBSCRIPTION_EXCLUSIVE`.
+        mode: ConsumerMode,
     },
     /// Detaches a consumer. Its leased messages are requeued at their old positions.
     Detach {
@@ -168,6 +183,17 @@ pub enum ShardOp {
         consumer: ConsumerId,
         /// The most unsettled messages that the consumer may hold. 0 stops deliveries.
         credit: u32,
+    },
+    /// Makes a consumer [passive](ConsumerMode::Passive). It keeps its leases, but is granted no more.
+    MakePassive {
+        /// The consumer to change.
+        consumer: ConsumerId,
+    },
+    /// Leases the first ready message to a passive consumer, and renews its subscription. Refused (`LIMIT_REACHED`) if
+    /// the consumer holds as many messages as one operation can requeue. Answer: [`crate::Answer::Pulled`].
+    Pull {
+        /// The consumer that receives the message.
+        consumer: ConsumerId,
     },
     /// Settles or extends leases. Answer: [`crate::Answer::Settled`].
     Settle {

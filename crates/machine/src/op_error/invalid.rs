@@ -135,6 +135,10 @@ pub enum Invalid {
     EmptyQuota,
     #[error("the user name of a quota must have 1 to {max} bytes")]
     QuotaUserName { max: usize },
+
+    // Consumer modes.
+    #[error("consumer {0} cannot pull, because it receives messages by its credit: make it passive first")]
+    PullWithCredit(ConsumerId),
 }
 
 /// An invalid setting of a subscription, or an invalid combination of settings.
@@ -174,6 +178,12 @@ pub enum InvalidSetting {
         "a subscription with a dead-letter topic must keep what that topic cannot store; allow at least 1 dead letter"
     )]
     TopicWithoutDeadLetters,
+    #[error("the subscription would expire after less than 1 ms; choose a longer time, or none")]
+    ZeroExpiry,
+    #[error(
+        "a subscription cannot be deleted automatically in a namespace with several shards; use a namespace with one shard"
+    )]
+    LifetimeWithShards,
 }
 
 /// An invalid option of a message.

@@ -94,4 +94,8 @@ pub enum Limit {
         "nothing was purged, because subscription {0} has too many messages to count in one request: purge before a lower position first, or purge all messages"
     )]
     PurgeWork(SubscriptionName),
+    #[error(
+        "the consumer cannot pull, because it holds {max} messages, which is the limit: settle some first"
+    )]
+    PulledMessages { max: u64 },
 }

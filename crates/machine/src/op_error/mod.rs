@@ -281,6 +281,26 @@ pub enum OpError {
     RoleInUse { role: RoleName, user: UserName },
     #[error("role admin is built in and cannot be deleted")]
     AdminRoleDeleted,
+
+    // Lifetimes and consumer modes.
+    #[error(
+        "subscription {subscription} cannot be created, because session {session} of its owner is not an open node session: connect again"
+    )]
+    OwnerNotFound { subscription: SubscriptionName, session: SessionId },
+    #[error("subscription {0} was not deleted, because it does not belong to this connection")]
+    WrongOwner(SubscriptionName),
+    #[error(
+        "subscription {subscription} was not deleted, because it is not empty (messages: {messages}): consume or purge the messages first"
+    )]
+    SubscriptionNotEmpty { subscription: SubscriptionName, messages: u64 },
+    #[error(
+        "subscription {subscription} was not deleted, because it is in use (consumers: {consumers}): stop the consumers first"
+    )]
+    SubscriptionInUse { subscription: SubscriptionName, consumers: usize },
+    #[error(
+        "an exclusive consumer cannot share subscription {subscription}, and consumer {consumer} is already attached: wait until it detaches"
+    )]
+    ConsumerExclusive { subscription: SubscriptionName, consumer: ConsumerId },
 }
 
 /// A topic or a message that belongs on another shard (`WRONG_SHARD`).
@@ -362,7 +382,13 @@ impl OpError {
             Self::ConsumerNotFound(_) | Self::ConsumerOfOtherSession(_) | Self::ConsumerReplaced(_) => {
                 Reason::ConsumerNotFound
             }
-            Self::SubscriptionExclusive { .. } => Reason::SubscriptionExclusive,
+            Self::SubscriptionExclusive { .. } | Self::ConsumerExclusive { .. } => {
+                Reason::SubscriptionExclusive
+            }
+            Self::OwnerNotFound { .. } => Reason::OwnerNotFound,
+            Self::WrongOwner(_) => Reason::WrongOwner,
+            Self::SubscriptionNotEmpty { .. } => Reason::SubscriptionNotEmpty,
+            Self::SubscriptionInUse { .. } => Reason::SubscriptionInUse,
             Self::NodeExpired(_) | Self::NodeRestarted(_) => Reason::Unavailable,
             Self::NodeNotFound(_) => Reason::NodeNotFound,
             Self::NodeRemoved(_) => Reason::NodeRemoved,

@@ -7,6 +7,7 @@
 use super::{Block, ConfigCounts, Consumer, ReadyRun, Shard, Subscription, Topic};
 use crate::config::SubscriptionKind;
 use crate::message::counters::MessageCounters;
+use crate::op::ConsumerMode;
 use quorate_types::{ConsumerId, Millis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -74,6 +75,8 @@ impl Shard {
                 |problem: &str| violations.push(Violation::in_subscription(subscription, problem));
             check_runs(subscription, &mut report);
             self.check_consumers(subscription, &mut report);
+            self.check_consumer_modes(subscription, &mut report);
+            check_lifetime(subscription, &mut report);
             self.check_backlog_bytes(subscription, &mut report);
             if let Some(topic) = subscription.missing_dead_letter_topic(&self.topic_names) {
                 report(&format!("dead-letter topic {topic} does not exist"));
@@ -100,8 +103,8 @@ impl Shard {
     }
 
     fn check_consumers(&self, subscription: &Subscription, report: &mut impl FnMut(&str)) {
-        let mut holders: BTreeMap<ConsumerId, u64> =
-            subscription.consumers.iter().map(|id| (*id, 0)).collect();
+        let attached = subscription.consumers.iter().chain(&subscription.passive_consumers);
+        let mut holders: BTreeMap<ConsumerId, u64> = attached.map(|id| (*id, 0)).collect();
         for lease in subscription.leases.values() {
             *holders.entry(lease.consumer).or_default() += lease.count;
         }
@@ -129,16 +132,48 @@ impl Shard {
         }
     }
 
+    /// Checks that each consumer is in the set for its mode, and that an exclusive consumer is alone.
+    fn check_consumer_modes(&self, subscription: &Subscription, report: &mut impl FnMut(&str)) {
+        let consumers: Vec<&Consumer> =
+            self.consumers.values().filter(|consumer| consumer.subscription == subscription.id).collect();
+        if consumers.len() != subscription.attached_count() + subscription.closed_consumers.len() {
+            report("the sets of consumers do not add up to its consumers");
+        }
+
+        for consumer in consumers {
+            let set = if self.ending_sessions.contains(&consumer.id.session) {
+                &subscription.closed_consumers
+            } else if consumer.is_passive() {
+                &subscription.passive_consumers
+            } else {
+                &subscription.consumers
+            };
+            if !set.contains(&consumer.id) {
+                report(&format!("consumer {} is not in the set for its mode", consumer.id));
+            }
+
+            let has_company =
+                subscription.consumers.contains(&consumer.id) && subscription.consumers.len() > 1;
+            if consumer.mode == ConsumerMode::Exclusive && has_company {
+                report(&format!("consumer {} is exclusive, but not alone", consumer.id));
+            }
+        }
+    }
+
     /// Whether several consumers hold messages of an exclusive or failover subscription, or several are attached to an
-    /// exclusive one.
+    /// exclusive one. Passive consumers do not count.
     fn has_several_active(&self, subscription: &Subscription) -> bool {
         if !subscription.config.kind.has_single_active_consumer() || subscription.deleting {
             return false;
         }
+
+        let is_passive = |id: &ConsumerId| self.consumers.get(id).is_some_and(Consumer::is_passive);
+        let mut holders =
+            subscription.leases.values().map(|lease| lease.consumer).filter(|id| !is_passive(id));
+        let has_several_holders = holders.next().is_some_and(|first| holders.any(|other| other != first));
+
         let is_exclusive = subscription.config.kind == SubscriptionKind::Exclusive;
-        let holder = subscription.leases.first_key_value().and_then(|(_, l)| self.consumers.get(&l.consumer));
-        let holds_all = holder.is_none_or(|c| c.outstanding == subscription.counters.leased);
-        !holds_all || (is_exclusive && subscription.consumers.len() > 1)
+        has_several_holders || (is_exclusive && subscription.consumers.len() > 1)
     }
 
     fn check_backlog_bytes(&self, subscription: &Subscription, report: &mut impl FnMut(&str)) {
@@ -213,6 +248,9 @@ impl Shard {
                 self.config_counts
             ));
         }
+        if self.lifetimes != self.rebuild_lifetime_index() {
+            report("the index of lifetimes does not match the subscriptions");
+        }
         if self.compaction != self.rebuild_compaction_index() {
             report("the compaction index does not match the blocks");
         }
@@ -228,6 +266,15 @@ impl Shard {
         let end = first + count;
         let overlap = |run: ReadyRun| end.min(run.offset + run.count).saturating_sub(run.offset.max(first));
         runs.filter(|run| run.topic == topic.id).map(overlap).sum()
+    }
+}
+
+/// Checks that a subscription has an expiry time exactly while it can expire.
+fn check_lifetime(subscription: &Subscription, report: &mut impl FnMut(&str)) {
+    let can_expire =
+        subscription.config.lifetime.expires_after.is_some() && subscription.consumers.is_empty();
+    if !subscription.deleting && subscription.expires_at.is_some() != can_expire {
+        report("its expiry time does not match its settings and consumers");
     }
 }
 

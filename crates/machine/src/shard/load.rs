@@ -232,7 +232,7 @@ impl Shard {
     }
 
     /// Validates the loaded rows and rebuilds the derived state that depends on several kinds of rows. `is_open` tells
-    /// whether the node session of a consumer is still open.
+    /// whether the node session of a consumer or an owner is still open.
     pub(crate) fn finish_loading(&mut self, is_open: impl Fn(SessionId) -> bool) -> Result<(), LoadError> {
         let is_empty = self.topics.is_empty() && self.subscriptions.is_empty();
         refuse_if!(self.is_closed() && !is_empty, LoadError::contradiction(RowKey::ShardStatus));
@@ -249,6 +249,8 @@ impl Shard {
             }
             let key = RowKey::Subscription(subscription.id);
             refuse_if!(!subscription.counters.is_conserved(), LoadError::contradiction(key));
+            let lacks_owner = subscription.owning_session().is_some_and(|session| !is_open(session));
+            refuse_if!(lacks_owner, LoadError::dangling(key));
             let missing_topic = subscription.missing_dead_letter_topic(&self.topic_names);
             refuse_if!(missing_topic.is_some(), LoadError::dangling(key));
             for (position, lease) in &subscription.leases {
@@ -264,6 +266,7 @@ impl Shard {
         }
         self.link_consumers(is_open)?;
         self.compaction = self.rebuild_compaction_index();
+        self.lifetimes = self.rebuild_lifetime_index();
         self.schedule_all();
         Ok(())
     }
@@ -295,6 +298,7 @@ impl Shard {
             if is_open(consumer.id.session) {
                 subscription.add_consumer(consumer);
             } else {
+                subscription.closed_consumers.insert(consumer.id);
                 self.ending_sessions.insert(consumer.id.session);
             }
         }

@@ -14,6 +14,7 @@ mod closing;
 mod compaction;
 mod context;
 mod delivery;
+mod lifetime;
 mod load;
 mod placement;
 mod query;
@@ -34,8 +35,12 @@ pub use compaction::sparse::SparseSearch;
 pub(crate) use context::Context;
 pub(crate) use delivery::consumer::{Consumer, Holding};
 pub(crate) use delivery::requeue::LeaseEndReason;
+#[cfg(test)]
+pub(crate) use lifetime::Abandonment;
+use lifetime::LifetimeIndex;
 pub use query::peek::{PeekPage, PeekStates, PeekedRun, PeekedState};
 pub use query::stats::{ShardStats, SubscriptionStats, TopicStats};
+pub use query::subscription_state::SubscriptionState;
 pub use query::summary::SubscriptionSummary;
 pub use query::trace::TraceRoute;
 pub use query::view::{
@@ -111,6 +116,8 @@ pub struct Shard {
     /// Number of subscriptions that can refuse publishes, that count bytes, and that use each dead-letter topic.
     /// Derived.
     pub(crate) config_counts: ConfigCounts,
+    /// The owners of subscriptions, and the times at which subscriptions are deleted. Derived.
+    pub(crate) lifetimes: LifetimeIndex,
     /// Timer tasks, ordered by when they are due. Derived.
     timers: TimerQueue<TimerTask>,
 }
@@ -185,9 +192,11 @@ impl Shard {
     ) {
         for (id, consumer) in self.consumers.range(consumer_ids(session)) {
             if let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) {
-                subscription.remove_consumer(consumer);
+                subscription.remove_consumer(consumer, ctx.now);
+                subscription.closed_consumers.insert(*id);
+                self.lifetimes.update(subscription);
                 // Another consumer may now be granted the ready messages.
-                ctx.changed_subscriptions.insert(subscription.id);
+                ctx.touch_subscription(subscription.id);
             }
             ctx.cancel_deliveries(*id);
             let close =
@@ -199,17 +208,6 @@ impl Shard {
         self.schedule(TimerTask::RequeueSessionLeases(session));
     }
 
-    /// Removes the consumers of ended sessions from a subscription that is being deleted. They are already closed, and
-    /// their rows must not outlive the subscription's row.
-    pub(crate) fn remove_closed_consumers(&mut self, subscription: SubscriptionId, ctx: &mut Context) {
-        for session in self.ending_sessions.clone() {
-            let closed =
-                self.consumers.extract_if(consumer_ids(session), |_, c| c.subscription == subscription);
-            closed.for_each(|(_, consumer)| ctx.touch(consumer.row_key()));
-            self.forget_session_if_empty(session);
-        }
-    }
-
     /// Removes a session from `ending_sessions` once it has no consumers. A replica that loads a snapshot derives that
     /// set from the consumers, and all replicas must agree.
     pub(crate) fn forget_session_if_empty(&mut self, session: SessionId) {
@@ -219,10 +217,12 @@ impl Shard {
         }
     }
 
-    /// Runs at the end of every log entry. In the subscriptions that changed, expires messages, enforces backlog limits
-    /// and grants leases. Then applies retention to the topics that changed, and releases log entries that are no
-    /// longer needed. `has_block` is set if this entry has payloads.
+    /// Runs at the end of every log entry. Deletes the subscriptions whose lifetime has ended. In the subscriptions
+    /// that changed, expires messages, enforces backlog limits and grants leases. Then applies retention to the topics
+    /// that changed, and releases log entries that are no longer needed. `has_block` is set if this entry has payloads.
     pub(crate) fn finish_entry(&mut self, has_block: bool, ctx: &mut Context) {
+        self.delete_due_subscriptions(ctx);
+
         // Routing dead letters takes steps. Start with the full limit, whatever the last operation has used.
         ctx.begin_operation();
         let mut changed = BTreeSet::new();

@@ -49,9 +49,9 @@ pub(super) fn first_due(times: &BTreeSet<(Millis, u64)>, now: Millis) -> Option<
 }
 
 impl Shard {
-    /// When the next timer task is due; 0 means immediately.
+    /// When the next timer task, or the next deletion of a subscription, is due; 0 means immediately.
     pub(crate) fn next_due(&self) -> Option<Millis> {
-        self.timers.next_deadline()
+        self.timers.next_deadline().into_iter().chain(self.lifetimes.next_due()).min()
     }
 
     /// Runs the timer tasks that are due, within the entry's budget.

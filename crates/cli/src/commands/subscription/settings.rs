@@ -50,6 +50,12 @@ pub(super) struct Settings {
     /// Action when the backlog reaches its limit [initially: reject-publish].
     #[arg(long, value_parser = one_of(WHEN_FULL))]
     when_full: Option<v1::WhenFull>,
+    /// Delete the subscription when its last consumer leaves.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    delete_when_unused: Option<bool>,
+    /// Delete the subscription after this time without consumers [initially: none].
+    #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
+    expires_after: Option<OrNone<Duration>>,
 }
 
 impl From<Settings> for SubscriptionSettings {
@@ -72,6 +78,8 @@ impl From<Settings> for SubscriptionSettings {
         }
         set_if_given(&mut settings, args.backlog_bytes_max.map(OrNone::get), Self::backlog_bytes_max);
         set_if_given(&mut settings, args.when_full, Self::when_full);
+        set_if_given(&mut settings, args.delete_when_unused, Self::delete_when_unused);
+        set_if_given(&mut settings, args.expires_after.map(OrNone::get), Self::expires_after);
         settings
     }
 }

@@ -36,6 +36,9 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     line("expired", if config.dead_letter_expired { "dead letters" } else { "dropped" }.to_owned());
     line("backlog", backlog::format_limit(config.backlog.as_ref(), subscription.backlog_bytes));
     line("priorities", if config.priorities { "yes" } else { "no" }.to_owned());
+    for condition in syntax::format_lifetime(&config, description.owner.as_ref()) {
+        line("deleted", condition);
+    }
     for (label, count) in named_counters(&counters) {
         line(label, count.to_string());
     }
@@ -65,6 +68,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         line("consumer", format!("{name} on node {node}: {state}{}", clients.text(consumer)));
     }
     let mut document = document(&subscription);
+    document["owner"] = description.owner.as_ref().map(owner_document).into();
     document["catching_up"] = description.backfills.iter().map(backfill_document).collect();
     document["marks"] = description.marks.iter().map(mark_document).collect();
     document["attached"] =
@@ -191,6 +195,8 @@ pub(super) fn document(subscription: &v1::Subscription) -> Value {
         "backlog": backlog::document(config.backlog.as_ref()),
         "backlog_bytes": subscription.backlog_bytes,
         "priorities": config.priorities,
+        "delete_when_unused": config.delete_when_unused,
+        "expires_after_ms": config.expires_after_ms,
         "dead_letters": dead_letters_document(subscription, config.dead_letters.unwrap_or_default()),
         "dead_letter_topic": Some(config.dead_letter_topic).filter(|topic| !topic.is_empty()),
         "oldest_unsettled": subscription.oldest_unsettled,
@@ -207,6 +213,10 @@ pub(super) fn document(subscription: &v1::Subscription) -> Value {
     }
     document["shards"] = subscription.shards.iter().map(shard_document).collect();
     document
+}
+
+fn owner_document(owner: &v1::SubscriptionOwner) -> Value {
+    json!({ "node": owner.node, "connection": owner.connection })
 }
 
 fn pause_document(pause: &v1::Pause) -> Value {

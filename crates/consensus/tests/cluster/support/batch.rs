@@ -108,7 +108,7 @@ impl Publisher {
     async fn execute(&mut self, cluster: &Cluster, op: ShardOp) {
         let bytes = entry::encode(&batch(vec![self.envelope(op.into())], Bytes::new()));
         let (_, reply) = retry(cluster, bytes, false).await;
-        assert_eq!(reply, Ok(Answer::Done));
+        assert!(matches!(reply, Ok(Answer::Done | Answer::Created { .. })), "{reply:?}");
     }
 
     /// Returns an entry that publishes one message with the next sequence number.

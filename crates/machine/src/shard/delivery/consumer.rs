@@ -1,7 +1,7 @@
 //! A consumer that is attached to a subscription: its credit, its priority and the leases that it holds. To *grant*
 //! messages is to lease them to a consumer.
 
-use crate::op::ConsumerIdentity;
+use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::rows::RowKey;
 use quorate_types::{ConsumerId, NodeId, SubscriptionId};
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,7 @@ pub(crate) struct Consumer {
     /// inherits its number.
     pub(crate) attach_order: u64,
     pub(crate) identity: Option<ConsumerIdentity>,
+    pub(crate) mode: ConsumerMode,
     /// Number of messages that the consumer holds. Rebuilt on load.
     #[serde(skip)]
     pub(crate) outstanding: u64,
@@ -54,10 +55,19 @@ pub(crate) struct Consumer {
 impl Consumer {
     /// Number of additional messages that the consumer may be granted.
     pub(crate) fn available_credit(&self) -> u64 {
-        if self.holding == Holding::Isolated && self.outstanding > 0 {
+        if self.is_passive() || self.is_isolated() {
             return 0;
         }
         u64::from(self.credit).saturating_sub(self.outstanding)
+    }
+
+    pub(crate) fn is_passive(&self) -> bool {
+        self.mode == ConsumerMode::Passive
+    }
+
+    /// Whether the consumer holds a message that must be delivered alone.
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.holding == Holding::Isolated && self.outstanding > 0
     }
 
     pub(crate) fn row_key(&self) -> RowKey {

@@ -149,6 +149,31 @@ impl Shard {
         true
     }
 
+    /// Leases one message to a passive consumer: the message that a consumer with credit would be granted next. Returns
+    /// `None` if there is no such message.
+    pub(crate) fn lease_next_message(&mut self, id: ConsumerId, ctx: &mut Context) -> Option<LeaseRun> {
+        let consumer = self.consumers.get_mut(&id)?;
+        let subscription = self.subscriptions.get_mut(&consumer.subscription)?;
+        if subscription.grants_are_blocked(ctx.now) || consumer.is_isolated() {
+            return None;
+        }
+
+        let position = if subscription.config.kind.has_sticky_keys() {
+            subscription.indexes.keys.next_grantable(id)?
+        } else {
+            subscription.front()?
+        };
+        if subscription.must_isolate(position) && consumer.outstanding > 0 {
+            return None;
+        }
+        if self.deleting_topics.contains(&subscription.ready.get(&position)?.topic) {
+            return None;
+        }
+
+        ctx.touch_subscription(subscription.id);
+        create_lease(subscription, consumer, position, 1, ctx)
+    }
+
     /// Removes a consumer and requeues all its leases. `written` is the number of messages that its node has sent to it
     /// in total; messages granted after those do not use up a delivery attempt.
     pub(crate) fn detach(&mut self, id: ConsumerId, written: u64, ctx: &mut Context) {
@@ -157,7 +182,8 @@ impl Shard {
         ctx.cancel_deliveries(id);
         let subscription = consumer.subscription;
         if let Some(state) = self.subscriptions.get_mut(&subscription) {
-            state.remove_consumer(consumer);
+            state.remove_consumer(consumer, ctx.now);
+            self.lifetimes.update(state);
             if let Some(identity) = consumer.identity {
                 state.identities.remove(&identity.token);
             }
@@ -226,13 +252,16 @@ impl Shard {
 }
 
 /// The active consumer, if it has credit. `None` while a previously active consumer still holds messages: if those are
-/// requeued, they must be delivered first.
+/// requeued, they must be delivered first. The messages of passive consumers do not delay it.
 fn grantable_active_consumer(
     subscription: &Subscription,
     consumers: &BTreeMap<ConsumerId, Consumer>,
 ) -> Option<ConsumerId> {
     let consumer = consumers.get(&subscription.active_consumer()?)?;
-    let is_sole_holder = consumer.outstanding == subscription.counters.leased
+    let passive_consumers = subscription.passive_consumers.iter().filter_map(|id| consumers.get(id));
+    let held_passively: u64 = passive_consumers.map(|passive| passive.outstanding).sum();
+
+    let is_sole_holder = consumer.outstanding + held_passively == subscription.counters.leased
         || simulation::bug_enabled("two consumers are active");
     (is_sole_holder && consumer.available_credit() > 0).then_some(consumer.id)
 }
@@ -248,7 +277,26 @@ pub(crate) fn lease_run(
     if !ctx.grant_budget.spend() {
         return 0;
     }
-    let Some(run) = subscription.take_from_run(position, (0, max), ctx) else { return 0 };
+    let Some(run) = create_lease(subscription, consumer, position, max, ctx) else { return 0 };
+
+    if consumer.available_credit() == 0 {
+        subscription.with_credit.remove(consumer);
+    }
+    if subscription.last_served.replace(consumer.id) != Some(consumer.id) {
+        ctx.touch(RowKey::Subscription(subscription.id));
+    }
+    run.count
+}
+
+/// Turns up to `max` messages of the run at `position` into a lease of the consumer, and records the delivery.
+fn create_lease(
+    subscription: &mut Subscription,
+    consumer: &mut Consumer,
+    position: u64,
+    max: u64,
+    ctx: &mut Context,
+) -> Option<LeaseRun> {
+    let run = subscription.take_from_run(position, (0, max), ctx)?;
     let lease = Lease {
         topic: run.topic,
         offset: run.offset,
@@ -270,16 +318,12 @@ pub(crate) fn lease_run(
     } else {
         Holding::One
     };
-    if consumer.available_credit() == 0 {
-        subscription.with_credit.remove(consumer);
-    }
-    if subscription.last_served.replace(consumer.id) != Some(consumer.id) {
-        ctx.touch(RowKey::Subscription(subscription.id));
-    }
+
+    let delivered = lease.to_lease_run(position);
     ctx.touch(consumer.row_key());
-    ctx.deliver(consumer.node, consumer.id, lease.to_lease_run(position));
+    ctx.deliver(consumer.node, consumer.id, delivered);
     subscription.put(position, QueuedRun::Leased(lease), ctx);
-    run.count
+    Some(delivered)
 }
 
 impl Lease {

@@ -2,6 +2,7 @@
 
 pub(super) mod peek;
 pub(super) mod stats;
+pub(super) mod subscription_state;
 pub(super) mod summary;
 pub(super) mod trace;
 pub(super) mod view;

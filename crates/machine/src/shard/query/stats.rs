@@ -77,12 +77,12 @@ impl Shard {
             topics: self.oldest_topic_stats(topics_max),
             topics_total: self.topic_names.len(),
             subscriptions_total: self.subscription_names.len(),
-            consumers: self.consumers.len(),
             live_blocks: self.blocks_per_entry.len(),
             compactable_bytes: self.compactable_bytes(),
             ..ShardStats::default()
         };
         for subscription in self.live_subscriptions() {
+            stats.consumers += subscription.consumers.len();
             stats.unsettled += subscription.backlog();
             stats.violations += usize::from(!subscription.counters.is_conserved());
             if stats.subscriptions.len() < subscriptions_max {

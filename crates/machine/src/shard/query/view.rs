@@ -7,6 +7,7 @@
 use crate::config::{SubscriptionConfig, TopicConfig};
 use crate::message::counters::MessageCounters;
 use crate::message::provenance::Provenance;
+use crate::op::ConsumerMode;
 use crate::op::applied::LeaseRun;
 use crate::shard::topic::Piece;
 use crate::shard::{Consumer, DeadLettersView, Mark, Pause, Shard, Subscription, Topic};
@@ -94,7 +95,7 @@ pub struct SubscriptionView {
     pub config: SubscriptionConfig,
     /// Set while deliveries are paused.
     pub pause: Option<Pause>,
-    /// Number of attached consumers.
+    /// Number of attached consumers that are not passive.
     pub consumers: u32,
     /// The active consumer, if the subscription's kind has one: the highest-ranked consumer, or the previously active
     /// one while that is attached and still holds messages.
@@ -162,6 +163,8 @@ pub struct ConsumerView {
     pub outstanding: u64,
     /// Consumers with a higher priority are served first.
     pub priority: i32,
+    /// Whether the consumer is exclusive or passive.
+    pub mode: ConsumerMode,
 }
 
 /// The location of consecutive messages of a topic in the log.
@@ -271,13 +274,13 @@ impl Shard {
         let on_node = self.consumers.values().filter(|c| c.node == node);
         let view = |c: &Consumer| {
             let subscription = self.subscriptions.get(&c.subscription)?;
-            subscription.consumers.contains(&c.id).then(|| view_consumer(c, subscription))
+            subscription.is_attached(c.id).then(|| view_consumer(c, subscription))
         };
         on_node.filter_map(view).collect()
     }
 
     /// The consumers that are attached to a subscription: ordered by rank if only one is active at a time, otherwise by
-    /// ID.
+    /// ID. Excludes passive consumers.
     pub fn consumers_of_subscription(&self, name: &SubscriptionName) -> Vec<ConsumerView> {
         let Some(subscription) = self.find_subscription(name.as_str()) else { return Vec::new() };
         let consumers = subscription.consumers.iter().filter_map(|id| self.consumers.get(id));
@@ -428,5 +431,6 @@ fn view_consumer(consumer: &Consumer, subscription: &Subscription) -> ConsumerVi
         credit: consumer.credit,
         outstanding: consumer.outstanding,
         priority: consumer.priority,
+        mode: consumer.mode,
     }
 }

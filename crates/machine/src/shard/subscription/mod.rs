@@ -21,6 +21,7 @@ pub(super) mod run;
 use super::context::Context;
 use super::delivery::consumer::Consumer;
 use super::delivery::round_robin::{Rank, RoundRobin};
+use super::lifetime::Abandonment;
 use super::timers::first_due;
 use super::topic::names::TopicNames;
 use crate::config::SubscriptionConfig;
@@ -74,6 +75,10 @@ pub(crate) struct Subscription {
     pub(crate) pause: Option<Pause>,
     /// An entry used up its grant budget while messages were ready, so the next tick must grant again.
     pub(crate) has_deferred_grants: bool,
+    /// Set if the subscription's lifetime has ended, and it waits to be deleted.
+    pub(crate) abandonment: Option<Abandonment>,
+    /// When the subscription is deleted unless it is used before. `None` while it has a consumer.
+    pub(crate) expires_at: Option<Millis>,
     /// Ready runs, by first position. Only the methods in `queue.rs` may change the three maps of runs.
     #[serde(skip)]
     pub(crate) ready: BTreeMap<u64, ReadyRun>,
@@ -86,9 +91,15 @@ pub(crate) struct Subscription {
     /// Indexes of the runs. Derived.
     #[serde(skip)]
     pub(crate) indexes: RunIndexes,
-    /// Attached consumers whose session has not ended. Derived.
+    /// Attached consumers that are not passive. Derived.
     #[serde(skip)]
     pub(crate) consumers: BTreeSet<ConsumerId>,
+    /// Attached consumers that are passive. Derived.
+    #[serde(skip)]
+    pub(crate) passive_consumers: BTreeSet<ConsumerId>,
+    /// Consumers of ended sessions. They are no longer attached, but remain until their leases are requeued. Derived.
+    #[serde(skip)]
+    pub(crate) closed_consumers: BTreeSet<ConsumerId>,
     /// Consumers by identity token, including consumers of ended sessions that still hold leases. Derived.
     #[serde(skip)]
     pub(crate) identities: BTreeMap<ConsumerToken, ConsumerId>,
@@ -132,6 +143,8 @@ impl Subscription {
             purge_below: 0,
             leases_revoked: false,
             has_deferred_grants: false,
+            abandonment: None,
+            expires_at: None,
             last_rewind_position: 0,
             last_served: None,
             attach_count: 0,
@@ -141,6 +154,8 @@ impl Subscription {
             indexes: RunIndexes::default(),
             dead_letters: DeadLetters::default(),
             consumers: BTreeSet::new(),
+            passive_consumers: BTreeSet::new(),
+            closed_consumers: BTreeSet::new(),
             identities: BTreeMap::new(),
             with_credit: RoundRobin::default(),
             standby_order: BTreeSet::new(),
@@ -162,7 +177,12 @@ impl Subscription {
         (self.pause.is_some() && !simulation::bug_enabled("a paused subscription delivers"))
             || self.deleting
             || self.purge_below > 0
-            || first_due(&self.indexes.expiry_times, now).is_some()
+            || self.has_expired_messages(now)
+    }
+
+    /// Whether the time to live of a ready or delayed message has ended, and the message is not yet removed.
+    pub(super) fn has_expired_messages(&self, now: Millis) -> bool {
+        first_due(&self.indexes.expiry_times, now).is_some()
     }
 
     /// The earliest time at which a lease, a delay, a TTL or a dead letter expires. 0 if grants are deferred.
@@ -177,7 +197,14 @@ impl Subscription {
 
     /// Registers an attached consumer.
     pub(crate) fn add_consumer(&mut self, consumer: &Consumer) {
+        if consumer.is_passive() {
+            self.passive_consumers.insert(consumer.id);
+            return;
+        }
+
         self.consumers.insert(consumer.id);
+        self.mark_used();
+
         if self.config.kind.has_single_active_consumer() {
             self.standby_order.insert(consumer.rank());
         }
@@ -186,11 +213,26 @@ impl Subscription {
         }
     }
 
-    /// Unregisters a consumer. The caller must still requeue its leases.
-    pub(crate) fn remove_consumer(&mut self, consumer: &Consumer) {
-        self.consumers.remove(&consumer.id);
+    /// Unregisters a consumer. The caller must still requeue its leases, and update the index of lifetimes.
+    pub(crate) fn remove_consumer(&mut self, consumer: &Consumer, now: Millis) {
+        self.passive_consumers.remove(&consumer.id);
+        self.closed_consumers.remove(&consumer.id);
         self.standby_order.remove(&consumer.rank());
         self.with_credit.remove(consumer);
+
+        if self.consumers.remove(&consumer.id) && self.consumers.is_empty() {
+            self.mark_unused(now);
+        }
+    }
+
+    /// Whether a consumer is attached, in any mode.
+    pub(crate) fn is_attached(&self, id: ConsumerId) -> bool {
+        self.consumers.contains(&id) || self.passive_consumers.contains(&id)
+    }
+
+    /// Number of attached consumers, in any mode.
+    pub(crate) fn attached_count(&self) -> usize {
+        self.consumers.len() + self.passive_consumers.len()
     }
 
     /// The highest-ranked consumer, if only one is active at a time. The others are on standby.

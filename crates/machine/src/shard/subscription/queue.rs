@@ -230,6 +230,22 @@ impl Subscription {
         ready.chain(counts_in_range(&self.delayed, QueuedRun::Delayed, (from, end)))
     }
 
+    /// Number of ready messages that no unfinished purge covers.
+    pub(crate) fn ready_after_purge(&self) -> u64 {
+        if self.purge_below == 0 {
+            return self.counters.ready;
+        }
+        counts_in_range(&self.ready, QueuedRun::Ready, (self.purge_below, self.next_position)).sum()
+    }
+
+    /// Number of ready and delayed messages that no unfinished purge covers. During a purge, each run costs one step.
+    pub(crate) fn unleased_after_purge(&self, ctx: &mut Context) -> u64 {
+        if self.purge_below == 0 {
+            return self.counters.ready + self.counters.delayed;
+        }
+        self.unleased_counts(self.purge_below, self.next_position).inspect(|_| ctx.count_steps(1)).sum()
+    }
+
     /// All runs: first the ready ones, then the leases, then the delayed ones.
     pub(crate) fn runs_by_state(&self) -> impl Iterator<Item = (u64, QueuedRun)> {
         let ready = self.ready.iter().map(|(start, run)| (*start, QueuedRun::Ready(*run)));

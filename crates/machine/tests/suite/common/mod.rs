@@ -6,11 +6,11 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod driver;
+pub mod lifetime;
 
 pub use driver::{Driver, Step};
 
 use bytes::{Bytes, BytesMut};
-use quorate_machine::block;
 use quorate_machine::{
     Answer, Appended, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock, CompactedBlock,
     ConfigureMode, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterSource, Effect, Envelope,
@@ -18,6 +18,7 @@ use quorate_machine::{
     PublishView, Publishes, PublishesBuilder, Reply, RetainedRun, Scan, SessionOp, ShardOp, SmallBlocks,
     SparseSearch, Start, SubscriptionConfig, TopicConfig,
 };
+use quorate_machine::{ConsumerMode, DeleteConditions, block};
 use quorate_types::{
     ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
     Reason, Selector, SessionId, Subject, SubscriptionName, TopicName,
@@ -48,6 +49,7 @@ pub fn attach(consumer: ConsumerId, subscription: &str, credit: u32) -> Op {
         credit,
         priority: 0,
         identity: None,
+        mode: ConsumerMode::Normal,
     })
 }
 
@@ -111,6 +113,11 @@ pub fn without_backoff() -> SubscriptionConfig {
 
 pub fn create_subscription(name: &str, config: SubscriptionConfig) -> Op {
     Op::Shard(ShardOp::CreateSubscription { subscription: sub(name), config, create_topic: false })
+}
+
+/// Deletes a subscription without conditions.
+pub fn delete_subscription(name: &str) -> Op {
+    ShardOp::DeleteSubscription { subscription: sub(name), conditions: DeleteConditions::default() }.into()
 }
 
 pub fn bind(topic_name: &str, subscription: &str, filter: &str) -> Op {

@@ -93,7 +93,7 @@ fn all_leases_of_an_expired_node_are_requeued() {
 fn deleting_a_subscription_with_many_leases_drops_its_blocks() {
     let (mut driver, session) = setup();
     many_leases(&mut driver, session);
-    driver.run_ok(session, ShardOp::DeleteSubscription { subscription: sub("s") });
+    driver.run_ok(session, common::delete_subscription("s"));
     driver.check();
     finish_timer_tasks(&mut driver);
     assert_eq!(driver.machine.live_blocks(), Vec::<u64>::new());
@@ -112,7 +112,7 @@ fn subscription_can_be_deleted_while_leases_of_a_dead_node_are_requeued() {
     driver.run_leader(SessionOp::ExpireNode { session }).0.unwrap();
     assert_eq!(driver.subscription("few").counters.leased, 1, "requeueing must still be in progress");
     let other = driver.hello(2, 1);
-    driver.run_ok(other, ShardOp::DeleteSubscription { subscription: sub("few") });
+    driver.run_ok(other, common::delete_subscription("few"));
     driver.check();
     assert_eq!(driver.reloaded().image(), driver.machine.image());
     finish_timer_tasks(&mut driver);
@@ -132,7 +132,7 @@ fn ending_session_is_forgotten_when_its_last_subscription_is_deleted() {
     (1..10).for_each(|number| drop(driver.attach(session, number, "s", 10)));
     driver.run_leader(SessionOp::ExpireNode { session }).0.unwrap();
     assert!(driver.machine.next_due().is_some(), "one entry must not remove all consumers");
-    driver.run_ok(other, ShardOp::DeleteSubscription { subscription: sub("s") });
+    driver.run_ok(other, common::delete_subscription("s"));
     assert_eq!(driver.reloaded().next_due(), driver.machine.next_due());
 }
 

@@ -6,6 +6,7 @@ mod dead_letters;
 mod events;
 mod forwarding;
 mod large_operations;
+mod lifetimes;
 mod membership;
 mod merge_blocks;
 mod message_ids;

@@ -175,10 +175,7 @@ impl Cluster {
             }
             Action::DeleteSubscription(pick) => {
                 let group = shard(pick, &self.shards);
-                drop(self.deliver(&(
-                    group,
-                    Op::Shard(ShardOp::DeleteSubscription { subscription: common::sub("s") }),
-                )));
+                drop(self.deliver(&(group, common::delete_subscription("s"))));
             }
         }
     }
@@ -224,7 +221,7 @@ proptest! {
         let groups: Vec<GroupId> = cluster.views.last().unwrap().groups.clone();
         for group in &groups {
             prop_assert!(!cluster.shards[group].state().is_closed());
-            for op in [Op::Shard(ShardOp::DeleteTopic { topic: topic("t") }), Op::Shard(ShardOp::DeleteSubscription { subscription: common::sub("s") })] {
+            for op in [Op::Shard(ShardOp::DeleteTopic { topic: topic("t") }), common::delete_subscription("s")] {
                 drop(cluster.deliver(&(*group, op)));
             }
         }

@@ -568,7 +568,7 @@ fn rule_3_reused_consumer_number_does_not_inherit_leases() {
     driver.subscribe(session, "other", "t", "y");
     driver.attach(session, 1, "s", 10);
     (0..5).for_each(|_| drop(driver.publish(session, "t", &[("x", 1), ("y", 1)])));
-    driver.run_ok(session, ShardOp::DeleteSubscription { subscription: sub("s") });
+    driver.run_ok(session, common::delete_subscription("s"));
     let (consumer, effects) = driver.attach(session, 1, "other", 3);
     assert_eq!(positions(&effects, consumer), [(0, 1), (1, 1), (2, 1)]);
     driver.check();
@@ -585,7 +585,7 @@ fn shard_closes_only_after_pending_deletions_finish() {
     driver.subscribe(session, "s", "t", "#");
     (0..20).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
     driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t") });
-    driver.run_ok(session, ShardOp::DeleteSubscription { subscription: sub("s") });
+    driver.run_ok(session, common::delete_subscription("s"));
     let close = Op::Shard(ShardOp::CloseShard { revision: 1 });
     assert_eq!(reason(&driver.run(session, close.clone()).0), Some(Reason::NotReady));
     assert!(!driver.state().is_closed());

@@ -1,9 +1,8 @@
 //! Tests the rule for subscriptions that are behind, and the other values of a summary.
 
-use crate::common::{Driver, bind, create_subscription, redrive, sub, topic};
+use crate::common::{Driver, bind, create_subscription, delete_subscription, redrive, sub, topic};
 use quorate_machine::{
-    DeadLetterRange, MessageOptions, ShardOp, SubscriptionConfig, SubscriptionKind, SubscriptionSummary,
-    Verdict,
+    DeadLetterRange, MessageOptions, SubscriptionConfig, SubscriptionKind, SubscriptionSummary, Verdict,
 };
 use quorate_types::{Millis, SessionId};
 
@@ -121,11 +120,11 @@ fn subscription_that_holds_dead_letters_is_never_behind() {
     let (mut driver, session) = setup();
     reject_into_t(&mut driver, session);
     driver.run_ok(session, create_subscription("second", dead_letters_to("t")));
-    driver.run_ok(session, ShardOp::DeleteSubscription { subscription: sub("work") });
+    driver.run_ok(session, delete_subscription("work"));
     assert_eq!(backlog(&driver, "s"), (false, 0, 1));
     driver.run_ok(session, bind("jobs", "s", "#"));
     assert_eq!(backlog(&driver, "s"), (true, 1, 0));
-    driver.run_ok(session, ShardOp::DeleteSubscription { subscription: sub("second") });
+    driver.run_ok(session, delete_subscription("second"));
     assert_eq!(driver.state().dead_letter_topic_names().count(), 0);
 }
 

@@ -1,7 +1,7 @@
 //! Tests of consumer takeover: a consumer that attaches with the identity of an attached consumer replaces it.
 
 use crate::common::{self, Driver, identity, sub};
-use quorate_machine::{Answer, Effect, LeaseRun, Op, Reply, SessionOp, ShardOp, Verdict};
+use quorate_machine::{Answer, ConsumerMode, Effect, LeaseRun, Op, Reply, SessionOp, ShardOp, Verdict};
 use quorate_types::{ConsumerId, Limits, NodeId, Reason, SessionId};
 
 const CREDIT: u32 = 10_000;
@@ -14,6 +14,7 @@ fn attach(session: SessionId, number: u64, identity_number: u8, epoch: u64) -> O
         credit: CREDIT,
         priority: 0,
         identity: identity(identity_number, epoch),
+        mode: ConsumerMode::Normal,
     })
 }
 

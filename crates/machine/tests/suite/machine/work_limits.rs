@@ -5,8 +5,8 @@ use crate::common::{
     self, Driver, SHARD, Step, bind, bind_from, create_subscription, opened_session, reason,
 };
 use quorate_machine::{
-    Answer, BacklogLimit, CommitSettle, KeyHash, MessageOptions, Op, SessionOp, Settlement, ShardOp, Start,
-    SubscriptionConfig, SubscriptionKind, Verdict, WhenFull,
+    Answer, BacklogLimit, CommitSettle, ConsumerMode, KeyHash, MessageOptions, Op, SessionOp, Settlement,
+    ShardOp, Start, SubscriptionConfig, SubscriptionKind, Verdict, WhenFull,
 };
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 use std::time::Duration;
@@ -189,7 +189,17 @@ fn consumer_with_dead_letter_topic(steps_max: u32) -> (Driver, ConsumerId) {
     driver.run_ok(session, bind("t", "s", "a"));
     let consumer = ConsumerId { session, number: 1 };
     let (subscription, identity) = (common::sub("s"), common::identity(1, 1));
-    driver.run_ok(session, ShardOp::Attach { consumer, subscription, credit: 100, priority: 0, identity });
+    driver.run_ok(
+        session,
+        ShardOp::Attach {
+            consumer,
+            subscription,
+            credit: 100,
+            priority: 0,
+            identity,
+            mode: ConsumerMode::Normal,
+        },
+    );
     driver.publish(session, "t", &alternating_runs(100));
     (driver, consumer)
 }

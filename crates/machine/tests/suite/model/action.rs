@@ -3,6 +3,7 @@
 //! Topics, subscriptions, subjects, filters, marks and producers are given as indexes, which `pair.rs` takes modulo the
 //! number of names.
 
+use crate::common::lifetime::{LifetimeAction, any_lifetime_action};
 use proptest::prelude::*;
 use quorate_machine::{DeadLetterRange, KeyHash, MessageOptions, Settlement, Verdict};
 use quorate_types::Millis;
@@ -29,6 +30,7 @@ pub(crate) enum Action {
     /// Subscription, and the variant of its settings.
     CreateSubscription(usize, usize),
     DeleteSubscription(usize),
+    Lifetime(LifetimeAction),
     /// Topic, subscription, filter, start offset.
     Bind(usize, usize, usize, Option<u64>),
     /// The leader scans up to this many offsets.
@@ -189,6 +191,7 @@ pub(crate) fn any_action() -> impl Strategy<Value = Action> {
         1 => n().prop_map(Action::DeleteTopic),
         3 => (n(), 0usize..48).prop_map(|(s, kind)| Action::CreateSubscription(s, kind)),
         1 => n().prop_map(Action::DeleteSubscription),
+        20 => any_lifetime_action().prop_map(Action::Lifetime),
         3 => (n(), n(), n(), prop::option::of(0u64..20)).prop_map(|(t, s, f, start)| Action::Bind(t, s, f, start)),
         3 => (1u64..12).prop_map(Action::Scan),
         3 => Just(Action::Compact),

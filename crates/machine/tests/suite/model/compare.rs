@@ -136,6 +136,19 @@ impl Pair {
         }
     }
 
+    /// Checks that the same subscriptions exist, with the same use, and that every pulled message was delivered.
+    fn compare_lifetimes(&self) {
+        for name in SUBSCRIPTIONS {
+            let state = self.driver.state().subscription_state(name);
+            let found = state.map(|state| (state.ready, state.consumers as usize));
+
+            let queue = self.model.subscriptions.get(name);
+            let expected = queue.map(|queue| (queue.ready(), self.model.active_consumers(name).count()));
+            assert_eq!(found, expected, "ready messages and consumers of {name}");
+        }
+        assert_eq!(self.model.pulled, None, "a pulled message was not delivered");
+    }
+
     /// Applies the state machine's grants to the model, then compares all observable state.
     pub(crate) fn compare(&mut self, effects: &[Effect]) {
         let now = self.driver.time;
@@ -143,6 +156,10 @@ impl Pair {
         let mut recipients: Vec<ConsumerId> = Vec::new();
         for effect in effects {
             let Effect::Deliver(deliver) = effect else { continue };
+            if self.model.consumers[&deliver.consumer].is_passive() {
+                assert_eq!(self.model.pulled.take(), Some((deliver.consumer, deliver.runs.clone())));
+                continue;
+            }
             recipients.push(deliver.consumer);
             for run in &deliver.runs {
                 let (queue, last) = self.model.grant(deliver.consumer, run, now + LEASE_MS);
@@ -200,6 +217,7 @@ impl Pair {
             assert_eq!(found, expected, "counters of {name}");
             self.compare_peek(name, queue);
         }
+        self.compare_lifetimes();
         self.compare_provenance();
         self.compare_trace();
         self.compare_finished();
@@ -209,7 +227,10 @@ impl Pair {
             let held = self.model.held(*id, holder);
             assert_eq!(expand_leases(&state.leases_of(*id)), held, "leases of {id}");
             let served = held.len() as u64 >= holder.credit || !self.model.may_be_granted(*id);
-            assert!(served || !self.model.is_ready_for(*id), "{id} has credit but was granted nothing");
+            assert!(
+                served || self.model.next_ready_for(*id).is_none(),
+                "{id} has credit but was granted nothing"
+            );
         }
         for id in recipients {
             assert!(

@@ -1,6 +1,7 @@
 //! The model's rules for grants: which consumer may receive which message.
 
-use crate::model::shard::{Model, ModelConsumer};
+use crate::model::consumers::ModelConsumer;
+use crate::model::shard::Model;
 use crate::model::subscription::{Message, MessageState, check_key, is_grantable_by_key};
 use quorate_machine::{LeaseRun, SubscriptionKind};
 use quorate_types::{ConsumerId, TopicId};
@@ -33,7 +34,7 @@ impl Model {
             .iter()
             .filter(|m| matches!(m.state, MessageState::Leased { consumer: by, .. } if by == consumer));
         let held = held.count() as u64;
-        assert!(held <= holder.credit, "{consumer} got more than its credit");
+        assert!(held <= holder.credit || holder.is_passive(), "{consumer} got more than its credit");
         holder.held_several = held > 1;
         let (queue, last) = (holder.subscription, run.position + run.count - 1);
         assert!(
@@ -55,14 +56,13 @@ impl Model {
     }
 
     /// Whether the subscription's kind and the consumer priorities allow grants to this consumer, provided that it has
-    /// credit. A paused subscription allows none.
+    /// credit. A paused subscription allows none, and a passive consumer is granted none.
     pub(crate) fn may_be_granted(&self, id: ConsumerId) -> bool {
         let holder = &self.consumers[&id];
-        if self.subscriptions[holder.subscription].is_paused {
+        if self.subscriptions[holder.subscription].is_paused || holder.is_passive() {
             return false;
         }
-        let others =
-            self.consumers.iter().filter(|(other, h)| h.subscription == holder.subscription && **other != id);
+        let others = self.active_consumers(holder.subscription).filter(|(other, _)| **other != id);
         let precedes =
             |h: &ModelConsumer| (-h.priority, h.attach_order) < (-holder.priority, holder.attach_order);
         let (mut first, mut higher_priorities_busy, mut others_hold_nothing) = (true, true, true);
@@ -84,8 +84,8 @@ impl Model {
         }
     }
 
-    /// Whether a ready message can be granted to this consumer.
-    pub(crate) fn is_ready_for(&self, id: ConsumerId) -> bool {
+    /// The position of the ready message that this consumer can receive next.
+    pub(crate) fn next_ready_for(&self, id: ConsumerId) -> Option<usize> {
         let queue = &self.subscriptions[self.consumers[&id].subscription];
         let keyed = queue.config.kind == SubscriptionKind::KeyShared;
         let ready = |m: &Message| matches!(m.state, MessageState::Ready { .. });
@@ -93,12 +93,10 @@ impl Model {
         let next = ready
             .filter(|at| !keyed || is_grantable_by_key(&queue.messages, *at, id))
             .min_by_key(|at| queue.rank(*at));
-        let Some(next) = next.filter(|at| !queue.is_held_back(*at) && !self.is_isolated(id)) else {
-            return false;
-        };
+        let next = next.filter(|at| !queue.is_held_back(*at) && !self.is_isolated(id))?;
         let max = queue.config.max_attempts.unwrap_or(u32::MAX);
         let alone = matches!(queue.messages[next].state, MessageState::Ready { attempts } if attempts >= max);
-        !alone || self.held(id, &self.consumers[&id]).is_empty()
+        (!alone || self.held(id, &self.consumers[&id]).is_empty()).then_some(next)
     }
 
     pub(crate) fn held(&self, id: ConsumerId, holder: &ModelConsumer) -> Vec<(u64, TopicId, u64, u32, u64)> {

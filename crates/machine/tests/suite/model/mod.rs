@@ -8,8 +8,10 @@
 mod action;
 mod backlog;
 mod compare;
+mod consumers;
 mod dead_letters;
 mod grants;
+mod lifetime;
 mod message_ids;
 mod pair;
 mod producers;

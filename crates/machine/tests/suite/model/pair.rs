@@ -1,14 +1,15 @@
 //! Applies each action to both the state machine and the model, and compares their replies and state.
 
 use super::shard::placeholder_error;
+use crate::common::lifetime::Choices;
 use crate::common::{self, Driver, Step, mark, sub, topic};
 use crate::model::action::{Action, LeaseChoice, SeekChoice};
 use crate::model::backlog::{self, MESSAGE_BYTES};
 use crate::model::shard::Model;
 use quorate_machine::{
-    Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConsumerIdentity, DeadLetterLimits, MessageOptions,
-    Op, Origin, SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind,
-    TopicConfig, WhenFull,
+    Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConsumerIdentity, ConsumerMode, DeadLetterLimits,
+    Lifetime, MessageOptions, Op, Origin, SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig,
+    SubscriptionKind, TopicConfig, WhenFull,
 };
 use quorate_types::{BootId, ConsumerId, Filter, Millis, NodeId, Reason, SessionId, ShardPlace};
 use std::time::Duration;
@@ -226,8 +227,14 @@ impl Pair {
                     create_topic,
                 })
             }
-            Action::DeleteSubscription(s) => {
-                Op::Shard(ShardOp::DeleteSubscription { subscription: sub(SUBSCRIPTIONS[s % 2]) })
+            Action::DeleteSubscription(s) => common::delete_subscription(SUBSCRIPTIONS[s % 2]),
+            Action::Lifetime(action) => {
+                let config = |variant| subscription_config(variant, self.variant);
+                action.to_op(
+                    self.driver.state(),
+                    self.session,
+                    &Choices { subscriptions: &SUBSCRIPTIONS, config: &config },
+                )
             }
             Action::Bind(t, s, f, start) => {
                 let start = start.filter(|_| t % 4 == 1).map_or(Start::Latest, Start::Offset);
@@ -244,6 +251,7 @@ impl Pair {
                 credit: *credit,
                 priority: *priority,
                 identity: common::identity(*number, *epoch),
+                mode: ConsumerMode::Normal,
             }),
             Action::Credit(c, credit) => {
                 Op::Shard(ShardOp::SetCredit { consumer: consumer(*c), credit: *credit })
@@ -482,6 +490,7 @@ fn subscription_config(which: usize, case_variant: usize) -> SubscriptionConfig 
         backlog,
         priorities: which % 6 == 2,
         kind,
+        lifetime: Lifetime::default(),
     }
 }
 

@@ -113,6 +113,10 @@ impl Model {
 
     pub(crate) fn detach(&mut self, consumer: ConsumerId, written: u64) {
         let Some(holder) = self.consumers.remove(&consumer) else { return };
+        if !holder.is_passive() {
+            self.record_departure(holder.subscription);
+        }
+
         for position in 0..self.subscriptions[holder.subscription].messages.len() {
             let place = self.subscriptions[holder.subscription].messages[position].state;
             match place {
@@ -195,9 +199,11 @@ impl Model {
         }
     }
 
-    /// Ends an entry: revokes the leases that follow a requeued message of their key, then expires and evicts messages.
+    /// Ends an entry: revokes the leases that follow a requeued message of their key, deletes the subscriptions whose
+    /// lifetime has ended, then expires and evicts messages.
     pub(crate) fn finish_entry(&mut self) {
         self.revoke_out_of_order_leases();
+        self.delete_ended_subscriptions();
         self.expire_and_evict();
     }
 

@@ -2,6 +2,7 @@
 
 use crate::common;
 use crate::model::backlog;
+use crate::model::consumers::ModelConsumer;
 use crate::model::message_ids::MessageIds;
 use crate::model::pair::{FILTERS, SUBSCRIPTIONS, TOPICS};
 use crate::model::producers::Producers;
@@ -9,25 +10,12 @@ use crate::model::requeue::{ExpectedProvenance, completes};
 use crate::model::subscription::{Message, MessageState, ModelSubscription, is_held};
 use crate::model::topics::StoredMessage;
 use quorate_machine::{
-    Answer, Appended, Backoff, Commit, ConsumerIdentity, DeadLetterAction, DeadLetterSource, Deletion, Op,
-    OpError, Reply, RunView, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind,
-    TopicConfig, Verdict, WhenFull,
+    Answer, Appended, Backoff, Commit, DeadLetterAction, DeadLetterSource, Deletion, LeaseRun, Op, OpError,
+    Reply, RunView, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, TopicConfig,
+    Verdict, WhenFull,
 };
 use quorate_types::{ConsumerId, LogId, Reason, Selector, SessionId, SubscriptionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
-
-#[derive(Clone, Debug)]
-pub(crate) struct ModelConsumer {
-    pub(crate) subscription: &'static str,
-    pub(crate) credit: u64,
-    pub(crate) granted: u64,
-    /// Whether it has held more than one message since it last held none.
-    pub(crate) held_several: bool,
-    pub(crate) identity: Option<ConsumerIdentity>,
-    pub(crate) priority: i32,
-    /// The consumer's rank in the order of attaching. A takeover keeps the rank.
-    pub(crate) attach_order: u64,
-}
 
 #[derive(Clone, Default)]
 pub(crate) struct Model {
@@ -48,6 +36,8 @@ pub(crate) struct Model {
     pub(crate) used_positions: usize,
     pub(crate) subscriptions: BTreeMap<&'static str, ModelSubscription>,
     pub(crate) consumers: BTreeMap<ConsumerId, ModelConsumer>,
+    /// The delivery that a pull in this entry must cause.
+    pub(crate) pulled: Option<(ConsumerId, Vec<LeaseRun>)>,
     pub(crate) replies: BTreeMap<SessionId, Vec<Reply>>,
     pub(crate) producers: Producers,
     pub(crate) last_topic: u64,
@@ -106,12 +96,11 @@ impl Model {
             ShardOp::CreateSubscription { subscription, config, create_topic } => {
                 self.create_subscription(subscription.as_str(), config, *create_topic)
             }
-            ShardOp::DeleteSubscription { subscription } => {
-                let name = static_name(&SUBSCRIPTIONS, subscription.as_str());
-                self.consumers.retain(|_, h| h.subscription != name);
-                let queue = self.subscriptions.remove(name).ok_or(Reason::SubscriptionNotFound)?;
-                self.used_positions = self.used_positions.max(queue.messages.len());
-                Ok(Answer::Done)
+            ShardOp::DeleteSubscription { subscription, conditions } => {
+                self.delete_subscription(subscription.as_str(), *conditions)
+            }
+            ShardOp::RenewSubscription { subscription } => {
+                self.renew(subscription.as_str()).map(|()| Answer::Done)
             }
             ShardOp::Bind { topic, subscription, selectors, start, .. } => {
                 self.bind(topic.as_str(), subscription.as_str(), &selectors[0], *start)
@@ -127,9 +116,13 @@ impl Model {
                 self.update_backfill(static_name(&SUBSCRIPTIONS, subscription.as_str()), binding.0);
                 Ok(Answer::Done)
             }
-            ShardOp::Attach { consumer, subscription, credit, priority, identity } => {
-                self.attach(*consumer, subscription.as_str(), (*credit, *priority), *identity)
+            &ShardOp::Attach { consumer, ref subscription, credit, priority, identity, mode } => {
+                let new =
+                    ModelConsumer { credit: credit.into(), priority, identity, mode, ..Default::default() };
+                self.attach(consumer, subscription.as_str(), new)
             }
+            ShardOp::MakePassive { consumer } => self.make_passive(*consumer),
+            ShardOp::Pull { consumer } => self.pull(*consumer),
             ShardOp::SetCredit { consumer, credit } => {
                 check_credit((*credit).max(1))?;
                 let holder = self.consumers.get_mut(consumer).ok_or(Reason::ConsumerNotFound)?;
@@ -431,6 +424,7 @@ impl Model {
         create_topic: bool,
     ) -> Result<Answer, Reason> {
         let name = static_name(&SUBSCRIPTIONS, name);
+        self.check_lifetime(config.lifetime)?;
         let conflicting = config.priorities && config.kind == SubscriptionKind::KeyShared;
         let needs_dead_letters = config.dead_letter_expired || config.dead_letter_topic.is_some();
         let no_target = needs_dead_letters && !backlog::can_dead_letter(config);
@@ -438,8 +432,11 @@ impl Model {
             return Err(Reason::InvalidArgument);
         }
         if let Some(queue) = self.subscriptions.get(name) {
-            let same = queue.config == *config;
-            return if same { Ok(Answer::Done) } else { Err(Reason::SubscriptionExists) };
+            if queue.config != *config {
+                return Err(Reason::SubscriptionExists);
+            }
+            self.renew(name)?;
+            return Ok(Answer::Created { is_new: false });
         }
         self.check_open()?;
         if let Some(topic) = config.dead_letter_topic.as_ref().map(|t| static_name(&TOPICS, t.as_str()))
@@ -459,7 +456,8 @@ impl Model {
             name,
             ModelSubscription { name, id, messages, config: config.clone(), ..ModelSubscription::default() },
         );
-        Ok(Answer::Done)
+        self.renew(name)?;
+        Ok(Answer::Created { is_new: true })
     }
 
     pub(crate) fn check_open(&self) -> Result<(), Reason> {
@@ -515,64 +513,9 @@ impl Model {
         }
         Ok(Answer::Done)
     }
-
-    fn attach(
-        &mut self,
-        consumer: ConsumerId,
-        name: &str,
-        (credit, priority): (u32, i32),
-        identity: Option<ConsumerIdentity>,
-    ) -> Result<Answer, Reason> {
-        check_credit(credit)?;
-        let subscription = static_name(&SUBSCRIPTIONS, name);
-        self.subscription_mut(subscription)?;
-        if self.consumers.contains_key(&consumer) {
-            return Err(Reason::InvalidArgument);
-        }
-        let mut former: Vec<(ConsumerId, ModelConsumer)> = Vec::new();
-        if let Some(identity) = identity {
-            let same = |h: &ModelConsumer| {
-                h.subscription == subscription && h.identity.is_some_and(|i| i.token == identity.token)
-            };
-            former = self.consumers.iter().filter(|(_, h)| same(h)).map(|(id, h)| (*id, h.clone())).collect();
-            if former.iter().any(|(_, h)| h.identity.is_some_and(|known| known.epoch > identity.epoch)) {
-                return Err(Reason::InvalidArgument);
-            }
-        }
-        let others =
-            self.consumers.iter().filter(|(_, h)| h.subscription == subscription).count() - former.len();
-        if self.subscriptions[subscription].config.kind == SubscriptionKind::Exclusive && others > 0 {
-            return Err(Reason::SubscriptionExclusive);
-        }
-        former.iter().for_each(|(id, _)| self.detach(*id, u64::MAX));
-        let attached = &mut self.subscriptions.get_mut(subscription).unwrap().attach_count;
-        *attached += 1;
-        let attach_order = former.first().map_or(*attached, |(_, h)| h.attach_order);
-        let credit = u64::from(credit);
-        self.consumers.insert(
-            consumer,
-            ModelConsumer {
-                subscription,
-                credit,
-                granted: 0,
-                held_several: false,
-                identity,
-                priority,
-                attach_order,
-            },
-        );
-        Ok(Answer::Done)
-    }
-
-    pub(crate) fn end_session(&mut self, session: SessionId) {
-        self.replies.remove(&session);
-        let of_session: Vec<ConsumerId> =
-            self.consumers.keys().filter(|c| c.session == session).copied().collect();
-        of_session.into_iter().for_each(|c| self.detach(c, u64::MAX));
-    }
 }
 
-fn check_credit(credit: u32) -> Result<(), Reason> {
+pub(crate) fn check_credit(credit: u32) -> Result<(), Reason> {
     if (1..=10_000).contains(&credit) { Ok(()) } else { Err(Reason::InvalidArgument) }
 }
 

@@ -93,6 +93,10 @@ pub(crate) struct ModelSubscription {
     pub(crate) id: SubscriptionId,
     pub(crate) attach_count: u64,
     pub(crate) is_paused: bool,
+    /// When the subscription was last created, renewed or pulled from, or a consumer left it.
+    pub(crate) last_used: u64,
+    /// Whether a consumer that was not passive has ever left.
+    pub(crate) has_lost_consumer: bool,
 }
 
 impl ModelSubscription {
@@ -109,6 +113,12 @@ impl ModelSubscription {
         };
         self.config.kind.has_single_active_consumer()
             && (0..self.messages.len()).filter(waits).any(|other| self.rank(other) < self.rank(at))
+    }
+
+    /// Number of ready messages.
+    pub(crate) fn ready(&self) -> u64 {
+        self.messages.iter().filter(|message| matches!(message.state, MessageState::Ready { .. })).count()
+            as u64
     }
 
     pub(crate) fn needs_options(&self) -> bool {

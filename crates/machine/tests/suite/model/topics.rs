@@ -24,7 +24,7 @@ impl Model {
             let same = !self.auto_created.contains(name)
                 && current == (alternate, ttl_of(config))
                 && self.ids.windows.get(name) == config.message_id_window.as_ref();
-            return if same { Ok(Answer::Done) } else { Err(Reason::TopicExists) };
+            return if same { Ok(Answer::Created { is_new: false }) } else { Err(Reason::TopicExists) };
         }
         self.check_open()?;
         self.check_alternate(name, alternate)?;
@@ -33,7 +33,7 @@ impl Model {
         self.alternates.extend(alternate.map(|to| (name, to)));
         self.ttl.extend(ttl_of(config).map(|ttl| (name, ttl)));
         self.set_window(name, config.message_id_window);
-        Ok(Answer::Done)
+        Ok(Answer::Created { is_new: true })
     }
 
     pub(crate) fn configure_topic(

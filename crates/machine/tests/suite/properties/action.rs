@@ -1,5 +1,6 @@
 //! The actions of a randomly generated scenario, and the strategies that generate them.
 
+use crate::common::lifetime::{LifetimeAction, any_lifetime_action};
 use proptest::prelude::*;
 use quorate_machine::Verdict;
 
@@ -25,6 +26,8 @@ pub(crate) enum Action {
     /// Subscription, variant of the settings, bit mask of the settings to change.
     ConfigureSubscription(usize, usize, u16),
     DeleteSubscription(usize),
+    /// Session, and its request.
+    Lifetime(usize, LifetimeAction),
     /// Topic, subscription, filter, start offset.
     Bind(usize, usize, usize, Option<u64>),
     /// (count, n): the leader scans up to `count` offsets, of which every nth has the test header.
@@ -110,6 +113,7 @@ pub(crate) fn any_action() -> impl Strategy<Value = Action> {
         5 => (index(), 1_000u64..20_000, index())
             .prop_map(|(s, lease, kind)| Action::CreateSubscription(s, lease, kind)),
         1 => index().prop_map(Action::DeleteSubscription),
+        20 => (index(), any_lifetime_action()).prop_map(|(session, action)| Action::Lifetime(session, action)),
         5 => (index(), index(), index(), prop::option::of(0u64..12)).prop_map(|(t, s, f, start)| Action::Bind(t, s, f, start)),
         5 => (1u64..20, 1u64..4).prop_map(|(count, every)| Action::Scan(count, every)),
         1 => Just(Action::StaleScan),

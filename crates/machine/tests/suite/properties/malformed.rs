@@ -5,9 +5,9 @@ use crate::properties::action::verdict;
 use crate::properties::runner::{SUBJECTS, TOPICS};
 use proptest::prelude::*;
 use quorate_machine::{
-    Batch, Commit, CommitSettle, CompactedBlock, ConsumerIdentity, Envelope, KeyHash, Match, MergeSource,
-    MergedBlock, MessageOptions, Op, Origin, Publish, PublishRun, Publishes, RetainedRun, RunLocation,
-    RunRef, SeekTo, SessionOp, Settlement, ShardOp, Start, SystemOp, TopicConfig,
+    Batch, Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, Envelope, KeyHash, Match,
+    MergeSource, MergedBlock, MessageOptions, Op, Origin, Publish, PublishRun, Publishes, RetainedRun,
+    RunLocation, RunRef, SeekTo, SessionOp, Settlement, ShardOp, Start, SystemOp, TopicConfig,
 };
 use quorate_types::{
     BootId, ConsumerId, Millis, NodeId, SessionId, ShardPlace, Shards, Subject, SubscriptionId, TopicId,
@@ -88,6 +88,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                 credit,
                 priority,
                 identity: common::identity(who, epoch),
+                mode: ConsumerMode::Normal
             })
         ),
         number().prop_map(|offset| Op::Shard(ShardOp::Cancel { topic: topic(TOPICS[0]), offset })),

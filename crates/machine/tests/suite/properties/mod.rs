@@ -4,7 +4,7 @@
 //! An *image* is the full set of rows of a state machine.
 
 mod action;
-mod backup;
+pub(crate) mod backup;
 mod malformed;
 mod runner;
 
@@ -42,6 +42,13 @@ fn apply_changes(rows: &mut BTreeMap<Vec<u8>, Vec<u8>>, machine: &mut Machine) {
 
 fn image(machine: &Machine) -> BTreeMap<Vec<u8>, Vec<u8>> {
     machine.image().into_iter().collect()
+}
+
+/// The subscriptions that a backup contains.
+fn unowned(driver: &Driver) -> Vec<quorate_machine::SubscriptionView> {
+    let mut subscriptions = driver.state().subscriptions();
+    subscriptions.retain(|subscription| subscription.config.lifetime.owner.is_none());
+    subscriptions
 }
 
 /// The header that every third message has.
@@ -110,7 +117,8 @@ proptest! {
         prop_assert_eq!(loaded.image(), runner.driver.machine.image());
     }
 
-    /// A restore only turns leased messages into ready ones, so a backup of the restored shard has the same hash.
+    /// A backup only turns leased messages into ready ones, and leaves out owned subscriptions. A backup of the restored
+    /// shard has the same hash.
     #[test]
     fn restored_shard_has_the_same_content(
         scenario in scenarios(), rows_max in 1usize..40, transitions_max in 1u32..8,
@@ -123,11 +131,11 @@ proptest! {
                 let counters = s.counters;
                 (s.name.clone(), counters.routed, counters.acked, counters.ready + counters.leased, counters.delayed)
             };
-            driver.state().subscriptions().iter().map(of).collect()
+            unowned(driver).iter().map(of).collect()
         };
         prop_assert_eq!(unsettled(&restored), unsettled(&runner.driver));
         let pauses = |driver: &Driver| -> Vec<_> {
-            driver.state().subscriptions().into_iter().map(|s| s.pause).collect()
+            unowned(driver).into_iter().map(|s| s.pause).collect()
         };
         prop_assert_eq!(pauses(&restored), pauses(&runner.driver));
         let names = |machine: &Machine| machine.producers().map(|p| (p.name, p.last_sequence)).collect::<Vec<_>>();

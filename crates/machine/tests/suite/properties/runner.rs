@@ -1,13 +1,14 @@
 //! Runs a randomly generated scenario on the state machine, and checks the invariants after every entry.
 
+use crate::common::lifetime::{Choices, LifetimeAction};
 use crate::common::{self, Driver, SHARD, Step, mark, sub, topic};
 use crate::properties::action::{Action, Scenario};
 use bytes::Bytes;
 use quorate_machine::{
-    Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterLimits,
-    DeadLetterRange, Effect, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, SeekTo, SessionOp,
-    Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, SubscriptionView, TopicConfig, Verdict,
-    WhenFull,
+    Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode,
+    DeadLetterLimits, DeadLetterRange, Effect, Envelope, KeyHash, Lifetime, Machine, MessageOptions, Op,
+    Origin, SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind,
+    SubscriptionView, TopicConfig, Verdict, WhenFull,
 };
 use quorate_types::{BootId, ConsumerId, Limits, Millis, NodeId, SessionId, ShardPlace, SubscriptionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,6 +76,11 @@ fn settings(lease_ms: u64, kind: usize) -> SubscriptionConfig {
         _ => (None, Some(bytes)),
     };
     let backlog = BacklogLimit { messages_max, bytes_max, when_full };
+    let lifetime = Lifetime {
+        owner: None,
+        delete_when_unused: kind % 23 == 7,
+        expires_after: (kind % 19 == 5).then(|| ms(lease_ms)),
+    };
     let kind = KINDS[kind / 5 % KINDS.len()];
     let dead_letters_min = u64::from(dead_letter_topic.is_some());
     SubscriptionConfig {
@@ -91,6 +97,7 @@ fn settings(lease_ms: u64, kind: usize) -> SubscriptionConfig {
         backlog,
         priorities: kind != SubscriptionKind::KeyShared && lease_ms.is_multiple_of(3),
         kind,
+        lifetime,
     }
 }
 
@@ -197,7 +204,8 @@ impl ScenarioRunner {
             let messages = s.counters.ready + s.counters.leased + s.counters.delayed;
             (messages, s.backlog_bytes.unwrap_or_default())
         };
-        for (was, is) in before.iter().zip(&after) {
+        for is in &after {
+            let Some(was) = before.iter().find(|was| was.id == is.id) else { continue };
             let (was, (messages, bytes), limit) = (size(was), size(is), is.config.backlog);
             assert!(messages <= limit.messages_max.unwrap_or(u64::MAX).max(was.0), "{} overflows", is.name);
             assert!(bytes <= limit.bytes_max.unwrap_or(u64::MAX).max(was.1), "{} overflows", is.name);
@@ -347,6 +355,7 @@ impl ScenarioRunner {
                     credit,
                     priority,
                     identity,
+                    mode: ConsumerMode::Normal,
                 });
                 return Some(self.driver.step(session, op));
             }
@@ -382,9 +391,8 @@ impl ScenarioRunner {
                     mode: ConfigureMode::AllowDeletion,
                 })
             }
-            Action::DeleteSubscription(pick) => {
-                Op::Shard(ShardOp::DeleteSubscription { subscription: s(pick) })
-            }
+            Action::DeleteSubscription(pick) => common::delete_subscription(s(pick).as_str()),
+            Action::Lifetime(pick, action) => return self.lifetime_step(*pick, action),
             Action::Bind(a, b, c, start) => {
                 let start = start.map_or(Start::Latest, Start::Offset);
                 let (topic, subscription) = (t(a), s(b));
@@ -434,6 +442,17 @@ impl ScenarioRunner {
             }
         };
         let session = self.session(0)?;
+        Some(self.driver.step(session, op))
+    }
+
+    fn lifetime_step(&mut self, pick: usize, action: &LifetimeAction) -> Option<Step> {
+        let session = self.session(pick)?;
+        let choices = Choices { subscriptions: &SUBSCRIPTIONS, config: &|variant| settings(3_000, variant) };
+        let op = action.to_op(self.driver.state(), session, &choices);
+
+        if let Op::Shard(ShardOp::Attach { consumer, identity, .. }) = op {
+            self.identities.insert(consumer, identity);
+        }
         Some(self.driver.step(session, op))
     }
 

@@ -293,9 +293,12 @@ fn reply_for_stale_consumer(op: &Op, session: SessionId) -> Option<RenderedReply
         Op::Shard(ShardOp::Detach { consumer, .. }) if consumer.session != session => {
             Some(Ok(quorate_machine::Answer::Done))
         }
-        Op::Shard(ShardOp::SetCredit { consumer, .. }) | Op::Shard(ShardOp::Settle { consumer, .. })
-            if consumer.session != session =>
-        {
+        Op::Shard(
+            ShardOp::SetCredit { consumer, .. }
+            | ShardOp::Settle { consumer, .. }
+            | ShardOp::MakePassive { consumer }
+            | ShardOp::Pull { consumer },
+        ) if consumer.session != session => {
             let text = format!("consumer {consumer} ended with its node's session: attach again");
             Some(Err(Refusal::new(Reason::ConsumerNotFound, text)))
         }

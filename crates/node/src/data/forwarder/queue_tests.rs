@@ -2,7 +2,7 @@
 use super::*;
 use crate::data::forwarder::Operation;
 use quorate_machine::Answer as Done;
-use quorate_machine::ShardOp;
+use quorate_machine::{ConsumerMode, ShardOp};
 use quorate_types::ConsumerId;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -230,7 +230,14 @@ fn an_attach_belongs_to_the_session_in_which_it_is_sent() {
     let mut answer = push(
         &mut queue,
         Numbering::Gateway,
-        Op::Shard(ShardOp::Attach { consumer, subscription, credit: 1, priority: 0, identity: None }),
+        Op::Shard(ShardOp::Attach {
+            consumer,
+            subscription,
+            credit: 1,
+            priority: 0,
+            identity: None,
+            mode: ConsumerMode::Normal,
+        }),
     );
     let (id, envelope, _) = queue.send_next().unwrap();
     let Op::Shard(ShardOp::Attach { consumer, .. }) = envelope.op else { panic!("{envelope:?}") };

@@ -4,9 +4,9 @@ use crate::data::gateway::ShardLocation;
 use crate::rpc::{millis, session};
 use bytes::Bytes;
 use quorate_machine::{
-    BackfillView, BacklogLimit, Backoff, BindingView, ConsumerView, DeadLetterLimits, MarkView, Pause,
-    ProducerView, SubscriptionConfig, SubscriptionKind, SubscriptionView, TopicBindingView, TopicConfig,
-    TopicView, WhenFull,
+    BackfillView, BacklogLimit, Backoff, BindingView, ConsumerView, DeadLetterLimits, MarkView, NodeSession,
+    Owner, Pause, ProducerView, SubscriptionConfig, SubscriptionKind, SubscriptionView, TopicBindingView,
+    TopicConfig, TopicView, WhenFull,
 };
 use quorate_types::{GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
 use quorate_wire::v1::{self, backoff::Kind};
@@ -93,6 +93,8 @@ pub(crate) fn subscription_config_to_proto(config: &SubscriptionConfig) -> v1::S
         dead_letter_expired: config.dead_letter_expired,
         backlog: config.backlog.is_set().then(|| backlog_limit_to_proto(&config.backlog)),
         priorities: config.priorities,
+        delete_when_unused: config.lifetime.delete_when_unused,
+        expires_after_ms: config.lifetime.expires_after.map(millis),
     }
 }
 
@@ -151,6 +153,7 @@ pub(crate) fn subscription_details(
     location: ShardLocation,
     view: &SubscriptionView,
     consumers: &[ConsumerView],
+    owner: Option<v1::SubscriptionOwner>,
 ) -> v1::DescribeSubscriptionResponse {
     let shard = location.place.shard;
     let consumer = |consumer: &ConsumerView| v1::AttachedConsumer {
@@ -177,6 +180,7 @@ pub(crate) fn subscription_details(
         v1::Mark { name: mark.name.to_string(), at_ms: mark.at.get(), topics: topics.collect() }
     };
     v1::DescribeSubscriptionResponse {
+        owner,
         subscription: Some(subscription_to_proto(location.group, view)),
         bindings: sorted_bindings(view).map(binding_to_proto).collect(),
         consumers: consumers.iter().map(consumer).collect(),
@@ -190,6 +194,12 @@ fn sorted_bindings(view: &SubscriptionView) -> impl Iterator<Item = &BindingView
     let mut bindings: Vec<&BindingView> = view.bindings.iter().collect();
     bindings.sort_by_key(|binding| (&binding.topic, &binding.selector));
     bindings.into_iter()
+}
+
+/// Names the node of an owner. `None` if the owner's session has ended, so that its subscription is about to be deleted.
+pub(crate) fn owner_to_proto(owner: Owner, sessions: &[NodeSession]) -> Option<v1::SubscriptionOwner> {
+    let session = sessions.iter().find(|open| open.session == owner.session)?;
+    Some(v1::SubscriptionOwner { node: session.node.get(), connection: owner.connection })
 }
 
 pub(crate) fn pause_to_proto(pause: &Pause) -> v1::Pause {

@@ -6,8 +6,8 @@ use crate::rpc::admin::parse::{
 use crate::rpc::admin::update_mask;
 use crate::rpc::unexpected_answer;
 use quorate_machine::{
-    Answer, ConfigureMode, DeadLetterAction, DeadLetterRange, DeadLetterSource, Deletion, Op, SessionOp,
-    ShardOp,
+    Answer, ConfigureMode, DeadLetterAction, DeadLetterRange, DeadLetterSource, DeleteConditions, Deletion,
+    Op, SessionOp, ShardOp,
 };
 use quorate_types::{Refusal, UserName};
 use quorate_wire::{self as wire, ChangeRequest, filter, mark, producer, subscription, topic, v1};
@@ -60,7 +60,7 @@ macro_rules! single_operations {
 single_operations! {
     CreateTopicRequest: |r| ShardOp::CreateTopic { topic: topic(&r.topic)?, config: parse_topic_config(r.config.clone())? };
     DeleteTopicRequest: |r| ShardOp::DeleteTopic { topic: topic(&r.topic)? };
-    DeleteSubscriptionRequest: |r| ShardOp::DeleteSubscription { subscription: subscription(&r.subscription)? };
+    DeleteSubscriptionRequest: |r| ShardOp::DeleteSubscription { subscription: subscription(&r.subscription)?, conditions: DeleteConditions::default() };
     ResumeSubscriptionRequest: |r| ShardOp::SetPaused { subscription: subscription(&r.subscription)?, paused: false, user: None };
     DeleteProducerRequest: |r| SessionOp::DeleteProducer { producer: producer(&r.producer)? };
     MarkSubscriptionRequest: |r| ShardOp::Mark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };

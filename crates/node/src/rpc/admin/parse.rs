@@ -2,7 +2,7 @@
 //! are checked here. The state machine checks numeric ranges and combinations of settings.
 
 use quorate_machine::{
-    BacklogLimit, Backoff, DeadLetterLimits, SeekTo, Start, SubscriptionConfig, SubscriptionKind,
+    BacklogLimit, Backoff, DeadLetterLimits, Lifetime, SeekTo, Start, SubscriptionConfig, SubscriptionKind,
     TopicConfig, WhenFull,
 };
 use quorate_types::{HeaderMatch, MatchRule, Millis, Refusal, Selector, TopicName};
@@ -75,6 +75,11 @@ pub(crate) fn parse_subscription_config(
         dead_letter_expired: config.dead_letter_expired,
         backlog: config.backlog.map(parse_backlog_limit).transpose()?.unwrap_or_default(),
         priorities: config.priorities,
+        lifetime: Lifetime {
+            owner: None,
+            delete_when_unused: config.delete_when_unused,
+            expires_after: config.expires_after_ms.map(Duration::from_millis),
+        },
     })
 }
 
@@ -174,6 +179,7 @@ mod tests {
                 backlog,
                 priorities: true,
                 kind: SubscriptionKind::Failover,
+                lifetime: Lifetime { owner: None, delete_when_unused: true, expires_after: Some(ms(9)) },
             };
             assert_eq!(parse_subscription_config(Some(subscription_config_to_proto(&config))), Ok(config));
         }

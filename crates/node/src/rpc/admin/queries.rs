@@ -4,7 +4,7 @@
 use crate::auth::AsNode;
 use crate::data::gateway::{Gateway, ShardLocation};
 use crate::rpc::admin::changes::query_spread;
-use crate::rpc::admin::convert::{producer_to_proto, subscription_details, topic_details};
+use crate::rpc::admin::convert::{owner_to_proto, producer_to_proto, subscription_details, topic_details};
 use crate::rpc::admin::merge::{self, page};
 use crate::rpc::{RpcResult, remote_result};
 use futures::future::join_all;
@@ -51,7 +51,9 @@ pub(crate) async fn fetch_subscription(
     let local = |location: ShardLocation, machine: &Machine| {
         let shard = shard_of(location, machine)?;
         let view = shard.subscription(&name).ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))?;
-        Ok(subscription_details(location, &view, &shard.consumers_of_subscription(&name)))
+        let owner =
+            view.config.lifetime.owner.and_then(|owner| owner_to_proto(owner, &machine.node_sessions()));
+        Ok(subscription_details(location, &view, &shard.consumers_of_subscription(&name), owner))
     };
     let remote = |mut admin: RemoteAdmin, shard| async move {
         admin.describe_subscription(v1::DescribeSubscriptionRequest { shard, ..request.clone() }).await

@@ -51,6 +51,8 @@ pub(super) fn subscription_settings(
         ("backlog.messages_max", backlog.messages_max.is_some(), S::BacklogMessagesMax(backlog.messages_max)),
         ("backlog.bytes_max", backlog.bytes_max.is_some(), S::BacklogBytesMax(backlog.bytes_max)),
         ("backlog.when_full", backlog.when_full != 0, S::WhenFull(new.backlog.when_full)),
+        ("delete_when_unused", proto.delete_when_unused, S::DeleteWhenUnused(proto.delete_when_unused)),
+        ("expires_after_ms", proto.expires_after_ms.is_some(), S::ExpiresAfter(new.lifetime.expires_after)),
     ];
     select(
         fields,

@@ -10,7 +10,7 @@ use crate::data::forwarder::{Numbering, Operation, wait_for_answer};
 use crate::data::gateway::{CREDIT_DEFAULT, Gateway, LocalGroup};
 use crate::data::quotas::{self, OpenStream};
 use crate::net::ConsumerDetails;
-use quorate_machine::{ConsumerIdentity, ConsumerToken, Op, ShardOp};
+use quorate_machine::{ConsumerIdentity, ConsumerMode, ConsumerToken, Op, ShardOp};
 use quorate_types::{ConsumerId, Reason, Refusal, Rope, SessionId};
 use quorate_wire as wire;
 use quorate_wire::v1::{self, consume_request::Request, consume_response::Response};
@@ -114,6 +114,7 @@ async fn attach(
         credit,
         priority,
         identity,
+        mode: ConsumerMode::Normal,
     });
     let operation = Operation { numbering: Numbering::Gateway, op, fragment: Rope::new() };
     let pending =

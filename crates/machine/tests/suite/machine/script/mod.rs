@@ -12,6 +12,8 @@
 //! | `again` | apply the operations of the previous entry again, unchanged |
 //! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread]`, `configure-topic …`, `delete-topic T` | manage topics |
 //! | `create-subscription S [lease=MS] [attempts=N] [backoff=KIND:MS[:MAX_MS]] [dead=T] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priorities] [KIND] [messages-max=N] [bytes-max=N] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-subscription S`, `purge S` | manage subscriptions |
+//! | `create-subscription S … [owner=SESSION.CONNECTION] [delete-when-unused] [expires=MS]`, `renew S` | limit and renew the lifetime of a subscription |
+//! | `delete-subscription S [if-unused] [if-empty] [owner=SESSION.CONNECTION]` | delete a subscription under conditions |
 //! | `change-topic T OPTION… [yes] [dry-run]`, `change-subscription S …` | change only the named settings; `!OPTION` resets one |
 //! | `redrive S [FIRST-LAST]…`, `discard S [FIRST-LAST]…` | redrive or discard dead letters by number, or all if no range is given |
 //! | `pause S [user=NAME]`, `resume S`, `purge S before=POSITION` | pause and resume deliveries, and purge older messages |
@@ -24,6 +26,7 @@
 //! | `cancel T OFFSET` | cancel a scheduled message; alone on a line, it is refused, as on a node, until all backfills have passed the message |
 //! | `publish-each T SUBJECT[*COUNT]… [auto] / T …` | publish to several topics in one operation |
 //! | `attach N S CREDIT [priority=N] [identity=IDENTITY] [epoch=N]`, `credit N C`, `detach N WRITTEN` | manage consumer N of the session |
+//! | `attach N S CREDIT … [exclusive] [passive]`, `make-passive N`, `pull N` | use the modes of consumers |
 //! | `ack N FIRST-LAST@ATTEMPT…`, `nack …`, `reject …`, `extend …`, `release …`, `nack-after MS N …` | settle positions as consumer N |
 //! | `settle N VERDICT FIRST-LAST@ATTEMPT / …` | settle with several verdicts in one operation |
 //! | `commit PART / PART…` | commit; a part is `ack S IDENTITY[:EPOCH] FIRST-LAST@ATTEMPT…`, `nack …`, `reject …` or `T SUBJECT[*COUNT]… [auto]` |
@@ -44,6 +47,7 @@
 //! | `trace T OFFSET SUBJECT` | no entry: print the state or outcome of a message in each subscription |
 //! | `blocks T` | no entry: print the location and provenance of each block of a topic |
 
+mod lifetime;
 mod show;
 
 use crate::common::{self, Driver, Step, mark, node_record, sub, topic};
@@ -312,7 +316,8 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
                 create_topic,
             })
         }
-        ("delete-subscription", [s]) => Op::Shard(ShardOp::DeleteSubscription { subscription: sub(s) }),
+        ("delete-subscription", [s, options @ ..]) => lifetime::delete(s, options).into(),
+        ("renew", [s]) => ShardOp::RenewSubscription { subscription: sub(s) }.into(),
         ("cancel", [t, offset]) => Op::Shard(ShardOp::Cancel { topic: topic(t), offset: number(offset) }),
         ("redrive", [s, ranges @ ..]) => common::redrive(sub(s), dead_letters(ranges)),
         ("redrive-to-origin", [s, ranges @ ..]) => common::redrive_to_origin(sub(s), dead_letters(ranges)),
@@ -375,7 +380,10 @@ fn delivery_op(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
             credit: number_u32(credit),
             priority: priority(options),
             identity: identity(options),
+            mode: lifetime::consumer_mode(options),
         }),
+        ("make-passive", [n]) => ShardOp::MakePassive { consumer: consumer(n) }.into(),
+        ("pull", [n]) => ShardOp::Pull { consumer: consumer(n) }.into(),
         ("credit", [n, credit]) => {
             Op::Shard(ShardOp::SetCredit { consumer: consumer(n), credit: number_u32(credit) })
         }
@@ -523,6 +531,7 @@ fn subscription_config(options: &[&str]) -> SubscriptionConfig {
         },
         priorities: options.contains(&"priorities"),
         kind: options.iter().find_map(|o| kind(o)).unwrap_or_default(),
+        lifetime: lifetime::parse(options),
     }
 }
 

@@ -3,9 +3,9 @@
 use super::number_option;
 use crate::common::Driver;
 use quorate_machine::{
-    Answer, Appended, Applied, BlockSlice, Death, Deletion, Effect, FinishedRun, History, LeaseRun, Machine,
-    MessageCounters, OpError, Outcome, PeekStates, PeekedRun, PeekedState, Reply, Scan, Shard, System,
-    TraceRoute,
+    Answer, Appended, Applied, BlockSlice, ConsumerMode, Death, Deletion, Effect, FinishedRun, History,
+    LeaseRun, Machine, MessageCounters, OpError, Outcome, PeekStates, PeekedRun, PeekedState, Reply, Scan,
+    Shard, System, TraceRoute,
 };
 use quorate_types::{Millis, NodeId, SubscriptionName, TopicName};
 use std::fmt::Display;
@@ -20,7 +20,11 @@ pub(super) fn applied(applied: &Applied) -> Vec<String> {
 
 fn reply(reply: &Reply) -> String {
     match reply {
-        Ok(Answer::Done | Answer::Configured(Deletion { messages: 0, .. })) => "done".to_owned(),
+        Ok(
+            Answer::Done
+            | Answer::Created { is_new: true }
+            | Answer::Configured(Deletion { messages: 0, .. }),
+        ) => "done".to_owned(),
         Ok(Answer::SessionOpened { session }) => format!("session {session}"),
         Ok(Answer::ProducerOpened { session, epoch, last_sequence }) => {
             format!("producer in session {session}: epoch {epoch} last sequence {last_sequence}")
@@ -42,6 +46,11 @@ fn reply(reply: &Reply) -> String {
         Ok(Answer::Configured(Deletion { messages, bytes })) => {
             format!("deletes {messages} messages, {bytes} bytes")
         }
+        Ok(Answer::Created { is_new: false }) => "already exists".to_owned(),
+        Ok(Answer::Pulled { run: Some(pulled), remaining }) => {
+            format!("pulled {}, {remaining} remain", run(pulled))
+        }
+        Ok(Answer::Pulled { run: None, .. }) => "nothing to pull".to_owned(),
         Ok(Answer::Purged { messages }) => format!("purged {messages}"),
         Ok(Answer::Cancelled { subscriptions }) => format!("cancelled in {subscriptions} subscriptions"),
         Ok(Answer::NamespaceCreated { id, groups, revision }) => {
@@ -201,7 +210,11 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
     }
     for view in NODES.flat_map(|n| shard.consumers_on_node(NodeId::new(n))) {
         let (id, name, held, credit) = (view.consumer, view.subscription_name, view.outstanding, view.credit);
-        lines.push(format!("consumer {id} of {name}: holds {held} of {credit}"));
+        lines.push(match view.mode {
+            ConsumerMode::Normal => format!("consumer {id} of {name}: holds {held} of {credit}"),
+            ConsumerMode::Exclusive => format!("exclusive consumer {id} of {name}: holds {held} of {credit}"),
+            ConsumerMode::Passive => format!("passive consumer {id} of {name}: holds {held}"),
+        });
         lines.extend(shard.leases_of(id).iter().map(|lease| format!("  {}", run(lease))));
     }
 }

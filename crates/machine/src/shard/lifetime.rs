@@ -1,0 +1,231 @@
+//! Deletes subscriptions: on request, or because their [`Lifetime`](crate::Lifetime) has ended.
+//!
+//! Every log entry ends by deleting the subscriptions that are due. A subscription is therefore gone before the reply to
+//! the operation that removed its last consumer. If more are due than one entry can delete, the leader proposes ticks.
+
+use super::sets::set_member;
+use super::{Context, STEPS_PER_LEASE, Shard, Subscription};
+use crate::op::applied::Effect;
+use crate::op_error::OpError;
+use crate::rows::RowKey;
+use crate::timer_queue::TimerQueue;
+use quorate_types::{Millis, SessionId, SubscriptionId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Steps for deleting a subscription without bindings and consumers. It changes about ten rows and indexes.
+const STEPS_PER_DELETION: u64 = 10 * STEPS_PER_LEASE;
+
+/// Steps for each binding, mark or consumer of a deleted subscription. Each has a row and entries in indexes.
+const STEPS_PER_DELETED_PART: u64 = 2 * STEPS_PER_LEASE;
+
+/// Why a subscription is deleted as soon as possible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Abandonment {
+    /// The last consumer has left. A consumer that attaches before the deletion prevents it.
+    LastConsumerLeft,
+    /// The node session of the owner has ended.
+    OwnerEnded,
+}
+
+/// The subscriptions that have a limited lifetime.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LifetimeIndex {
+    /// The subscriptions that each open node session owns.
+    owned: BTreeSet<(SessionId, SubscriptionId)>,
+    /// When each subscription is due to be deleted.
+    deletions: TimerQueue<SubscriptionId>,
+}
+
+impl LifetimeIndex {
+    /// Must be called whenever a subscription is created or deleted, or its abandonment or expiry time changes.
+    pub(crate) fn update(&mut self, subscription: &Subscription) {
+        self.deletions.set(subscription.id, subscription.deletion_time());
+
+        if let Some(owner) = subscription.config.lifetime.owner {
+            let is_owned = subscription.owning_session().is_some();
+            set_member(&mut self.owned, (owner.session, subscription.id), is_owned);
+        }
+    }
+
+    /// When the next subscription is due to be deleted; 0 means immediately.
+    pub(super) fn next_due(&self) -> Option<Millis> {
+        self.deletions.next_deadline()
+    }
+
+    fn owned_by(&self, session: SessionId) -> Vec<SubscriptionId> {
+        let first = (session, SubscriptionId::new(0));
+        let last = (session, SubscriptionId::new(u64::MAX));
+        self.owned.range(first..=last).map(|(_, id)| *id).collect()
+    }
+}
+
+impl Subscription {
+    /// Starts the time of `expires_after` again, or stops it if the subscription has a consumer.
+    pub(crate) fn restart_expiry(&mut self, now: Millis) {
+        let expires_after = self.config.lifetime.expires_after.filter(|_| self.consumers.is_empty());
+        self.expires_at = expires_after.map(|time| now.after(time));
+    }
+
+    /// Records that a consumer which is not passive has attached.
+    pub(super) fn mark_used(&mut self) {
+        self.expires_at = None;
+        self.abandonment.take_if(|reason| *reason == Abandonment::LastConsumerLeft);
+    }
+
+    /// Records that the last consumer has left.
+    pub(super) fn mark_unused(&mut self, now: Millis) {
+        self.restart_expiry(now);
+        if self.config.lifetime.delete_when_unused {
+            self.abandonment.get_or_insert(Abandonment::LastConsumerLeft);
+        }
+    }
+
+    /// The node session that must be open for as long as the subscription is in its current state.
+    pub(super) fn owning_session(&self) -> Option<SessionId> {
+        let has_ended = self.deleting || self.abandonment == Some(Abandonment::OwnerEnded);
+        self.config.lifetime.owner.filter(|_| !has_ended).map(|owner| owner.session)
+    }
+
+    /// The steps of deleting the subscription. Its messages are removed within the entry's budget instead.
+    pub(crate) fn deletion_steps(&self) -> u64 {
+        let consumers = self.attached_count() + self.closed_consumers.len();
+        let parts = u64::from(self.binding_count) + (consumers + self.marks.len()) as u64;
+        STEPS_PER_DELETION + parts * STEPS_PER_DELETED_PART
+    }
+
+    fn deletion_time(&self) -> Option<Millis> {
+        if self.deleting {
+            return None;
+        }
+        if self.abandonment.is_some() { Some(Millis::new(0)) } else { self.expires_at }
+    }
+}
+
+impl Shard {
+    /// Restarts the time after which an unused subscription expires.
+    pub(crate) fn renew(&mut self, id: SubscriptionId, ctx: &mut Context) {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        let previous = subscription.expires_at;
+
+        subscription.restart_expiry(ctx.now);
+        if subscription.expires_at != previous {
+            self.lifetimes.update(subscription);
+            ctx.touch(RowKey::Subscription(id));
+        }
+    }
+
+    /// Renews all subscriptions after a restore, so that their consumers have the full time to return.
+    pub(crate) fn renew_all(&mut self, ctx: &mut Context) {
+        let ids: Vec<SubscriptionId> = self.subscription_names.values().copied().collect();
+        for id in ids {
+            self.renew(id, ctx);
+        }
+    }
+
+    /// Schedules the deletion of the subscriptions that an ended node session owns.
+    pub(crate) fn abandon_subscriptions_of(&mut self, session: SessionId, ctx: &mut Context) {
+        for id in self.lifetimes.owned_by(session) {
+            let Some(subscription) = self.subscriptions.get_mut(&id) else { continue };
+            subscription.abandonment = Some(Abandonment::OwnerEnded);
+            self.lifetimes.update(subscription);
+            ctx.touch(RowKey::Subscription(id));
+        }
+    }
+
+    /// Prepares the shard for a backup, which contains no node sessions. Deletes the owned and the abandoned
+    /// subscriptions, and stops the expiry of the others until [`Self::renew_all`].
+    pub(crate) fn reset_lifetimes(&mut self, ctx: &mut Context) {
+        let ids: Vec<SubscriptionId> = self.subscription_names.values().copied().collect();
+
+        for id in ids {
+            let Some(subscription) = self.subscriptions.get_mut(&id) else { continue };
+            subscription.expires_at = None;
+            if subscription.config.lifetime.owner.is_some() || subscription.abandonment.is_some() {
+                self.start_subscription_deletion(id, ctx);
+            }
+        }
+
+        for topic in std::mem::take(&mut ctx.changed_topics) {
+            self.prune(topic, ctx);
+        }
+    }
+
+    /// Deletes the subscriptions whose lifetime has ended. This takes about as many steps as one operation may.
+    pub(super) fn delete_due_subscriptions(&mut self, ctx: &mut Context) {
+        let mut steps = 0;
+
+        while let Some(id) = self.lifetimes.deletions.first_due(ctx.now)
+            && let Some(subscription) = self.subscriptions.get(&id)
+            && steps <= u64::from(ctx.limits.steps_max)
+        {
+            // Applications use expiring subscriptions as timers, and wait for the dead letters of expired messages. A
+            // tick is due for those messages.
+            if subscription.abandonment.is_none() && subscription.has_expired_messages(ctx.now) {
+                return;
+            }
+
+            steps += subscription.deletion_steps();
+            self.start_subscription_deletion(id, ctx);
+        }
+    }
+
+    /// Frees the name of a subscription, removes its bindings and marks, and closes its consumers. Its messages are
+    /// removed within the budget of this log entry and of later ticks.
+    pub(crate) fn start_subscription_deletion(&mut self, id: SubscriptionId, ctx: &mut Context) {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+
+        subscription.deleting = true;
+        self.subscription_names.remove(&subscription.name);
+        self.first_position = self.first_position.max(subscription.next_position);
+        self.config_counts.remove(&subscription.config);
+        self.lifetimes.update(subscription);
+
+        for mark in std::mem::take(&mut subscription.marks).into_values() {
+            ctx.touch(RowKey::Mark(id, mark.number));
+        }
+        for topic in subscription.topics.clone() {
+            self.unbind_all(topic, id, ctx);
+        }
+
+        self.remove_all_consumers(id, ctx);
+        self.start_purge(id, ctx);
+    }
+
+    /// Removes the consumers of a deleted subscription, and closes those that are attached. Their leases stay until the
+    /// purge reaches them.
+    fn remove_all_consumers(&mut self, id: SubscriptionId, ctx: &mut Context) {
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        let refusal = OpError::SubscriptionDeleted(subscription.name.clone());
+
+        subscription.with_credit.clear();
+        subscription.standby_order.clear();
+        subscription.identities.clear();
+        let mut attached = std::mem::take(&mut subscription.consumers);
+        attached.append(&mut subscription.passive_consumers);
+        let closed = std::mem::take(&mut subscription.closed_consumers);
+
+        for consumer in attached {
+            let Some(removed) = self.consumers.remove(&consumer) else { continue };
+            ctx.touch(removed.row_key());
+            ctx.cancel_deliveries(consumer);
+            ctx.effects.push(Effect::CloseConsumer {
+                node: removed.node,
+                consumer,
+                refusal: refusal.clone(),
+            });
+        }
+
+        for consumer in closed {
+            self.consumers.remove(&consumer);
+            ctx.touch(RowKey::Consumer(consumer));
+            self.forget_session_if_empty(consumer.session);
+        }
+    }
+
+    pub(super) fn rebuild_lifetime_index(&self) -> LifetimeIndex {
+        let mut index = LifetimeIndex::default();
+        self.subscriptions.values().for_each(|subscription| index.update(subscription));
+        index
+    }
+}

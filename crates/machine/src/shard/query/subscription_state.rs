@@ -1,0 +1,32 @@
+//! A cheap look at one subscription, for requests that need only its settings and two counts.
+
+use crate::config::SubscriptionConfig;
+use crate::shard::Shard;
+use quorate_types::SubscriptionId;
+
+/// The settings of a subscription, and how much it is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SubscriptionState<'a> {
+    /// The subscription's ID.
+    pub id: SubscriptionId,
+    /// The subscription's settings.
+    pub config: &'a SubscriptionConfig,
+    /// Number of ready messages, without those that an unfinished purge covers.
+    pub ready: u64,
+    /// Number of attached consumers that are not passive.
+    pub consumers: u32,
+}
+
+impl Shard {
+    /// Looks up a subscription by name. Unlike [`Self::subscription`], this allocates nothing and visits no bindings.
+    pub fn subscription_state(&self, name: &str) -> Option<SubscriptionState<'_>> {
+        let subscription = self.find_subscription(name)?;
+
+        Some(SubscriptionState {
+            id: subscription.id,
+            config: &subscription.config,
+            ready: subscription.ready_after_purge(),
+            consumers: u32::try_from(subscription.consumers.len()).unwrap_or(u32::MAX),
+        })
+    }
+}

@@ -1,0 +1,241 @@
+//! Tests of lifetimes and passive consumers that the scenarios cannot express: limits of work, backups and queries.
+
+use crate::common::{self, Driver, SHARD, bind, create_subscription, delete_subscription, reason, sub};
+use crate::properties::backup::backup_and_restore;
+use quorate_machine::{
+    Answer, ConsumerMode, DeleteConditions, Lifetime, Op, Owner, SessionOp, ShardOp, SubscriptionConfig,
+};
+use quorate_types::{ConsumerId, Limits, Reason, SessionId};
+use std::time::Duration;
+
+const WHEN_UNUSED: Lifetime = Lifetime { owner: None, delete_when_unused: true, expires_after: None };
+
+const EXPIRING: Lifetime =
+    Lifetime { owner: None, delete_when_unused: false, expires_after: Some(Duration::from_secs(60)) };
+
+fn owned_by(session: SessionId) -> Lifetime {
+    Lifetime { owner: Some(Owner { session, connection: 1 }), ..Lifetime::default() }
+}
+
+/// Creates a shard with these limits, a node session, and a topic `t`.
+fn shard_with(limits: Limits) -> (Driver, SessionId) {
+    let mut driver = Driver::with_limits(SHARD, limits);
+    let session = driver.hello(1, 1);
+    driver.create_topic(session, "t");
+    (driver, session)
+}
+
+/// Creates a subscription that receives the messages of topic `t` whose subject is its name.
+fn subscribe(driver: &mut Driver, session: SessionId, name: &str, lifetime: Lifetime) {
+    driver.run_ok(session, create_subscription(name, SubscriptionConfig { lifetime, ..Default::default() }));
+    driver.run_ok(session, bind("t", name, name));
+}
+
+/// Publishes `count` messages for subscription `s`, so that each is a run of its own.
+fn publish_separate_runs(driver: &mut Driver, session: SessionId, count: usize) {
+    let runs: Vec<(&str, u32)> = (0..count).flat_map(|_| [("s", 1), ("other", 1)]).collect();
+    for chunk in runs.chunks(10_000) {
+        driver.publish(session, "t", chunk);
+    }
+}
+
+fn names(driver: &Driver) -> Vec<String> {
+    driver.state().subscriptions().iter().map(|view| view.name.to_string()).collect()
+}
+
+#[test]
+fn deletions_beyond_the_work_of_one_entry_continue_in_ticks() {
+    let (mut driver, session) = shard_with(Limits { steps_max: 1_000, ..Limits::default() });
+    for number in 0..20 {
+        subscribe(&mut driver, session, &format!("owned{number}"), owned_by(session));
+        subscribe(&mut driver, session, &format!("used{number}"), WHEN_UNUSED);
+        driver.attach(session, number, &format!("used{number}"), 1);
+    }
+
+    driver.run_leader(SessionOp::ExpireNode { session }).0.unwrap();
+    assert!((20..40).contains(&names(&driver).len()), "{:?}", names(&driver));
+    driver.check();
+
+    // A restarted replica knows which subscriptions are abandoned, and a backup leaves them out.
+    assert_eq!(names(&backup_and_restore(&driver, 10, 10).0), [""; 0]);
+    driver.machine = driver.reloaded();
+    assert_eq!(driver.machine.next_due(), Some(driver.machine.now()));
+
+    driver.advance(0);
+    assert_eq!(names(&driver), [""; 0]);
+    driver.check();
+}
+
+#[test]
+fn every_detach_that_an_entry_accepts_deletes_its_subscription_in_that_entry() {
+    let (mut driver, session) = shard_with(Limits { steps_max: 1_000, ..Limits::default() });
+    for number in 0..30 {
+        subscribe(&mut driver, session, &format!("s{number}"), WHEN_UNUSED);
+        driver.attach(session, number, &format!("s{number}"), 1);
+    }
+
+    let detach = |number| ShardOp::Detach { consumer: ConsumerId { session, number }, written: 0 };
+    let steps: Vec<_> = (0..30).map(|number| driver.step(session, detach(number))).collect();
+    let accepted = driver.apply(&steps).replies.iter().filter(|reply| reply.is_ok()).count();
+
+    assert!((1..30).contains(&accepted), "{accepted}");
+    assert_eq!(names(&driver).len(), 30 - accepted);
+}
+
+#[test]
+fn subscription_expires_only_after_all_its_expired_messages_are_dead_lettered() {
+    let (mut driver, session) = shard_with(Limits { transitions_max: 3, ..Limits::default() });
+    driver.create_topic(session, "due");
+    driver.subscribe(session, "worker", "due", "#");
+
+    let config = SubscriptionConfig {
+        dead_letter_topic: Some(common::topic("due")),
+        dead_letter_expired: true,
+        lifetime: EXPIRING,
+        ..Default::default()
+    };
+    driver.run_ok(session, create_subscription("timer", config));
+    driver.run_ok(session, bind("t", "timer", "#"));
+    for ttl_ms in 1_000..1_020 {
+        let options = quorate_machine::MessageOptions { ttl_ms, ..Default::default() };
+        let step = driver.publish_with_step(session, "t", &[("a", 1, options)]);
+        driver.run_step(&step).0.unwrap();
+    }
+
+    driver.advance(3_600_000);
+    assert_eq!(names(&driver), ["worker"]);
+    assert_eq!(driver.subscription("worker").counters.ready, 20);
+}
+
+#[test]
+fn restore_drops_owned_subscriptions_and_gives_the_others_their_full_lifetime() {
+    let (mut driver, session) = shard_with(Limits::default());
+    subscribe(&mut driver, session, "owned", owned_by(session));
+    subscribe(&mut driver, session, "used", WHEN_UNUSED);
+    subscribe(&mut driver, session, "expiring", EXPIRING);
+    driver.attach(session, 1, "owned", 1);
+    driver.attach(session, 2, "used", 1);
+    for subject in ["owned", "used", "expiring"] {
+        driver.publish(session, "t", &[(subject, 2)]);
+    }
+    driver.advance(59_000);
+
+    // The restored shard has a node session with the same ID as the owner's.
+    let (mut restored, _) = backup_and_restore(&driver, 2, 10);
+    assert_eq!(restored.machine.node_sessions()[0].session, session);
+    assert_eq!(names(&restored), ["expiring", "used"]);
+    assert_eq!(restored.topic_view("t").messages, 4);
+
+    restored.time = restored.machine.now().get();
+    restored.advance(59_999);
+    assert_eq!(names(&restored), ["expiring", "used"]);
+    restored.advance(1);
+    assert_eq!(names(&restored), ["used"]);
+
+    let (consumer, _) = restored.attach(session, 1, "used", 1);
+    restored.run_ok(session, ShardOp::Detach { consumer, written: 0 });
+    assert_eq!(names(&restored), [""; 0]);
+    restored.check();
+}
+
+#[test]
+fn counts_leave_out_passive_consumers_and_messages_that_a_purge_covers() {
+    let (mut driver, session) = shard_with(Limits { transitions_max: 3, ..Limits::default() });
+    subscribe(&mut driver, session, "s", Lifetime::default());
+    publish_separate_runs(&mut driver, session, 20);
+    driver.attach(session, 1, "s", 1);
+    let (consumer, _) = driver.attach(session, 2, "s", 1);
+    driver.run_ok(session, ShardOp::MakePassive { consumer });
+
+    let state = driver.state().subscription_state("s").unwrap();
+    assert_eq!((state.ready, state.consumers), (18, 1));
+    assert_eq!(driver.state().stats(1, 1).consumers, 1);
+    assert_eq!(driver.subscription("s").credit, 1);
+
+    driver.run_ok(session, ShardOp::Purge { subscription: sub("s"), before: None });
+    assert!(driver.subscription("s").counters.ready > 0, "the purge must be unfinished");
+    assert_eq!(driver.state().subscription_state("s").unwrap().ready, 0);
+
+    let conditions = DeleteConditions { if_empty: true, ..Default::default() };
+    let (reply, _) = driver.run(session, ShardOp::DeleteSubscription { subscription: sub("s"), conditions });
+    assert_eq!(reply, Ok(Answer::Purged { messages: 0 }));
+    assert_eq!(driver.state().subscription_state("s"), None);
+}
+
+#[test]
+fn passive_consumer_holds_more_than_any_credit_but_no_more_than_a_detach_can_requeue() {
+    let (mut driver, session) = shard_with(Limits { credit_max: 2, steps_max: 100, ..Limits::default() });
+    subscribe(&mut driver, session, "s", Lifetime::default());
+    driver.publish(session, "t", &[("s", 20)]);
+
+    let consumer = ConsumerId { session, number: 1 };
+    let mode = ConsumerMode::Passive;
+    let attach =
+        ShardOp::Attach { consumer, subscription: sub("s"), credit: 0, priority: 0, identity: None, mode };
+    driver.run_ok(session, attach);
+
+    for _ in 0..10 {
+        driver.run_ok(session, ShardOp::Pull { consumer });
+    }
+    assert_eq!(driver.state().outstanding_of(consumer), 10);
+    assert_eq!(reason(&driver.run(session, ShardOp::Pull { consumer }).0), Some(Reason::LimitReached));
+
+    driver.run_ok(session, ShardOp::Detach { consumer, written: 10 });
+    assert_eq!(driver.subscription("s").counters.ready, 20);
+}
+
+#[test]
+fn attach_is_charged_for_the_leases_that_it_can_create() {
+    let (mut driver, session) = shard_with(Limits::default());
+    subscribe(&mut driver, session, "s", Lifetime::default());
+    let steps = |driver: &Driver, credit| {
+        driver.machine.steps_of(&common::attach(ConsumerId { session, number: 1 }, "s", credit))
+    };
+    let credit_max = Limits::default().credit_max;
+    assert_eq!(steps(&driver, credit_max), 1);
+
+    publish_separate_runs(&mut driver, session, 50);
+    assert_eq!(steps(&driver, credit_max), 501);
+    assert_eq!(steps(&driver, 5), 51);
+}
+
+#[test]
+fn cost_of_a_delete_does_not_depend_on_other_topics_and_subscriptions() {
+    let (mut driver, session) = shard_with(Limits::default());
+    subscribe(&mut driver, session, "s", Lifetime::default());
+    let delete: Op = delete_subscription("s");
+    let alone = driver.machine.steps_of(&delete);
+
+    for number in 0..50 {
+        driver.create_topic(session, &format!("t{number}"));
+        subscribe(&mut driver, session, &format!("s{number}"), Lifetime::default());
+    }
+    assert_eq!(driver.machine.steps_of(&delete), alone);
+}
+
+#[test]
+fn largest_prefetch_of_separate_leases_is_granted_and_requeued() {
+    const PREFETCH: u16 = u16::MAX;
+    let limits = Limits { credit_max: PREFETCH.into(), ..Limits::default() };
+    let steps_max = u64::from(limits.steps_max);
+    let (mut driver, session) = shard_with(limits);
+    subscribe(&mut driver, session, "s", Lifetime::default());
+    publish_separate_runs(&mut driver, session, PREFETCH.into());
+
+    let (consumer, _) = driver.attach(session, 1, "s", PREFETCH.into());
+    assert_eq!(driver.state().leases_of(consumer).len(), usize::from(PREFETCH));
+
+    // One entry has room for the detach, and for granting all messages to the next consumer.
+    let other = driver.hello(2, 1);
+    let (next, _) = driver.attach(other, 1, "s", PREFETCH.into());
+    let detach: Op = ShardOp::Detach { consumer, written: u64::MAX }.into();
+    assert!(driver.machine.steps_of(&detach) < steps_max);
+    driver.run_ok(session, detach);
+    assert_eq!(driver.state().outstanding_of(next), u64::from(PREFETCH));
+
+    // The leases of an ended session are requeued over several entries.
+    driver.run_leader(SessionOp::ExpireNode { session: other }).0.unwrap();
+    assert!(driver.subscription("s").counters.leased > 0);
+    driver.advance(0);
+    assert_eq!(driver.subscription("s").counters.ready, u64::from(PREFETCH));
+}

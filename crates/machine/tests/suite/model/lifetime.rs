@@ -1,0 +1,83 @@
+//! The deletion of subscriptions in the model: on request, and at the end of their lifetime.
+
+use crate::model::shard::Model;
+use crate::model::subscription::MessageState;
+use quorate_machine::{Answer, DeleteConditions, Lifetime};
+use quorate_types::{Reason, SessionId};
+
+impl Model {
+    pub(crate) fn delete_subscription(
+        &mut self,
+        name: &str,
+        conditions: DeleteConditions,
+    ) -> Result<Answer, Reason> {
+        let queue = self.subscription_mut(name)?;
+        let states = queue.messages.iter().map(|message| message.state);
+        let waiting =
+            states.filter(|state| matches!(state, MessageState::Ready { .. } | MessageState::Delayed { .. }));
+        let messages = waiting.count() as u64;
+
+        if conditions.owner.is_some_and(|owner| queue.config.lifetime.owner != Some(owner)) {
+            return Err(Reason::WrongOwner);
+        }
+        if conditions.if_empty && messages > 0 {
+            return Err(Reason::SubscriptionNotEmpty);
+        }
+        if conditions.if_unused && self.active_consumers(name).next().is_some() {
+            return Err(Reason::SubscriptionInUse);
+        }
+
+        self.remove_subscription(name);
+        Ok(Answer::Purged { messages })
+    }
+
+    /// Checks the lifetime of a subscription that is being created.
+    pub(crate) fn check_lifetime(&self, lifetime: Lifetime) -> Result<(), Reason> {
+        if lifetime.owner.is_some_and(|owner| !self.replies.contains_key(&owner.session)) {
+            return Err(Reason::OwnerNotFound);
+        }
+        if lifetime.expires_after.is_some_and(|time| time.is_zero()) {
+            return Err(Reason::InvalidArgument);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn renew(&mut self, name: &str) -> Result<(), Reason> {
+        self.subscription_mut(name)?.last_used = self.now;
+        Ok(())
+    }
+
+    /// Records that a consumer which is not passive has left the subscription.
+    pub(crate) fn record_departure(&mut self, name: &str) {
+        self.renew(name).unwrap();
+        self.subscription_mut(name).unwrap().has_lost_consumer = true;
+    }
+
+    /// Deletes the subscriptions whose lifetime has ended.
+    pub(crate) fn delete_ended_subscriptions(&mut self) {
+        let ended: Vec<&str> =
+            self.subscriptions.keys().copied().filter(|name| self.has_ended(name)).collect();
+        for name in ended {
+            self.remove_subscription(name);
+        }
+    }
+
+    fn has_ended(&self, name: &str) -> bool {
+        let queue = &self.subscriptions[name];
+        let Lifetime { owner, delete_when_unused, expires_after } = queue.config.lifetime;
+        let is_open = |session: SessionId| self.replies.contains_key(&session);
+
+        let is_unused = self.active_consumers(name).next().is_none();
+        let is_abandoned = delete_when_unused && queue.has_lost_consumer;
+        let has_expired =
+            expires_after.is_some_and(|time| u128::from(self.now - queue.last_used) >= time.as_millis());
+
+        owner.is_some_and(|owner| !is_open(owner.session)) || (is_unused && (is_abandoned || has_expired))
+    }
+
+    fn remove_subscription(&mut self, name: &str) {
+        let queue = self.subscriptions.remove(name).unwrap();
+        self.consumers.retain(|_, consumer| consumer.subscription != name);
+        self.used_positions = self.used_positions.max(queue.messages.len());
+    }
+}
