@@ -34,6 +34,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .codec_path("crate::codec::Codec")
         .bytes(".")
+        // Maps keep their order, so that equal messages have equal bytes.
+        .btree_map(".")
         // User messages stay encoded while they pass through a node: see the module `raw_messages`.
         .extern_path(".quorate.v1.Run", "crate::raw_messages::Run")
         .extern_path(".quorate.v1.PublishRequest", "crate::raw_messages::PublishRequest")

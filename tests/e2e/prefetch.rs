@@ -22,7 +22,8 @@ async fn slow_worker_prefetches_few_large_messages_and_uses_up_no_attempts() -> 
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(0)?;
     client.create_topic("videos", Default::default()).await?;
-    let config = SubscriptionConfig { lease_timeout_ms: LEASE_TIMEOUT_MS, ..SubscriptionConfig::default() };
+    let config =
+        SubscriptionConfig { lease_timeout_ms: Some(LEASE_TIMEOUT_MS), ..SubscriptionConfig::default() };
     client.create_subscription("videos", config, &[("videos", "#")]).await?;
     let publisher = client.publisher(PublisherOptions::default());
     for _ in 0..MESSAGES {

@@ -28,7 +28,7 @@ async fn rule_2_message_acked_elsewhere_is_not_sent_to_slow_consumer() -> Result
     // Retain acked messages. Otherwise the node could not send them by mistake, and the test could not fail.
     let retained = TopicConfig { retention_ms: Some(3_600_000), ..Default::default() };
     client.create_topic("orders", retained).await?;
-    let config = SubscriptionConfig { lease_timeout_ms: 1_000, ..SubscriptionConfig::default() };
+    let config = SubscriptionConfig { lease_timeout_ms: Some(1_000), ..SubscriptionConfig::default() };
     client.create_subscription("orders", config, &[("orders", "#")]).await?;
 
     // The slow consumer attaches first and leases all messages, but reads only the `Attached` response.

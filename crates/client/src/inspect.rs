@@ -55,8 +55,8 @@ pub enum PeekedState {
         consumer: String,
         /// The node that the consumer is attached to, if known.
         node: Option<NodeId>,
-        /// When the lease expires.
-        until: Millis,
+        /// When the lease expires. `None` if it has no timeout.
+        until: Option<Millis>,
     },
     /// Waiting for its scheduled time or for the end of a backoff.
     Delayed {
@@ -177,6 +177,7 @@ fn state_of(status: &v1::MessageStatus) -> PeekedState {
         v1::PeekState::Ready => PeekedState::Ready,
         v1::PeekState::Leased => {
             let node = Some(status.node).filter(|node| *node > 0).map(NodeId::new);
+            let until = (status.until_ms > 0).then_some(until);
             PeekedState::Leased { consumer: status.consumer.clone(), node, until }
         }
         v1::PeekState::Delayed => PeekedState::Delayed { until },

@@ -25,7 +25,7 @@ pub struct Message {
     pub deliver_at: Millis,
     /// Delay between storing and delivering the message. If `deliver_at` is set too, the later time applies.
     pub delay: Duration,
-    /// Priority from 0 to 9. Subscriptions with priorities deliver higher ones first.
+    /// Priority from 0 to 255. Subscriptions with priorities deliver higher ones first.
     pub priority: u8,
 }
 
@@ -93,7 +93,7 @@ impl Message {
         Self { delay, ..self }
     }
 
-    /// Sets the priority, from 0 to 9.
+    /// Sets the priority, from 0 to 255.
     #[must_use]
     pub fn priority(self, priority: u8) -> Self {
         Self { priority, ..self }

@@ -144,6 +144,15 @@ impl TopicSettings {
         self.mark_changed("message_id_window_ms")
     }
 
+    /// Sets an annotation. `None` removes it.
+    pub fn annotation(&mut self, key: &str, value: Option<&str>) -> &mut Self {
+        match value {
+            Some(value) => self.config.annotations.insert(key.to_owned(), value.to_owned()),
+            None => self.config.annotations.remove(key),
+        };
+        self.mark_changed(&format!("annotations.{key}"))
+    }
+
     fn mark_changed(&mut self, path: &str) -> &mut Self {
         self.paths.push(path.to_owned());
         self
@@ -166,9 +175,10 @@ pub struct SubscriptionSettings {
 }
 
 impl SubscriptionSettings {
-    /// Sets the time after which an unsettled message is delivered again.
-    pub fn lease_timeout(&mut self, timeout: Duration) -> &mut Self {
-        self.config.lease_timeout_ms = millis(timeout);
+    /// Sets the time after which an unsettled message is delivered again. With `None` or less than 1 ms, a lease lasts
+    /// until it is settled or its consumer leaves.
+    pub fn lease_timeout(&mut self, timeout: Option<Duration>) -> &mut Self {
+        self.config.lease_timeout_ms = Some(timeout.map_or(0, millis));
         self.mark_changed("lease_timeout_ms")
     }
 
@@ -176,6 +186,12 @@ impl SubscriptionSettings {
     pub fn max_attempts(&mut self, attempts: Option<u32>) -> &mut Self {
         self.config.max_attempts = attempts;
         self.mark_changed("max_attempts")
+    }
+
+    /// Sets whether a message gets one more attempt, alone, if its consumer crashed while it held several messages.
+    pub fn isolate_last_attempt(&mut self, enabled: bool) -> &mut Self {
+        self.config.isolate_last_attempt = Some(enabled);
+        self.mark_changed("isolate_last_attempt")
     }
 
     /// Sets the delay after a failed attempt. A fixed delay of 0 switches it off.
@@ -242,6 +258,15 @@ impl SubscriptionSettings {
     pub fn expires_after(&mut self, time: Option<Duration>) -> &mut Self {
         self.config.expires_after_ms = time.map(millis);
         self.mark_changed("expires_after_ms")
+    }
+
+    /// Sets an annotation. `None` removes it.
+    pub fn annotation(&mut self, key: &str, value: Option<&str>) -> &mut Self {
+        match value {
+            Some(value) => self.config.annotations.insert(key.to_owned(), value.to_owned()),
+            None => self.config.annotations.remove(key),
+        };
+        self.mark_changed(&format!("annotations.{key}"))
     }
 
     fn mark_changed(&mut self, path: &str) -> &mut Self {

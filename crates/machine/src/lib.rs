@@ -35,6 +35,7 @@ pub use backup::{
 };
 pub use codec::entry;
 pub use commands::UnsupportedVersion;
+pub use config::annotations::{AnnotationChange, Annotations};
 pub use config::backlog::{BacklogLimit, WhenFull};
 pub use config::backoff::Backoff;
 pub use config::lifetime::{Lifetime, Owner};

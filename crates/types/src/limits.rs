@@ -20,6 +20,8 @@ pub struct Limits {
     pub bindings_max: u32,
     /// Maximum marks (saved points to seek to) of a subscription. Default 100.
     pub marks_max: u32,
+    /// Maximum size of the annotations of all topics and subscriptions in a shard. Default 64 MiB.
+    pub annotation_bytes_max: u32,
     /// Maximum topics to which a message can be forwarded, directly or indirectly. Default 64, because the message is
     /// stored in each of them.
     pub topics_reached_max: u32,
@@ -77,6 +79,7 @@ impl Default for Limits {
             subscriptions_max: 10_000,
             bindings_max: 1_000,
             marks_max: 100,
+            annotation_bytes_max: 64 << 20,
             topics_reached_max: 64,
             message_ids_max: 1_000_000,
             keys_max: 1_000_000,

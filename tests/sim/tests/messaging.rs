@@ -704,7 +704,7 @@ async fn create_single_attempt_subscription(client: Client, lease_timeout_ms: u6
     client.create_topic("t", v1::TopicConfig::default()).await?;
     let config = v1::SubscriptionConfig {
         max_attempts: Some(1),
-        lease_timeout_ms,
+        lease_timeout_ms: Some(lease_timeout_ms),
         ..v1::SubscriptionConfig::default()
     };
     client.create_subscription("s", config, &[("t", "#")]).await

@@ -113,11 +113,12 @@ async fn subscribe(shared: &Shared, client: &Client, rng: &mut Rng) {
         .collect();
     let lease_timeout_ms = settings_rng.pick(&[1_000, 2_500, 60_000, 60_000]).unwrap_or(2_500);
     let kind = settings_rng.pick(&KINDS).filter(|_| shared.workload.subscription_kinds).unwrap_or_default();
+    let has_priorities = shared.workload.delays_and_priorities
+        && kind != SubscriptionKind::KeyShared
+        && settings_rng.percent(40);
     let config = v1::SubscriptionConfig {
         kind: kind.into(),
-        priorities: shared.workload.delays_and_priorities
-            && kind != SubscriptionKind::KeyShared
-            && settings_rng.percent(40),
+        priority_max: if has_priorities { 9 } else { 0 },
         ..choose_redelivery(shared.workload.dead_letters, lease_timeout_ms, &mut settings_rng)
     };
     let backlog = choose_backlog_limit(shared, &name, !config.dead_letter_topic.is_empty());
@@ -205,7 +206,7 @@ fn choose_redelivery(
     let has_dead_letter_topic = settings_rng.percent(70) && dead_letters;
     let max_attempts = settings_rng.pick(&[None, Some(1), Some(2), Some(4)]).flatten();
     v1::SubscriptionConfig {
-        lease_timeout_ms,
+        lease_timeout_ms: Some(lease_timeout_ms),
         max_attempts: max_attempts.filter(|_| has_dead_letter_topic),
         backoff: kind.map(|kind| v1::Backoff { kind: Some(kind) }),
         dead_letter_topic: if has_dead_letter_topic { DEAD_LETTER_TOPIC.to_owned() } else { String::new() },

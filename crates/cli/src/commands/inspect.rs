@@ -254,7 +254,7 @@ fn status_document(position: u64, attempts: u32, state: &PeekedState) -> Value {
         PeekedState::Leased { consumer, node, until } => {
             document["consumer"] = consumer.as_str().into();
             document["node"] = node.map(|node| node.get()).into();
-            ("leased", Some(until.get()))
+            ("leased", until.map(|until| until.get()))
         }
         PeekedState::Dead { reason, dead_lettered_at, until } => {
             document["reason"] = reason.as_str().into();
@@ -274,7 +274,8 @@ fn state_text(attempts: u32, state: &PeekedState) -> String {
         PeekedState::Delayed { until } => format!("delayed until {}", time::format_millis(until.get())),
         PeekedState::Leased { consumer, node, until } => {
             let node = node.map(|node| format!(" on node {node}")).unwrap_or_default();
-            format!("leased to {consumer}{node} until {}", time::format_millis(until.get()))
+            let until = until.map(|until| format!(" until {}", time::format_millis(until.get())));
+            format!("leased to {consumer}{node}{}", until.unwrap_or_default())
         }
         PeekedState::Dead { reason, dead_lettered_at, until } => {
             let [at, until] = [dead_lettered_at, until].map(|at| time::format_millis(at.get()));
@@ -296,7 +297,7 @@ mod tests {
         let leased = PeekedState::Leased {
             consumer: "4.9".to_owned(),
             node: Some(NodeId::new(2)),
-            until: Millis::new(1_500),
+            until: Some(Millis::new(1_500)),
         };
         let route = |subscription: &str, outcome, statuses| TraceRoute {
             subscription: subscription.to_owned(),

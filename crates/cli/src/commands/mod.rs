@@ -2,6 +2,7 @@
 //! `run` function. `choices`, `configure` and `time` are shared helpers, and `inspect` implements `subscription peek`
 //! and `topic trace`.
 
+mod annotations;
 pub(crate) mod backup;
 pub(crate) mod bench;
 mod choices;

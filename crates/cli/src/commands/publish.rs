@@ -81,10 +81,10 @@ pub(crate) struct PublishArgs {
     /// Deliver at this time (RFC 3339, or milliseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = syntax::parse_time)]
     deliver_at: Option<Millis>,
-    /// Priority from 0 to 9; higher priorities are delivered first.
+    /// Priority from 0 to 255; higher priorities are delivered first.
     ///
-    /// Applies only to subscriptions that were created with --priorities.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=9))]
+    /// Applies only to subscriptions that were created with --priority-max.
+    #[arg(long, value_name = "N", default_value_t = 0)]
     priority: u8,
     /// Publish as this producer, which stores each sequence number once.
     #[arg(long, value_name = "NAME")]

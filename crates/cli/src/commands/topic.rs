@@ -1,5 +1,6 @@
 //! `quorate topic`: creates, describes, configures, binds and deletes topics, and cancels scheduled messages.
 
+use super::annotations::{AnnotationArgs, format_annotations};
 use super::configure::{Confirmation, OrNone, nothing_to_change, or_none, set_if_given, suggest_yes};
 use super::inspect::{self, TraceArgs};
 use super::subscription::binding::{MATCH_ALL, bindings_document};
@@ -116,6 +117,8 @@ pub(crate) struct Settings {
     /// Detect duplicates by message id for this long, or `none`.
     #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
     message_id_window: Option<OrNone<Duration>>,
+    #[command(flatten)]
+    annotations: AnnotationArgs,
 }
 
 impl From<Settings> for TopicSettings {
@@ -129,6 +132,7 @@ impl From<Settings> for TopicSettings {
         }
         set_if_given(&mut settings, args.compact, Self::compacted);
         set_if_given(&mut settings, args.message_id_window.map(OrNone::get), Self::message_id_window);
+        args.annotations.apply(&mut settings, Self::annotation);
         settings
     }
 }
@@ -248,6 +252,9 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     if let Some(to) = alternate(&topic) {
         text += &format!("\nunmatched    -> topic {to}");
     }
+    for annotation in format_annotations(&config.annotations) {
+        text += &format!("\nannotation   {annotation}");
+    }
     for shard in &topic.shards {
         text += &format!(
             "\nshard {:<7}published {}, retained {} messages, {} bytes, from offset {}, group {}",
@@ -255,6 +262,7 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
         );
     }
     let mut document = document(&topic);
+    document["annotations"] = json!(config.annotations);
     document["bindings"] = bindings_document(bindings);
     let topic_bindings =
         description.topic_bindings.iter().map(|b| forwarding_document(&b.from, &b.to, &b.filter));

@@ -14,8 +14,8 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
 use quorate_machine::block;
 use quorate_machine::{
-    Answer, Batch, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun, Reply,
-    SessionOp, ShardOp, Start, SubscriptionConfig, TopicConfig, entry,
+    Annotations, Answer, Batch, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun,
+    Reply, SessionOp, ShardOp, Start, SubscriptionConfig, TopicConfig, entry,
 };
 use quorate_storage::{Record, SimDisk, SimStore, Storage, StorageError, StorageOptions};
 use quorate_types::{
@@ -75,7 +75,11 @@ impl Fixture {
         let Ok(Answer::SessionOpened { session }) = reply else { panic!("{reply:?}") };
         fixture.session = session;
         fixture
-            .execute(ShardOp::CreateTopic { topic: topic(), config: TopicConfig::default() })
+            .execute(ShardOp::CreateTopic {
+                topic: topic(),
+                config: TopicConfig::default(),
+                annotations: Annotations::new(),
+            })
             .await
             .unwrap();
         let config = SubscriptionConfig::default();
@@ -84,6 +88,7 @@ impl Fixture {
                 subscription: subscription(),
                 config,
                 create_topic: false,
+                annotations: Annotations::new(),
             })
             .await
             .unwrap();

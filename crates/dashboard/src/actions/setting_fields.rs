@@ -28,10 +28,10 @@ pub(super) const OF_SUBSCRIPTION: &[Setting<v1::SubscriptionConfig, Subscription
     Setting {
         option: "lease-timeout",
         label: "Lease timeout",
-        hint: "A message that is not settled in this time is delivered again.",
+        hint: "A message that is not settled in this time is delivered again. Such as 30m, or none.",
         choices: &[],
-        get: |config| Some(format_duration_ms(config.lease_timeout_ms)),
-        set: |settings, text| Ok(settings.lease_timeout(parse_duration(text)?)),
+        get: |config| config.lease_timeout_ms.filter(|ms| *ms > 0).map(format_duration_ms),
+        set: |settings, text| Ok(settings.lease_timeout(or_none(text, parse_duration)?)),
     },
     Setting {
         option: "max-attempts",
@@ -40,6 +40,14 @@ pub(super) const OF_SUBSCRIPTION: &[Setting<v1::SubscriptionConfig, Subscription
         choices: &[],
         get: |config| config.max_attempts.map(|max| max.to_string()),
         set: |settings, text| Ok(settings.max_attempts(or_none(text, parse)?)),
+    },
+    Setting {
+        option: "isolate-last-attempt",
+        label: "Isolate the last attempt",
+        hint: "If a consumer crashes with several messages, each gets one more attempt, alone.",
+        choices: BOOLEAN,
+        get: |config| config.isolate_last_attempt.map(|enabled| enabled.to_string()),
+        set: |settings, text| Ok(settings.isolate_last_attempt(parse(text)?)),
     },
     Setting {
         option: "backoff",
@@ -212,7 +220,8 @@ mod tests {
         assert_eq!(v1::TopicConfig::from(settings), topic);
 
         let subscription = v1::SubscriptionConfig {
-            lease_timeout_ms: 1_800_000,
+            lease_timeout_ms: Some(1_800_000),
+            isolate_last_attempt: Some(false),
             max_attempts: Some(5),
             backoff: Some(parse_backoff("exponential:100ms:1m").unwrap()),
             dead_letter_topic: "failed".to_owned(),

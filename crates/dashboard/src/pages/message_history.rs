@@ -271,10 +271,13 @@ impl<'a> MessageHistory<'a> {
                 self.offer_actions(Selection::new(name, true), position);
                 ("Dead letter in ", String::new())
             }
-            (PeekedState::Leased { consumer, until, .. }, _) => (
-                "Being processed in ",
-                format!("attempt {attempts}, consumer {consumer}, leased until {}", now.time(until.get())),
-            ),
+            (PeekedState::Leased { consumer, until, .. }, _) => {
+                let until = until.map_or("it is settled".to_owned(), |until| now.time(until.get()));
+                (
+                    "Being processed in ",
+                    format!("attempt {attempts}, consumer {consumer}, leased until {until}"),
+                )
+            }
             (PeekedState::Delayed { until }, _) => {
                 ("Delayed in ", format!("until {}", now.time(until.get())))
             }

@@ -237,7 +237,10 @@ fn facts(
         outcomes.map(|(count, outcome)| format!("{} {outcome}", count.grouped())).collect();
     facts.extend([
         Fact::new("Kind", kind),
-        Fact::new("Lease timeout", format_duration(config.lease_timeout_ms)),
+        Fact::new(
+            "Lease timeout",
+            config.lease_timeout_ms.filter(|ms| *ms > 0).map_or("none".to_owned(), format_duration),
+        ),
         Fact::new("Max attempts", config.max_attempts.map_or("no limit".to_owned(), |max| max.to_string())),
         Fact::new("Backoff", format_backoff(config.backoff.as_ref())),
         Fact::new("Dead letters", dead_letters),
@@ -245,6 +248,10 @@ fn facts(
     ]);
     let lifetime = format_lifetime(&config, details.owner.as_ref());
     facts.extend(lifetime.into_iter().map(|condition| Fact::new("Deleted", condition)));
+    if config.priority_max > 0 {
+        facts.push(Fact::new("Priorities", format!("0 to {}", config.priority_max)));
+    }
+    facts.extend(Fact::annotations(&config.annotations));
     facts.extend(
         details
             .marks

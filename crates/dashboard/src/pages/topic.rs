@@ -151,14 +151,17 @@ fn arrows(visit: &Visit, details: &v1::DescribeTopicResponse, config: &v1::Topic
 fn facts(config: &v1::TopicConfig) -> Vec<Fact> {
     let duration = |ms: Option<u64>| ms.map_or("not set".to_owned(), format_duration);
     let yes_or_no = |is_set| if is_set { "yes" } else { "no" };
-    vec![
+
+    let mut facts = vec![
         Fact::new("Retention age", duration(config.retention_ms)),
         Fact::new("Retention size", config.retention_bytes.map_or("not set".to_owned(), u64::size)),
         Fact::new("Time to live", duration(config.ttl_ms)),
         Fact::new("Message ID window", duration(config.message_id_window_ms)),
         Fact::new("Compacted", yes_or_no(config.compacted)),
         Fact::new("Spread by key", yes_or_no(config.spread_by_key)),
-    ]
+    ];
+    facts.extend(Fact::annotations(&config.annotations));
+    facts
 }
 
 /// Cuts a text to the width of a box in the drawing. The template calls this function.

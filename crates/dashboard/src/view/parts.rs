@@ -3,6 +3,7 @@
 use super::{Count, Sentence, Sparkline, Url};
 use askama::Template;
 use askama::filters::HtmlSafe;
+use std::collections::BTreeMap;
 
 /// The hidden field that every form with `method="post"` contains. Pages are shared among viewers, so the server fills in each
 /// viewer's token just before it sends a page. Text from clients cannot produce this string, because it is escaped.
@@ -135,6 +136,13 @@ pub(crate) struct Fact {
 impl Fact {
     pub(crate) fn new(name: impl Into<String>, value: impl Into<Sentence>) -> Self {
         Self { name: name.into(), value: value.into(), note: String::new() }
+    }
+
+    /// One fact for each annotation of a topic or subscription.
+    pub(crate) fn annotations(annotations: &BTreeMap<String, String>) -> impl Iterator<Item = Self> {
+        annotations
+            .iter()
+            .map(|(key, value)| Self::new("Annotation", Sentence::default().code(format!("{key}={value}"))))
     }
 
     pub(crate) fn note(self, note: impl Into<String>) -> Self {

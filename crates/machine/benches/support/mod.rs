@@ -6,9 +6,9 @@ use bytes::{Bytes, BytesMut};
 use criterion::Criterion;
 use quorate_machine::block;
 use quorate_machine::{
-    Answer, Applied, Batch, ConsumerMode, Deliver, Effect, Envelope, LeaseRun, Machine, MessageOptions, Op,
-    Origin, Publish, PublishRun, Publishes, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig,
-    TopicConfig, Verdict,
+    Annotations, Answer, Applied, Batch, ConsumerMode, Deliver, Effect, Envelope, LeaseRun, Machine,
+    MessageOptions, Op, Origin, Publish, PublishRun, Publishes, SessionOp, Settlement, ShardOp, Start,
+    SubscriptionConfig, TopicConfig, Verdict,
 };
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, LogId, Millis, NodeId, SessionId, Subject, SubscriptionName,
@@ -114,7 +114,11 @@ impl BenchShard {
 
     pub(crate) fn topic(&mut self, name: &str) -> TopicName {
         let topic = TopicName::parse(name).unwrap();
-        self.execute(ShardOp::CreateTopic { topic: topic.clone(), config: TopicConfig::default() });
+        self.execute(ShardOp::CreateTopic {
+            topic: topic.clone(),
+            config: TopicConfig::default(),
+            annotations: Annotations::new(),
+        });
         topic
     }
 
@@ -125,6 +129,7 @@ impl BenchShard {
             subscription: subscription.clone(),
             config,
             create_topic: false,
+            annotations: Annotations::new(),
         });
         subscription
     }

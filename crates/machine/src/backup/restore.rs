@@ -248,6 +248,8 @@ impl Machine {
             | RowKey::Subscription(_)
             | RowKey::MessagePage(..)
             | RowKey::DeadLetters(..)
+            | RowKey::TopicAnnotations(_)
+            | RowKey::SubscriptionAnnotations(_)
             | RowKey::Mark(..) => self.restore_row_verbatim(key, &row.value)?,
             _ => return Err(unreadable_row(row.key.clone())),
         };

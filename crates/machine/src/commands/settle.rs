@@ -162,7 +162,7 @@ impl Shard {
     /// Leases the messages to the same consumer again, for a full lease timeout from now.
     fn extend_lease(&mut self, id: SubscriptionId, part: &LeasePart, ctx: &mut Context) -> u64 {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return 0 };
-        let lease = Lease { deadline: ctx.now.after(subscription.config.lease_timeout), ..part.lease };
+        let lease = Lease { deadline: subscription.config.lease_deadline(ctx.now), ..part.lease };
         subscription.put(part.position, QueuedRun::Leased(lease), ctx);
         if let Some(consumer) = self.consumers.get_mut(&lease.consumer) {
             consumer.lease_starts.insert(part.position);
@@ -178,7 +178,7 @@ impl Subscription {
     /// A repeated extension at the same log time then does not split or rewrite the lease.
     fn already_extended_count(&self, position: u64, settlement: &Settlement, now: Millis) -> Option<u64> {
         let lease = self.leases.get(&position)?;
-        if lease.deadline != now.after(self.config.lease_timeout) {
+        if lease.deadline != self.config.lease_deadline(now) {
             return None;
         }
         let (first, end) =

@@ -3,13 +3,14 @@
 //! The *backlog* is a subscription's unsettled messages. It is measured one [`Block`] (consecutive messages of a topic in
 //! one log entry) at a time. *Steps* are the unit in which [`Context`] limits that work.
 
+use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::backlog::BacklogLimit;
 use crate::config::settings::{ConfigureMode, Deletion, SubscriptionSetting};
 use crate::config::{SubscriptionConfig, SubscriptionKind, TopicConfig};
 use crate::op::DeleteConditions;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, InvalidSetting, Limit, OpError, refuse_if};
-use crate::shard::{Block, Context, Shard, Subscription};
+use crate::shard::{Annotated, Block, Context, Shard, Subscription};
 use quorate_types::{Shards, SubscriptionId, SubscriptionName, TopicName};
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ impl Shard {
         &mut self,
         name: &SubscriptionName,
         config: &SubscriptionConfig,
+        annotations: &Annotations,
         create_topic: bool,
         ctx: &mut Context,
     ) -> Reply {
@@ -47,6 +49,7 @@ impl Shard {
         self.check_open(Entity::Subscription(name.clone()))?;
         let max = ctx.limits.subscriptions_max;
         refuse_if!(self.subscription_names.len() >= max as usize, Limit::Subscriptions { max });
+        self.annotations.check_room(None, annotations, &ctx.limits)?;
         if let Some(topic) = &config.dead_letter_topic {
             self.ensure_dead_letter_topic(name, topic, create_topic, ctx)?;
         }
@@ -60,6 +63,7 @@ impl Shard {
         self.lifetimes.update(&subscription);
         self.subscriptions.insert(id, subscription);
         self.subscription_names.insert(name.clone(), id);
+        self.annotations.set(Annotated::Subscription(id), annotations.clone(), ctx);
         self.config_counts.add(config);
         ctx.touch_subscription(id);
         Ok(Answer::Created { is_new: true })
@@ -163,6 +167,7 @@ impl Shard {
         &mut self,
         name: &SubscriptionName,
         settings: &[SubscriptionSetting],
+        annotation_changes: &[AnnotationChange],
         mode: ConfigureMode,
         ctx: &mut Context,
     ) -> Reply {
@@ -176,6 +181,9 @@ impl Shard {
         let Some(subscription) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
         ctx.count_steps(u64::from(subscription.binding_count));
         self.check_bindings(subscription, &config)?;
+
+        let annotations =
+            self.annotations.changed(Annotated::Subscription(id), annotation_changes, &ctx.limits)?;
         let mut deletion = self.beyond_backlog_limit(subscription, &config.backlog, ctx)?;
         if config.dead_letters.age < subscription.config.dead_letters.age {
             let (now, age) = (ctx.now, config.dead_letters.age);
@@ -187,6 +195,7 @@ impl Shard {
         }
         let answer = deletion.reply(mode, Entity::Subscription(name.clone()))?;
         if mode != ConfigureMode::DryRun {
+            self.annotations.set(Annotated::Subscription(id), annotations, ctx);
             self.replace_config(id, config, ctx);
         }
         Ok(answer)
@@ -289,10 +298,13 @@ fn validate(name: &SubscriptionName, config: &SubscriptionConfig, shards: Shards
 }
 
 fn check_settings(config: &SubscriptionConfig, shards: Shards) -> Result<(), InvalidSetting> {
-    refuse_if!(config.lease_timeout.as_millis() == 0, InvalidSetting::ZeroLeaseTimeout);
+    refuse_if!(
+        config.lease_timeout.is_some_and(|timeout| timeout.as_millis() == 0),
+        InvalidSetting::ZeroLeaseTimeout
+    );
     refuse_if!(config.max_attempts == Some(0), InvalidSetting::ZeroAttempts);
     let has_key_order = config.kind == SubscriptionKind::KeyShared;
-    refuse_if!(config.priorities && has_key_order, InvalidSetting::PrioritiesWithKeyOrder);
+    refuse_if!(config.has_priorities() && has_key_order, InvalidSetting::PrioritiesWithKeyOrder);
     config.dead_letters.check()?;
     let retains_dead_letters = config.dead_letters.messages_max > 0;
     refuse_if!(

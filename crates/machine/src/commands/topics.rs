@@ -1,10 +1,11 @@
 //! Creates, configures and deletes topics.
 
 use crate::config::TopicConfig;
+use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::settings::{ConfigureMode, Deletion, TopicSetting};
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
-use crate::shard::{Block, Context, Shard, Topic};
+use crate::shard::{Annotated, Block, Context, Shard, Topic};
 use quorate_types::{Limits, Millis, TopicId, TopicName};
 use std::time::Duration;
 
@@ -14,14 +15,19 @@ impl Shard {
         &mut self,
         name: &TopicName,
         config: &TopicConfig,
+        annotations: &Annotations,
         ctx: &mut Context,
     ) -> Reply {
         validate(name, config)?;
-        match self.find_topic(name.as_str()) {
-            Some(topic) if topic.config == *config => Ok(Answer::Created { is_new: false }),
-            Some(_) => Err(OpError::TopicExists(name.clone())),
-            None => self.add_topic(name, config, ctx).map(|_| Answer::Created { is_new: true }),
+        if let Some(existing) = self.find_topic(name.as_str()) {
+            refuse_if!(existing.config != *config, OpError::TopicExists(name.clone()));
+            return Ok(Answer::Created { is_new: false });
         }
+
+        self.annotations.check_room(None, annotations, &ctx.limits)?;
+        let id = self.add_topic(name, config, ctx)?;
+        self.annotations.set(Annotated::Topic(id), annotations.clone(), ctx);
+        Ok(Answer::Created { is_new: true })
     }
 
     /// Returns the id of the topic. If it does not exist and `create` is given, creates it with those settings.
@@ -88,6 +94,7 @@ impl Shard {
         &mut self,
         name: &TopicName,
         settings: &[TopicSetting],
+        annotation_changes: &[AnnotationChange],
         mode: ConfigureMode,
         ctx: &mut Context,
     ) -> Reply {
@@ -96,6 +103,8 @@ impl Shard {
         let config = topic.config.with(settings);
         validate(name, &config)?;
         self.check_alternate(name, &config, &ctx.limits)?;
+
+        let annotations = self.annotations.changed(Annotated::Topic(id), annotation_changes, &ctx.limits)?;
         ctx.count_steps(topic.blocks.len() as u64);
         let answer = topic.deleted_by(&config, ctx.now).reply(mode, Entity::Topic(name.clone()))?;
         if mode == ConfigureMode::DryRun {
@@ -106,6 +115,7 @@ impl Shard {
             topic.config = config;
             ctx.touch_topic(id);
         }
+        self.annotations.set(Annotated::Topic(id), annotations, ctx);
         self.expire_message_ids(id, ctx);
         self.expire_keys(id, ctx);
         Ok(answer)
@@ -120,6 +130,7 @@ impl Shard {
         let id = self.topic_id(name.as_str())?;
         self.check_unused(name)?;
         self.topic_names.remove(name);
+        self.annotations.remove(Annotated::Topic(id), ctx);
         self.unbind_topics(id, ctx);
         self.start_topic_deletion(id, ctx);
         Ok(Answer::Done)

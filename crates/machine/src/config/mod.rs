@@ -1,5 +1,6 @@
 //! Settings of topics and subscriptions.
 
+pub(crate) mod annotations;
 pub(crate) mod backlog;
 pub(crate) mod backoff;
 pub(crate) mod lifetime;
@@ -9,7 +10,7 @@ use crate::op_error::{InvalidSetting, refuse_if};
 use backlog::{BacklogLimit, WhenFull};
 use backoff::Backoff;
 use lifetime::Lifetime;
-use quorate_types::TopicName;
+use quorate_types::{Millis, TopicName};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -55,16 +56,20 @@ impl TopicConfig {
 /// The settings of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionConfig {
-    /// A lease that is not settled within this time expires, and its messages are redelivered.
+    /// A lease that is not settled within this time expires, and its messages are redelivered. With `None`, a
+    /// lease lasts until it is settled or its consumer leaves.
     ///
     /// The default is 30 minutes, like RabbitMQ's delivery acknowledgement timeout. It can be this long because a
     /// consumer that crashes is detected through its connection.
-    pub lease_timeout: Duration,
+    pub lease_timeout: Option<Duration>,
     /// Number of failed attempts after which a message becomes a dead letter, at least 1. `None` means no limit.
-    ///
-    /// A consumer may crash or time out during the last attempt while it holds several messages. It is then unknown
-    /// which message caused the failure, so each is delivered once more, alone.
     pub max_attempts: Option<u32>,
+    /// Whether a message gets one more attempt, alone, if its last attempt cannot be blamed on it. That happens when a
+    /// consumer crashes or times out while it holds several messages. The default is `true`.
+    ///
+    /// The whole queue waits until a consumer holds nothing. Switch this off if consumers hold messages for long. A
+    /// crash then counts against every message that the consumer held.
+    pub isolate_last_attempt: bool,
     /// The delay before a message is redelivered after a lease timeout, or a nack without its own delay.
     pub backoff: Backoff,
     /// The topic that receives dead letters: messages that were rejected or have used up their attempts, and if so
@@ -81,9 +86,10 @@ pub struct SubscriptionConfig {
     pub dead_letter_expired: bool,
     /// The limit on unsettled messages.
     pub backlog: BacklogLimit,
-    /// Whether messages with a higher priority are delivered first. Not allowed in a key-shared subscription, which
-    /// preserves the order of each key.
-    pub priorities: bool,
+    /// The highest priority that the subscription distinguishes. Messages with a higher priority are delivered first, and
+    /// priorities above this one count as this one. 0 switches priorities off. It must be 0 in a key-shared
+    /// subscription, which preserves the order of each key.
+    pub priority_max: u8,
     /// How messages are distributed among the consumers.
     pub kind: SubscriptionKind,
     /// When the subscription is deleted automatically.
@@ -93,14 +99,15 @@ pub struct SubscriptionConfig {
 impl Default for SubscriptionConfig {
     fn default() -> Self {
         Self {
-            lease_timeout: Duration::from_secs(30 * 60),
+            lease_timeout: Some(Duration::from_secs(30 * 60)),
             max_attempts: None,
+            isolate_last_attempt: true,
             backoff: Backoff::default(),
             dead_letter_topic: None,
             dead_letters: DeadLetterLimits::default(),
             dead_letter_expired: false,
             backlog: BacklogLimit::default(),
-            priorities: false,
+            priority_max: 0,
             kind: SubscriptionKind::default(),
             lifetime: Lifetime::default(),
         }
@@ -169,10 +176,25 @@ impl SubscriptionConfig {
         self.max_attempts.is_some_and(|max| attempt >= max)
     }
 
+    /// Whether a message that has had this many attempts must be delivered alone.
+    pub(crate) fn isolates_after(&self, attempts: u32) -> bool {
+        self.isolate_last_attempt && self.is_last_attempt(attempts)
+    }
+
+    /// The deadline of a lease that is granted or extended at `now`.
+    pub(crate) fn lease_deadline(&self, now: Millis) -> Option<Millis> {
+        self.lease_timeout.map(|timeout| now.after(timeout))
+    }
+
+    /// Whether messages with a higher priority are delivered first.
+    pub(crate) fn has_priorities(&self) -> bool {
+        self.priority_max > 0
+    }
+
     /// Whether routing needs the priority or the key of a message, and not only its subject. Once a message is stored,
     /// these can only be read from its block.
     pub(crate) fn routes_by_options(&self) -> bool {
-        self.priorities || self.kind.has_sticky_keys()
+        self.has_priorities() || self.kind.has_sticky_keys()
     }
 }
 

@@ -67,9 +67,11 @@ settings! {
     SubscriptionSetting for SubscriptionConfig:
 
     /// Sets [`SubscriptionConfig::lease_timeout`].
-    LeaseTimeout(Duration) => lease_timeout,
+    LeaseTimeout(Option<Duration>) => lease_timeout,
     /// Sets [`SubscriptionConfig::max_attempts`].
     MaxAttempts(Option<u32>) => max_attempts,
+    /// Sets [`SubscriptionConfig::isolate_last_attempt`].
+    IsolateLastAttempt(bool) => isolate_last_attempt,
     /// Sets [`SubscriptionConfig::backoff`].
     Backoff(Backoff) => backoff,
     /// Sets [`SubscriptionConfig::dead_letter_topic`].

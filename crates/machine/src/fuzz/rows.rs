@@ -41,6 +41,7 @@ macro_rules! with_row_type {
             RowKey::Timestamps(..) => $function::<Vec<u8>>($($argument),*),
             RowKey::Superseded(..) => $function::<u64>($($argument),*),
             RowKey::DeadLetters(..) => $function::<rows::subscription::DeadLetterPage>($($argument),*),
+            RowKey::TopicAnnotations(_) | RowKey::SubscriptionAnnotations(_) => $function::<crate::Annotations>($($argument),*),
             RowKey::Restore => $function::<crate::backup::RestoreProgress>($($argument),*),
             RowKey::RestoredNamespace(_) => $function::<crate::RestoreToken>($($argument),*),
             RowKey::User(_) => $function::<crate::UserRecord>($($argument),*),
@@ -56,7 +57,7 @@ macro_rules! with_row_type {
 
 /// Generates a key of any kind, with ids that are likely to exist.
 pub(super) fn any_key(source: &mut Source<'_>) -> Option<RowKey> {
-    let kind = source.byte() % 33;
+    let kind = source.byte() % 35;
     (0..4_usize).find_map(|ids| {
         let mut bytes = vec![kind];
         (0..ids).for_each(|_| bytes.extend(source.number().to_be_bytes()));

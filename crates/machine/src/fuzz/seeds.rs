@@ -1,9 +1,9 @@
 //! Sample states and operations from which the fuzz targets start.
 
 use crate::{
-    Answer, Batch, ConsumerMode, DeleteConditions, Envelope, Machine, MessageOptions, NodeRecord, Op, Origin,
-    Publish, PublishRun, Reply, SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig,
-    SubscriptionKind, SystemOp, TopicConfig, Verdict, block,
+    Annotations, Answer, Batch, ConsumerMode, DeleteConditions, Envelope, Machine, MessageOptions,
+    NodeRecord, Op, Origin, Publish, PublishRun, Reply, SeekTo, SessionOp, Settlement, ShardOp, Start,
+    SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig, Verdict, block,
 };
 use bytes::Bytes;
 use quorate_types::{
@@ -123,7 +123,11 @@ pub(super) fn shard() -> Driver {
     for (name, config) in
         [("dead", TopicConfig::default()), ("keys", compacted), ("orders", retained), ("ids", deduplicated)]
     {
-        driver.op(ShardOp::CreateTopic { topic: topic(name), config });
+        driver.op(ShardOp::CreateTopic {
+            topic: topic(name),
+            config,
+            annotations: Annotations::from_iter([("owner", name)]),
+        });
     }
     driver.apply_in_session(publish("orders", b"", 3)).unwrap();
     let plain = SubscriptionConfig::default();
@@ -137,6 +141,7 @@ pub(super) fn shard() -> Driver {
             subscription: subscription(name),
             config,
             create_topic: false,
+            annotations: Annotations::from_iter([("owner", name)]),
         });
     }
     let selector = Selector { filter: Filter::parse("a.*").unwrap(), headers: None };
@@ -198,9 +203,14 @@ pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
     });
     let (topic_9, subscription_9) = (topic("t9"), subscription("s9"));
     let (topic, config) = (topic_9.clone(), TopicConfig::default());
-    let create_topic = Op::Shard(ShardOp::CreateTopic { topic, config });
+    let create_topic = Op::Shard(ShardOp::CreateTopic { topic, config, annotations: Annotations::new() });
     let (subscription, config) = (subscription_9.clone(), SubscriptionConfig::default());
-    let create = Op::Shard(ShardOp::CreateSubscription { subscription, config, create_topic: false });
+    let create = Op::Shard(ShardOp::CreateSubscription {
+        subscription,
+        config,
+        create_topic: false,
+        annotations: Annotations::new(),
+    });
     let selectors = vec![Selector { filter: Filter::parse("#").unwrap(), headers: None }];
     let start = Start::Latest;
     let bind = Op::Shard(ShardOp::Bind {

@@ -2,7 +2,8 @@
 
 use super::Example;
 use super::values::{
-    consumer, label, namespace, node_record, selector, subscription, subscription_config, topic, topic_config,
+    annotations, consumer, label, namespace, node_record, selector, subscription, subscription_config, topic,
+    topic_config,
 };
 use crate::codec::{decode_row, encode_row};
 use crate::config::{SubscriptionConfig, TopicConfig};
@@ -228,7 +229,7 @@ fn subscription_rows() -> Vec<Example> {
         count: 10,
         attempt: 3,
         consumer: consumer(),
-        deadline: Millis::new(1 << 42),
+        deadline: Some(Millis::new(1 << 42)),
         granted_before: 70_000,
         label: label(),
     };
@@ -284,6 +285,8 @@ fn subscription_rows() -> Vec<Example> {
     let mark = Mark { number: 7, at: Millis::new(1 << 41), offsets: vec![(TOPIC, 1 << 40)] };
     let bytes = encode_row(&(&name, &mark));
     let decode = |bytes: &[u8]| decode_row(bytes).map(|(name, stored)| (name, Mark { number: 7, ..stored }));
+    all.extend(Example::plain_row((RowKey::TopicAnnotations(TOPIC), ""), annotations()));
+    all.extend(Example::plain_row((RowKey::SubscriptionAnnotations(SUBSCRIPTION), ""), annotations()));
     all.extend(Example::row((RowKey::Mark(SUBSCRIPTION, 7), ""), (name, mark), bytes, decode));
     all
 }

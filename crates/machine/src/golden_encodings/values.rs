@@ -2,6 +2,7 @@
 
 use super::Example;
 use crate::codec::entry;
+use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::backlog::{BacklogLimit, WhenFull};
 use crate::config::backoff::Backoff;
 use crate::config::lifetime::{Lifetime, Owner};
@@ -79,7 +80,7 @@ pub(super) fn topic_config() -> TopicConfig {
 
 pub(super) fn subscription_config() -> SubscriptionConfig {
     SubscriptionConfig {
-        lease_timeout: Duration::from_secs(30),
+        lease_timeout: Some(Duration::from_secs(30)),
         max_attempts: Some(5),
         backoff: Backoff::Exponential { first: Duration::from_millis(10), max: Duration::from_secs(60) },
         dead_letter_topic: Some(topic("dead")),
@@ -94,7 +95,8 @@ pub(super) fn subscription_config() -> SubscriptionConfig {
             bytes_max: Some(1 << 30),
             when_full: WhenFull::DeadLetterOldest,
         },
-        priorities: true,
+        priority_max: 9,
+        isolate_last_attempt: true,
         kind: SubscriptionKind::KeyShared,
         lifetime: Lifetime {
             owner: Some(owner()),
@@ -106,6 +108,17 @@ pub(super) fn subscription_config() -> SubscriptionConfig {
 
 fn owner() -> Owner {
     Owner { session: SessionId::new(300), connection: 70_000 }
+}
+
+pub(super) fn annotations() -> Annotations {
+    Annotations::from_iter([("owner", "billing team"), ("tier", "1")])
+}
+
+fn annotation_changes() -> Vec<AnnotationChange> {
+    vec![
+        AnnotationChange { key: "owner".to_owned(), value: Some("billing team".to_owned()) },
+        AnnotationChange { key: "tier".to_owned(), value: None },
+    ]
 }
 
 pub(super) fn selector() -> Selector {
@@ -170,22 +183,25 @@ fn metadata_ops() -> Vec<ShardOp> {
     let mark = MarkName::parse("before-the-release").unwrap();
     let filter = Filter::parse("orders.#").unwrap();
     vec![
-        ShardOp::CreateTopic { topic: topic("orders"), config: topic_config() },
+        ShardOp::CreateTopic { topic: topic("orders"), config: topic_config(), annotations: annotations() },
         ShardOp::ConfigureTopic {
             topic: topic("orders"),
             settings: vec![TopicSetting::Ttl(None)],
             mode: ConfigureMode::DryRun,
+            annotations: annotation_changes(),
         },
         ShardOp::ConfigureSubscription {
             subscription: subscription(),
             settings: vec![SubscriptionSetting::MaxAttempts(Some(5))],
             mode: ConfigureMode::AllowDeletion,
+            annotations: annotation_changes(),
         },
         ShardOp::DeleteTopic { topic: topic("orders") },
         ShardOp::CreateSubscription {
             subscription: subscription(),
             config: subscription_config(),
             create_topic: true,
+            annotations: annotations(),
         },
         ShardOp::DeleteSubscription {
             subscription: subscription(),

@@ -68,7 +68,7 @@ variants! {
     "key" RowKey {
         Meta Limits Session ReplyPage Topic Binding Block Subscription MessagePage Consumer Node Namespace Placement Backfill ShardStatus Mark
         ExpiredProducers TopicBinding MessageIds KeyIndex Timestamps Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
-        FencedProducers Superseded DeadLetters
+        FencedProducers Superseded DeadLetters TopicAnnotations SubscriptionAnnotations
     }
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck }
     "origin" Origin { Session Unnumbered }
@@ -84,7 +84,7 @@ variants! {
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }
     "topic_setting" TopicSetting { RetentionAge RetentionBytes Ttl AlternateTopic Compacted MessageIdWindow }
     "subscription_setting" SubscriptionSetting {
-        LeaseTimeout MaxAttempts Backoff DeadLetterTopic DeadLetterExpired DeadLetterAge DeadLetterMessagesMax DeadLetterBytesMax
+        LeaseTimeout MaxAttempts IsolateLastAttempt Backoff DeadLetterTopic DeadLetterExpired DeadLetterAge DeadLetterMessagesMax DeadLetterBytesMax
         BacklogMessagesMax BacklogBytesMax WhenFull DeleteWhenUnused ExpiresAfter
     }
     "backoff" Backoff { None Fixed Linear Exponential }

@@ -62,18 +62,20 @@ impl Machine {
         check_shard_origin(op, origin, &self.sessions)?;
 
         match op {
-            ShardOp::CreateTopic { topic, config } => shard.create_topic(topic, config, ctx),
-            ShardOp::ConfigureTopic { topic, settings, mode } => {
-                shard.configure_topic(topic, settings, *mode, ctx)
+            ShardOp::CreateTopic { topic, config, annotations } => {
+                shard.create_topic(topic, config, annotations, ctx)
+            }
+            ShardOp::ConfigureTopic { topic, settings, annotations, mode } => {
+                shard.configure_topic(topic, settings, annotations, *mode, ctx)
             }
             ShardOp::DeleteTopic { topic } => shard.delete_topic(topic, ctx),
 
-            ShardOp::CreateSubscription { subscription, config, create_topic } => {
+            ShardOp::CreateSubscription { subscription, config, annotations, create_topic } => {
                 check_owner(subscription, config.lifetime, &self.sessions)?;
-                shard.create_subscription(subscription, config, *create_topic, ctx)
+                shard.create_subscription(subscription, config, annotations, *create_topic, ctx)
             }
-            ShardOp::ConfigureSubscription { subscription, settings, mode } => {
-                shard.configure_subscription(subscription, settings, *mode, ctx)
+            ShardOp::ConfigureSubscription { subscription, settings, annotations, mode } => {
+                shard.configure_subscription(subscription, settings, annotations, *mode, ctx)
             }
             ShardOp::DeleteSubscription { subscription, conditions } => {
                 shard.delete_subscription(subscription, *conditions, ctx)

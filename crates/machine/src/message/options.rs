@@ -19,7 +19,7 @@ pub struct MessageOptions {
     pub message_id: KeyHash,
     /// Whether the message has a key and an empty payload. In a compacted topic such a message deletes its key.
     pub tombstone: bool,
-    /// The priority, from 0 to [`Self::PRIORITY_MAX`]. Ignored by subscriptions without priorities.
+    /// The priority, from 0 to [`Self::PRIORITY_MAX`]. See [`crate::SubscriptionConfig::priority_max`].
     pub priority: u8,
     /// The time to live in milliseconds, counted from the earliest delivery time. 0 means no limit.
     pub ttl_ms: u64,
@@ -126,7 +126,7 @@ const TOMBSTONE: u8 = 64;
 
 impl MessageOptions {
     /// The highest priority.
-    pub const PRIORITY_MAX: u8 = 9;
+    pub const PRIORITY_MAX: u8 = u8::MAX;
     /// The longest delivery delay: about a year.
     pub const DELAY_MAX: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
@@ -156,12 +156,8 @@ impl MessageOptions {
             .with_due_time(stored_at, due)
     }
 
-    /// Checks the priority and the delivery time.
+    /// Checks the delivery time.
     pub(crate) fn check(&self, now: Millis) -> Result<(), InvalidMessage> {
-        if self.priority > Self::PRIORITY_MAX {
-            let (priority, max) = (self.priority, Self::PRIORITY_MAX);
-            return Err(InvalidMessage::Priority { priority, max });
-        }
         if self.delivery_time(now) > now.after(Self::DELAY_MAX) {
             let max_days = Self::DELAY_MAX.as_secs() / (24 * 60 * 60);
             return Err(InvalidMessage::Delay { max_days });
@@ -267,11 +263,11 @@ mod tests {
     }
 
     #[test]
-    fn excessive_priority_or_delay_is_refused() {
+    fn only_an_excessive_delay_is_refused() {
         let plain = MessageOptions::default();
         let now = Millis::new(1_000);
-        assert_eq!(MessageOptions { priority: 9, ttl_ms: u64::MAX, ..plain }.check(now), Ok(()));
-        assert!(MessageOptions { priority: 10, ..plain }.check(now).is_err());
+        assert_eq!(MessageOptions { priority: u8::MAX, ttl_ms: u64::MAX, ..plain }.check(now), Ok(()));
+
         let latest = now.after(MessageOptions::DELAY_MAX);
         assert_eq!(MessageOptions { deliver_at: latest, ..plain }.check(now), Ok(()));
         assert!(MessageOptions { deliver_at: Millis::new(latest.get() + 1), ..plain }.check(now).is_err());

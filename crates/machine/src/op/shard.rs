@@ -10,6 +10,7 @@ use super::{
     DeadLetterSource, DeleteConditions, Match, MergedBlock, Op, SeekTo, Start,
 };
 use crate::backup::Restore;
+use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
 use crate::config::{SubscriptionConfig, TopicConfig};
 use quorate_types::{
@@ -31,6 +32,8 @@ pub enum ShardOp {
         topic: TopicName,
         /// The settings of the topic.
         config: TopicConfig,
+        /// The annotations of a new topic. An existing topic keeps its own, and they need not be equal.
+        annotations: Annotations,
     },
     /// Changes some settings of a topic. Answer: [`crate::Answer::Configured`].
     ConfigureTopic {
@@ -38,6 +41,8 @@ pub enum ShardOp {
         topic: TopicName,
         /// The settings that change.
         settings: Vec<TopicSetting>,
+        /// The annotations that change.
+        annotations: Vec<AnnotationChange>,
         /// Whether retained messages may be deleted.
         mode: ConfigureMode,
     },
@@ -56,6 +61,8 @@ pub enum ShardOp {
         subscription: SubscriptionName,
         /// The settings of the subscription.
         config: SubscriptionConfig,
+        /// The annotations of a new subscription. An existing one keeps its own, and they need not be equal.
+        annotations: Annotations,
         /// Whether to create the dead-letter topic if it does not exist (the gateway's `auto_create_topics` setting).
         create_topic: bool,
     },
@@ -65,6 +72,8 @@ pub enum ShardOp {
         subscription: SubscriptionName,
         /// The settings that change.
         settings: Vec<SubscriptionSetting>,
+        /// The annotations that change.
+        annotations: Vec<AnnotationChange>,
         /// Whether messages and dead letters beyond the new limits may be deleted.
         mode: ConfigureMode,
     },

@@ -189,8 +189,6 @@ pub enum InvalidSetting {
 /// An invalid option of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum InvalidMessage {
-    #[error("its priority is {priority}, and the highest priority is {max}")]
-    Priority { priority: u8, max: u8 },
     #[error("its delivery time is more than {max_days} days away; choose an earlier time")]
     Delay { max_days: u64 },
 }

@@ -71,6 +71,14 @@ pub enum Limit {
     )]
     Keys { topic: TopicName, max: u32 },
 
+    // Limits of annotations.
+    #[error("the annotations would have {bytes} bytes, and the limit is {max}: shorten them, or remove some")]
+    Annotations { bytes: u64, max: u64 },
+    #[error(
+        "the shard has reached its limit of {max} bytes of annotations: delete unused topics and subscriptions"
+    )]
+    ShardAnnotations { max: u32 },
+
     // Limits of one request.
     #[error("the publish has more than {max} messages: send it in parts")]
     PublishMessages { max: u32 },

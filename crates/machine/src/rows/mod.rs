@@ -130,6 +130,10 @@ pub(crate) enum RowKey {
     Superseded(TopicId, u64),
     /// A page of the dead letters of a subscription.
     DeadLetters(SubscriptionId, u64),
+    /// The annotations of a topic. Absent if it has none.
+    TopicAnnotations(TopicId),
+    /// The annotations of a subscription. Absent if it has none.
+    SubscriptionAnnotations(SubscriptionId),
 }
 
 /// Decodes the value of a row that needs no conversion.
@@ -204,6 +208,8 @@ mod tests {
             RowKey::FencedProducers,
             RowKey::Superseded(TopicId::new(1), 255),
             RowKey::DeadLetters(SubscriptionId::new(1), 7),
+            RowKey::TopicAnnotations(TopicId::new(1)),
+            RowKey::SubscriptionAnnotations(SubscriptionId::new(1)),
         ];
         let bytes: Vec<Vec<u8>> = keys.iter().map(|k| k.encode()).collect();
         assert!(bytes.is_sorted());

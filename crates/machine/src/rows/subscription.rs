@@ -167,7 +167,7 @@ mod tests {
             count: 1,
             attempt: 3,
             consumer: ConsumerId { session: SessionId::new(u64::from(u32::MAX)), number: u64::MAX },
-            deadline: Millis::new(1 << 42),
+            deadline: Some(Millis::new(1 << 42)),
             granted_before: u64::MAX - 2,
             label: label(),
         }

@@ -70,6 +70,10 @@ impl Shard {
             return Vec::new();
         }
         let mut violations = self.violations();
+        violations.extend(
+            self.dangling_annotations()
+                .map(|owner| Violation(format!("{owner:?} is deleted but has annotations"))),
+        );
         for subscription in self.subscriptions.values() {
             let mut report =
                 |problem: &str| violations.push(Violation::in_subscription(subscription, problem));

@@ -4,7 +4,7 @@
 //! the operation that removed its last consumer. If more are due than one entry can delete, the leader proposes ticks.
 
 use super::sets::set_member;
-use super::{Context, STEPS_PER_LEASE, Shard, Subscription};
+use super::{Annotated, Context, STEPS_PER_LEASE, Shard, Subscription};
 use crate::op::applied::Effect;
 use crate::op_error::OpError;
 use crate::rows::RowKey;
@@ -170,13 +170,14 @@ impl Shard {
         }
     }
 
-    /// Frees the name of a subscription, removes its bindings and marks, and closes its consumers. Its messages are
+    /// Frees the name of a subscription, removes its bindings, marks and annotations, and closes its consumers. Its messages are
     /// removed within the budget of this log entry and of later ticks.
     pub(crate) fn start_subscription_deletion(&mut self, id: SubscriptionId, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
 
         subscription.deleting = true;
         self.subscription_names.remove(&subscription.name);
+        self.annotations.remove(Annotated::Subscription(id), ctx);
         self.first_position = self.first_position.max(subscription.next_position);
         self.config_counts.remove(&subscription.config);
         self.lifetimes.update(subscription);

@@ -3,7 +3,7 @@
 //! or numbers.
 
 use super::timers::TimerTask;
-use super::{Binding, Block, Closing, Consumer, Mark, QueuedRun, ReadyRun, Shard};
+use super::{Annotated, Binding, Block, Closing, Consumer, Mark, QueuedRun, ReadyRun, Shard};
 use crate::codec::encode_row;
 use crate::op_error::refuse_if;
 use crate::rows::subscription::{DeadLetterPage, MarkRow, MessagePage, NUMBERS_PER_PAGE, POSITIONS_PER_PAGE};
@@ -45,6 +45,8 @@ impl Shard {
                 let name_and_mark = subscription(id)?.marks.iter().find(|(_, mark)| mark.number == number);
                 name_and_mark.as_ref().map(encode_row)
             }
+            RowKey::TopicAnnotations(id) => self.annotations.row(Annotated::Topic(id)),
+            RowKey::SubscriptionAnnotations(id) => self.annotations.row(Annotated::Subscription(id)),
             RowKey::Restore => self.restoring.as_ref().map(encode_row),
             RowKey::ShardStatus if self.closing != Closing::default() => {
                 Some(encode_row(&(self.closing, self.place)))
@@ -78,6 +80,7 @@ impl Shard {
             let dead = subscription.dead_letters.runs();
             keys.extend(dead.map(|(number, _)| subscription.dead_letter_page_key(number)));
         }
+        keys.extend(self.annotations.row_keys());
         keys.extend(self.consumers.values().map(Consumer::row_key));
         keys.extend((self.closing != Closing::default()).then_some(RowKey::ShardStatus));
         keys.extend(self.restoring.map(|_| RowKey::Restore));
@@ -137,6 +140,10 @@ impl Shard {
                 let marks = &mut subscription.ok_or_else(dangling)?.marks;
                 let previous = marks.insert(name, Mark { number, ..mark });
                 refuse_if!(previous.is_some(), LoadError::contradiction(key));
+            }
+            RowKey::TopicAnnotations(id) => self.load_annotations(Annotated::Topic(id), bytes)?,
+            RowKey::SubscriptionAnnotations(id) => {
+                self.load_annotations(Annotated::Subscription(id), bytes)?
             }
             RowKey::ShardStatus => (self.closing, self.place) = rows::decode(key, bytes)?,
             RowKey::Restore => self.restoring = Some(rows::decode(key, bytes)?),

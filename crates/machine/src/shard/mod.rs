@@ -9,6 +9,7 @@
 //!
 //! A field described as *derived* is not stored in a row. It is rebuilt from other state when the shard is loaded.
 
+mod annotations;
 mod check;
 mod closing;
 mod compaction;
@@ -25,6 +26,8 @@ mod timers;
 mod topic;
 
 use crate::op_error::OpError;
+pub(crate) use annotations::Annotated;
+use annotations::AnnotationStore;
 pub use check::Violation;
 pub(crate) use closing::Closing;
 pub use compaction::CompactableBlock;
@@ -95,6 +98,7 @@ pub struct Shard {
     /// one of those cannot match a message of a new subscription with the same name.
     pub(crate) first_position: u64,
     pub(crate) consumers: BTreeMap<ConsumerId, Consumer>,
+    pub(crate) annotations: AnnotationStore,
     pub(crate) closing: Closing,
     /// This shard's number and the number of shards in its namespace.
     pub(crate) place: ShardPlace,

@@ -72,7 +72,7 @@ async fn run_scan(
                 Some(name) => (name.as_str(), MessageOptions::default()),
                 None => {
                     let view = wire::message_view(message)?;
-                    (view.subject, routing_options(&view)?)
+                    (view.subject, routing_options(&view))
                 }
             };
             if !selectors.iter().any(|selector| selector.matches(subject, wire::headers(message))) {

@@ -158,9 +158,11 @@ pub(crate) struct CreateArgs {
     filter: String,
     #[command(flatten)]
     settings: Settings,
-    /// Deliver messages with a higher priority first.
-    #[arg(long)]
-    priorities: bool,
+    /// Deliver higher priorities first, up to this one (at most 255).
+    ///
+    /// Priorities above N count as N. With 0, priorities are ignored.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    priority_max: u8,
     /// How messages are divided among consumers.
     #[arg(long, default_value = "shared", value_parser = one_of(KINDS))]
     kind: v1::SubscriptionKind,
@@ -255,9 +257,10 @@ async fn check_dead_letters(client: &Client, name: &str) -> Result<(), Failure> 
 }
 
 async fn create(client: &Client, args: CreateArgs, output: Output) -> Result<(), Failure> {
-    let CreateArgs { subscription: name, topic, filter, settings, priorities, kind, start } = args;
+    let CreateArgs { subscription: name, topic, filter, settings, priority_max, kind, start } = args;
     let settings = SubscriptionSettings::from(settings);
-    let config = v1::SubscriptionConfig { priorities, kind: kind.into(), ..settings.into() };
+    let config =
+        v1::SubscriptionConfig { priority_max: priority_max.into(), kind: kind.into(), ..settings.into() };
     let bound = topic.as_deref().map(|topic| (topic, filter.as_str()));
     client.create_subscription_from(&name, config, bound.as_slice(), start).await?;
     let suffix = match bound {

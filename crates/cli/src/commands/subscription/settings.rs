@@ -1,6 +1,7 @@
 //! The options that `quorate subscription create` and `configure` share, and the implementation of `configure`.
 
 use super::backlog::WHEN_FULL;
+use crate::commands::annotations::AnnotationArgs;
 use crate::commands::choices::one_of;
 use crate::commands::configure::{Confirmation, OrNone, or_none, set_if_given, suggest_yes};
 use crate::failure::Failure;
@@ -15,12 +16,18 @@ use std::time::Duration;
 /// The settings that can be changed after creation.
 #[derive(Args, Debug, Default, PartialEq)]
 pub(super) struct Settings {
-    /// Redeliver a message that is not settled in time [initially: 30m].
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    lease_timeout: Option<Duration>,
+    /// Redeliver a message that is not settled in time, or `none` [initially: 30m].
+    #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
+    lease_timeout: Option<OrNone<Duration>>,
     /// Failed attempts until a message becomes a dead letter [initially: none].
     #[arg(long, value_name = "N", value_parser = or_none(str::parse::<NonZeroU32>))]
     max_attempts: Option<OrNone<NonZeroU32>>,
+    /// After a crash in the last attempt, retry each message alone [initially: true].
+    ///
+    /// The queue waits until a consumer holds no other message. With false, all messages that the crashed consumer held in
+    /// their last attempt become dead letters.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    isolate_last_attempt: Option<bool>,
     /// Delay after a nack or a lease timeout [initially: exponential:100ms:1m].
     ///
     /// One of none, fixed:DELAY, linear:STEP:MAX and exponential:FIRST:MAX.
@@ -56,15 +63,18 @@ pub(super) struct Settings {
     /// Delete the subscription after this time without consumers [initially: none].
     #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
     expires_after: Option<OrNone<Duration>>,
+    #[command(flatten)]
+    annotations: AnnotationArgs,
 }
 
 impl From<Settings> for SubscriptionSettings {
     fn from(args: Settings) -> Self {
         let mut settings = Self::default();
-        set_if_given(&mut settings, args.lease_timeout, Self::lease_timeout);
+        set_if_given(&mut settings, args.lease_timeout.map(OrNone::get), Self::lease_timeout);
         if let Some(OrNone(value)) = args.max_attempts {
             settings.max_attempts(value.map(NonZeroU32::get));
         }
+        set_if_given(&mut settings, args.isolate_last_attempt, Self::isolate_last_attempt);
         set_if_given(&mut settings, args.backoff, Self::backoff);
         if let Some(OrNone(value)) = args.dead_letter_topic {
             settings.dead_letter_topic(value.as_deref());
@@ -80,6 +90,7 @@ impl From<Settings> for SubscriptionSettings {
         set_if_given(&mut settings, args.when_full, Self::when_full);
         set_if_given(&mut settings, args.delete_when_unused, Self::delete_when_unused);
         set_if_given(&mut settings, args.expires_after.map(OrNone::get), Self::expires_after);
+        args.annotations.apply(&mut settings, Self::annotation);
         settings
     }
 }

@@ -3,6 +3,7 @@
 use super::binding::bindings_document;
 use super::consumer_clients::ConsumerClients;
 use super::{KINDS, backlog};
+use crate::commands::annotations::format_annotations;
 use crate::commands::{choices::word_for, time};
 use crate::failure::Failure;
 use crate::output::{Column, Output};
@@ -24,18 +25,24 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     }
     line("kind", word_for(KINDS, config.kind()).to_owned());
     line("consumers", subscription.consumers.to_string());
-    line("lease timeout", syntax::format_duration_ms(config.lease_timeout_ms));
+    line("lease timeout", lease_timeout_ms(&config).map_or("none".to_owned(), syntax::format_duration_ms));
     line("unsettled", unsettled_text(&subscription));
     if let Some(position) = subscription.next_position {
         line("next position", position.to_string());
     }
     line("group", subscription.group.to_string());
-    line("max attempts", config.max_attempts.map_or("unlimited".to_owned(), |n| n.to_string()));
+    line("max attempts", max_attempts_text(&config));
     line("backoff", syntax::format_backoff(config.backoff.as_ref()));
     line("dead letters", dead_letters_text(&config, &subscription.dead_letters.unwrap_or_default()));
     line("expired", if config.dead_letter_expired { "dead letters" } else { "dropped" }.to_owned());
     line("backlog", backlog::format_limit(config.backlog.as_ref(), subscription.backlog_bytes));
-    line("priorities", if config.priorities { "yes" } else { "no" }.to_owned());
+    line(
+        "priorities",
+        if config.priority_max > 0 { format!("0 to {}", config.priority_max) } else { "no".to_owned() },
+    );
+    for annotation in format_annotations(&config.annotations) {
+        line("annotation", annotation);
+    }
     for condition in syntax::format_lifetime(&config, description.owner.as_ref()) {
         line("deleted", condition);
     }
@@ -69,6 +76,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     }
     let mut document = document(&subscription);
     document["owner"] = description.owner.as_ref().map(owner_document).into();
+    document["annotations"] = json!(config.annotations);
     document["catching_up"] = description.backfills.iter().map(backfill_document).collect();
     document["marks"] = description.marks.iter().map(mark_document).collect();
     document["attached"] =
@@ -188,13 +196,14 @@ pub(super) fn document(subscription: &v1::Subscription) -> Value {
         "subscription": subscription.name,
         "consumers": subscription.consumers,
         "kind": word_for(KINDS, config.kind()),
-        "lease_timeout_ms": config.lease_timeout_ms,
+        "lease_timeout_ms": lease_timeout_ms(&config),
         "max_attempts": config.max_attempts,
+        "isolate_last_attempt": config.isolate_last_attempt,
         "backoff": config.backoff.as_ref().map(|backoff| syntax::format_backoff(Some(backoff))),
         "dead_letter_expired": config.dead_letter_expired,
         "backlog": backlog::document(config.backlog.as_ref()),
         "backlog_bytes": subscription.backlog_bytes,
-        "priorities": config.priorities,
+        "priority_max": config.priority_max,
         "delete_when_unused": config.delete_when_unused,
         "expires_after_ms": config.expires_after_ms,
         "dead_letters": dead_letters_document(subscription, config.dead_letters.unwrap_or_default()),
@@ -217,6 +226,19 @@ pub(super) fn document(subscription: &v1::Subscription) -> Value {
 
 fn owner_document(owner: &v1::SubscriptionOwner) -> Value {
     json!({ "node": owner.node, "connection": owner.connection })
+}
+
+/// `None` if leases do not expire.
+fn lease_timeout_ms(config: &v1::SubscriptionConfig) -> Option<u64> {
+    config.lease_timeout_ms.filter(|ms| *ms > 0)
+}
+
+fn max_attempts_text(config: &v1::SubscriptionConfig) -> String {
+    match config.max_attempts {
+        None => "unlimited".to_owned(),
+        Some(max) if config.isolate_last_attempt() => max.to_string(),
+        Some(max) => format!("{max}, without isolation"),
+    }
 }
 
 fn pause_document(pause: &v1::Pause) -> Value {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use quorate_consensus::{Group, ProposeError};
 use quorate_machine::block;
 use quorate_machine::{
-    Answer, Batch, Envelope, KeyHash, MessageOptions, Op, Origin, Publish, PublishRun, Reply, SessionOp,
-    ShardOp, Start, SubscriptionConfig, TopicConfig, entry,
+    Annotations, Answer, Batch, Envelope, KeyHash, MessageOptions, Op, Origin, Publish, PublishRun, Reply,
+    SessionOp, ShardOp, Start, SubscriptionConfig, TopicConfig, entry,
 };
 use quorate_types::{Filter, LogId, Millis, SessionId, Subject, SubscriptionName, TopicName};
 use std::time::Duration;
@@ -40,6 +40,7 @@ pub fn marker(name: &str) -> Bytes {
     let op = Op::Shard(ShardOp::CreateTopic {
         topic: TopicName::parse(name).unwrap(),
         config: TopicConfig::default(),
+        annotations: Annotations::new(),
     });
     entry::encode(&batch(vec![leader_op(op)], Bytes::new()))
 }
@@ -75,13 +76,25 @@ impl Publisher {
         .await;
         let mut publisher = Self { session, sequence: 0 };
         publisher
-            .execute(cluster, ShardOp::CreateTopic { topic: topic(), config: TopicConfig::default() })
+            .execute(
+                cluster,
+                ShardOp::CreateTopic {
+                    topic: topic(),
+                    config: TopicConfig::default(),
+                    annotations: Annotations::new(),
+                },
+            )
             .await;
         let config = SubscriptionConfig::default();
         publisher
             .execute(
                 cluster,
-                ShardOp::CreateSubscription { subscription: subscription(), config, create_topic: false },
+                ShardOp::CreateSubscription {
+                    subscription: subscription(),
+                    config,
+                    create_topic: false,
+                    annotations: Annotations::new(),
+                },
             )
             .await;
         let filter = Filter::parse("#").unwrap();

@@ -303,7 +303,7 @@ fn create_lease(
         count: run.count,
         attempt: run.attempts.saturating_add(1),
         consumer: consumer.id,
-        deadline: ctx.now.after(subscription.config.lease_timeout),
+        deadline: subscription.config.lease_deadline(ctx.now),
         granted_before: consumer.granted,
         label: run.label,
     };
@@ -312,7 +312,7 @@ fn create_lease(
     consumer.lease_starts.insert(position);
     consumer.holding = if consumer.outstanding > 1 {
         Holding::Several
-    } else if subscription.config.is_last_attempt(run.attempts) {
+    } else if subscription.config.isolates_after(run.attempts) {
         simulation::reached("last attempt delivered in isolation");
         Holding::Isolated
     } else {

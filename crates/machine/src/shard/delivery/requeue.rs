@@ -30,7 +30,8 @@ impl Shard {
     /// attempt.
     ///
     /// After its last attempt a message is dead-lettered, but only if it can be blamed for the failure: it was nacked,
-    /// or its consumer held no other message. Otherwise it is delivered once more, alone.
+    /// or its consumer held no other message. Otherwise it is delivered once more, alone. Without
+    /// `isolate_last_attempt`, every message that the consumer held is blamed.
     pub(crate) fn requeue(
         &mut self,
         (id, position): (SubscriptionId, u64),
@@ -48,7 +49,8 @@ impl Shard {
         let caused_failure = match reason {
             LeaseEndReason::Failed | LeaseEndReason::FailedWithDelay(_) => true,
             LeaseEndReason::TimedOut | LeaseEndReason::Detached => {
-                self.consumers.get(&lease.consumer).is_some_and(|c| c.holding != Holding::Several)
+                !subscription.config.isolate_last_attempt
+                    || self.consumers.get(&lease.consumer).is_some_and(|c| c.holding != Holding::Several)
             }
             LeaseEndReason::OutOfOrder => false,
         };

@@ -60,8 +60,8 @@ pub enum PeekedState {
         consumer: ConsumerId,
         /// The node to which the consumer is attached.
         node: Option<NodeId>,
-        /// When the lease expires.
-        until: Millis,
+        /// When the lease expires. `None` if it has no timeout.
+        until: Option<Millis>,
     },
     /// Scheduled or in backoff.
     Delayed {

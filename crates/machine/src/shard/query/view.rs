@@ -335,10 +335,10 @@ impl Shard {
         leases.filter_map(part).collect()
     }
 
-    /// The lease timeout of a consumer's subscription. `None` if the consumer does not exist.
+    /// The lease timeout of a consumer's subscription. `None` if it has none, or if the consumer is not attached.
     pub fn lease_timeout(&self, consumer: ConsumerId) -> Option<std::time::Duration> {
         let subscription = self.subscriptions.get(&self.consumers.get(&consumer)?.subscription)?;
-        Some(subscription.config.lease_timeout)
+        subscription.config.lease_timeout
     }
 
     /// The number of messages that a consumer holds. 0 if the consumer does not exist.

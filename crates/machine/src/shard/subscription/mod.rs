@@ -266,7 +266,7 @@ impl Subscription {
         let has_sticky_keys = self.config.kind.has_sticky_keys();
         Label {
             key: if has_sticky_keys { key } else { KeyHash::NONE },
-            priority: if self.config.priorities { priority } else { 0 },
+            priority: priority.min(self.config.priority_max),
             ..label
         }
     }

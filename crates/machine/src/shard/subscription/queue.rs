@@ -25,7 +25,7 @@ pub(crate) struct RunIndexes {
     pub(crate) expiry_times: BTreeSet<(Millis, u64)>,
     /// Which consumer holds which key, in a key-shared subscription.
     pub(crate) keys: KeyAffinity,
-    /// Deadline of each lease.
+    /// Deadline of each lease that has one.
     pub(crate) lease_deadlines: BTreeSet<(Millis, u64)>,
     /// Due time of each delayed run.
     pub(crate) delay_times: BTreeSet<(Millis, u64)>,
@@ -92,7 +92,7 @@ impl Subscription {
         }
         let counter = match queued {
             QueuedRun::Ready(_) => {
-                if self.config.priorities {
+                if self.config.has_priorities() {
                     set_member(&mut indexes.by_priority, (Reverse(label.priority), position), is_added);
                 }
                 if kind.has_sticky_keys() {
@@ -101,7 +101,9 @@ impl Subscription {
                 &mut self.counters.ready
             }
             QueuedRun::Leased(lease) => {
-                set_member(&mut indexes.lease_deadlines, (lease.deadline, position), is_added);
+                if let Some(deadline) = lease.deadline {
+                    set_member(&mut indexes.lease_deadlines, (deadline, position), is_added);
+                }
                 if kind.has_sticky_keys() {
                     indexes.keys.set_leased(label.key, position, is_added.then_some(lease.consumer));
                 }
@@ -191,7 +193,7 @@ impl Subscription {
     /// Position of the first ready run, by priority and then by position. `None` if no message is ready, or if a run in
     /// `backing_off` holds it back.
     pub(crate) fn front(&self) -> Option<u64> {
-        let front = match self.config.priorities {
+        let front = match self.config.has_priorities() {
             true => *self.indexes.by_priority.first()?,
             false => (Reverse(0), *self.ready.keys().next()?),
         };
@@ -202,8 +204,9 @@ impl Subscription {
     /// attributed to them, or if there was no room to dead-letter them. Each is then delivered alone, so that its next
     /// failure is certainly its own.
     pub(crate) fn must_isolate(&self, position: u64) -> bool {
-        let is_exhausted = |max| self.ready.get(&position).is_some_and(|run| run.attempts >= max);
-        self.config.max_attempts.is_some_and(is_exhausted)
+        // Most subscriptions have no limit on attempts, and need no lookup.
+        self.config.max_attempts.is_some()
+            && self.ready.get(&position).is_some_and(|run| self.config.isolates_after(run.attempts))
     }
 
     /// First positions of the scheduled runs that contain `offset`. There are several if the subscription was rewound.

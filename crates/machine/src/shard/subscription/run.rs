@@ -86,7 +86,8 @@ pub(crate) struct Lease {
     /// The number of this delivery attempt, starting at 1.
     pub(crate) attempt: u32,
     pub(crate) consumer: ConsumerId,
-    pub(crate) deadline: Millis,
+    /// `None` if the lease does not expire.
+    pub(crate) deadline: Option<Millis>,
     /// Number of messages granted to the consumer before the first message of this lease.
     pub(crate) granted_before: u64,
     pub(crate) label: Label,

@@ -12,11 +12,11 @@ pub use driver::{Driver, Step};
 
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
-    Answer, Appended, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock, CompactedBlock,
-    ConfigureMode, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterSource, Effect, Envelope,
-    KeyHash, LeaseRun, Match, MergedBlock, MessageOptions, NodeRecord, Op, Origin, Publish, PublishRun,
-    PublishView, Publishes, PublishesBuilder, Reply, RetainedRun, Scan, SessionOp, ShardOp, SmallBlocks,
-    SparseSearch, Start, SubscriptionConfig, TopicConfig,
+    Annotations, Answer, Appended, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock,
+    CompactedBlock, ConfigureMode, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterSource,
+    Effect, Envelope, KeyHash, LeaseRun, Match, MergedBlock, MessageOptions, NodeRecord, Op, Origin, Publish,
+    PublishRun, PublishView, Publishes, PublishesBuilder, Reply, RetainedRun, Scan, SessionOp, ShardOp,
+    SmallBlocks, SparseSearch, Start, SubscriptionConfig, TopicConfig,
 };
 use quorate_machine::{ConsumerMode, DeleteConditions, block};
 use quorate_types::{
@@ -94,7 +94,7 @@ pub fn mark(name: &str) -> MarkName {
 }
 
 pub fn create_topic(name: &str, config: TopicConfig) -> Op {
-    Op::Shard(ShardOp::CreateTopic { topic: topic(name), config })
+    Op::Shard(ShardOp::CreateTopic { topic: topic(name), config, annotations: Annotations::new() })
 }
 
 /// Replaces all settings, even if that deletes messages.
@@ -103,6 +103,7 @@ pub fn configure_topic(topic: TopicName, config: TopicConfig) -> Op {
         topic,
         settings: config.into_settings(),
         mode: ConfigureMode::AllowDeletion,
+        annotations: Vec::new(),
     })
 }
 
@@ -112,7 +113,12 @@ pub fn without_backoff() -> SubscriptionConfig {
 }
 
 pub fn create_subscription(name: &str, config: SubscriptionConfig) -> Op {
-    Op::Shard(ShardOp::CreateSubscription { subscription: sub(name), config, create_topic: false })
+    Op::Shard(ShardOp::CreateSubscription {
+        subscription: sub(name),
+        config,
+        create_topic: false,
+        annotations: Annotations::new(),
+    })
 }
 
 /// Deletes a subscription without conditions.

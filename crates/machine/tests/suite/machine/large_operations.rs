@@ -24,8 +24,10 @@ const LEASE_MS: u64 = 10_000;
 fn setup() -> (Driver, SessionId) {
     let (mut driver, session) = Driver::shard();
     driver.create_topic(session, "t");
-    let config =
-        SubscriptionConfig { lease_timeout: Duration::from_millis(LEASE_MS), ..common::without_backoff() };
+    let config = SubscriptionConfig {
+        lease_timeout: Some(Duration::from_millis(LEASE_MS)),
+        ..common::without_backoff()
+    };
     driver.run_ok(session, common::create_subscription("s", config));
     driver.run_ok(session, bind("t", "s", "a"));
     (driver, session)
@@ -125,7 +127,7 @@ fn ending_session_is_forgotten_when_its_last_subscription_is_deleted() {
     let mut driver = Driver::with_limits(SHARD, limits);
     let (session, other) = (driver.hello(1, 1), driver.hello(2, 1));
     let config = SubscriptionConfig {
-        lease_timeout: Duration::from_millis(LEASE_MS),
+        lease_timeout: Some(Duration::from_millis(LEASE_MS)),
         ..SubscriptionConfig::default()
     };
     driver.run_ok(session, common::create_subscription("s", config));

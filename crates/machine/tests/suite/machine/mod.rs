@@ -1,6 +1,7 @@
 //! Tests of the state machine's replies and effects, one module per feature.
 
 mod access;
+mod annotations;
 mod compaction;
 mod dead_letters;
 mod events;

@@ -7,7 +7,8 @@ use crate::common::{self, Driver, create_topic, topic};
 use proptest::prelude::*;
 use quorate_fuzz::cases;
 use quorate_machine::{
-    Answer, NamespaceView, Op, Reply, ShardOp, SubscriptionConfig, SubscriptionView, SystemOp, TopicConfig,
+    Annotations, Answer, NamespaceView, Op, Reply, ShardOp, SubscriptionConfig, SubscriptionView, SystemOp,
+    TopicConfig,
 };
 use quorate_types::{GroupId, NamespaceName, ShardPlace};
 use std::collections::{BTreeMap, BTreeSet};
@@ -170,7 +171,12 @@ impl Cluster {
                 let group = shard(pick, &self.shards);
                 drop(self.deliver(&(
                     group,
-                    Op::Shard(ShardOp::CreateSubscription { subscription, config, create_topic: false }),
+                    Op::Shard(ShardOp::CreateSubscription {
+                        subscription,
+                        config,
+                        create_topic: false,
+                        annotations: Annotations::new(),
+                    }),
                 )));
             }
             Action::DeleteSubscription(pick) => {

@@ -101,7 +101,7 @@ pub(crate) struct LeaseChoice {
 
 fn options() -> impl Strategy<Value = MessageOptions> {
     let key = prop_oneof![2 => Just(KeyHash::NONE), 5 => (0u8..2).prop_map(|key| KeyHash::of(&[key]))];
-    let priority = prop_oneof![20 => 0u8..10, 1 => Just(10)];
+    let priority = prop_oneof![20 => 0u8..10, 1 => Just(u8::MAX)];
     let ttl = prop_oneof![3 => Just(0u64), 2 => 1u64..12_000];
     let times = prop_oneof![4 => Just((0u64, 0u64)), 1 => (0u64..20_000, 0u64..4_000)];
     let id = prop_oneof![2 => Just(KeyHash::NONE), 1 => (0u8..3).prop_map(|id| KeyHash::of(&[id]))];

@@ -2,7 +2,7 @@
 
 use crate::common::sub;
 use crate::model::backlog::MESSAGE_BYTES;
-use crate::model::pair::{LEASE_MS, Pair, SUBSCRIPTIONS};
+use crate::model::pair::{Pair, SUBSCRIPTIONS};
 use crate::model::requeue::ExpectedProvenance;
 use crate::model::subscription::{Message, MessageState, ModelSubscription};
 use quorate_machine::{
@@ -27,7 +27,7 @@ impl Pair {
             let (attempts, state) = match m.state {
                 MessageState::Ready { attempts } => (attempts, PeekedState::Ready),
                 MessageState::Leased { consumer, attempt, until, .. } => {
-                    let (node, until) = (Some(NodeId::new(1)), Millis::new(until));
+                    let (node, until) = (Some(NodeId::new(1)), until.map(Millis::new));
                     (attempt, PeekedState::Leased { consumer, node, until })
                 }
                 MessageState::Delayed { attempts, due } => {
@@ -162,7 +162,7 @@ impl Pair {
             }
             recipients.push(deliver.consumer);
             for run in &deliver.runs {
-                let (queue, last) = self.model.grant(deliver.consumer, run, now + LEASE_MS);
+                let (queue, last) = self.model.grant(deliver.consumer, run, now);
                 let queued = &self.model.subscriptions[queue];
                 let last = queued.rank(usize::try_from(last).unwrap());
                 let highest = granted.entry(queue).or_insert(last);

@@ -1,6 +1,6 @@
 //! The consumers of the model: attaching them, their modes, and pulling.
 
-use crate::model::pair::{LEASE_MS, SUBSCRIPTIONS};
+use crate::model::pair::SUBSCRIPTIONS;
 use crate::model::shard::{Model, check_credit, static_name};
 use crate::model::subscription::MessageState;
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRun, SubscriptionKind};
@@ -11,7 +11,7 @@ pub(crate) struct ModelConsumer {
     pub(crate) subscription: &'static str,
     pub(crate) credit: u64,
     pub(crate) granted: u64,
-    /// Whether it has held more than one message since it last held none.
+    /// Whether it has held more than one message since it last held none. Always false without isolation.
     pub(crate) held_several: bool,
     pub(crate) identity: Option<ConsumerIdentity>,
     pub(crate) priority: i32,
@@ -124,7 +124,7 @@ impl Model {
             granted_before: consumer.granted,
         };
 
-        self.grant(id, &run, self.now + LEASE_MS);
+        self.grant(id, &run, self.now);
         self.pulled = Some((id, vec![run]));
         Ok(Answer::Pulled { run: Some(run), remaining: self.subscriptions[consumer.subscription].ready() })
     }

@@ -1,19 +1,22 @@
 //! The model's rules for grants: which consumer may receive which message.
 
 use crate::model::consumers::ModelConsumer;
+use crate::model::requeue::lease_deadline;
 use crate::model::shard::Model;
 use crate::model::subscription::{Message, MessageState, check_key, is_grantable_by_key};
-use quorate_machine::{LeaseRun, SubscriptionKind};
+use quorate_machine::{LeaseRun, SubscriptionConfig, SubscriptionKind};
 use quorate_types::{ConsumerId, TopicId};
 
 impl Model {
     /// Checks a granted run and applies it to the model. Returns the subscription and the run's last position.
-    pub(crate) fn grant(&mut self, consumer: ConsumerId, run: &LeaseRun, until: u64) -> (&'static str, u64) {
+    pub(crate) fn grant(&mut self, consumer: ConsumerId, run: &LeaseRun, now: u64) -> (&'static str, u64) {
         let holder =
             self.consumers.get_mut(&consumer).unwrap_or_else(|| panic!("{consumer} is not attached"));
         assert_eq!(run.granted_before, holder.granted);
         holder.granted += run.count;
-        let keyed = self.subscriptions[holder.subscription].config.kind == SubscriptionKind::KeyShared;
+        let config = self.subscriptions[holder.subscription].config.clone();
+        let keyed = config.kind == SubscriptionKind::KeyShared;
+        let until = lease_deadline(&config, now);
         let messages = &mut self.subscriptions.get_mut(holder.subscription).unwrap().messages;
         for i in 0..run.count {
             if keyed {
@@ -35,7 +38,7 @@ impl Model {
             .filter(|m| matches!(m.state, MessageState::Leased { consumer: by, .. } if by == consumer));
         let held = held.count() as u64;
         assert!(held <= holder.credit || holder.is_passive(), "{consumer} got more than its credit");
-        holder.held_several = held > 1;
+        holder.held_several = held > 1 && config.isolate_last_attempt;
         let (queue, last) = (holder.subscription, run.position + run.count - 1);
         assert!(
             held == 1 || !self.is_isolated(consumer),
@@ -51,7 +54,7 @@ impl Model {
     /// Whether a consumer holds a message that must be delivered alone.
     fn is_isolated(&self, id: ConsumerId) -> bool {
         let holder = &self.consumers[&id];
-        let max = self.subscriptions[holder.subscription].config.max_attempts.unwrap_or(u32::MAX);
+        let max = attempts_before_isolation(&self.subscriptions[holder.subscription].config);
         self.held(id, holder).iter().any(|(_, _, _, attempt, _)| *attempt > max)
     }
 
@@ -94,7 +97,7 @@ impl Model {
             .filter(|at| !keyed || is_grantable_by_key(&queue.messages, *at, id))
             .min_by_key(|at| queue.rank(*at));
         let next = next.filter(|at| !queue.is_held_back(*at) && !self.is_isolated(id))?;
-        let max = queue.config.max_attempts.unwrap_or(u32::MAX);
+        let max = attempts_before_isolation(&queue.config);
         let alone = matches!(queue.messages[next].state, MessageState::Ready { attempts } if attempts >= max);
         (!alone || self.held(id, &self.consumers[&id]).is_empty()).then_some(next)
     }
@@ -109,4 +112,9 @@ impl Model {
         });
         held.collect()
     }
+}
+
+/// The number of attempts after which a message is delivered alone.
+fn attempts_before_isolation(config: &SubscriptionConfig) -> u32 {
+    config.max_attempts.filter(|_| config.isolate_last_attempt).unwrap_or(u32::MAX)
 }

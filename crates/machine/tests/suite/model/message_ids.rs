@@ -2,7 +2,7 @@
 
 use crate::model::pair::{Pair, TOPICS};
 use crate::model::shard::{Model, static_name};
-use quorate_machine::{Appended, KeyHash, MessageOptions, PublishView};
+use quorate_machine::{Appended, KeyHash, PublishView};
 use quorate_types::Reason;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,12 +20,6 @@ fn message_id(publish: &PublishView<'_>) -> Option<KeyHash> {
 }
 
 impl Model {
-    pub(crate) fn check_options(&self, publish: &PublishView<'_>) -> Result<(), Reason> {
-        let mut runs = publish.runs;
-        let invalid = runs.any(|run| run.options.priority > MessageOptions::PRIORITY_MAX);
-        if invalid { Err(Reason::InvalidArgument) } else { Ok(()) }
-    }
-
     fn is_expired(&self, topic: &str, stored: u64) -> bool {
         let window =
             self.ids.windows.get(topic).map_or(0, |window| u64::try_from(window.as_millis()).unwrap());

@@ -7,9 +7,9 @@ use crate::model::action::{Action, LeaseChoice, SeekChoice};
 use crate::model::backlog::{self, MESSAGE_BYTES};
 use crate::model::shard::Model;
 use quorate_machine::{
-    Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConsumerIdentity, ConsumerMode, DeadLetterLimits,
-    Lifetime, MessageOptions, Op, Origin, SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig,
-    SubscriptionKind, TopicConfig, WhenFull,
+    Annotations, Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConsumerIdentity, ConsumerMode,
+    DeadLetterLimits, Lifetime, MessageOptions, Op, Origin, SeekTo, SessionOp, Settlement, ShardOp, Start,
+    SubscriptionConfig, SubscriptionKind, TopicConfig, WhenFull,
 };
 use quorate_types::{BootId, ConsumerId, Filter, Millis, NodeId, Reason, SessionId, ShardPlace};
 use std::time::Duration;
@@ -202,6 +202,7 @@ impl Pair {
             Action::CreateTopic(t, to) => Op::Shard(ShardOp::CreateTopic {
                 topic: topic(TOPICS[t % 4]),
                 config: topic_config(*t, *to, self.variant),
+                annotations: Annotations::new(),
             }),
             Action::ConfigureTopic(t, to) => {
                 // An automatically created dead-letter topic keeps its initial settings.
@@ -225,6 +226,7 @@ impl Pair {
                     subscription: sub(SUBSCRIPTIONS[s % 2]),
                     config: subscription_config(*kind, self.variant),
                     create_topic,
+                    annotations: Annotations::new(),
                 })
             }
             Action::DeleteSubscription(s) => common::delete_subscription(SUBSCRIPTIONS[s % 2]),
@@ -481,14 +483,16 @@ fn subscription_config(which: usize, case_variant: usize) -> SubscriptionConfig 
         _ => DeadLetterLimits::default(),
     };
     SubscriptionConfig {
-        lease_timeout: ms(LEASE_MS),
+        // These divisors share no factor with 24, so the settings occur in all combinations with the others.
+        lease_timeout: (case_variant % 11 < 9).then_some(ms(LEASE_MS)),
+        isolate_last_attempt: case_variant % 7 < 5,
         max_attempts,
         backoff,
         dead_letter_topic,
         dead_letters,
         dead_letter_expired: which % 4 == 3,
         backlog,
-        priorities: which % 6 == 2,
+        priority_max: if which % 6 == 2 { [4, u8::MAX][case_variant % 5 / 3] } else { 0 },
         kind,
         lifetime: Lifetime::default(),
     }

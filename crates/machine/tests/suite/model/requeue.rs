@@ -42,6 +42,11 @@ fn backoff(config: &SubscriptionConfig, attempt: u32) -> u64 {
     }
 }
 
+/// When a lease expires that is granted or extended at `now`.
+pub(crate) fn lease_deadline(config: &SubscriptionConfig, now: u64) -> Option<u64> {
+    config.lease_timeout.map(|timeout| now + u64::try_from(timeout.as_millis()).unwrap())
+}
+
 pub(crate) fn longest_backoff(config: &SubscriptionConfig) -> u64 {
     backoff(config, 1_000)
 }
@@ -97,14 +102,9 @@ impl Model {
                 }
                 Verdict::Release => self.requeue(queue, position, s.attempt - 1, 0),
                 Verdict::Extend => {
-                    let timeout =
-                        u64::try_from(self.subscriptions[queue].config.lease_timeout.as_millis()).unwrap();
+                    let until = lease_deadline(&self.subscriptions[queue].config, self.now);
                     let MessageState::Leased { consumer, attempt, nth, .. } = place else { continue };
-                    self.set_state(
-                        queue,
-                        position,
-                        MessageState::Leased { consumer, attempt, nth, until: self.now + timeout },
-                    );
+                    self.set_state(queue, position, MessageState::Leased { consumer, attempt, nth, until });
                 }
             }
         }
@@ -143,7 +143,7 @@ impl Model {
         let now = self.now;
         self.expire_producers();
         let time = |m: &Message| match m.state {
-            MessageState::Leased { until, .. } => Some(until),
+            MessageState::Leased { until, .. } => until,
             MessageState::Delayed { due, .. } => m.expiry().into_iter().chain([due]).min(),
             MessageState::Ready { .. } => m.expiry(),
             _ => None,
@@ -169,7 +169,7 @@ impl Model {
             let mut expired: Vec<(u64, usize, u32)> = messages
                 .clone()
                 .filter_map(|(position, m)| match m.state {
-                    MessageState::Leased { attempt, until, .. } if until <= now => {
+                    MessageState::Leased { attempt, until: Some(until), .. } if until <= now => {
                         Some((until, position, attempt))
                     }
                     _ => None,

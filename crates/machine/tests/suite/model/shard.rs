@@ -80,7 +80,7 @@ impl Model {
                 Ok(Answer::Published { outcomes, log_id: LogId::default() })
             }
             ShardOp::Commit(commit) => self.commit(commit),
-            ShardOp::CreateTopic { topic, config } => self.create_topic(topic, config),
+            ShardOp::CreateTopic { topic, config, .. } => self.create_topic(topic, config),
             ShardOp::ConfigureTopic { topic, settings, .. } => {
                 // The test cases name all settings, and never shorten a retention.
                 self.configure_topic(topic, &TopicConfig::default().with(settings))?;
@@ -93,7 +93,7 @@ impl Model {
                 self.unbind_topic(from.as_str(), to.as_str(), filter)
             }
             ShardOp::DeleteTopic { topic } => self.delete_topic(static_name(&TOPICS, topic.as_str())),
-            ShardOp::CreateSubscription { subscription, config, create_topic } => {
+            ShardOp::CreateSubscription { subscription, config, create_topic, .. } => {
                 self.create_subscription(subscription.as_str(), config, *create_topic)
             }
             ShardOp::DeleteSubscription { subscription, conditions } => {
@@ -376,7 +376,6 @@ impl Model {
         self.check_key_order(&parts)?;
         let (mut ids, mut new) = (BTreeSet::new(), Vec::new());
         for publish in commit.publishes.iter() {
-            self.check_options(&publish)?;
             self.topics.get(publish.topic).ok_or(Reason::TopicNotFound)?;
             let is_duplicate =
                 self.published_before(&publish)?.is_some() || !self.is_new_id(&publish, &mut ids);
@@ -425,7 +424,7 @@ impl Model {
     ) -> Result<Answer, Reason> {
         let name = static_name(&SUBSCRIPTIONS, name);
         self.check_lifetime(config.lifetime)?;
-        let conflicting = config.priorities && config.kind == SubscriptionKind::KeyShared;
+        let conflicting = config.priority_max > 0 && config.kind == SubscriptionKind::KeyShared;
         let needs_dead_letters = config.dead_letter_expired || config.dead_letter_topic.is_some();
         let no_target = needs_dead_letters && !backlog::can_dead_letter(config);
         if config.max_attempts == Some(0) || conflicting || no_target || backlog::has_invalid_limit(config) {

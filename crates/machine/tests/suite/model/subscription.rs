@@ -16,7 +16,7 @@ pub(crate) enum MessageState {
         consumer: ConsumerId,
         attempt: u32,
         nth: u64,
-        until: u64,
+        until: Option<u64>,
     },
     Delayed {
         attempts: u32,
@@ -102,7 +102,7 @@ pub(crate) struct ModelSubscription {
 impl ModelSubscription {
     /// The sort key of a position in the order of delivery: highest priority first, then lowest position.
     pub(crate) fn rank(&self, at: usize) -> (Reverse<u8>, u64) {
-        let priority = if self.config.priorities { self.messages[at].options.priority } else { 0 };
+        let priority = self.messages[at].options.priority.min(self.config.priority_max);
         (Reverse(priority), at as u64)
     }
 
@@ -122,7 +122,7 @@ impl ModelSubscription {
     }
 
     pub(crate) fn needs_options(&self) -> bool {
-        self.config.priorities || self.config.kind == SubscriptionKind::KeyShared
+        self.config.priority_max > 0 || self.config.kind == SubscriptionKind::KeyShared
     }
 
     pub(crate) fn wants(&self, topic: &str, offset: u64, message: &StoredMessage) -> bool {

@@ -151,7 +151,6 @@ impl Model {
     /// order of creation. Messages at even offsets get the test header.
     pub(crate) fn publish(&mut self, publish: &PublishView<'_>) -> Result<Appended, Reason> {
         let name = static_name(&TOPICS, publish.topic);
-        self.check_options(publish)?;
         let (_, stored) = self.topics.get(name).ok_or(Reason::TopicNotFound)?;
         if let Some(first) = self.published_before(publish)? {
             return Ok(first);

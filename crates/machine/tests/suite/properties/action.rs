@@ -2,7 +2,7 @@
 
 use crate::common::lifetime::{LifetimeAction, any_lifetime_action};
 use proptest::prelude::*;
-use quorate_machine::Verdict;
+use quorate_machine::{AnnotationChange, Annotations, Verdict};
 
 /// One action of a client, a node or the leader. Indexes are taken modulo the number of candidates.
 #[derive(Clone, Debug)]
@@ -174,4 +174,15 @@ pub(crate) fn scenarios() -> impl Strategy<Value = Scenario> {
     let entry = prop_oneof![30 => prop::collection::vec(any_action(), 1..5), 1 => clear()];
     let entries = prop::collection::vec(entry, 1..60);
     (entries, prop_oneof![Just(10_000u32), 1u32..8], 0usize..100)
+}
+
+/// Derives annotations from a number. A third of the numbers give none.
+pub(crate) fn annotations(pick: usize) -> Annotations {
+    (0..pick % 3).map(|key| (key.to_string(), pick.to_string())).collect()
+}
+
+/// Derives a change from a number. It sets or removes one of the keys that [`annotations`] uses.
+pub(crate) fn annotation_changes(pick: usize) -> Vec<AnnotationChange> {
+    let value = pick.is_multiple_of(3).then(|| pick.to_string());
+    vec![AnnotationChange { key: (pick % 2).to_string(), value }]
 }

@@ -2,7 +2,7 @@
 
 use crate::common::lifetime::{Choices, LifetimeAction};
 use crate::common::{self, Driver, SHARD, Step, mark, sub, topic};
-use crate::properties::action::{Action, Scenario};
+use crate::properties::action::{Action, Scenario, annotation_changes, annotations};
 use bytes::Bytes;
 use quorate_machine::{
     Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode,
@@ -84,7 +84,8 @@ fn settings(lease_ms: u64, kind: usize) -> SubscriptionConfig {
     let kind = KINDS[kind / 5 % KINDS.len()];
     let dead_letters_min = u64::from(dead_letter_topic.is_some());
     SubscriptionConfig {
-        lease_timeout: ms(lease_ms),
+        lease_timeout: (lease_ms % 11 != 10).then_some(ms(lease_ms)),
+        isolate_last_attempt: lease_ms % 13 < 9,
         max_attempts,
         backoff,
         dead_letter_expired: dead_letter_topic.is_some() && lease_ms.is_multiple_of(2),
@@ -95,7 +96,7 @@ fn settings(lease_ms: u64, kind: usize) -> SubscriptionConfig {
             bytes_max: 1_000,
         },
         backlog,
-        priorities: kind != SubscriptionKind::KeyShared && lease_ms.is_multiple_of(3),
+        priority_max: if kind != SubscriptionKind::KeyShared && lease_ms.is_multiple_of(3) { 6 } else { 0 },
         kind,
         lifetime,
     }
@@ -362,9 +363,11 @@ impl ScenarioRunner {
             Action::Detach(..) | Action::SetCredit(..) | Action::SettleHeld(..) | Action::SettleAny(..) => {
                 return self.consumer_step(action);
             }
-            Action::CreateTopic(pick, retained, to) => {
-                Op::Shard(ShardOp::CreateTopic { topic: t(pick), config: config(retained, to) })
-            }
+            Action::CreateTopic(pick, retained, to) => Op::Shard(ShardOp::CreateTopic {
+                topic: t(pick),
+                config: config(retained, to),
+                annotations: annotations(*pick),
+            }),
             Action::ConfigureTopic(pick, retained, to) => {
                 common::configure_topic(t(pick), config(retained, to))
             }
@@ -379,7 +382,12 @@ impl ScenarioRunner {
             Action::DeleteTopic(pick) => Op::Shard(ShardOp::DeleteTopic { topic: t(pick) }),
             Action::CreateSubscription(pick, ms, kind) => {
                 let (config, create_topic) = (settings(*ms, *kind), kind % 2 == 0);
-                Op::Shard(ShardOp::CreateSubscription { subscription: s(pick), config, create_topic })
+                Op::Shard(ShardOp::CreateSubscription {
+                    subscription: s(pick),
+                    config,
+                    create_topic,
+                    annotations: annotations(*pick),
+                })
             }
             Action::ConfigureSubscription(pick, kind, mask) => {
                 let all = (0..).zip(settings(3_000, *kind).into_settings());
@@ -389,6 +397,7 @@ impl ScenarioRunner {
                     subscription: s(pick),
                     settings,
                     mode: ConfigureMode::AllowDeletion,
+                    annotations: annotation_changes(*kind),
                 })
             }
             Action::DeleteSubscription(pick) => common::delete_subscription(s(pick).as_str()),

@@ -1,5 +1,6 @@
 //! Converts views (read-only descriptions that the state machine returns) to the messages of `quorate.v1.Admin`.
 
+use super::annotations::AnnotationMap;
 use crate::data::gateway::ShardLocation;
 use crate::rpc::{millis, session};
 use bytes::Bytes;
@@ -36,6 +37,7 @@ pub(crate) fn topic_config_to_proto(config: &TopicConfig) -> v1::TopicConfig {
         message_id_window_ms: config.message_id_window.map(millis),
         compacted: config.compacted,
         spread_by_key: config.spread_by_key,
+        annotations: AnnotationMap::new(),
     }
 }
 
@@ -84,7 +86,8 @@ pub(crate) fn subscription_config_to_proto(config: &SubscriptionConfig) -> v1::S
         SubscriptionKind::KeyShared => v1::SubscriptionKind::KeyShared,
     };
     v1::SubscriptionConfig {
-        lease_timeout_ms: millis(config.lease_timeout),
+        lease_timeout_ms: Some(config.lease_timeout.map_or(0, millis)),
+        isolate_last_attempt: Some(config.isolate_last_attempt),
         max_attempts: config.max_attempts,
         backoff: Some(v1::Backoff { kind: Some(backoff) }),
         kind: kind.into(),
@@ -92,7 +95,8 @@ pub(crate) fn subscription_config_to_proto(config: &SubscriptionConfig) -> v1::S
         dead_letters: Some(dead_letter_limits_to_proto(&config.dead_letters)),
         dead_letter_expired: config.dead_letter_expired,
         backlog: config.backlog.is_set().then(|| backlog_limit_to_proto(&config.backlog)),
-        priorities: config.priorities,
+        priority_max: config.priority_max.into(),
+        annotations: AnnotationMap::new(),
         delete_when_unused: config.lifetime.delete_when_unused,
         expires_after_ms: config.lifetime.expires_after.map(millis),
     }

@@ -1,6 +1,7 @@
 //! `quorate.v1.Admin`: manages namespaces, topics, subscriptions, bindings and producers. Any node accepts these calls,
 //! and sends each change to the leaders of the affected shards.
 
+pub(super) mod annotations;
 pub(super) mod changes;
 pub(super) mod convert;
 pub(super) mod listing;

@@ -3,7 +3,7 @@
 use crate::rpc::admin::parse::{
     parse_seek, parse_selector, parse_start, parse_subscription_config, parse_topic_config,
 };
-use crate::rpc::admin::update_mask;
+use crate::rpc::admin::{annotations, update_mask};
 use crate::rpc::unexpected_answer;
 use quorate_machine::{
     Answer, ConfigureMode, DeadLetterAction, DeadLetterRange, DeadLetterSource, DeleteConditions, Deletion,
@@ -58,7 +58,11 @@ macro_rules! single_operations {
 }
 
 single_operations! {
-    CreateTopicRequest: |r| ShardOp::CreateTopic { topic: topic(&r.topic)?, config: parse_topic_config(r.config.clone())? };
+    CreateTopicRequest: |r| ShardOp::CreateTopic {
+        topic: topic(&r.topic)?,
+        config: parse_topic_config(r.config.clone())?,
+        annotations: annotations::of_new(r.config.as_ref().map(|config| &config.annotations)),
+    };
     DeleteTopicRequest: |r| ShardOp::DeleteTopic { topic: topic(&r.topic)? };
     DeleteSubscriptionRequest: |r| ShardOp::DeleteSubscription { subscription: subscription(&r.subscription)?, conditions: DeleteConditions::default() };
     ResumeSubscriptionRequest: |r| ShardOp::SetPaused { subscription: subscription(&r.subscription)?, paused: false, user: None };
@@ -71,6 +75,7 @@ single_operations! {
             topic: topic(&r.topic)?,
             settings: update_mask::topic_settings(r)?,
             mode: configure_mode(r.dry_run, r.allow_deletion),
+            annotations: annotations::changes(r.config.as_ref().map(|config| &config.annotations), r.update_mask.as_ref()),
         },
         |answer| v1::ConfigureTopicResponse { deleted: Some(deletion(answer)?) };
     ConfigureSubscriptionRequest:
@@ -78,6 +83,7 @@ single_operations! {
             subscription: subscription(&r.subscription)?,
             settings: update_mask::subscription_settings(r)?,
             mode: configure_mode(r.dry_run, r.allow_deletion),
+            annotations: annotations::changes(r.config.as_ref().map(|config| &config.annotations), r.update_mask.as_ref()),
         },
         |answer| v1::ConfigureSubscriptionResponse { deleted: Some(deletion(answer)?) };
     PurgeSubscriptionRequest:
@@ -144,6 +150,7 @@ impl ShardChange for v1::CreateSubscriptionRequest {
             subscription,
             config,
             create_topic: create_topics,
+            annotations: annotations::of_new(self.config.as_ref().map(|config| &config.annotations)),
         })];
         let mut by_topic: BTreeMap<&str, Vec<&v1::Binding>> = BTreeMap::new();
         for binding in &self.bindings {

@@ -56,8 +56,8 @@ fn parse_header_match(v1::HeaderMatch { rule, headers }: &v1::HeaderMatch) -> Re
 /// Converts a subscription's configuration and fills in the defaults.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the kind or the `when_full` policy is unknown to this version, or the name of the dead-letter
-/// topic is invalid.
+/// `INVALID_ARGUMENT` if the kind or the `when_full` policy is unknown to this version, the name of the dead-letter
+/// topic is invalid, or the highest priority is above 255.
 pub(crate) fn parse_subscription_config(
     config: Option<v1::SubscriptionConfig>,
 ) -> Result<SubscriptionConfig, Refusal> {
@@ -65,21 +65,29 @@ pub(crate) fn parse_subscription_config(
     Ok(SubscriptionConfig {
         kind: parse_kind(config.kind)?,
         lease_timeout: match config.lease_timeout_ms {
-            0 => default.lease_timeout,
-            ms => Duration::from_millis(ms),
+            None => default.lease_timeout,
+            Some(0) => None,
+            Some(ms) => Some(Duration::from_millis(ms)),
         },
+        isolate_last_attempt: config.isolate_last_attempt.unwrap_or(default.isolate_last_attempt),
         max_attempts: config.max_attempts,
         backoff: config.backoff.and_then(|backoff| backoff.kind).map_or(default.backoff, parse_backoff),
         dead_letter_topic: optional_topic(&config.dead_letter_topic)?,
         dead_letters: config.dead_letters.map_or(default.dead_letters, parse_dead_letter_limits),
         dead_letter_expired: config.dead_letter_expired,
         backlog: config.backlog.map(parse_backlog_limit).transpose()?.unwrap_or_default(),
-        priorities: config.priorities,
+        priority_max: parse_priority_max(config.priority_max)?,
         lifetime: Lifetime {
             owner: None,
             delete_when_unused: config.delete_when_unused,
             expires_after: config.expires_after_ms.map(Duration::from_millis),
         },
+    })
+}
+
+fn parse_priority_max(priority: u32) -> Result<u8, Refusal> {
+    u8::try_from(priority).map_err(|_| {
+        Refusal::invalid(format!("the highest priority is {priority}: choose one from 0 to {}", u8::MAX))
     })
 }
 
@@ -170,20 +178,23 @@ mod tests {
         for (backoff, when_full) in backoffs.into_iter().zip(policies) {
             let backlog = BacklogLimit { messages_max: Some(8), bytes_max: Some(1 << 40), when_full };
             let config = SubscriptionConfig {
-                lease_timeout: ms(7),
+                lease_timeout: (backoff != Backoff::None).then_some(ms(7)),
                 max_attempts: Some(3),
                 backoff,
                 dead_letter_topic: Some(wire::topic("dead").unwrap()),
                 dead_letters: DeadLetterLimits { age: ms(8), messages_max: 0, bytes_max: 1 << 40 },
                 dead_letter_expired: true,
                 backlog,
-                priorities: true,
+                priority_max: 200,
+                isolate_last_attempt: false,
                 kind: SubscriptionKind::Failover,
                 lifetime: Lifetime { owner: None, delete_when_unused: true, expires_after: Some(ms(9)) },
             };
             assert_eq!(parse_subscription_config(Some(subscription_config_to_proto(&config))), Ok(config));
         }
         assert_eq!(parse_subscription_config(None), Ok(SubscriptionConfig::default()));
+        let too_high = v1::SubscriptionConfig { priority_max: 256, ..Default::default() };
+        assert!(parse_subscription_config(Some(too_high)).is_err());
         let wrong = v1::SubscriptionConfig { dead_letter_topic: ".".to_owned(), ..Default::default() };
         assert!(parse_subscription_config(Some(wrong)).is_err());
         let backlog = Some(v1::BacklogLimit { when_full: 9, ..Default::default() });

@@ -1,6 +1,7 @@
 //! Queries about topics, subscriptions and producers. Each query is sent to all relevant shards, and their responses
 //! are merged. The lists of topics and subscriptions are in [`super::listing`].
 
+use super::annotations;
 use crate::auth::AsNode;
 use crate::data::gateway::{Gateway, ShardLocation};
 use crate::rpc::admin::changes::query_spread;
@@ -26,7 +27,12 @@ pub(crate) async fn fetch_topic(
     let local = |location: ShardLocation, machine: &Machine| {
         let shard = shard_of(location, machine)?;
         let view = shard.topic(&name).ok_or_else(|| OpError::TopicNotFound(name.to_string()))?;
-        Ok(topic_details(location.group, &view))
+
+        let mut details = topic_details(location.group, &view);
+        if let Some(config) = details.topic.as_mut().and_then(|topic| topic.config.as_mut()) {
+            config.annotations = annotations::to_proto(shard.topic_annotations(name.as_str()));
+        }
+        Ok(details)
     };
     let remote = |mut admin: RemoteAdmin, shard| async move {
         admin.describe_topic(v1::DescribeTopicRequest { shard, ..request.clone() }).await
@@ -53,7 +59,15 @@ pub(crate) async fn fetch_subscription(
         let view = shard.subscription(&name).ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))?;
         let owner =
             view.config.lifetime.owner.and_then(|owner| owner_to_proto(owner, &machine.node_sessions()));
-        Ok(subscription_details(location, &view, &shard.consumers_of_subscription(&name), owner))
+
+        let mut details =
+            subscription_details(location, &view, &shard.consumers_of_subscription(&name), owner);
+        if let Some(config) =
+            details.subscription.as_mut().and_then(|subscription| subscription.config.as_mut())
+        {
+            config.annotations = annotations::to_proto(shard.subscription_annotations(name.as_str()));
+        }
+        Ok(details)
     };
     let remote = |mut admin: RemoteAdmin, shard| async move {
         admin.describe_subscription(v1::DescribeSubscriptionRequest { shard, ..request.clone() }).await

@@ -1,5 +1,6 @@
 //! Selects the settings that a request changes, by its field mask. The rules follow Google's AIP-134.
 
+use crate::rpc::admin::annotations;
 use crate::rpc::admin::parse::{parse_subscription_config, parse_topic_config};
 use quorate_machine::{DeadLetterLimits, SubscriptionSetting, TopicSetting};
 use quorate_types::Refusal;
@@ -40,8 +41,13 @@ pub(super) fn subscription_settings(
     let (dead, backlog) = (proto.dead_letters.unwrap_or_default(), proto.backlog.unwrap_or_default());
     let DeadLetterLimits { age, messages_max, bytes_max } = new.dead_letters;
     let fields = vec![
-        ("lease_timeout_ms", proto.lease_timeout_ms > 0, S::LeaseTimeout(new.lease_timeout)),
+        ("lease_timeout_ms", proto.lease_timeout_ms.is_some(), S::LeaseTimeout(new.lease_timeout)),
         ("max_attempts", proto.max_attempts.is_some(), S::MaxAttempts(new.max_attempts)),
+        (
+            "isolate_last_attempt",
+            proto.isolate_last_attempt.is_some(),
+            S::IsolateLastAttempt(new.isolate_last_attempt),
+        ),
         ("backoff", proto.backoff.is_some(), S::Backoff(new.backoff)),
         ("dead_letter_topic", new.dead_letter_topic.is_some(), S::DeadLetterTopic(new.dead_letter_topic)),
         ("dead_letter_expired", proto.dead_letter_expired, S::DeadLetterExpired(new.dead_letter_expired)),
@@ -56,7 +62,7 @@ pub(super) fn subscription_settings(
     ];
     select(
         fields,
-        &[("priorities", proto.priorities), ("kind", proto.kind != 0)],
+        &[("priority_max", proto.priority_max > 0), ("kind", proto.kind != 0)],
         request.update_mask.as_ref(),
     )
 }
@@ -74,10 +80,13 @@ fn select<S>(
     let is_known = |path: &str| {
         names.iter().chain(fixed.iter().map(|(field, _)| field)).any(|field| covers(path, field))
     };
-    if let Some(unknown) = paths.iter().find(|path| !is_known(path)) {
+    if let Some(unknown) =
+        paths.iter().find(|path| !is_known(path) && !path.starts_with(annotations::PATH_PREFIX))
+    {
         let names = names.join(", ");
-        let text =
-            format!("the update mask names the unknown setting \"{unknown:.64}\": choose from {names}");
+        let text = format!(
+            "the update mask names the unknown setting \"{unknown:.64}\": choose from {names}, annotations.KEY"
+        );
         return Err(Refusal::invalid(text));
     }
     let is_selected = |field: &str, is_set: bool| match paths {
@@ -122,7 +131,7 @@ mod tests {
 
     #[test]
     fn unknown_and_fixed_fields_are_refused() {
-        for path in ["kind", "back", "backlog.size", ""] {
+        for path in ["kind", "priority_max", "annotations", "back", "backlog.size", ""] {
             assert_eq!(selected(&[path]), Err(Reason::InvalidArgument), "{path}");
         }
     }

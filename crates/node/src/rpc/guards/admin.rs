@@ -4,10 +4,20 @@
 use super::guarded;
 use crate::auth::Requirement::{self, AnyInNamespace, AnyOnName, OnAllNames, OnName};
 use crate::auth::namespace_or_default;
+use crate::rpc::admin::annotations::{AnnotationMap, changes_reserved_key};
 use crate::rpc::admin::{changes, listing, namespaces, queries};
 use quorate_types::Permission::{Administer, Configure, Consume, Publish};
 use quorate_types::UserName;
 use quorate_wire::v1::{self, admin_server::Admin};
+
+/// The permission to change the annotations of a request, if the permission to configure does not suffice.
+fn annotations<'a>(
+    namespace: &'a str,
+    map: Option<&AnnotationMap>,
+    mask: Option<&v1::FieldMask>,
+) -> Option<Requirement<'a>> {
+    changes_reserved_key(map, mask).then_some(OnAllNames(Administer, namespace))
+}
 
 /// Permissions to create or configure a topic. An alternate topic receives the messages that match no binding, so
 /// setting one needs the same permissions as [`bind_topic`].
@@ -15,11 +25,16 @@ fn topic<'a>(
     namespace: &'a str,
     topic: &'a str,
     config: Option<&'a v1::TopicConfig>,
+    mask: Option<&v1::FieldMask>,
 ) -> Vec<Requirement<'a>> {
     let alternate = config.map(|config| config.alternate_topic.as_str()).filter(|name| !name.is_empty());
     let forwarding =
         alternate.map(|alternate| [OnName(Consume, namespace, topic), OnName(Publish, namespace, alternate)]);
-    [OnName(Configure, namespace, topic)].into_iter().chain(forwarding.into_iter().flatten()).collect()
+
+    let mut needs = vec![OnName(Configure, namespace, topic)];
+    needs.extend(forwarding.into_iter().flatten());
+    needs.extend(annotations(namespace, config.map(|config| &config.annotations), mask));
+    needs
 }
 
 /// Permissions to create a subscription, which consumes its bound topics and publishes to its dead-letter topic.
@@ -30,6 +45,7 @@ fn subscription(request: &v1::CreateSubscriptionRequest) -> Vec<Requirement<'_>>
         needs.push(OnName(Publish, namespace, &config.dead_letter_topic));
     }
     needs.extend(request.bindings.iter().map(|binding| OnName(Consume, namespace, &binding.topic)));
+    needs.extend(annotations(namespace, request.config.as_ref().map(|config| &config.annotations), None));
     needs
 }
 
@@ -43,6 +59,9 @@ fn configure_subscription(request: &v1::ConfigureSubscriptionRequest) -> Vec<Req
             OnName(Publish, &request.namespace, &config.dead_letter_topic),
         ]);
     }
+
+    let map = request.config.as_ref().map(|config| &config.annotations);
+    needs.extend(annotations(&request.namespace, map, request.update_mask.as_ref()));
     needs
 }
 
@@ -90,8 +109,8 @@ guarded! {
     // Every authenticated caller may see the names, IDs and groups of all namespaces.
     list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse: |_m| [], None => namespaces::fetch_namespaces;
     describe_namespace(DescribeNamespaceRequest) -> DescribeNamespaceResponse: |m| [AnyInNamespace(&m.namespace)], None => namespaces::fetch_namespace;
-    create_topic(CreateTopicRequest) -> CreateTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref()), audit_name(&m.namespace, &m.topic) => changes::change;
-    configure_topic(ConfigureTopicRequest) -> ConfigureTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref()), audit_name(&m.namespace, &m.topic) => changes::change;
+    create_topic(CreateTopicRequest) -> CreateTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref(), None), audit_name(&m.namespace, &m.topic) => changes::change;
+    configure_topic(ConfigureTopicRequest) -> ConfigureTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref(), m.update_mask.as_ref()), audit_name(&m.namespace, &m.topic) => changes::change;
     delete_topic(DeleteTopicRequest) -> DeleteTopicResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => changes::change;
     describe_topic(DescribeTopicRequest) -> DescribeTopicResponse: |m| [AnyOnName(&m.namespace, &m.topic)], None => queries::fetch_topic;
     list_topics(ListTopicsRequest) -> ListTopicsResponse: |m| [AnyInNamespace(&m.namespace)], None => listing::fetch_topics with super::caller;
@@ -126,9 +145,35 @@ mod tests {
     fn alternate_topic_needs_consume_and_publish_permissions() {
         let config = |to: &str| v1::TopicConfig { alternate_topic: to.to_owned(), ..Default::default() };
         let configures = OnName(Configure, "shop", "payments");
-        assert_eq!(topic("shop", "payments", Some(&config(""))), [configures]);
+        assert_eq!(topic("shop", "payments", Some(&config("")), None), [configures]);
         let forwarding = [configures, OnName(Consume, "shop", "payments"), OnName(Publish, "shop", "copy")];
-        assert_eq!(topic("shop", "payments", Some(&config("copy"))), forwarding);
+        assert_eq!(topic("shop", "payments", Some(&config("copy")), None), forwarding);
+    }
+
+    #[test]
+    fn only_an_administrator_may_set_or_remove_amqp_annotations() {
+        let administer = OnAllNames(Administer, "");
+
+        for (key, is_reserved) in [("amqp.type", true), ("amqp", false), ("owner", false)] {
+            let annotations = AnnotationMap::from([(key.to_owned(), "direct".to_owned())]);
+            let topic_config = v1::TopicConfig { annotations: annotations.clone(), ..Default::default() };
+            let config = Some(v1::SubscriptionConfig { annotations, ..Default::default() });
+            let mask = v1::FieldMask { paths: vec![format!("annotations.{key}")] };
+
+            let create = v1::CreateSubscriptionRequest { config: config.clone(), ..Default::default() };
+            let set = v1::ConfigureSubscriptionRequest { config, ..Default::default() };
+            let remove =
+                v1::ConfigureSubscriptionRequest { update_mask: Some(mask.clone()), ..Default::default() };
+            let all_needs = [
+                topic("", "t", Some(&topic_config), None),
+                topic("", "t", None, Some(&mask)),
+                subscription(&create),
+                configure_subscription(&set),
+                configure_subscription(&remove),
+            ];
+
+            assert_eq!(all_needs.map(|needs| needs.contains(&administer)), [is_reserved; 5], "{key}");
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use quorate_machine::{
     FinishedRun, Machine, OpError, Outcome, PeekPage, PeekStates, PeekedRun, PeekedState, Shard, TopicView,
     TraceRoute,
 };
-use quorate_types::Refusal;
+use quorate_types::{Millis, Refusal};
 use quorate_wire::{self as wire, MessageView, v1};
 use std::sync::Arc;
 
@@ -133,7 +133,7 @@ fn status_to_proto(peeked: &PeekedRun, skip: u64) -> v1::MessageStatus {
         PeekedState::Leased { consumer, node, until } => v1::MessageStatus {
             consumer: consumer.to_string(),
             node: node.map_or(0, |node| node.get()),
-            ..status(v1::PeekState::Leased, until.get())
+            ..status(v1::PeekState::Leased, until.map_or(0, Millis::get))
         },
         PeekedState::Dead { reason, dead_lettered_at, until } => v1::MessageStatus {
             reason: reason.code().to_owned(),
@@ -238,7 +238,8 @@ mod tests {
         };
         let route = |occurrences, is_ahead, is_whole| with(occurrences, Vec::new(), is_ahead, is_whole);
         let consumer = ConsumerId { session: SessionId::new(4), number: 9 };
-        let leased = PeekedState::Leased { consumer, node: Some(NodeId::new(2)), until: Millis::new(1_500) };
+        let leased =
+            PeekedState::Leased { consumer, node: Some(NodeId::new(2)), until: Some(Millis::new(1_500)) };
         let found = route(vec![peeked(leased)], true, true);
         assert_eq!((found.outcome(), found.backfill_pending), (v1::TraceOutcome::Unsettled, true));
         let status = &found.statuses[0];

@@ -11,10 +11,11 @@
 //! | `as ID: OP`, `as ID#N: OP` | run OP in session ID (default 1), with the next sequence number or with number N |
 //! | `again` | apply the operations of the previous entry again, unchanged |
 //! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread]`, `configure-topic …`, `delete-topic T` | manage topics |
-//! | `create-subscription S [lease=MS] [attempts=N] [backoff=KIND:MS[:MAX_MS]] [dead=T] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priorities] [KIND] [messages-max=N] [bytes-max=N] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-subscription S`, `purge S` | manage subscriptions |
+//! | `create-subscription S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [dead=T] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-subscription S`, `purge S` | manage subscriptions |
 //! | `create-subscription S … [owner=SESSION.CONNECTION] [delete-when-unused] [expires=MS]`, `renew S` | limit and renew the lifetime of a subscription |
 //! | `delete-subscription S [if-unused] [if-empty] [owner=SESSION.CONNECTION]` | delete a subscription under conditions |
 //! | `change-topic T OPTION… [yes] [dry-run]`, `change-subscription S …` | change only the named settings; `!OPTION` resets one |
+//! | `@KEY=VALUE`, `@KEY` | options of `create-…` and `change-…` that set or remove an annotation |
 //! | `redrive S [FIRST-LAST]…`, `discard S [FIRST-LAST]…` | redrive or discard dead letters by number, or all if no range is given |
 //! | `pause S [user=NAME]`, `resume S`, `purge S before=POSITION` | pause and resume deliveries, and purge older messages |
 //! | `redrive-to-origin S [FIRST-LAST]…`, `discard-queued S [FIRST-LAST]…` | redrive or discard messages of a subscription of a dead-letter topic, by position |
@@ -47,6 +48,7 @@
 //! | `trace T OFFSET SUBJECT` | no entry: print the state or outcome of a message in each subscription |
 //! | `blocks T` | no entry: print the location and provenance of each block of a topic |
 
+mod annotations;
 mod lifetime;
 mod show;
 
@@ -295,17 +297,29 @@ fn session_op(name: &str, args: &[&str]) -> Option<Op> {
 
 fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
     Some(match (name, args) {
-        ("create-topic", [t, options @ ..]) => {
-            Op::Shard(ShardOp::CreateTopic { topic: topic(t), config: topic_config(options) })
-        }
+        ("create-topic", [t, options @ ..]) => Op::Shard(ShardOp::CreateTopic {
+            topic: topic(t),
+            config: topic_config(options),
+            annotations: annotations::parse(options),
+        }),
         ("configure-topic", [t, options @ ..]) => common::configure_topic(topic(t), topic_config(options)),
         ("change-topic", [t, options @ ..]) => {
             let settings = named_settings(options, |options| topic_config(options).into_settings());
-            Op::Shard(ShardOp::ConfigureTopic { topic: topic(t), settings, mode: mode(options) })
+            Op::Shard(ShardOp::ConfigureTopic {
+                topic: topic(t),
+                settings,
+                mode: mode(options),
+                annotations: annotations::parse_changes(options),
+            })
         }
         ("change-subscription", [s, options @ ..]) => {
             let settings = named_settings(options, |options| subscription_config(options).into_settings());
-            Op::Shard(ShardOp::ConfigureSubscription { subscription: sub(s), settings, mode: mode(options) })
+            Op::Shard(ShardOp::ConfigureSubscription {
+                subscription: sub(s),
+                settings,
+                mode: mode(options),
+                annotations: annotations::parse_changes(options),
+            })
         }
         ("delete-topic", [t]) => Op::Shard(ShardOp::DeleteTopic { topic: topic(t) }),
         ("create-subscription", [s, options @ ..]) => {
@@ -314,6 +328,7 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
                 subscription: sub(s),
                 config: subscription_config(options),
                 create_topic,
+                annotations: annotations::parse(options),
             })
         }
         ("delete-subscription", [s, options @ ..]) => lifetime::delete(s, options).into(),
@@ -508,7 +523,12 @@ fn topic_config(options: &[&str]) -> TopicConfig {
 fn subscription_config(options: &[&str]) -> SubscriptionConfig {
     let default = SubscriptionConfig::default();
     SubscriptionConfig {
-        lease_timeout: number_option(options, "lease").map_or(default.lease_timeout, Duration::from_millis),
+        lease_timeout: match text_option(options, "lease") {
+            None => default.lease_timeout,
+            Some("none") => None,
+            Some(ms) => Some(Duration::from_millis(number(ms))),
+        },
+        isolate_last_attempt: !options.contains(&"no-isolation"),
         max_attempts: number_option(options, "attempts").map(|n| u32::try_from(n).unwrap()),
         backoff: text_option(options, "backoff").map_or(Backoff::None, backoff),
         dead_letter_topic: text_option(options, "dead").map(topic),
@@ -529,7 +549,7 @@ fn subscription_config(options: &[&str]) -> SubscriptionConfig {
                 _ => WhenFull::RejectPublish,
             },
         },
-        priorities: options.contains(&"priorities"),
+        priority_max: number_option(options, "priority-max").map_or(0, |max| u8::try_from(max).unwrap()),
         kind: options.iter().find_map(|o| kind(o)).unwrap_or_default(),
         lifetime: lifetime::parse(options),
     }

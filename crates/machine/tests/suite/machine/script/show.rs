@@ -1,6 +1,6 @@
 //! Formats replies, effects and state as the output lines of the golden scenarios.
 
-use super::number_option;
+use super::{annotations, number_option};
 use crate::common::Driver;
 use quorate_machine::{
     Answer, Appended, Applied, BlockSlice, ConsumerMode, Death, Deletion, Effect, FinishedRun, History,
@@ -162,6 +162,7 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
             "topic {}: first {first} next {next} stored {messages} unrouted {unrouted}",
             topic.name
         ));
+        lines.extend(annotations::lines(shard.topic_annotations(topic.name.as_str())));
         if topic.keys > 0 {
             lines.push(format!("  compacted: {} keys, {} bytes", topic.keys, topic.newest_bytes));
         }
@@ -179,6 +180,7 @@ fn shard(shard: &Shard, lines: &mut Vec<String>) {
             subscription.name,
             format_counters(&subscription.counters)
         ));
+        lines.extend(annotations::lines(shard.subscription_annotations(subscription.name.as_str())));
         if let Some(pause) = &subscription.pause {
             let user = pause.user.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
             lines.push(format!("  paused{user} at {}", pause.at.get()));
@@ -267,7 +269,8 @@ fn peeked(run: &PeekedRun) -> String {
         PeekedState::Ready => "ready".to_owned(),
         PeekedState::Leased { consumer, node, until } => {
             let node = node.map_or("none".to_owned(), |node| node.to_string());
-            format!("leased to {consumer} on node {node} until {}", until.get())
+            let until = until.map_or("it is settled".to_owned(), |until| until.get().to_string());
+            format!("leased to {consumer} on node {node} until {until}")
         }
         PeekedState::Delayed { until } => format!("delayed until {}", until.get()),
         PeekedState::Dead { reason, dead_lettered_at, until } => {

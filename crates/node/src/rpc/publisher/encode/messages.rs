@@ -83,7 +83,7 @@ fn add_to_runs<'a>(message: &'a Bytes, runs: &mut Vec<RunView<'a>>) -> Result<()
         let text = format!("it has {} headers; the limit is {HEADERS_MAX}", view.header_count);
         return Err(Refusal::new(Reason::LimitReached, text));
     }
-    let options = publish_options(&view)?;
+    let options = publish_options(&view);
     match runs.last_mut() {
         Some(run) if run.subject == view.subject && run.options == options => run.count += 1,
         _ => {

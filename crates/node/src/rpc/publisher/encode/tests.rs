@@ -54,6 +54,15 @@ fn refusal_of_a_publish_above_a_limit_names_the_limit() {
 }
 
 #[test]
+fn priority_above_the_highest_counts_as_the_highest() {
+    let message = v1::Message { priority: 256, ..Default::default() };
+    let Encoded { op, .. } = encode_request(&request(vec![message.encode_to_vec().into()])).unwrap();
+
+    let runs = op.publishes().flat_map(|publish| publish.runs);
+    assert_eq!(runs.map(|run| run.options.priority).collect::<Vec<_>>(), [255]);
+}
+
+#[test]
 fn number_of_headers_is_limited() {
     let with_headers = |count| {
         let header = v1::Header { name: "a".to_owned(), ..Default::default() };

@@ -1,0 +1,62 @@
+//! The options and the output for the annotations of topics and subscriptions.
+
+use crate::terminal::escape_line;
+use clap::Args;
+use std::collections::BTreeMap;
+
+#[derive(Args, Debug, Default, PartialEq)]
+pub(crate) struct AnnotationArgs {
+    /// Store a note for people and tools; may be repeated.
+    ///
+    /// `KEY=` without a value removes the annotation.
+    #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = parse_annotation)]
+    annotations: Vec<Annotation>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+struct Annotation {
+    key: String,
+    /// `None` removes the annotation.
+    value: Option<String>,
+}
+
+impl AnnotationArgs {
+    /// Calls the setter `set` for each annotation that was given.
+    pub(super) fn apply<S>(
+        &self,
+        settings: &mut S,
+        set: for<'a> fn(&'a mut S, &str, Option<&str>) -> &'a mut S,
+    ) {
+        for Annotation { key, value } in &self.annotations {
+            set(settings, key, value.as_deref());
+        }
+    }
+}
+
+/// Formats each annotation as one line of `KEY=VALUE`.
+pub(super) fn format_annotations(annotations: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+    annotations.iter().map(|(key, value)| escape_line(&format!("{key}={value}")))
+}
+
+fn parse_annotation(text: &str) -> Result<Annotation, &'static str> {
+    match text.split_once('=') {
+        None | Some(("", _)) => Err("write KEY=VALUE, or KEY= to remove the annotation"),
+        Some((key, value)) => {
+            Ok(Annotation { key: key.to_owned(), value: (!value.is_empty()).then(|| value.to_owned()) })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn value_may_contain_equal_signs_and_an_empty_one_removes_the_key() {
+        let value = |text| parse_annotation(text).map(|annotation| annotation.value);
+
+        assert_eq!(value("url=/?a=b"), Ok(Some("/?a=b".to_owned())));
+        assert_eq!(value("url="), Ok(None));
+        assert!(value("url").is_err() && value("=x").is_err());
+    }
+}
