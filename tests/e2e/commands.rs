@@ -1,8 +1,8 @@
 //! Tests the commands that publish, consume, move and redrive messages or change settings, and their effect on
 //! messages.
 
-use crate::harness::{Cluster, WAIT_TIMEOUT, run};
-use anyhow::{Context, Result};
+use crate::harness::{Cluster, WAIT_TIMEOUT, run, wait_until};
+use anyhow::{Context, Result, ensure};
 use quorate_client::v1::{BacklogLimit, SubscriptionConfig, TopicConfig};
 use quorate_client::{ConsumerOptions, Message, PublisherOptions};
 use serde_json::Value;
@@ -31,6 +31,7 @@ async fn command_output_matches_what_happens_to_messages() -> Result<()> {
     dead_letter_numbers_require_a_shard(&cluster).await?;
     configure_keeps_other_settings_and_asks_before_it_deletes(&cluster).await?;
     subscription_is_configured_while_a_consumer_is_attached(&cluster).await?;
+    unused_subscriptions_are_deleted(&cluster).await?;
     restarted_worker_uses_up_no_attempts_of_prefetched_messages(&cluster).await?;
     cluster.finish().await
 }
@@ -254,6 +255,28 @@ async fn subscription_is_configured_while_a_consumer_is_attached(cluster: &Clust
     let counters = cluster.counters("jobs").await?;
     assert_eq!((counters.routed, counters.dead, consumer.attachment().borrow().generation), (1, 1, 1));
     Ok(())
+}
+
+async fn unused_subscriptions_are_deleted(cluster: &Cluster) -> Result<()> {
+    succeed(cluster, &["topic", "create", "news"]).await?;
+    succeed(cluster, &["subscription", "create", "screen", "news", "--delete-when-unused"]).await?;
+    succeed(cluster, &["subscription", "create", "report", "news", "--expires-after", "1h"]).await?;
+
+    let (_, screen) = run_json(cluster, &["subscription", "describe", "screen"]).await?;
+    let (_, report) = run_json(cluster, &["subscription", "describe", "report"]).await?;
+    assert_eq!(screen[0]["delete_when_unused"], true);
+    assert_eq!(report[0]["expires_after_ms"], 3_600_000);
+
+    let client = cluster.client(0)?;
+    client.consume("screen", ConsumerOptions::default()).await?.close().await;
+    succeed(cluster, &["subscription", "configure", "report", "--expires-after", "100ms"]).await?;
+
+    wait_until("the deletion of the unused subscriptions", async || {
+        let remaining = client.describe_topic("news").await?.bindings;
+        ensure!(remaining.is_empty(), "{remaining:?}");
+        Ok(())
+    })
+    .await
 }
 
 async fn restarted_worker_uses_up_no_attempts_of_prefetched_messages(cluster: &Cluster) -> Result<()> {

@@ -10,7 +10,7 @@ use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{Consumer, Context, Shard, Subscription};
 use quorate_types::{ConsumerId, NodeId, SubscriptionId, SubscriptionName, simulation};
 
-/// A consumer that asks to be attached. The fields are those of the attach operation.
+/// A consumer that asks to be attached. [`crate::ShardOp::Attach`] describes the fields.
 #[derive(Clone, Copy)]
 pub(crate) struct NewConsumer {
     pub(crate) id: ConsumerId,

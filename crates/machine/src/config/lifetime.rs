@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The conditions under which a subscription is deleted automatically, together with its messages. One condition is
-/// enough. By default there is none.
+/// enough. The default has no condition.
 ///
 /// A [passive](crate::ConsumerMode::Passive) consumer does not count as a consumer here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

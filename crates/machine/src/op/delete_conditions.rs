@@ -4,7 +4,7 @@ use crate::config::lifetime::Owner;
 use serde::{Deserialize, Serialize};
 
 /// The conditions that a subscription must meet to be deleted. They are checked in the order `owner`, `if_empty`,
-/// `if_unused`. By default there is none.
+/// `if_unused`. The default has no condition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteConditions {
     /// Refuse with `SUBSCRIPTION_IN_USE` if a consumer is attached. Passive consumers do not count.

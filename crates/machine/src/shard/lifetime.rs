@@ -193,7 +193,7 @@ impl Shard {
         self.start_purge(id, ctx);
     }
 
-    /// Removes the consumers of a deleted subscription, and closes those that are attached. Their leases stay until the
+    /// Removes the consumers of a deleted subscription, and closes the attached ones. Their leases stay until the
     /// purge reaches them.
     fn remove_all_consumers(&mut self, id: SubscriptionId, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };

@@ -11,7 +11,7 @@ pub struct SubscriptionState<'a> {
     pub id: SubscriptionId,
     /// The subscription's settings.
     pub config: &'a SubscriptionConfig,
-    /// Number of ready messages, without those that an unfinished purge covers.
+    /// Number of ready messages that no unfinished purge covers.
     pub ready: u64,
     /// Number of attached consumers that are not passive.
     pub consumers: u32,

@@ -111,7 +111,7 @@ impl LifetimeAction {
     }
 }
 
-/// A consumer of the session that has this mode. If there is none, any consumer number is used.
+/// A consumer of the session that has this mode. Falls back to an arbitrary consumer number.
 fn choose_consumer(shard: &Shard, session: SessionId, index: usize, mode: ConsumerMode) -> ConsumerId {
     let all = (1..4).flat_map(|node| shard.consumers_on_node(NodeId::new(node)));
     let matching: Vec<ConsumerView> =

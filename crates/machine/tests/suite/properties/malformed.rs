@@ -5,9 +5,10 @@ use crate::properties::action::verdict;
 use crate::properties::runner::{SUBJECTS, TOPICS};
 use proptest::prelude::*;
 use quorate_machine::{
-    Batch, Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, Envelope, KeyHash, Match,
-    MergeSource, MergedBlock, MessageOptions, Op, Origin, Publish, PublishRun, Publishes, RetainedRun,
-    RunLocation, RunRef, SeekTo, SessionOp, Settlement, ShardOp, Start, SystemOp, TopicConfig,
+    Batch, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity, ConsumerMode, Envelope,
+    KeyHash, Match, MergeSource, MergedBlock, MessageOptions, Op, Origin, Publish, PublishRun, Publishes,
+    RetainedRun, RunLocation, RunRef, SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionSetting,
+    SystemOp, TopicConfig,
 };
 use quorate_types::{
     BootId, ConsumerId, Millis, NodeId, SessionId, ShardPlace, Shards, Subject, SubscriptionId, TopicId,
@@ -91,6 +92,13 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                 mode: ConsumerMode::Normal
             })
         ),
+        consumer().prop_map(|consumer| Op::Shard(ShardOp::MakePassive { consumer })),
+        consumer().prop_map(|consumer| Op::Shard(ShardOp::Pull { consumer })),
+        number().prop_map(|seconds| Op::Shard(ShardOp::ConfigureSubscription {
+            subscription: sub("s0"),
+            settings: vec![SubscriptionSetting::ExpiresAfter(Some(Duration::from_secs(seconds)))],
+            mode: ConfigureMode::KeepMessages,
+        })),
         number().prop_map(|offset| Op::Shard(ShardOp::Cancel { topic: topic(TOPICS[0]), offset })),
         (
             number(),

@@ -130,6 +130,13 @@ mod tests {
     }
 
     #[test]
+    fn mask_can_remove_the_limits_of_the_lifetime() {
+        let unlimited =
+            vec![SubscriptionSetting::DeleteWhenUnused(false), SubscriptionSetting::ExpiresAfter(None)];
+        assert_eq!(selected(&["delete_when_unused", "expires_after_ms"]), Ok(unlimited));
+    }
+
+    #[test]
     fn unknown_and_fixed_fields_are_refused() {
         for path in ["kind", "priority_max", "annotations", "back", "backlog.size", ""] {
             assert_eq!(selected(&[path]), Err(Reason::InvalidArgument), "{path}");
