@@ -191,10 +191,8 @@ impl CachedCaller {
             return Err(Refusal::invalid(text));
         }
         identity.access.check_not_expired(identity)?;
-        let revision = identity.access.revision();
-        if revision != self.revision || self.permitted.len() >= CACHED_PERMISSIONS_MAX {
-            self.permitted.clear();
-            self.revision = revision;
+        if identity.access.revision() != self.revision || self.permitted.len() >= CACHED_PERMISSIONS_MAX {
+            self.clear_cache();
         }
         // The lookup clones the names once per request, not per message.
         let key = (permission, namespace.to_owned(), name.to_owned());
@@ -204,6 +202,12 @@ impl CachedCaller {
         self.caller.check(Requirement::OnName(permission, namespace, name))?;
         self.permitted.insert(key);
         Ok(())
+    }
+
+    /// Forgets the results of earlier checks.
+    pub(super) fn clear_cache(&mut self) {
+        self.permitted.clear();
+        self.revision = self.caller.revision();
     }
 
     /// Checks that the credentials are still valid: the password may have changed, or the token may have expired.

@@ -19,6 +19,7 @@ mod password;
 mod queues;
 mod token;
 mod view;
+mod watched_caller;
 mod web_login;
 
 pub(crate) use access::AccessControl;
@@ -30,4 +31,5 @@ pub(crate) use log_limit::LogLimit;
 pub(crate) use password::Passwords;
 pub use token::{TokenKeys, TokenKeysError};
 pub(crate) use view::{AccessView, VisibleNames, namespace_or_default};
+pub(crate) use watched_caller::WatchedCaller;
 pub use web_login::{Login, WebCredentials};

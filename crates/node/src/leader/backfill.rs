@@ -68,7 +68,7 @@ async fn run_scan(
     let mut matches: Vec<Match> = Vec::new();
     for run in &range.runs {
         for (offset, message) in (run.first..).zip(&run.run.messages) {
-            let (subject, options) = match &run.routed_by {
+            let (subject, options) = match run.routed_by() {
                 Some(name) => (name.as_str(), MessageOptions::default()),
                 None => {
                     let view = wire::message_view(message)?;

@@ -112,6 +112,12 @@ pub(crate) struct ListedConsumer {
     consumer: Arc<ConsumerDetails>,
 }
 
+impl ListedConsumer {
+    pub(crate) fn details(&self) -> &ConsumerDetails {
+        &self.consumer
+    }
+}
+
 impl Drop for ListedConsumer {
     fn drop(&mut self) {
         self.connection.consumers.lock().remove(&self.consumer.id.number);

@@ -13,5 +13,5 @@ mod port_tests;
 mod user_share;
 
 pub(crate) use admission::{Admission, Charge, ConnectionTable, PortLimits, spawn_for_client};
-pub(crate) use details::{ConnectionDetails, ConsumerDetails, LastAck, Origin, Protocol};
+pub(crate) use details::{ConnectionDetails, ConsumerDetails, LastAck, ListedConsumer, Origin, Protocol};
 pub(crate) use port::Port;

@@ -4,25 +4,12 @@
 //! A consumer is identified by the node's session with the group and a number that the node assigns. A *lease* assigns
 //! a message to one consumer, and a *run* ([`LeaseRun`]) is the leases of consecutive messages.
 
-use crate::net::LastAck;
+use super::ConsumerChannel;
 use quorate_machine::LeaseRun;
-use quorate_types::{ConsumerId, Limits, Reason, Refusal, SessionId};
+use quorate_types::{ConsumerId, Reason, Refusal, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
-
-/// The receiving ends that a consumer's connection gets when it registers.
-#[derive(Debug)]
-pub(crate) struct ConsumerChannel {
-    /// The leases granted to the consumer, in order.
-    pub(crate) runs: mpsc::Receiver<LeaseRun>,
-    /// Receives the reason when the consumer is closed.
-    pub(crate) closed: oneshot::Receiver<Refusal>,
-    /// The time of the last ack. The connection records acks that arrive on its stream, and the registry records acks
-    /// that are part of a commit.
-    pub(crate) last_ack: Arc<LastAck>,
-}
 
 /// A connected consumer, or a disconnected one that the replicated state may still list.
 struct Entry {
@@ -30,10 +17,8 @@ struct Entry {
     session: Option<SessionId>,
     /// When the attach was answered.
     attached_at: Option<Instant>,
-    runs: mpsc::Sender<LeaseRun>,
-    close: Option<oneshot::Sender<Refusal>>,
-    last_ack: Arc<LastAck>,
-    /// Number of granted messages that were queued in `runs`, or skipped because they were no longer leased. The next
+    channel: Arc<ConsumerChannel>,
+    /// Number of granted messages that were queued in `channel`, or skipped because they were no longer leased. The next
     /// run is expected to have this `granted_before`.
     granted_count: u64,
     /// True once the local replica has listed the consumer. If it is missing after that, it was removed; before that,
@@ -47,34 +32,28 @@ struct Entry {
 #[derive(Default)]
 pub(super) struct ConsumerRegistry {
     entries: BTreeMap<u64, Entry>,
+    /// Number of entries whose connection has not ended.
+    connected_count: usize,
     /// The node's current session with the group. Consumers of other sessions are stale.
     session: Option<SessionId>,
 }
 
-/// The capacity of a connection's queue of runs. A consumer holds at most the maximum credit in messages, and a run has
-/// at least one message. Twice that leaves room for leases that expired before they were sent.
-fn runs_max() -> usize {
-    2 * Limits::default().credit_max as usize
-}
-
 impl ConsumerRegistry {
     /// Registers a consumer that is about to attach.
-    pub(super) fn register(&mut self, number: u64) -> ConsumerChannel {
-        let (runs_tx, runs) = mpsc::channel(runs_max());
-        let (close, closed) = oneshot::channel();
-        let last_ack = Arc::<LastAck>::default();
+    pub(super) fn register(&mut self, number: u64) -> Arc<ConsumerChannel> {
+        let channel = Arc::<ConsumerChannel>::default();
         let entry = Entry {
             session: None,
             attached_at: None,
-            runs: runs_tx,
-            close: Some(close),
-            last_ack: Arc::clone(&last_ack),
+            channel: Arc::clone(&channel),
             granted_count: 0,
             seen_in_state: false,
             written_at_disconnect: None,
         };
+
         self.entries.insert(number, entry);
-        ConsumerChannel { runs, closed, last_ack }
+        self.connected_count += 1;
+        channel
     }
 
     /// Records that the consumer's attach succeeded.
@@ -83,7 +62,7 @@ impl ConsumerRegistry {
             entry.session = Some(consumer.session);
             entry.attached_at = Some(Instant::now());
             if self.session != Some(consumer.session) {
-                entry.close(&session_ended());
+                entry.channel.close(&session_ended());
             }
         }
     }
@@ -91,20 +70,25 @@ impl ConsumerRegistry {
     /// Records that the connection ended after `written` messages. The entry stays until the state no longer lists the
     /// consumer.
     pub(super) fn record_disconnect(&mut self, number: u64, written: u64) {
-        if let Some(entry) = self.entries.get_mut(&number) {
-            entry.written_at_disconnect = Some(written);
-            entry.close = None;
+        let Some(entry) = self.entries.get_mut(&number) else { return };
+        if entry.written_at_disconnect.replace(written).is_none() {
+            self.connected_count -= 1;
         }
+
+        // Free the unread runs now, because the entry stays until the next reconciliation.
+        drop(entry.channel.take_runs());
     }
 
     /// Removes a consumer whose attach was refused, and which the state therefore never listed.
     pub(super) fn forget(&mut self, number: u64) {
-        self.entries.remove(&number);
+        if self.entries.remove(&number).is_some_and(|entry| entry.written_at_disconnect.is_none()) {
+            self.connected_count -= 1;
+        }
     }
 
     /// Returns the number of connected consumers.
     pub(super) fn connected_count(&self) -> usize {
-        self.entries.values().filter(|p| p.written_at_disconnect.is_none()).count()
+        self.connected_count
     }
 
     /// Queues granted leases for a consumer. Returns true if the caller must reconcile, because an earlier grant was
@@ -123,7 +107,7 @@ impl ConsumerRegistry {
     pub(super) fn record_ack(&self, consumer: ConsumerId) {
         let entry = self.entries.get(&consumer.number);
         if let Some(entry) = entry.filter(|_| self.session == Some(consumer.session)) {
-            entry.last_ack.record();
+            entry.channel.last_ack.record();
         }
     }
 
@@ -132,14 +116,14 @@ impl ConsumerRegistry {
         let is_current_session = self.session == Some(consumer.session);
         if let Some(entry) = self.entries.get_mut(&consumer.number).filter(|_| is_current_session) {
             entry.seen_in_state = true;
-            entry.close(refusal);
+            entry.channel.close(refusal);
         }
     }
 
     /// Closes all consumers.
     pub(super) fn close_all(&mut self, refusal: &Refusal) {
         for entry in self.entries.values_mut() {
-            entry.close(refusal);
+            entry.channel.close(refusal);
         }
     }
 
@@ -150,7 +134,7 @@ impl ConsumerRegistry {
         }
         self.session = session;
         for entry in self.entries.values_mut().filter(|p| p.session.is_some() && p.session != session) {
-            entry.close(&session_ended());
+            entry.channel.close(&session_ended());
         }
         self.entries.retain(|_, p| p.written_at_disconnect.is_none() || p.session == session);
     }
@@ -189,7 +173,7 @@ impl ConsumerRegistry {
             |p: &Entry| p.session.is_some() && (p.seen_in_state || p.attached_at < current_as_of);
         for (_, entry) in self.entries.iter_mut().filter(|(n, p)| must_be_listed(p) && !is_listed(**n)) {
             let text = "the cluster no longer has this consumer: attach again";
-            entry.close(&Refusal::new(Reason::ConsumerNotFound, text));
+            entry.channel.close(&Refusal::new(Reason::ConsumerNotFound, text));
         }
         self.entries.retain(|number, entry| entry.written_at_disconnect.is_none() || is_listed(*number));
         unconnected
@@ -212,17 +196,11 @@ impl Entry {
         run.offset += already_queued;
         run.count -= already_queued;
         run.granted_before += already_queued;
-        let is_queued = self.runs.try_send(run).is_ok();
+        let is_queued = self.channel.push(run);
         if is_queued {
             self.granted_count = end;
         }
         is_queued
-    }
-
-    fn close(&mut self, refusal: &Refusal) {
-        if let Some(close) = self.close.take() {
-            drop(close.send(refusal.clone()));
-        }
     }
 }
 

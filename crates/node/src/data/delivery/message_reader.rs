@@ -6,7 +6,7 @@
 use super::{BlockReader, MessageSource, origin_headers};
 use crate::net::Admission;
 use bytes::Bytes;
-use quorate_machine::BlockSlice;
+use quorate_machine::{BlockSlice, Provenance};
 use quorate_types::{Refusal, SubscriptionName, TopicId};
 use quorate_wire::v1;
 use std::collections::VecDeque;
@@ -16,15 +16,14 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct MessageRun {
     /// Offset of the first message in the topic that was read. It can differ from `run.first_offset`, see
-    /// [`MessageReader::for_subscription`].
+    /// [`MessageReader::for_consumer`].
     pub(crate) first: u64,
     /// The messages in the form that is sent to the client.
     pub(crate) run: v1::Run,
     /// Total encoded size of the messages, in bytes.
     pub(crate) bytes: usize,
-    /// For dead letters: the subscription that dead-lettered them. Its name is their routing key, instead of their
-    /// subject.
-    pub(crate) routed_by: Option<SubscriptionName>,
+    /// For dead-lettered or forwarded messages: where they were first stored, and their deaths.
+    pub(crate) provenance: Option<Box<Provenance>>,
 }
 
 impl MessageRun {
@@ -32,12 +31,33 @@ impl MessageRun {
     pub(crate) fn end(&self) -> u64 {
         self.first + self.run.messages.len() as u64
     }
+
+    /// The topic to which the messages were published, before any forwarding or dead-lettering.
+    pub(crate) fn published_topic(&self) -> &str {
+        self.provenance.as_ref().map_or(&self.run.topic, |origin| origin.topic.as_str())
+    }
+
+    /// For dead letters: the subscription that dead-lettered them. Its name is their routing key, instead of their
+    /// subject.
+    pub(crate) fn routed_by(&self) -> Option<&SubscriptionName> {
+        Some(&self.provenance.as_ref()?.death()?.subscription)
+    }
+}
+
+/// The form in which a reader returns messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MessageForm {
+    /// As gRPC clients see them, with headers that describe their origin.
+    Grpc,
+    /// The stored bytes, unchanged.
+    Stored,
 }
 
 /// Reads messages of one group, for one client call or background task.
 pub(crate) struct MessageReader {
     reader: BlockReader,
     subscription: Option<SubscriptionName>,
+    form: MessageForm,
 }
 
 /// The result of one [`MessageReader::read`].
@@ -53,7 +73,7 @@ pub(crate) struct ReadResult {
 impl MessageReader {
     /// Creates a reader for the messages of a replica.
     pub(crate) fn new(messages: Arc<dyn MessageSource>) -> Self {
-        Self { reader: BlockReader::new(messages), subscription: None }
+        Self { reader: BlockReader::new(messages), subscription: None, form: MessageForm::Grpc }
     }
 
     /// Applies the limit on concurrent disk reads of a connection's user.
@@ -68,10 +88,12 @@ impl MessageReader {
         self.reader.release();
     }
 
-    /// Makes the reader serve consumers of `subscription`. Messages that this subscription dead-lettered and that are
-    /// delivered to it again appear with their original topic, offset and timestamp, and without dead-letter headers.
-    pub(crate) fn for_subscription(self, subscription: SubscriptionName) -> Self {
-        Self { subscription: Some(subscription), ..self }
+    /// Makes the reader serve a consumer of `subscription`.
+    ///
+    /// In [`MessageForm::Grpc`], messages that this subscription dead-lettered and that are delivered to it again appear
+    /// with their original topic, offset and timestamp, and without dead-letter headers.
+    pub(crate) fn for_consumer(self, subscription: SubscriptionName, form: MessageForm) -> Self {
+        Self { subscription: Some(subscription), form, ..self }
     }
 
     /// Reads the retained messages in `offset..offset + count`. Stops early at `bytes_max`, but always returns the
@@ -123,26 +145,34 @@ impl MessageReader {
     }
 
     async fn read_run(&mut self, topic: &str, slice: &BlockSlice) -> Result<Option<MessageRun>, Refusal> {
-        let Some(mut messages) = self.reader.bodies(slice).await? else { return Ok(None) };
-        let death = slice.provenance.as_ref().and_then(|origin| origin.death());
-        let is_own_dead_letter =
-            death.is_some_and(|death| Some(&death.subscription) == self.subscription.as_ref());
-        let run = match slice.provenance.as_deref().filter(|_| is_own_dead_letter) {
-            Some(origin) => v1::Run {
-                topic: origin.topic.to_string(),
-                first_offset: origin.offset,
-                timestamp_ms: origin.stored.get(),
-                messages,
-            },
-            None => {
-                origin_headers::append(&mut messages, slice);
-                let (first_offset, timestamp_ms) = (slice.offset, slice.timestamp.get());
-                v1::Run { topic: topic.to_owned(), first_offset, timestamp_ms, messages }
-            }
+        let Some(messages) = self.reader.bodies(slice).await? else { return Ok(None) };
+        let mut run = v1::Run {
+            topic: topic.to_owned(),
+            first_offset: slice.offset,
+            timestamp_ms: slice.timestamp.get(),
+            messages,
         };
+
+        if self.form == MessageForm::Grpc {
+            self.convert_for_grpc(&mut run, slice);
+        }
+
         let bytes = run.messages.iter().map(Bytes::len).sum();
-        let routed_by = death.map(|death| death.subscription.clone());
-        Ok(Some(MessageRun { first: slice.offset, run, bytes, routed_by }))
+        Ok(Some(MessageRun { first: slice.offset, run, bytes, provenance: slice.provenance.clone() }))
+    }
+
+    fn convert_for_grpc(&self, run: &mut v1::Run, slice: &BlockSlice) {
+        let Some(origin) = slice.provenance.as_deref() else { return };
+        let is_own_dead_letter =
+            origin.death().is_some_and(|death| Some(&death.subscription) == self.subscription.as_ref());
+
+        if is_own_dead_letter {
+            run.topic = origin.topic.to_string();
+            run.first_offset = origin.offset;
+            run.timestamp_ms = origin.stored.get();
+        } else {
+            origin_headers::append(&mut run.messages, slice);
+        }
     }
 }
 

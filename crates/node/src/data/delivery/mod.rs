@@ -8,19 +8,22 @@
 
 mod block_cache;
 mod block_reader;
+mod consumer_channel;
 mod consumer_registry;
 mod effects;
 mod message_reader;
 mod origin_headers;
 mod replica;
 mod task;
+#[cfg(test)]
+pub(crate) mod test_support;
 
 pub(crate) use block_cache::BlockCache;
 pub(crate) use block_reader::{BlockReader, lost_message};
-pub(crate) use consumer_registry::ConsumerChannel;
+pub(crate) use consumer_channel::ConsumerChannel;
 pub(crate) use effects::EffectRouter;
-pub(crate) use message_reader::{MessageReader, MessageRun};
+pub(crate) use message_reader::{MessageForm, MessageReader, MessageRun};
 #[cfg(test)]
 pub(crate) use replica::MessageLocations;
-pub(crate) use replica::{GroupReplica, MessageSource};
+pub(crate) use replica::{GroupReplica, MessageSource, Replica};
 pub(crate) use task::Delivery;

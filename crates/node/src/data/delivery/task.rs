@@ -3,18 +3,19 @@
 //! To *reconcile* is to compare the two: the task queues leases that a consumer has missed, and detaches consumers that
 //! have no connection.
 
-use super::consumer_registry::{ConsumerChannel, ConsumerRegistry};
+use super::ConsumerChannel;
+use super::consumer_registry::ConsumerRegistry;
 use super::replica::Replica;
-use crate::data::forwarder::{Answer, Forwarder, Numbering, Operation};
+use crate::data::forwarder::{Answer, Forwarder, Operation, Submitted};
 use parking_lot::Mutex;
 use quorate_consensus::GroupEvent;
 use quorate_machine::{Effect, Op, ShardOp};
-use quorate_types::{ConsumerId, NodeId, Reason, Refusal, Rope, simulation};
+use quorate_types::{ConsumerId, NodeId, Reason, Refusal, simulation};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 /// How often the task checks that this node may still deliver: a small fraction of half a session timeout (5 s).
@@ -28,6 +29,8 @@ pub(crate) struct Delivery {
     registry: Mutex<ConsumerRegistry>,
     /// Notified when the replicated state and the connections may differ.
     reconcile_needed: Notify,
+    /// Notified when a consumer registers while no other is connected.
+    first_consumer: Notify,
     replica: Arc<dyn Replica>,
     /// Sends detach operations to the leader.
     forwarder: Forwarder,
@@ -44,8 +47,14 @@ impl Delivery {
         forwarder: Forwarder,
         stop: CancellationToken,
     ) -> Arc<Self> {
-        let (registry, reconcile_needed) = (Mutex::default(), Notify::new());
-        let delivery = Arc::new(Self { me, registry, reconcile_needed, replica, forwarder });
+        let delivery = Arc::new(Self {
+            me,
+            registry: Mutex::default(),
+            reconcile_needed: Notify::new(),
+            first_consumer: Notify::new(),
+            replica,
+            forwarder,
+        });
         tokio::spawn(Arc::clone(&delivery).run(stop));
         delivery
     }
@@ -57,11 +66,13 @@ impl Delivery {
 
     /// Registers a consumer that is about to attach. Call [`Self::record_attach`], [`Self::forget`] or
     /// [`Self::record_abandoned_attach`] afterwards.
-    pub(crate) fn register(&self, number: u64) -> ConsumerChannel {
-        let channel = self.registry.lock().register(number);
-        // Wake the task: without consumers it sleeps too long to check liveness.
-        self.reconcile_needed.notify_one();
-        channel
+    pub(crate) fn register(&self, number: u64) -> Arc<ConsumerChannel> {
+        let mut registry = self.registry.lock();
+        if registry.connected_count() == 0 {
+            // Without consumers, the task sleeps too long to check liveness.
+            self.first_consumer.notify_one();
+        }
+        registry.register(number)
     }
 
     /// Records that the consumer's attach succeeded.
@@ -77,18 +88,23 @@ impl Delivery {
         self.registry.lock().forget(number);
     }
 
-    /// Detaches a consumer whose connection ended after `written` messages.
-    pub(crate) fn record_disconnect(&self, consumer: ConsumerId, written: u64) {
+    /// Detaches a consumer whose connection ended after `written` messages. The answer may be ignored: if the detach
+    /// fails, the next reconciliation sends it again.
+    pub(crate) fn record_disconnect(&self, consumer: ConsumerId, written: u64) -> Submitted {
         self.registry.lock().record_disconnect(consumer.number, written);
-        // The answer is not awaited: if the detach fails, the next reconciliation sends it again.
-        drop(self.detach(consumer, written));
+        self.detach(consumer, written)
     }
 
-    /// Records that an attach failed with a retryable refusal, such as a timeout. The attach may be applied anyway, so
-    /// the task reconciles, which detaches the consumer.
+    /// Detaches a consumer whose attach was submitted and has an unknown outcome.
     pub(crate) fn record_abandoned_attach(&self, number: u64) {
         self.registry.lock().record_disconnect(number, 0);
-        self.reconcile_needed.notify_one();
+
+        // The forwarder sends this detach after the attach. If the attach is sent in a later session instead, the next
+        // reconciliation detaches the consumer.
+        let session = *self.forwarder.session().borrow();
+        if let Some(session) = session {
+            drop(self.detach(ConsumerId { session, number }, 0));
+        }
     }
 
     /// Closes all consumers.
@@ -132,19 +148,24 @@ impl Delivery {
         }
     }
 
-    fn detach(&self, consumer: ConsumerId, written: u64) -> Result<oneshot::Receiver<Answer>, Refusal> {
+    fn detach(&self, consumer: ConsumerId, written: u64) -> Submitted {
         let op = Op::Shard(ShardOp::Detach { consumer, written });
-        self.forwarder.submit(Operation { numbering: Numbering::Gateway, op, fragment: Rope::new() })
+        self.forwarder.submit(Operation::of_gateway(op))
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let (mut session, mut detaching) = (self.forwarder.session(), Detaching::new());
-        let mut reconciled_at = Instant::now();
+        let mut session = self.forwarder.session();
+        let mut detaching = Detaching::new();
+        let mut reconcile_at = Instant::now() + RECONCILE_PERIOD;
+
         loop {
             self.check_liveness();
+
             // Without consumers, liveness needs no frequent checks.
-            let is_idle = self.registry.lock().connected_count() == 0;
-            let pause = if is_idle { RECONCILE_PERIOD } else { LIVENESS_PERIOD };
+            let is_idle = self.connected_count() == 0;
+            let wake_at =
+                if is_idle { reconcile_at } else { reconcile_at.min(Instant::now() + LIVENESS_PERIOD) };
+
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
@@ -153,16 +174,17 @@ impl Delivery {
                     let current = *session.borrow_and_update();
                     self.registry.lock().session_changed(current);
                 }
-                () = sleep(pause) => {
-                    if reconciled_at.elapsed() < RECONCILE_PERIOD {
-                        continue;
-                    }
-                    reconciled_at = Instant::now();
-                }
-                () = self.reconcile_needed.notified() => reconciled_at = Instant::now(),
+                () = sleep_until(wake_at) => if wake_at < reconcile_at {
+                    continue;
+                },
+                () = self.reconcile_needed.notified() => {}
+                () = self.first_consumer.notified() => continue,
             }
+
             self.reconcile(&mut detaching);
+            reconcile_at = Instant::now() + RECONCILE_PERIOD;
         }
+
         let text = "the group is stopping on this node: attach to another node";
         self.registry.lock().close_all(&Refusal::new(Reason::Unavailable, text));
     }

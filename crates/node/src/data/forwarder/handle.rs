@@ -4,6 +4,7 @@
 //! no client has numbered get their sequence numbers from the *gateway's session*, which is this node's own session
 //! with the group.
 
+use super::budget::{Budget, Permits};
 use super::link::Routes;
 use super::task::Task;
 use crate::cluster::identity::BootCounter;
@@ -13,12 +14,9 @@ use quorate_types::{GroupId, NodeId, Reason, Refusal, Rope, SessionId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
-use tokio::time::Instant;
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
-
-/// The fixed memory overhead in bytes that is counted for each operation, in addition to its contents and payloads.
-const OP_OVERHEAD_BYTES: usize = 256;
 
 /// The limits and timeouts of a forwarder.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +77,13 @@ pub(crate) struct Operation {
     pub(crate) fragment: Rope,
 }
 
+impl Operation {
+    /// An operation without payloads, in the gateway's session.
+    pub(crate) fn of_gateway(op: Op) -> Self {
+        Self { numbering: Numbering::Gateway, op, fragment: Rope::new() }
+    }
+}
+
 /// The handling of an unsent operation when its caller stops waiting for the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OnCallerGone {
@@ -99,14 +104,14 @@ pub(crate) struct Answer {
 }
 
 /// The receiver of an operation's answer, or the reason why the operation was not queued.
-type Submitted = Result<oneshot::Receiver<Answer>, Refusal>;
+pub(crate) type Submitted = Result<oneshot::Receiver<Answer>, Refusal>;
 
 /// A submitted operation, as the handle sends it to the forwarder's task.
 pub(super) struct Command {
     pub(super) operation: Operation,
     pub(super) on_caller_gone: OnCallerGone,
     pub(super) caller: oneshot::Sender<Answer>,
-    pub(super) permits: [OwnedSemaphorePermit; 2],
+    pub(super) permits: Permits,
 }
 
 /// Handle of a group's forwarder.
@@ -114,8 +119,7 @@ pub(super) struct Command {
 pub(crate) struct Forwarder {
     group: GroupId,
     tx: mpsc::Sender<Command>,
-    budget: Arc<Semaphore>,
-    node_budget: Arc<Semaphore>,
+    budget: Budget,
     session: watch::Receiver<Option<SessionId>>,
     renew: watch::Sender<Option<SessionId>>,
     pending_operations: Arc<AtomicUsize>,
@@ -149,8 +153,7 @@ impl Forwarder {
         let handle = Self {
             group: parts.group,
             tx,
-            budget: Arc::new(Semaphore::new(parts.options.bytes_max)),
-            node_budget: Arc::clone(&parts.node_budget),
+            budget: Budget::new(&parts.options, Arc::clone(&parts.node_budget)),
             session,
             renew: renew.clone(),
             pending_operations: Arc::clone(&pending_operations),
@@ -184,20 +187,42 @@ impl Forwarder {
         self.enqueue(operation, OnCallerGone::Discard)
     }
 
+    /// Like [`Self::submit`], but waits for room. This is for protocols whose clients cannot be told to send an
+    /// operation again. Operations keep their order if the caller awaits each call before the next.
+    ///
+    /// If the future is dropped before it completes, the operation is not queued.
+    ///
+    /// # Errors
+    /// `OVERLOADED` if there is still no room at the deadline; `UNAVAILABLE` if the group has stopped on this node.
+    pub(crate) async fn submit_when_room(&self, operation: Operation, deadline: Instant) -> Submitted {
+        let room = async { Some((self.budget.acquire(&operation).await?, self.tx.reserve().await.ok()?)) };
+        let room = timeout_at(deadline, room).await.map_err(|_| overloaded(self.group))?;
+        let (permits, slot) = room.ok_or_else(|| stopped(self.group))?;
+
+        Ok(self.send(slot, operation, OnCallerGone::Send, permits))
+    }
+
     fn enqueue(&self, operation: Operation, on_caller_gone: OnCallerGone) -> Submitted {
-        let bytes = operation.fragment.len() + operation.op.heap_bytes() + OP_OVERHEAD_BYTES;
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let acquire = |budget: &Arc<Semaphore>| {
-            Arc::clone(budget).try_acquire_many_owned(bytes).map_err(|_| overloaded(self.group))
-        };
-        let permits = [acquire(&self.budget)?, acquire(&self.node_budget)?];
-        let (caller, answer) = oneshot::channel();
-        self.tx.try_send(Command { operation, on_caller_gone, caller, permits }).map_err(|e| match e {
-            mpsc::error::TrySendError::Full(_) => overloaded(self.group),
-            mpsc::error::TrySendError::Closed(_) => stopped(self.group),
+        let permits = self.budget.try_acquire(&operation).ok_or_else(|| overloaded(self.group))?;
+        let slot = self.tx.try_reserve().map_err(|error| match error {
+            mpsc::error::TrySendError::Full(()) => overloaded(self.group),
+            mpsc::error::TrySendError::Closed(()) => stopped(self.group),
         })?;
+
+        Ok(self.send(slot, operation, on_caller_gone, permits))
+    }
+
+    fn send(
+        &self,
+        slot: mpsc::Permit<'_, Command>,
+        operation: Operation,
+        on_caller_gone: OnCallerGone,
+        permits: Permits,
+    ) -> oneshot::Receiver<Answer> {
+        let (caller, answer) = oneshot::channel();
+        slot.send(Command { operation, on_caller_gone, caller, permits });
         self.pending_operations.fetch_add(1, Ordering::Relaxed);
-        Ok(answer)
+        answer
     }
 
     /// Calls [`Self::submit_while_awaited`] and waits for the answer until the deadline.
@@ -235,7 +260,7 @@ pub(crate) async fn wait_for_answer(
     let refusal = match answer.try_recv() {
         Ok(answer) => return answer,
         Err(oneshot::error::TryRecvError::Closed) => stopped(group),
-        Err(oneshot::error::TryRecvError::Empty) => match tokio::time::timeout_at(deadline, answer).await {
+        Err(oneshot::error::TryRecvError::Empty) => match timeout_at(deadline, answer).await {
             Ok(Ok(answer)) => return answer,
             Ok(Err(_)) => stopped(group),
             Err(_) => no_quorum(group),

@@ -7,6 +7,7 @@
 //! The forwarder also maintains this node's own session with the group, the *gateway's session*, which numbers the
 //! operations that have no client session. Only operations that open or close a session have no number.
 
+mod budget;
 mod handle;
 mod link;
 mod queue;
@@ -19,6 +20,6 @@ mod overload_tests;
 pub(crate) mod test_support;
 
 pub(crate) use handle::{
-    Answer, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation, wait_for_answer,
+    Answer, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation, Submitted, wait_for_answer,
 };
 pub(crate) use routes::{GroupRoutes, reply_from_peer};

@@ -4,12 +4,13 @@
 //! A *link* is the current connection to the group's leader. The *gateway's session* is this node's own session with
 //! the group. A *fragment* is the message payloads of one operation.
 
+use super::budget::Permits;
 use super::handle::{Answer, Command, Numbering, OnCallerGone};
 use crate::data::batcher::Outcome;
 use quorate_machine::{Envelope, Op, Origin, RenderedReply, ShardOp};
 use quorate_types::{Reason, Refusal, Rope, SessionId, simulation};
 use std::collections::VecDeque;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 
 /// An operation in the queue.
 struct QueuedOp {
@@ -24,7 +25,7 @@ struct QueuedOp {
     /// The operation was sent on a link that was lost, so it may or may not have been applied.
     outcome_unknown: bool,
     /// The operation's shares of the forwarder's and the node's byte budgets. `None` once it is answered.
-    permits: Option<[OwnedSemaphorePermit; 2]>,
+    permits: Option<Permits>,
 }
 
 /// The forwarder's next action after a response.

@@ -1,6 +1,7 @@
 //! Tests of ordering, sequence numbers and resending in the forwarder's queue.
 use super::*;
-use crate::data::forwarder::Operation;
+use crate::data::forwarder::budget::Budget;
+use crate::data::forwarder::{ForwarderOptions, Operation};
 use quorate_machine::Answer as Done;
 use quorate_machine::{ConsumerMode, ShardOp};
 use quorate_types::ConsumerId;
@@ -21,10 +22,9 @@ fn push_with_policy(
     on_caller_gone: OnCallerGone,
 ) -> oneshot::Receiver<Answer> {
     let (caller, answer) = oneshot::channel();
-    let budget = Arc::new(Semaphore::new(2));
-    let take = || Arc::clone(&budget).try_acquire_owned().unwrap();
-    let permits = [take(), take()];
     let operation = Operation { numbering, op, fragment: Rope::new() };
+    let budget = Budget::new(&ForwarderOptions::default(), Arc::new(Semaphore::new(1 << 20)));
+    let permits = budget.try_acquire(&operation).unwrap();
     queue.push(Command { operation, on_caller_gone, caller, permits });
     answer
 }
@@ -253,4 +253,18 @@ fn answer_with_unknown_id_is_ignored() {
     let sent = send_all(&mut queue);
     assert_eq!(queue.answer(sent[0].0 + 7, refused(Reason::SessionNotFound)), NextStep::Continue);
     assert_eq!(queue.len(), 1);
+}
+
+#[test]
+fn operations_beyond_the_work_limit_of_an_entry_are_sent_again_in_order() {
+    let mut queue = open();
+    let mut answers = [(); 3].map(|()| push_gateway_op(&mut queue));
+    let sent = send_all(&mut queue);
+
+    assert_eq!(queue.answer(0, done()), NextStep::Continue);
+    assert!(matches!(queue.answer(1, refused(Reason::Overloaded)), NextStep::Resend(_)));
+    queue.link_lost();
+
+    assert_eq!(send_all(&mut queue), sent[1..]);
+    assert_eq!(answers.each_mut().map(|answer| answer.try_recv().is_ok()), [true, false, false]);
 }

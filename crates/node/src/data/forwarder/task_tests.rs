@@ -182,6 +182,47 @@ async fn a_full_queue_refuses_as_overloaded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn waiting_caller_is_never_refused_and_keeps_its_order() {
+    let mut fixture = Fixture::new(Some(remote(2)));
+    let forwarder = fixture.forwarder.clone();
+    let fragment = |number: u8| Rope::from(Bytes::from(vec![number; 100 << 10]));
+    let caller = tokio::spawn(async move {
+        for number in 0..100 {
+            let operation = Operation { fragment: fragment(number), ..Operation::of_gateway(Op::Tick) };
+            drop(forwarder.submit_when_room(operation, Instant::now() + TEST_TIMEOUT).await.unwrap());
+        }
+    });
+
+    let mut link = fixture.link().await;
+    link.open(7).await;
+    for number in 0..100 {
+        let request = link.request().await;
+        assert_eq!(request.fragment, fragment(number));
+        link.answer(request.id, Outcome::Replied(Ok(Answer::Done)));
+    }
+
+    caller.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_callers_leave_room_for_callers_that_do_not_wait() {
+    let fixture = Fixture::new(None);
+    let deadline = Instant::now() + TEST_TIMEOUT;
+
+    let refusal = loop {
+        if let Err(refusal) =
+            fixture.forwarder.submit_when_room(Operation::of_gateway(Op::Tick), deadline).await
+        {
+            break refusal;
+        }
+    };
+
+    assert_eq!(refusal.reason, Reason::Overloaded);
+    assert!(Instant::now() >= deadline);
+    assert!(fixture.forwarder.submit(Operation::of_gateway(Op::Tick)).is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn dropped_answer_channel_is_unavailable_at_once() {
     let (caller, answer) = oneshot::channel();
     drop(caller);

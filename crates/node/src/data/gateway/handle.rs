@@ -135,7 +135,9 @@ impl Gateway {
         self.local_group(group)
     }
 
-    pub(super) fn check_draining(&self) -> Result<(), Refusal> {
+    /// # Errors
+    /// `UNAVAILABLE` if the node is draining or stopping.
+    pub(crate) fn check_draining(&self) -> Result<(), Refusal> {
         if self.is_draining() {
             return Err(self.unavailable("use another node"));
         }

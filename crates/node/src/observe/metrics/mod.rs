@@ -8,7 +8,7 @@ mod node;
 mod page;
 mod topics_and_subscriptions;
 
-pub(crate) use data::{Connections, DataMetrics};
+pub(crate) use data::{Connections, ConsumerGuard, DataMetrics};
 
 use crate::observe::stats::NodeStats;
 use page::Page;

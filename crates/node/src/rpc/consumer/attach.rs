@@ -3,25 +3,17 @@
 
 use super::connection::Connection;
 use super::outbox::Outbox;
-use super::permit::Permit;
-use crate::auth::CachedCaller;
-use crate::data::delivery::{ConsumerChannel, MessageReader};
-use crate::data::forwarder::{Numbering, Operation, wait_for_answer};
-use crate::data::gateway::{CREDIT_DEFAULT, Gateway, LocalGroup};
-use crate::data::quotas::{self, OpenStream};
-use crate::net::ConsumerDetails;
-use quorate_machine::{ConsumerIdentity, ConsumerMode, ConsumerToken, Op, ShardOp};
-use quorate_types::{ConsumerId, Reason, Refusal, Rope, SessionId};
+use crate::auth::{CachedCaller, WatchedCaller};
+use crate::data::consumer::{AttachRequest, Consumer, ConsumerClient, ConsumerScope};
+use crate::data::delivery::MessageForm;
+use crate::data::gateway::{CREDIT_DEFAULT, Gateway};
+use quorate_machine::{ConsumerIdentity, ConsumerMode, ConsumerToken};
+use quorate_types::{Permission, Reason, Refusal};
 use quorate_wire as wire;
 use quorate_wire::v1::{self, consume_request::Request, consume_response::Response};
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 use tonic::Streaming;
-
-/// How long an attach waits for this node's replica to catch up. After that, the client is asked to use another node.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves one stream, from its first request to the detach.
 pub(super) async fn serve(
@@ -47,94 +39,59 @@ pub(super) async fn serve(
             return outbox.end(gateway.status(&Refusal::invalid(text)));
         }
     };
-    let user = caller.user().map(str::to_owned);
-    // The connection of a proxied call is from a node, so the address that came with the caller has priority.
-    let remote = caller.remote().unwrap_or(outbox.admission.details().origin.remote);
-    let mut permit = Permit::new(caller, request.namespace.clone(), request.subscription.clone());
-    if let Err(refusal) = permit.check() {
-        return outbox.end(gateway.status(&refusal));
-    }
-    let attached = match attach(&gateway, &request, user, remote).await {
+
+    let client = ConsumerClient {
+        admission: Arc::clone(&outbox.admission),
+        user: caller.user().map(str::to_owned),
+        // The connection of a proxied call is from a node, so the address that came with the caller has priority.
+        remote: caller.remote().unwrap_or(outbox.admission.details().origin.remote),
+        form: MessageForm::Grpc,
+    };
+    let mut caller = WatchedCaller::new(caller);
+    let Attached { consumer, credit } = match attach(&gateway, &request, &mut caller, client).await {
         Ok(attached) => attached,
         Err(refusal) => return outbox.end(gateway.status(&refusal)),
     };
-    let Attached { local_group, channel, reader, details, credit, open_stream } = attached;
-    let consumer = details.id;
-    let _listed = outbox.admission.details().list_consumer(details);
-    let _count = gateway.metrics().consumer();
-    let first = v1::Attached { consumer: consumer.to_string(), node: gateway.me().node.get(), credit };
-    outbox.send(Response::Attached(first)).await;
-    let shard = (gateway.clone(), local_group.clone());
-    let mut connection =
-        Connection::new(shard, (channel, reader), (consumer, permit), outbox, request.messages_max);
-    let end = connection.serve(requests).await;
-    let written = connection.finish(end.err().map(|refusal| gateway.status(&refusal)));
-    local_group.delivery.record_disconnect(consumer, written);
-    drop(open_stream);
+
+    let node = gateway.me().node.get();
+    outbox.send(Response::Attached(v1::Attached { consumer: consumer.id().to_string(), node, credit })).await;
+
+    Connection::new(consumer, caller, outbox, request.messages_max).serve(requests).await;
 }
 
 /// A consumer whose attach has been committed by the shard.
 struct Attached {
-    local_group: LocalGroup,
-    channel: ConsumerChannel,
-    reader: MessageReader,
-    details: ConsumerDetails,
+    consumer: Consumer,
     credit: u32,
-    /// Counts the stream against the quotas of its namespace and user.
-    open_stream: OpenStream,
 }
 
 async fn attach(
     gateway: &Gateway,
     request: &v1::Attach,
-    user: Option<String>,
-    remote: SocketAddr,
+    caller: &mut WatchedCaller,
+    client: ConsumerClient,
 ) -> Result<Attached, Refusal> {
-    let deadline = gateway.deadline();
+    caller.check(Permission::Consume, &request.namespace, &request.subscription)?;
+
     let subscription = wire::subscription(&request.subscription)?;
     let credit = validate_credit(request.credit, gateway)?;
     // Do not lease more messages than will be sent, so that other consumers can have the rest.
     let credit_cap = u32::try_from(request.messages_max).unwrap_or(u32::MAX);
     let credit = if credit_cap == 0 { credit } else { credit.min(credit_cap) };
     let identity = identity(request)?;
+
     let location = gateway.shard(&request.namespace, request.shard).await?;
-    let (group, namespace) = (location.group, wire::namespace(&request.namespace)?);
-    let local_group = gateway.serving_group(group)?;
-    let open_stream = gateway.quotas().open_stream(quotas::quota_keys(&namespace, user.as_deref()))?;
-    wait_deliverable(gateway, &local_group, deadline).await?;
-    let number = gateway.next_consumer_number();
-    // Register before submitting the attach, because the first leases can arrive before the answer.
-    let channel = local_group.delivery.register(number);
-    let consumer = ConsumerId { session: SessionId::NONE, number };
-    let reader = MessageReader::new(local_group.delivery.replica()).for_subscription(subscription.clone());
-    let priority = request.priority;
-    let op = Op::Shard(ShardOp::Attach {
-        consumer,
-        subscription: subscription.clone(),
+    let namespace = wire::namespace(&request.namespace)?;
+    let scope = ConsumerScope::open(gateway.clone(), namespace, location, client).await?;
+
+    let attach = AttachRequest {
+        subscription,
         credit,
-        priority,
+        priority: request.priority,
         identity,
         mode: ConsumerMode::Normal,
-    });
-    let operation = Operation { numbering: Numbering::Gateway, op, fragment: Rope::new() };
-    let pending =
-        local_group.forwarder.submit(operation).inspect_err(|_| local_group.delivery.forget(number))?;
-    let answer = wait_for_answer(pending, deadline, group).await;
-    if let Err(refusal) = answer.reply {
-        if refusal.is_retryable() {
-            // The attach may still be committed. When this node next compares the shard's consumers with its own
-            // connections, it finds this consumer without a connection and detaches it.
-            local_group.delivery.record_abandoned_attach(number);
-        } else {
-            local_group.delivery.forget(number);
-        }
-        return Err(refusal);
-    }
-    let id = ConsumerId { session: answer.session, number };
-    local_group.delivery.record_attach(id);
-    let (shard, last_ack) = (location.place.shard, Arc::clone(&channel.last_ack));
-    let details = ConsumerDetails { id, namespace, subscription, shard, group, user, remote, last_ack };
-    Ok(Attached { local_group, channel, reader, details, credit, open_stream })
+    };
+    Ok(Attached { consumer: scope.attach(attach).await?, credit })
 }
 
 /// Validates a requested credit. 0 selects the default.
@@ -167,35 +124,6 @@ pub(in crate::rpc) fn parse_consumer_token(given: &[u8]) -> Result<ConsumerToken
         let (given, wanted) = (given.len(), ConsumerIdentity::TOKEN_BYTES);
         let text = format!("the identity has {given} bytes; it must have {wanted} random bytes");
         Refusal::invalid(text)
-    })
-}
-
-/// Waits until this node may deliver: the leader has answered a recent heartbeat, and the local replica has all
-/// confirmed entries. Otherwise, after a start or a partition, messages leased to the consumer would remain unsent
-/// until their leases expire.
-async fn wait_deliverable(
-    gateway: &Gateway,
-    local_group: &LocalGroup,
-    deadline: Instant,
-) -> Result<(), Refusal> {
-    let mut changed = gateway.liveness().changed();
-    let deliverable = async {
-        while !local_group.delivery.replica().may_deliver() {
-            if changed.changed().await.is_err() {
-                return;
-            }
-        }
-    };
-    timeout_at(deadline, deliverable).await.map_err(|_| {
-        let text = "this node cannot reach the shard's leader: attach to another node, or try again";
-        Refusal::new(Reason::Unavailable, text)
-    })?;
-    let catch_up_deadline = deadline.min(Instant::now() + CATCH_UP_TIMEOUT);
-    let current = Box::pin(gateway.caught_up_replica(local_group.forwarder.group(), catch_up_deadline)).await;
-    current.map(drop).map_err(|_| {
-        let text =
-            "this node has not caught up with the shard's leader: attach to another node, or try again";
-        Refusal::new(Reason::Unavailable, text)
     })
 }
 

@@ -4,10 +4,9 @@
 mod attach;
 mod connection;
 mod outbox;
-mod permit;
+mod pending_settles;
 mod settle;
 mod traced;
-mod unsent;
 
 pub(super) use attach::parse_consumer_token;
 pub(super) use settle::{check_count, settlements};

@@ -18,7 +18,7 @@ pub(super) struct Outgoing {
     response: Result<v1::ConsumeResponse, Status>,
     /// How many of the messages leased to the consumer, counted from the first, have been written once this response is
     /// written. 0 if the response has no messages.
-    pub(super) written: u64,
+    written: u64,
     /// Counts the response against the node's memory limit while it is queued, since the client may never read it.
     charge: Charge,
 }

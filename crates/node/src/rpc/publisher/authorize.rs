@@ -2,19 +2,19 @@
 
 use super::request::{self, RequestInfo};
 use super::{Call, Pipeline};
-use crate::data::quotas::{self, Exceeded, OpenStream};
-use quorate_machine::QuotaTarget;
+use crate::data::publish_quota::{PublishQuota, PublishSize};
+use crate::data::quotas::OpenStream;
 use quorate_types::Permission::{Consume, Publish};
 use quorate_types::{Reason, Refusal};
-use quorate_wire::{self as wire, v1};
+use quorate_wire::v1;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 /// The quotas that publishes of a caller to one namespace count against.
 pub(super) struct QuotaScope {
     namespace: String,
-    keys: Vec<QuotaTarget>,
+    quota: PublishQuota,
     /// Counts a stream as open until it publishes to another namespace or ends.
     _open_stream: Option<OpenStream>,
 }
@@ -50,33 +50,28 @@ impl Pipeline {
             Call::Unary => Instant::now(),
             Call::Stream => self.gateway.deadline(),
         };
-        if self.quota_scope.as_ref().is_none_or(|scope| scope.namespace != request.namespace) {
-            // The stream in the previous namespace ends before one in the new namespace is counted.
-            self.quota_scope = None;
-            self.quota_scope = Some(self.enter_namespace(request).map_err(|refusal| (refusal, None))?);
-        }
-        let keys = self.quota_scope.as_ref().map_or(&[][..], |scope| &scope.keys);
-        let quotas = self.gateway.quotas();
-        while let Err(Exceeded { refusal, wait }) =
-            quotas.charge_publish(keys, info.messages, info.message_bytes)
-        {
-            let retry_at = Instant::now() + wait;
-            if retry_at > deadline {
-                return Err((refusal, Some(wait)));
+
+        // The stream in the previous namespace ends before one in the new namespace is counted.
+        drop(self.quota_scope.take_if(|scope| scope.namespace != request.namespace));
+        let scope = match &self.quota_scope {
+            Some(scope) => scope,
+            None => {
+                let scope = self.enter_namespace(request).map_err(|refusal| (refusal, None))?;
+                self.quota_scope.insert(scope)
             }
-            tokio::select! {
-                biased;
-                () = self.gateway.draining().cancelled_owned() => return Err((refusal, Some(wait))),
-                () = sleep_until(retry_at) => {}
-            }
-        }
+        };
+
+        let size = PublishSize { messages: info.messages, bytes: info.message_bytes };
+        let charged = scope.quota.wait_and_charge(size, deadline).await;
+        charged.map_err(|exceeded| (exceeded.refusal, Some(exceeded.wait)))?;
+
         Ok(self.find_denied(request))
     }
 
-    /// Starts counting against the quotas of the request's namespace. Checks the permission first, so that a caller
-    /// without it cannot use up these quotas.
+    /// Starts counting against the quotas of the request's namespace.
     fn enter_namespace(&self, request: &v1::PublishRequest) -> Result<QuotaScope, Refusal> {
-        self.caller.check_namespace(&request.namespace).map_err(|refusal| match refusal.reason {
+        let quota = PublishQuota::new(self.gateway.clone(), &self.caller, &request.namespace);
+        let quota = quota.map_err(|refusal| match refusal.reason {
             // The refused request does not use up its sequence number, and SESSION_NOT_FOUND is the only reason that
             // signals this. The client then tries to open a new session, which is refused with PERMISSION_DENIED.
             Reason::PermissionDenied if self.call == Call::Stream && request.session != 0 => {
@@ -84,12 +79,12 @@ impl Pipeline {
             }
             _ => refusal,
         })?;
-        let keys = quotas::quota_keys(&wire::namespace(&request.namespace)?, self.caller.user());
+
         let open_stream = match self.call {
             Call::Unary => None,
-            Call::Stream => Some(self.gateway.quotas().open_stream(keys.clone())?),
+            Call::Stream => Some(quota.open_stream()?),
         };
-        Ok(QuotaScope { namespace: request.namespace.clone(), keys, _open_stream: open_stream })
+        Ok(QuotaScope { namespace: request.namespace.clone(), quota, _open_stream: open_stream })
     }
 
     fn find_denied(&mut self, request: &v1::PublishRequest) -> Denied {

@@ -237,7 +237,7 @@ impl ReadCursor {
 /// Splits a run into the sub-runs whose messages have this key.
 fn filter_by_key(message_run: MessageRun, key: &[u8]) -> Vec<MessageRun> {
     let mut parts: Vec<MessageRun> = Vec::new();
-    let MessageRun { run, routed_by, .. } = message_run;
+    let MessageRun { run, provenance, .. } = message_run;
     let v1::Run { topic, first_offset, timestamp_ms, messages } = run;
     for (offset, message) in (first_offset..).zip(messages) {
         // Parsing cannot fail: messages are validated when they are published.
@@ -253,7 +253,12 @@ fn filter_by_key(message_run: MessageRun, key: &[u8]) -> Vec<MessageRun> {
             None => {
                 let messages = vec![message];
                 let run = v1::Run { topic: topic.clone(), first_offset: offset, timestamp_ms, messages };
-                parts.push(MessageRun { first: run.first_offset, run, bytes, routed_by: routed_by.clone() });
+                parts.push(MessageRun {
+                    first: run.first_offset,
+                    run,
+                    bytes,
+                    provenance: provenance.clone(),
+                });
             }
         }
     }
@@ -274,7 +279,7 @@ mod tests {
         let messages: Vec<Bytes> = ["a", "b", "b", "", "b"].map(message).into();
         let bytes = messages.iter().map(Bytes::len).sum();
         let run = v1::Run { topic: "t".to_owned(), first_offset: 10, timestamp_ms: 5, messages };
-        let message_run = MessageRun { first: run.first_offset, run, bytes, routed_by: None };
+        let message_run = MessageRun { first: run.first_offset, run, bytes, provenance: None };
         let found = |key: &str| {
             let parts = filter_by_key(message_run.clone(), key.as_bytes());
             parts.iter().map(|part| (part.first, part.end(), part.bytes)).collect::<Vec<_>>()

@@ -1,0 +1,295 @@
+//! An attached consumer: waits for granted messages, reads them, and detaches.
+
+use super::granted_runs::{GrantedRuns, part_after};
+use super::registration::Registration;
+use super::{ConsumerScope, unsent};
+use crate::data::delivery::{ConsumerChannel, MessageReader, MessageRun, Replica};
+use crate::data::forwarder::{Operation, Submitted, wait_for_answer};
+use crate::data::gateway::Gateway;
+use crate::data::quotas::OpenStream;
+use crate::net::{ConsumerDetails, ListedConsumer};
+use crate::observe::metrics::ConsumerGuard;
+use quorate_machine::{Op, Settlement, ShardOp, Verdict};
+use quorate_types::{ConsumerId, Reason, Refusal};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// A consumer that is attached to a subscription. Dropping it detaches it, which requeues its messages.
+///
+/// While it exists, it is listed in its connection's details, and counted in the metrics and the quotas on streams.
+pub(crate) struct Consumer {
+    scope: Arc<ConsumerScope>,
+    registration: Registration,
+    channel: Arc<ConsumerChannel>,
+    runs: GrantedRuns,
+    listed: ListedConsumer,
+    _counted: ConsumerGuard,
+    _open_stream: OpenStream,
+}
+
+/// The limits of one [`Consumer::read`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadLimits {
+    pub(crate) messages_max: u64,
+    /// The last message may exceed this limit.
+    pub(crate) bytes_max: usize,
+}
+
+/// Consecutive messages that are leased to a consumer.
+#[derive(Debug)]
+pub(crate) struct DeliveryRun {
+    /// The position of the first message in the subscription.
+    pub(crate) first_position: u64,
+    /// The delivery attempt, from 1.
+    pub(crate) attempt: u32,
+    /// Number of messages that were granted to the consumer before the first one.
+    pub(crate) granted_before: u64,
+    pub(crate) messages: MessageRun,
+}
+
+impl DeliveryRun {
+    /// Number of messages.
+    pub(crate) fn count(&self) -> u64 {
+        self.messages.run.messages.len() as u64
+    }
+
+    /// The value for [`Consumer::set_sent`] once the whole run is sent.
+    pub(crate) fn granted_end(&self) -> u64 {
+        self.granted_before + self.count()
+    }
+}
+
+impl Consumer {
+    pub(super) fn new(
+        scope: Arc<ConsumerScope>,
+        details: ConsumerDetails,
+        registration: Registration,
+        channel: Arc<ConsumerChannel>,
+        open_stream: OpenStream,
+    ) -> Self {
+        Self {
+            listed: scope.client.admission.details().list_consumer(details),
+            _counted: scope.gateway.metrics().consumer(),
+            _open_stream: open_stream,
+            runs: GrantedRuns::default(),
+            scope,
+            registration,
+            channel,
+        }
+    }
+
+    pub(crate) fn id(&self) -> ConsumerId {
+        self.details().id
+    }
+
+    /// The consumer's namespace, subscription and client.
+    pub(crate) fn details(&self) -> &ConsumerDetails {
+        self.listed.details()
+    }
+
+    pub(crate) fn gateway(&self) -> &Gateway {
+        &self.scope.gateway
+    }
+
+    /// The lease timeout of the subscription, if the local replica knows one.
+    pub(crate) fn lease_timeout(&self) -> Option<Duration> {
+        self.replica().lease_timeout(self.id())
+    }
+
+    /// Returns whether granted messages wait to be read.
+    pub(crate) fn has_runs(&self) -> bool {
+        !self.runs.is_empty() || self.channel.has_runs()
+    }
+
+    /// Waits until granted messages can be read. Cancel safe.
+    ///
+    /// # Errors
+    /// The refusal with which the shard or this node has closed the consumer. Every later call returns it too.
+    pub(crate) async fn ready(&self) -> Result<(), Refusal> {
+        poll_fn(|context| self.poll_ready(context)).await
+    }
+
+    /// Like [`Self::ready`], for a task that waits for many consumers. Only the waker of the last poll is woken.
+    pub(crate) fn poll_ready(&self, context: &Context<'_>) -> Poll<Result<(), Refusal>> {
+        match self.channel.poll_runs(context) {
+            Poll::Pending if !self.runs.is_empty() => Poll::Ready(Ok(())),
+            poll => poll,
+        }
+    }
+
+    /// Waits until the shard or this node closes the consumer, and returns the reason. Cancel safe.
+    pub(crate) async fn closed(&self) -> Refusal {
+        poll_fn(|context| self.poll_closed(context)).await
+    }
+
+    /// Like [`Self::closed`], for a task that waits for many consumers. Only the waker of the last poll is woken.
+    pub(crate) fn poll_closed(&self, context: &Context<'_>) -> Poll<Refusal> {
+        self.channel.poll_closed(context)
+    }
+
+    /// Reads the next granted messages. Waits for the disk, but not for grants. The result is empty if no granted
+    /// message is still leased and stored.
+    ///
+    /// Not cancel safe: the messages of a cancelled read stay leased, and are not returned again.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has lost contact with the leader; `STORAGE_FAILED` if a block cannot be read.
+    pub(crate) async fn read(&mut self, limits: ReadLimits) -> Result<Vec<DeliveryRun>, Refusal> {
+        let replica = self.replica();
+        if !replica.may_deliver() {
+            let text = "this node has lost contact with the leader: attach to another node";
+            return Err(Refusal::new(Reason::Unavailable, text));
+        }
+
+        let id = self.id();
+        let mut reader = self.reader();
+        let mut deliveries = Vec::new();
+        let mut messages = 0;
+        let mut bytes = 0;
+        self.runs.refill(&self.channel);
+
+        while messages < limits.messages_max
+            && bytes < limits.bytes_max
+            && let Some(run) = self.runs.pop_leased(&*replica, id)
+        {
+            let count = run.count.min(limits.messages_max - messages);
+            let read = reader.read(run.topic, run.offset, count, limits.bytes_max - bytes).await?;
+
+            for message_run in read.runs {
+                let skipped = message_run.first - run.offset;
+                let delivery = DeliveryRun {
+                    first_position: run.position + skipped,
+                    attempt: run.attempt,
+                    granted_before: run.granted_before + skipped,
+                    messages: message_run,
+                };
+                messages += delivery.count();
+                bytes += delivery.messages.bytes;
+                deliveries.push(delivery);
+            }
+
+            let read_count = read.end - run.offset;
+            if let Some(unread) = part_after(run, run.granted_before + read_count) {
+                self.runs.push_front(unread);
+            }
+            if read_count < count {
+                // The next message exceeds the byte limit.
+                break;
+            }
+        }
+
+        self.runs.shrink();
+        self.gateway().metrics().delivered_messages.inc_by(messages);
+        Ok(deliveries)
+    }
+
+    /// Number of granted messages, counted from the first, that the client may have received.
+    pub(crate) fn sent(&self) -> u64 {
+        self.registration.sent
+    }
+
+    /// Sets the value of [`Self::sent`]. When the consumer detaches, later messages keep their delivery attempt.
+    pub(crate) fn set_sent(&mut self, sent: u64) {
+        self.registration.sent = sent;
+    }
+
+    /// Returns whether any sent message is still leased to the consumer, according to the local replica.
+    pub(crate) fn holds_sent_messages(&self) -> bool {
+        self.replica().leases(self.id()).iter().any(|run| run.granted_before < self.sent())
+    }
+
+    /// Records for the list of connections that the client has acked now.
+    pub(crate) fn record_ack(&self) {
+        self.channel.last_ack.record();
+    }
+
+    /// Submits a new credit.
+    ///
+    /// # Errors
+    /// As `Forwarder::submit`.
+    pub(crate) fn set_credit(&self, credit: u32) -> Submitted {
+        self.submit(Op::Shard(ShardOp::SetCredit { consumer: self.id(), credit }))
+    }
+
+    /// Submits a settle.
+    ///
+    /// # Errors
+    /// As `Forwarder::submit`.
+    pub(crate) fn settle(&self, settlements: Vec<Settlement>) -> Submitted {
+        self.submit(Op::Shard(ShardOp::Settle { consumer: self.id(), settlements }))
+    }
+
+    /// The settlements that extend the leases of unsent messages, as many as one settle may have.
+    pub(crate) fn unsent_extensions(&self) -> Vec<Settlement> {
+        let leases = self.replica().leases(self.id());
+        let mut extensions = unsent::settlements(&leases, self.sent(), Verdict::Extend);
+        extensions.truncate(Settlement::PER_OP_MAX);
+        extensions
+    }
+
+    /// Returns the unsent messages to the subscription, without using up a delivery attempt. The caller must not send
+    /// messages that it has read and not yet sent. Waits for room in the forwarder, but not for the answer.
+    ///
+    /// This covers the grants that the local replica has applied. [`Self::ready`] reports later ones as usual.
+    ///
+    /// # Errors
+    /// As `Forwarder::submit_when_room`.
+    pub(crate) async fn release_unsent(&mut self) -> Result<(), Refusal> {
+        // Empty the channel first, so that the leases include every run that was in it.
+        drop(self.channel.take_runs());
+        let leases = self.replica().leases(self.id());
+
+        // A second release of a message could hit its next lease, because a release does not change the attempt.
+        let kept = self.sent().max(self.runs.released());
+        let releases = unsent::settlements(&leases, kept, Verdict::Release);
+        self.runs.release(leases.last().map_or(0, |run| run.granted_before + run.count));
+
+        let deadline = self.gateway().deadline();
+        for settlements in releases.chunks(Settlement::PER_OP_MAX) {
+            let op = Op::Shard(ShardOp::Settle { consumer: self.id(), settlements: settlements.to_vec() });
+            drop(self.scope.submit_when_room(op, deadline).await?);
+        }
+        Ok(())
+    }
+
+    /// Detaches the consumer, after all operations that were submitted before. The returned future waits until the shard
+    /// has applied the detach. The consumer is detached even if that future is dropped.
+    ///
+    /// # Errors
+    /// A retryable refusal if the detach is not answered within the operation timeout.
+    pub(crate) fn detach(self) -> impl Future<Output = Result<(), Refusal>> + Send + 'static {
+        let consumer = self.id();
+        let written = self.sent();
+        let Self { scope, registration, .. } = self;
+        let deadline = scope.gateway.deadline();
+        let submitted = registration.detach(consumer);
+
+        async move {
+            let answer = match submitted {
+                Ok(answer) => answer,
+                Err(_) => {
+                    scope.submit_when_room(Op::Shard(ShardOp::Detach { consumer, written }), deadline).await?
+                }
+            };
+            wait_for_answer(answer, deadline, scope.local_group.forwarder.group()).await.reply.map(drop)
+        }
+    }
+
+    fn replica(&self) -> Arc<dyn Replica> {
+        self.scope.local_group.delivery.replica()
+    }
+
+    /// Creates a reader for one read. Between reads the consumer holds no block, because the client may be slow.
+    fn reader(&self) -> MessageReader {
+        let client = &self.scope.client;
+        MessageReader::new(self.replica())
+            .for_client(Arc::clone(&client.admission))
+            .for_consumer(self.details().subscription.clone(), client.form)
+    }
+
+    fn submit(&self, op: Op) -> Submitted {
+        self.scope.local_group.forwarder.submit(Operation::of_gateway(op))
+    }
+}

@@ -1,0 +1,112 @@
+//! The channel through which delivery passes granted leases to one consumer, and closes it.
+
+use crate::net::LastAck;
+use parking_lot::Mutex;
+use quorate_machine::LeaseRun;
+use quorate_types::{Limits, Refusal};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+/// The state that the registry shares with one consumer. Only one task may wait on it at a time.
+///
+/// Unlike a Tokio channel, it has no buffer while it is empty. A node can have many thousands of idle consumers.
+#[derive(Debug, Default)]
+pub(crate) struct ConsumerChannel {
+    state: Mutex<State>,
+    /// The time of the last ack. The connection records its own acks, and the registry records those in a commit.
+    pub(crate) last_ack: Arc<LastAck>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The granted leases, in order.
+    runs: VecDeque<LeaseRun>,
+    /// The first reason for which the consumer was closed.
+    closed: Option<Refusal>,
+    waker: Option<Waker>,
+}
+
+/// The capacity of a channel. A consumer holds at most the maximum credit in messages, and a run has at least one
+/// message. Twice that leaves room for leases that expired before they were sent.
+pub(super) fn runs_max() -> usize {
+    2 * Limits::default().credit_max as usize
+}
+
+impl ConsumerChannel {
+    /// Returns whether any runs are queued.
+    pub(crate) fn has_runs(&self) -> bool {
+        !self.state.lock().runs.is_empty()
+    }
+
+    /// Removes and returns all queued runs.
+    pub(crate) fn take_runs(&self) -> VecDeque<LeaseRun> {
+        std::mem::take(&mut self.state.lock().runs)
+    }
+
+    /// Ready when runs are queued, or with an error when the consumer is closed.
+    pub(crate) fn poll_runs(&self, context: &Context<'_>) -> Poll<Result<(), Refusal>> {
+        let mut state = self.state.lock();
+        if let Some(refusal) = &state.closed {
+            return Poll::Ready(Err(refusal.clone()));
+        }
+        if !state.runs.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
+
+        state.register(context.waker());
+        Poll::Pending
+    }
+
+    /// Ready when the consumer is closed.
+    pub(crate) fn poll_closed(&self, context: &Context<'_>) -> Poll<Refusal> {
+        let mut state = self.state.lock();
+        if let Some(refusal) = &state.closed {
+            return Poll::Ready(refusal.clone());
+        }
+
+        state.register(context.waker());
+        Poll::Pending
+    }
+
+    /// Queues a run. Returns false if the channel is full.
+    pub(super) fn push(&self, run: LeaseRun) -> bool {
+        let mut state = self.state.lock();
+        if state.runs.len() >= runs_max() {
+            return false;
+        }
+
+        state.runs.push_back(run);
+        state.wake();
+        true
+    }
+
+    /// Closes the consumer. Does nothing if it is already closed.
+    pub(super) fn close(&self, refusal: &Refusal) {
+        let mut state = self.state.lock();
+        if state.closed.is_none() {
+            state.closed = Some(refusal.clone());
+            state.wake();
+        }
+    }
+
+    /// The reason for which the consumer was closed.
+    #[cfg(test)]
+    pub(super) fn refusal(&self) -> Option<Refusal> {
+        self.state.lock().closed.clone()
+    }
+}
+
+impl State {
+    fn register(&mut self, waker: &Waker) {
+        if !self.waker.as_ref().is_some_and(|registered| registered.will_wake(waker)) {
+            self.waker = Some(waker.clone());
+        }
+    }
+
+    fn wake(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+}
