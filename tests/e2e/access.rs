@@ -85,7 +85,12 @@ impl Cluster {
 
 fn grant((permissions, names): &(&[&str], &str)) -> v1::Grant {
     let permissions = permissions.iter().map(|&p| p.to_owned()).collect();
-    v1::Grant { permissions, namespace: "default".to_owned(), name_filter: (*names).to_owned() }
+    v1::Grant {
+        permissions,
+        namespace: "default".to_owned(),
+        name_filter: (*names).to_owned(),
+        name_regex: None,
+    }
 }
 
 pub trait IntoRefusal {
@@ -249,6 +254,27 @@ async fn proxied_call_keeps_the_permissions_and_address_of_its_client() -> Resul
     assert_eq!(pause.context("the subscription is not paused")?.user, "clerk");
     let logs: String = cluster.nodes[..3].iter().map(|node| node.log()).collect();
     ensure!(logs.lines().any(|line| line.contains("create_topic") && line.contains("127.0.0.2")), "{logs}");
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn regular_expression_in_a_grant_selects_names() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    for topic in ["eu.orders", "salaries"] {
+        cluster.create_subscribed_topic(topic).await?;
+    }
+    let admin = cluster.client(0)?;
+    let clerk = cluster.create_clerk(&[]).await?;
+    let grants =
+        |regex: &str| vec![v1::Grant { name_regex: Some(regex.to_owned()), ..grant(&(&["publish"], "")) }];
+
+    expect_refusal(Reason::InvalidArgument, admin.put_role("clerk", grants("(orders")).await)?;
+    admin.put_role("clerk", grants("^(?!sal)")).await?;
+
+    wait_until("the new grant to apply", async || Ok(publish_one(&clerk, "eu.orders").await?)).await?;
+    expect_refusal(Reason::PermissionDenied, publish_one(&clerk, "salaries").await)?;
+    assert_eq!(clerk.list_topics(v1::ListTopicsRequest::default()).await?.total, 1);
+    assert_eq!(clerk.who_am_i().await?.grants, grants("^(?!sal)"));
     cluster.finish().await
 }
 

@@ -128,7 +128,12 @@ async fn read_backup_and_inbox_streams_end_when_their_user_loses_access() -> Res
     let admin = cluster.client(0)?;
     let everything = |permissions: &[&str]| {
         let permissions = permissions.iter().map(ToString::to_string).collect();
-        vec![v1::Grant { permissions, namespace: "*".to_owned(), name_filter: "#".to_owned() }]
+        vec![v1::Grant {
+            permissions,
+            namespace: "*".to_owned(),
+            name_filter: "#".to_owned(),
+            name_regex: None,
+        }]
     };
     admin.put_role("clerk", everything(&["consume", "administer"])).await?;
     // More than the flow-control window of a stream, so that the node still has messages to send when the role changes.

@@ -163,6 +163,7 @@ fn choose_config(rng: &mut Rng) -> Config {
             peer: format!("0.0.0.0:{PEER_PORT}"),
             http: None,
             dashboard: None,
+            amqp: None,
         },
         // The simulated network has no untrusted hosts.
         insecure: true,

@@ -33,7 +33,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("consensus", &["types", "machine", "storage", "wire"]),
     ("node", &["types", "machine", "storage", "wire", "amqp", "consensus"]),
     ("client", &["types", "wire"]),
-    // Uses the node only for its port and its logins. It gets all data through the client, as the command line does.
+    // Uses the node only for its port, logins and grants. It gets all data through the client, as the command line does.
     ("dashboard", &["types", "node", "client"]),
     // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),

@@ -15,6 +15,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("rustls", &["wire"]),
     ("tokio-rustls", &["wire"]),
     ("argon2", &["node"]),
+    ("fancy-regex", &["node"]),
     ("ring", &["node", "dashboard", "cli"]),
     ("axum", &["node", "dashboard"]),
     ("askama", &["dashboard"]),

@@ -82,6 +82,7 @@ fn grant() -> Grant {
         permissions: vec!["publish".to_owned()],
         namespace: NAMESPACE.to_owned(),
         name_filter: "#".to_owned(),
+        name_regex: None,
     }
 }
 

@@ -15,10 +15,11 @@ mod node;
 mod observe;
 mod rpc;
 
-pub use auth::{Login, TokenKeys, TokenKeysError, WebCredentials};
+pub use auth::{Login, NameMatcher, TokenKeys, TokenKeysError, WebCredentials};
 pub use cluster::drain_wait::WAITING_TO_DRAIN;
 pub use cluster::identity::IdentityError;
 pub use cluster::recovery::{RecoverableGroup, Recovery, RecoveryError};
+pub use config::amqp::AmqpConfig;
 pub use config::auth::AuthConfig;
 pub use config::tls::{ExposureError, TlsConfig};
 pub use config::{AdvertiseConfig, Config, ConfigError, ListenConfig, TraceConfig};

@@ -82,6 +82,7 @@ fn command(binary: &Path, spec: &NodeSpec, extra_arguments: &[String]) -> Comman
         environment: vec![
             ("QUORATE_WORKER_THREADS".to_owned(), spec.worker_threads.to_string()),
             ("QUORATE_LISTEN_DASHBOARD".to_owned(), format!("127.0.0.1:{}", spec.ports.dashboard)),
+            ("QUORATE_LISTEN_AMQP".to_owned(), format!("127.0.0.1:{}", spec.ports.amqp)),
         ],
         log: spec.log.clone(),
     }

@@ -7,7 +7,7 @@ use thiserror::Error;
 /// that an outgoing connection cannot take the port of a node while that node is down.
 const SEARCH_RANGE: std::ops::Range<u16> = 20_000..32_000;
 
-/// Distance between the ranges of client, peer, HTTP and dashboard ports in [`Ports::from_base`]. The number of
+/// Distance between the ranges of client, peer, HTTP, dashboard and AMQP ports in [`Ports::from_base`]. The number of
 /// nodes must be less than this.
 const STRIDE: u16 = 10;
 
@@ -22,18 +22,20 @@ pub struct Ports {
     pub http: u16,
     /// The port for the dashboard.
     pub dashboard: u16,
+    /// The port for AMQP clients.
+    pub amqp: u16,
 }
 
 /// Why ports could not be allocated.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PortsError {
-    /// The ranges of client, peer, HTTP and dashboard ports are too small for this many nodes.
+    /// The ranges of client, peer, HTTP, dashboard and AMQP ports are too small for this many nodes.
     #[error("a base port has room for at most {} nodes, but {nodes} were requested", STRIDE - 1)]
     TooManyNodes {
         /// Number of nodes.
         nodes: u16,
     },
-    /// The base port is too close to 65,535 for all four port ranges.
+    /// The base port is too close to 65,535 for all five port ranges.
     #[error("the base port {base} leaves no room for {nodes} nodes: choose one below {max}")]
     BaseTooHigh {
         /// The requested base port.
@@ -52,8 +54,8 @@ pub enum PortsError {
 }
 
 impl Ports {
-    /// Assigns fixed ports: client ports start at `base`, peer ports at `base + 10`, HTTP ports at `base + 20`, and
-    /// dashboard ports at `base + 30`.
+    /// Assigns fixed ports: client ports start at `base`, peer ports at `base + 10`, HTTP ports at `base + 20`,
+    /// dashboard ports at `base + 30`, and AMQP ports at `base + 40`.
     ///
     /// # Errors
     /// [`PortsError::TooManyNodes`] and [`PortsError::BaseTooHigh`].
@@ -61,7 +63,7 @@ impl Ports {
         if nodes >= STRIDE {
             return Err(PortsError::TooManyNodes { nodes });
         }
-        let max = u16::MAX - 4 * STRIDE;
+        let max = u16::MAX - 5 * STRIDE;
         if base >= max {
             return Err(PortsError::BaseTooHigh { base, nodes, max });
         }
@@ -70,13 +72,14 @@ impl Ports {
             peer: client + STRIDE,
             http: client + 2 * STRIDE,
             dashboard: client + 3 * STRIDE,
+            amqp: client + 4 * STRIDE,
         };
         Ok((base..base + nodes).map(ports).collect())
     }
 
     /// All ports of the node.
-    pub fn all(self) -> [u16; 4] {
-        [self.client, self.peer, self.http, self.dashboard]
+    pub fn all(self) -> [u16; 5] {
+        [self.client, self.peer, self.http, self.dashboard, self.amqp]
     }
 
     /// Finds ports that are free, without reserving them. The search starts at an offset derived from the process id,
@@ -90,9 +93,11 @@ impl Ports {
         let mut free = (0..span)
             .filter_map(|i| u16::try_from((offset + i) % span).ok().map(|p| SEARCH_RANGE.start + p))
             .filter(|&port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok());
-        let mut next = || free.next().ok_or(PortsError::NoneFree { needed: 4 * nodes });
+        let mut next = || free.next().ok_or(PortsError::NoneFree { needed: 5 * nodes });
         (0..nodes)
-            .map(|_| Ok(Self { client: next()?, peer: next()?, http: next()?, dashboard: next()? }))
+            .map(|_| {
+                Ok(Self { client: next()?, peer: next()?, http: next()?, dashboard: next()?, amqp: next()? })
+            })
             .collect()
     }
 }
@@ -105,8 +110,8 @@ mod tests {
     #[test]
     fn base_port_gives_the_documented_blocks() {
         let ports = Ports::from_base(7411, 3).unwrap();
-        assert_eq!(ports[0], Ports { client: 7411, peer: 7421, http: 7431, dashboard: 7441 });
-        assert_eq!(ports[2], Ports { client: 7413, peer: 7423, http: 7433, dashboard: 7443 });
+        assert_eq!(ports[0], Ports { client: 7411, peer: 7421, http: 7431, dashboard: 7441, amqp: 7451 });
+        assert_eq!(ports[2], Ports { client: 7413, peer: 7423, http: 7433, dashboard: 7443, amqp: 7453 });
         assert!(matches!(Ports::from_base(65_530, 3), Err(PortsError::BaseTooHigh { .. })));
         assert_eq!(Ports::from_base(7411, 10), Err(PortsError::TooManyNodes { nodes: 10 }));
     }
@@ -115,6 +120,6 @@ mod tests {
     fn free_ports_are_distinct() {
         let ports = Ports::find_free(5).unwrap();
         let all: BTreeSet<u16> = ports.iter().flat_map(|p| p.all()).collect();
-        assert_eq!(all.len(), 20);
+        assert_eq!(all.len(), 25);
     }
 }

@@ -11,6 +11,7 @@ mod id;
 mod limits;
 mod memory;
 mod name;
+mod name_pattern;
 mod parts;
 mod refusal;
 mod rope;
@@ -30,6 +31,7 @@ pub use id::{
 pub use limits::Limits;
 pub use memory::{Memory, MemoryUse};
 pub use name::{MarkName, NameError, NamespaceName, ProducerName, RoleName, SubscriptionName, TopicName};
+pub use name_pattern::NamePattern;
 pub use parts::Parts;
 pub use refusal::{Kind, Reason, Refusal};
 pub use rope::Rope;

@@ -78,6 +78,11 @@ impl Node {
         format!("{}:{}", self.location.address, self.ports.client)
     }
 
+    /// The address of the AMQP port, as `host:port`.
+    pub fn amqp_address(&self) -> String {
+        format!("{}:{}", self.location.address, self.ports.amqp)
+    }
+
     /// This node's entry in `--peers`.
     pub fn as_peer(&self) -> String {
         format!("{}={}:{}", self.id, self.location.address, self.ports.peer)
@@ -104,6 +109,7 @@ impl Node {
             .arg(format!("--listen-peer={address}:{}", self.ports.peer))
             .arg(format!("--listen-http={address}:{}", self.ports.http))
             .arg(format!("--listen-dashboard={address}:{}", self.ports.dashboard))
+            .arg(format!("--listen-amqp={address}:{}", self.ports.amqp))
             .arg(format!("--peers={}", self.peers))
             // The node stops when our end of its stdin closes, so a killed test leaves no process behind.
             .arg("--exit-with-parent")

@@ -19,11 +19,12 @@ pub struct Ports {
     pub peer: u16,
     pub http: u16,
     pub dashboard: u16,
+    pub amqp: u16,
 }
 
 impl Ports {
-    pub fn all(self) -> [u16; 4] {
-        [self.client, self.peer, self.http, self.dashboard]
+    pub fn all(self) -> [u16; 5] {
+        [self.client, self.peer, self.http, self.dashboard, self.amqp]
     }
 }
 
@@ -44,10 +45,10 @@ pub fn free_block(count: u16) -> Result<u16> {
 /// Returns ports on which nothing listens, for this number of nodes.
 pub fn free_ports(nodes: usize) -> Result<Vec<Ports>> {
     let nodes = u16::try_from(nodes)?;
-    let first = free_block(4 * nodes)?;
+    let first = free_block(5 * nodes)?;
     let ports = |node: u16| {
-        let client = first + 4 * node;
-        Ports { client, peer: client + 1, http: client + 2, dashboard: client + 3 }
+        let client = first + 5 * node;
+        Ports { client, peer: client + 1, http: client + 2, dashboard: client + 3, amqp: client + 4 }
     };
     Ok((0..nodes).map(ports).collect())
 }

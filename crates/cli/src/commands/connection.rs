@@ -77,14 +77,20 @@ pub(super) async fn list_all(
 const COLUMNS: &[Column<v1::ClientConnection>] = &[
     ("CONNECTION", |connection| connection.id.clone()),
     ("NODE", |connection| connection.node.to_string()),
-    ("USER", |connection| if connection.user.is_empty() { "-" } else { &connection.user }.to_owned()),
+    ("USER", |connection| or_dash(&connection.user)),
     ("ADDRESS", |connection| connection.address.clone()),
     ("PROTOCOL", |connection| format!("{}{}", connection.protocol, if connection.tls { "+tls" } else { "" })),
+    ("VHOST", |connection| or_dash(&connection.virtual_host)),
+    ("NAME", |connection| or_dash(&connection.name)),
     ("CONNECTED", |connection| time::format_seconds(connection.connected_at_ms)),
     ("CONSUMERS", |connection| connection.consumers_total.to_string()),
     ("UNSETTLED", |connection| connection.unsettled.to_string()),
     ("SUBSCRIPTIONS", subscriptions_text),
 ];
+
+fn or_dash(text: &str) -> String {
+    if text.is_empty() { "-" } else { text }.to_owned()
+}
 
 fn subscriptions_text(connection: &v1::ClientConnection) -> String {
     let names: BTreeSet<&str> = connection.consumers.iter().map(|one| one.subscription.as_str()).collect();
@@ -100,6 +106,8 @@ fn document(connection: &v1::ClientConnection) -> Value {
         "address": connection.address,
         "protocol": connection.protocol,
         "tls": connection.tls,
+        "virtual_host": Some(&connection.virtual_host).filter(|host| !host.is_empty()),
+        "name": Some(&connection.name).filter(|name| !name.is_empty()),
         "connected_at_ms": connection.connected_at_ms,
         "consumers": connection.consumers.iter().map(consumer_document).collect::<Value>(),
         "consumers_total": connection.consumers_total,

@@ -1,5 +1,5 @@
 //! `quorate role`: manages roles. A role is a named list of grants, each of which gives permissions on the topics and
-//! subscriptions that match a filter.
+//! subscriptions that match a filter or a regular expression.
 
 use crate::clients::ClientArgs;
 use crate::failure::Failure;
@@ -15,10 +15,13 @@ and administer. The namespace * means all namespaces. NAMES is a filter over the
 subscriptions: * matches one word between dots, and # any number of words. NAMESPACE defaults to `default`,
 and NAMES to all names.
 
+Write ~REGEX instead of :NAMES to select names with a regular expression, as in RabbitMQ.
+
 Examples:
   quorate role put clerk publish,consume@shop:orders.#
   quorate role put ops configure,consume@shop administer@*
   quorate role put reader consume
+  quorate role put app 'configure,publish,consume@shop~^app-'
   quorate role list
   quorate role show clerk
   quorate role delete clerk";
@@ -32,7 +35,7 @@ pub(crate) enum RoleCommand {
     Put {
         /// Name of the role.
         name: String,
-        /// Grants, each as PERMISSIONS@NAMESPACE:NAMES.
+        /// Grants, each as PERMISSIONS@NAMESPACE:NAMES or PERMISSIONS@NAMESPACE~REGEX.
         #[arg(value_name = "GRANT", value_parser = parse_grant)]
         grants: Vec<v1::Grant>,
     },
@@ -81,26 +84,36 @@ pub(crate) async fn run(command: RoleCommand, args: ClientArgs, output: Output) 
 /// Describes the built-in role, which permits everything. The cluster does not store or list it.
 fn admin_role() -> v1::UserRole {
     let permissions = Permission::ALL.map(|permission| permission.as_str().to_owned()).to_vec();
-    let grant = v1::Grant { permissions, namespace: "*".to_owned(), name_filter: "#".to_owned() };
+    let grant =
+        v1::Grant { permissions, namespace: "*".to_owned(), name_filter: "#".to_owned(), name_regex: None };
     v1::UserRole { name: RoleName::ADMIN.to_owned(), grants: vec![grant] }
 }
 
 fn parse_grant(text: &str) -> Result<v1::Grant, String> {
     let (permissions, scope) = text.split_once('@').unwrap_or((text, ""));
-    let (namespace, names) = scope.split_once(':').unwrap_or((scope, ""));
-    let or_default =
-        |text: &str, default: &str| if text.is_empty() { default.to_owned() } else { text.to_owned() };
     let permissions: Vec<String> = permissions.split(',').map(str::to_owned).collect();
     if permissions.iter().any(String::is_empty) {
         return Err("expected PERMISSIONS@NAMESPACE:NAMES, such as publish,consume@shop:orders.#".to_owned());
     }
-    let (namespace, name_filter) = (or_default(namespace, "default"), or_default(names, "#"));
-    Ok(v1::Grant { permissions, namespace, name_filter })
+
+    let (namespace, names) = scope.split_at(scope.find([':', '~']).unwrap_or(scope.len()));
+    let namespace = if namespace.is_empty() { "default" } else { namespace }.to_owned();
+    let unnamed = v1::Grant { permissions, namespace, ..v1::Grant::default() };
+
+    Ok(match names.split_at_checked(1) {
+        Some(("~", regex)) => v1::Grant { name_regex: Some(regex.to_owned()), ..unnamed },
+        None | Some((_, "")) => v1::Grant { name_filter: "#".to_owned(), ..unnamed },
+        Some((_, filter)) => v1::Grant { name_filter: filter.to_owned(), ..unnamed },
+    })
 }
 
-/// Formats a grant as `PERMISSIONS@NAMESPACE:NAMES`.
+/// Formats a grant as `PERMISSIONS@NAMESPACE:NAMES` or `PERMISSIONS@NAMESPACE~REGEX`.
 pub(super) fn format_grant(grant: &v1::Grant) -> String {
-    format!("{}@{}:{}", grant.permissions.join(","), grant.namespace, grant.name_filter)
+    let permissions = grant.permissions.join(",");
+    match &grant.name_regex {
+        Some(regex) => format!("{permissions}@{}~{regex}", grant.namespace),
+        None => format!("{permissions}@{}:{}", grant.namespace, grant.name_filter),
+    }
 }
 
 fn format_grants(role: &v1::UserRole) -> Vec<String> {
@@ -108,7 +121,12 @@ fn format_grants(role: &v1::UserRole) -> Vec<String> {
 }
 
 pub(super) fn grant_document(grant: &v1::Grant) -> Value {
-    json!({ "permissions": grant.permissions, "namespace": grant.namespace, "names": grant.name_filter })
+    let mut document = json!({ "permissions": grant.permissions, "namespace": grant.namespace });
+    match &grant.name_regex {
+        Some(regex) => document["name_regex"] = json!(regex),
+        None => document["names"] = json!(grant.name_filter),
+    }
+    document
 }
 
 fn document(role: &v1::UserRole) -> Value {
@@ -127,6 +145,9 @@ mod tests {
             ("publish,consume@shop:orders.#", "publish,consume@shop:orders.#"),
             ("administer@*", "administer@*:#"),
             ("publish@:a.*", "publish@default:a.*"),
+            ("publish@shop:a~b", "publish@shop:a~b"),
+            ("publish@~^(?:a|b)@c", "publish@default~^(?:a|b)@c"),
+            ("configure@shop~", "configure@shop~"),
         ] {
             assert_eq!(format_grants(&role(given)), [expected]);
         }

@@ -81,6 +81,7 @@ async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure
         peer = %addresses.peer,
         http = addresses.http.map(tracing::field::display),
         dashboard = addresses.dashboard.map(|bound| tracing::field::display(settings.node.dashboard_url(bound))),
+        amqp = addresses.amqp.map(tracing::field::display),
         data_dir = %settings.data_dir.display(),
         "listening"
     );

@@ -82,6 +82,8 @@ section! {
         tls: Tls,
         /// Authentication.
         auth: Auth,
+        /// AMQP.
+        amqp: Amqp,
         /// Limits.
         limits: Limits,
         /// Replication.
@@ -115,6 +117,11 @@ section! {
         /// The dashboard uses the certificate and the users of the client port.
         #[arg(id = "listen.dashboard", long = "listen-dashboard", value_name = "HOST:PORT", env = "QUORATE_LISTEN_DASHBOARD")]
         dashboard: String,
+        /// Address for AMQP 0-9-1 clients, or "off".
+        ///
+        /// The usual port is 5672. It has no TLS, and uses the users of the client port.
+        #[arg(id = "listen.amqp", long = "listen-amqp", value_name = "HOST:PORT", env = "QUORATE_LISTEN_AMQP")]
+        amqp: String,
     }
 }
 
@@ -196,6 +203,26 @@ section! {
         /// It is read only while the cluster has no users.
         #[arg(id = "auth.admin_password_file", long = "auth-admin-password-file", value_name = "PATH", env = "QUORATE_AUTH_ADMIN_PASSWORD_FILE")]
         admin_password_file: PathBuf,
+    }
+}
+
+section! {
+    /// The port for AMQP 0-9-1, the protocol of RabbitMQ.
+    #[command(next_help_heading = "AMQP")]
+    Amqp {
+        /// Allow the AMQP port on the network, although it has no TLS.
+        ///
+        /// Passwords and messages are then not encrypted. Use this only in a private network.
+        #[arg(id = "amqp.allow_plaintext", long = "amqp-allow-plaintext", value_name = "BOOL", env = "QUORATE_AMQP_ALLOW_PLAINTEXT", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        allow_plaintext: bool,
+        /// Product name that the node reports to AMQP clients.
+        ///
+        /// Some clients choose their behaviour by the product and its version.
+        #[arg(id = "amqp.product", long = "amqp-product", value_name = "NAME", env = "QUORATE_AMQP_PRODUCT")]
+        product: String,
+        /// Version that the node reports to AMQP clients.
+        #[arg(id = "amqp.version", long = "amqp-version", value_name = "VERSION", env = "QUORATE_AMQP_VERSION")]
+        version: String,
     }
 }
 

@@ -85,12 +85,13 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     apply(&mut raw.auto_create_topics, &mut config.auto_create_topics);
     apply(&mut raw.insecure, &mut config.insecure);
 
-    let RawSettings { listen, advertise, limits, consensus, storage, trace, tls, auth, .. } = raw;
+    let RawSettings { listen, advertise, limits, consensus, storage, trace, tls, auth, amqp, .. } = raw;
     apply(&mut listen.client, &mut config.listen.client);
     apply(&mut listen.peer, &mut config.listen.peer);
     apply_address(&mut listen.http, &mut config.listen.http);
     config.listen.dashboard = Some(DASHBOARD_ADDRESS.to_owned());
     apply_address(&mut listen.dashboard, &mut config.listen.dashboard);
+    apply_address(&mut listen.amqp, &mut config.listen.amqp);
     config.advertise.client = advertise.client.clone();
     config.advertise.peer = advertise.peer.clone();
     config.advertise.dashboard = advertise.dashboard.clone();
@@ -101,6 +102,10 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     let enabled = *auth.enabled.get_or_insert(false);
     let Auth { jwks_file, jwt_issuer, jwt_audience, admin_password_file, .. } = auth.clone();
     config.auth = AuthConfig { enabled, jwks_file, jwt_issuer, jwt_audience, admin_password_file };
+
+    apply(&mut amqp.allow_plaintext, &mut config.amqp.allow_plaintext);
+    apply(&mut amqp.product, &mut config.amqp.product);
+    apply(&mut amqp.version, &mut config.amqp.version);
 
     apply_ms(&mut limits.session_timeout_ms, &mut config.session_timeout);
     apply_ms(&mut limits.operation_timeout_ms, &mut config.operation_timeout);

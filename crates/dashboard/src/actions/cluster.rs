@@ -135,6 +135,9 @@ pub(super) async fn close_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         "proxy" => {
             "Another node forwards this user's calls over this connection, so several clients may be interrupted."
         }
+        "amqp" => {
+            "Its consumers are detached. Its exclusive and auto-delete queues are deleted with their messages."
+        }
         _ => "Its calls fail, and its consumers are detached. No message is lost.",
     };
     Ok(Dialog::new(visit, Tab::Connections, "Close")

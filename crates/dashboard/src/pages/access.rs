@@ -91,7 +91,12 @@ fn is_admin(user: &v1::User) -> bool {
 
 /// Describes a grant, such as "publish and consume orders.# in shop".
 fn describe(grant: &v1::Grant) -> String {
-    let names = if grant.name_filter == "#" { "everything" } else { &grant.name_filter };
+    let names = match grant.name_regex.as_deref() {
+        Some("") => "nothing".to_owned(),
+        Some(regex) => format!("names that match {regex}"),
+        None if grant.name_filter == "#" => "everything".to_owned(),
+        None => grant.name_filter.clone(),
+    };
     let namespace = if grant.namespace == "*" { "all namespaces" } else { &grant.namespace };
     format!("{} {names} in {namespace}", join_with_and(&grant.permissions))
 }

@@ -1,7 +1,8 @@
 //! The signed-in user and their permissions.
 
 use quorate_client::v1;
-use quorate_types::{Filter, Permission};
+use quorate_node::NameMatcher;
+use quorate_types::Permission;
 
 /// The user who looks at a page.
 ///
@@ -12,12 +13,12 @@ pub(crate) struct Viewer {
     /// Empty if authentication is off.
     pub(crate) user: String,
     pub(crate) roles: Vec<String>,
-    grants: Vec<(v1::Grant, Filter)>,
+    grants: Vec<(v1::Grant, NameMatcher)>,
 }
 
 impl Viewer {
     pub(crate) fn new(identity: v1::WhoAmIResponse) -> Self {
-        let parse = |grant: v1::Grant| Filter::parse(&grant.name_filter).ok().map(|names| (grant, names));
+        let parse = |grant: v1::Grant| NameMatcher::of_grant(&grant).ok().map(|names| (grant, names));
         Self {
             user: identity.user,
             roles: identity.roles,
@@ -31,17 +32,17 @@ impl Viewer {
 
     /// Whether the user has a permission for a topic or subscription.
     pub(crate) fn may(&self, permission: Permission, namespace: &str, name: &str) -> bool {
-        self.filters(Some(permission), namespace).any(|names| names.matches(name))
+        self.matchers(Some(permission), namespace).any(|names| names.matches(name))
     }
 
     /// Whether the user has a permission for at least some names of a namespace.
     pub(crate) fn may_some(&self, permission: Permission, namespace: &str) -> bool {
-        self.filters(Some(permission), namespace).next().is_some()
+        self.matchers(Some(permission), namespace).any(|names| !names.pattern().matches_none())
     }
 
     /// Whether the user has a permission for all names of a namespace.
     pub(crate) fn may_all(&self, permission: Permission, namespace: &str) -> bool {
-        self.filters(Some(permission), namespace).any(|names| names.as_str() == "#")
+        self.matchers(Some(permission), namespace).any(|names| names.pattern().matches_all())
     }
 
     /// Whether the user may administer the cluster.
@@ -51,21 +52,25 @@ impl Viewer {
 
     /// Whether the user has any permission in a namespace.
     pub(crate) fn sees_namespace(&self, namespace: &str) -> bool {
-        self.filters(None, namespace).next().is_some()
+        self.matchers(None, namespace).next().is_some()
     }
 
     /// Whether the user has any permission for a topic or subscription.
     pub(crate) fn sees(&self, namespace: &str, name: &str) -> bool {
-        self.filters(None, namespace).any(|names| names.as_str() == "#" || names.matches(name))
+        self.matchers(None, namespace).any(|names| names.matches(name))
     }
 
     /// Whether the user sees all topics and subscriptions of a namespace.
     pub(crate) fn sees_all(&self, namespace: &str) -> bool {
-        self.filters(None, namespace).any(|names| names.as_str() == "#")
+        self.matchers(None, namespace).any(|names| names.pattern().matches_all())
     }
 
-    /// The name filters of the grants for a namespace that include `permission`, or any permission if it is `None`.
-    fn filters(&self, permission: Option<Permission>, namespace: &str) -> impl Iterator<Item = &Filter> {
+    /// The matchers of the grants for a namespace that include `permission`, or any permission if it is `None`.
+    fn matchers(
+        &self,
+        permission: Option<Permission>,
+        namespace: &str,
+    ) -> impl Iterator<Item = &NameMatcher> {
         let applies = move |grant: &v1::Grant| {
             let is_wanted = |granted: &String| permission.is_none_or(|wanted| granted == wanted.as_str());
             ["*", namespace].contains(&grant.namespace.as_str()) && grant.permissions.iter().any(is_wanted)
@@ -80,7 +85,12 @@ mod tests {
 
     fn viewer(permission: &str, namespace: &str, name_filter: &str) -> Viewer {
         let (namespace, name_filter) = (namespace.to_owned(), name_filter.to_owned());
-        let grants = vec![v1::Grant { permissions: vec![permission.to_owned()], namespace, name_filter }];
+        let grants = vec![v1::Grant {
+            permissions: vec![permission.to_owned()],
+            namespace,
+            name_filter,
+            name_regex: None,
+        }];
         Viewer::new(v1::WhoAmIResponse { grants, ..Default::default() })
     }
 
@@ -90,6 +100,22 @@ mod tests {
         assert!(clerk.may(Permission::Consume, "shop", "orders.eu") && clerk.sees("shop", "orders"));
         assert!(!clerk.may(Permission::Configure, "shop", "orders.eu"));
         assert!(!clerk.sees("shop", "payments") && !clerk.sees_all("shop") && !clerk.sees_namespace("bank"));
+    }
+
+    #[test]
+    fn regular_expression_hides_the_names_that_it_does_not_match() {
+        let grant = v1::Grant {
+            permissions: vec!["consume".to_owned()],
+            namespace: "shop".to_owned(),
+            name_filter: String::new(),
+            name_regex: Some("^(?!salaries)".to_owned()),
+        };
+
+        let clerk = Viewer::new(v1::WhoAmIResponse { grants: vec![grant], ..Default::default() });
+
+        assert!(clerk.sees("shop", "orders"));
+        assert!(!clerk.sees("shop", "salaries.eu"));
+        assert!(!clerk.sees_all("shop"));
     }
 
     #[test]

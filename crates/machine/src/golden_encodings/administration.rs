@@ -13,8 +13,8 @@ use crate::system::quota::{Quota, QuotaTarget};
 use crate::system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};
 use crate::system::{Drain, NodeStatus};
 use quorate_types::{
-    Filter, GroupId, Incarnation, Millis, NamespaceId, NodeId, Permission, RoleName, ShardPlace, Shards,
-    UserName,
+    Filter, GroupId, Incarnation, Millis, NamePattern, NamespaceId, NodeId, Permission, RoleName, ShardPlace,
+    Shards, UserName,
 };
 use std::time::Duration;
 
@@ -37,12 +37,12 @@ fn user() -> UserRecord {
 }
 
 fn role() -> RoleRecord {
-    let grant = |namespace, names: &str| Grant {
-        permissions: Permission::ALL.to_vec(),
-        namespace,
-        names: Filter::parse(names).unwrap(),
-    };
-    RoleRecord { name: role_name(), grants: vec![grant(None, "#"), grant(Some(namespace()), "orders.*")] }
+    let grant = |namespace, names| Grant { permissions: Permission::ALL.to_vec(), namespace, names };
+    let grants = vec![
+        grant(None, NamePattern::Filter(Filter::parse("orders.*").unwrap())),
+        grant(Some(namespace()), NamePattern::Regex("^app-".to_owned())),
+    ];
+    RoleRecord { name: role_name(), grants }
 }
 
 fn quota() -> Quota {

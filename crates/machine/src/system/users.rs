@@ -1,6 +1,6 @@
 //! Users, roles and the permissions that roles grant. They are stored in the system group.
 
-use quorate_types::{Filter, NamespaceName, Permission, RoleName, UserName};
+use quorate_types::{NamePattern, NamespaceName, Permission, RoleName, UserName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -35,32 +35,27 @@ pub struct RoleRecord {
     pub grants: Vec<Grant>,
 }
 
-/// Permissions for the topics and subscriptions whose names match a filter.
+/// Permissions for the topics and subscriptions whose names match a pattern.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     /// The permissions that are granted.
     pub permissions: Vec<Permission>,
     /// The namespace in which the grant applies. `None` means all namespaces, including future ones.
     pub namespace: Option<NamespaceName>,
-    /// The filter that the name of a topic or subscription must match. Names are treated as words separated by dots.
-    pub names: Filter,
+    /// The pattern that the name of a topic or subscription must match.
+    pub names: NamePattern,
 }
 
 impl Grant {
-    /// Whether the grant includes `permission` for the topic or subscription `name`.
-    pub fn permits(&self, permission: Permission, namespace: &str, name: &str) -> bool {
-        self.permits_somewhere(permission, namespace) && self.names.matches(name)
-    }
-
-    /// Whether the grant includes `permission` for at least some names in the namespace.
-    pub fn permits_somewhere(&self, permission: Permission, namespace: &str) -> bool {
+    /// Whether the grant includes `permission` in the namespace, regardless of its names.
+    pub fn applies_in(&self, permission: Permission, namespace: &str) -> bool {
         self.permissions.contains(&permission)
             && self.namespace.as_ref().is_none_or(|n| n.as_str() == namespace)
     }
 
     /// Whether the grant includes `permission` for all names in all namespaces.
     pub fn permits_everywhere(&self, permission: Permission) -> bool {
-        self.permissions.contains(&permission) && self.namespace.is_none() && self.names.as_str() == "#"
+        self.permissions.contains(&permission) && self.namespace.is_none() && self.names.matches_all()
     }
 }
 

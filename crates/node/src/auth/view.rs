@@ -1,9 +1,10 @@
 //! A node's in-memory copy of the users and roles, and the evaluation of their grants. A *grant* gives a role
-//! permissions for the names that match a filter, in one namespace or in all.
+//! permissions for the names that match a pattern, in one namespace or in all.
 
 use super::caller::{NAME_BYTES_MAX, Requirement};
+use super::name_matcher::NameMatcher;
 use quorate_machine::{Grant, PasswordHash, System};
-use quorate_types::{Filter, Permission, RoleName};
+use quorate_types::{NamePattern, Permission, RoleName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -18,7 +19,21 @@ pub(super) struct User {
 #[derive(Debug, Default)]
 pub(crate) struct AccessView {
     pub(super) users: BTreeMap<String, User>,
-    roles: BTreeMap<String, Vec<Grant>>,
+    roles: BTreeMap<String, Vec<CompiledGrant>>,
+}
+
+/// A grant, and the matcher for its names.
+#[derive(Debug)]
+struct CompiledGrant {
+    grant: Grant,
+    names: NameMatcher,
+}
+
+fn compile(grants: Vec<Grant>) -> Vec<CompiledGrant> {
+    grants
+        .into_iter()
+        .map(|grant| CompiledGrant { names: NameMatcher::new(grant.names.clone()), grant })
+        .collect()
 }
 
 impl AccessView {
@@ -27,7 +42,7 @@ impl AccessView {
             let roles = user.roles.iter().map(ToString::to_string).collect();
             (user.name.to_string(), User { password: user.password, roles })
         });
-        let roles = system.roles().into_iter().map(|role| (role.name.to_string(), role.grants));
+        let roles = system.roles().into_iter().map(|role| (role.name.to_string(), compile(role.grants)));
         Self { users: users.collect(), roles: roles.collect() }
     }
 
@@ -44,13 +59,15 @@ impl AccessView {
         if roles.iter().any(|role| role == RoleName::ADMIN) {
             return vec![unlimited_grant()];
         }
-        roles.iter().filter_map(|role| self.roles.get(role)).flatten().cloned().collect()
+
+        let grants = roles.iter().filter_map(|role| self.roles.get(role)).flatten();
+        grants.map(|compiled| compiled.grant.clone()).collect()
     }
 }
 
 /// The grant that permits everything. It describes the built-in admin role, and unrestricted callers.
 pub(super) fn unlimited_grant() -> Grant {
-    Grant { permissions: Permission::ALL.to_vec(), namespace: None, names: Filter::all() }
+    Grant { permissions: Permission::ALL.to_vec(), namespace: None, names: NamePattern::all() }
 }
 
 /// The names in one namespace for which a caller has any permission. It evaluates [`Requirement::AnyOnName`] for many
@@ -58,13 +75,15 @@ pub(super) fn unlimited_grant() -> Grant {
 #[derive(Debug)]
 pub(crate) enum VisibleNames {
     All,
-    Matching(Vec<Filter>),
+    Matching(Vec<NameMatcher>),
 }
 
 impl VisibleNames {
-    pub(crate) fn new(mut grants: Vec<Grant>, namespace: &str) -> Self {
+    pub(crate) fn new(grants: Vec<Grant>, namespace: &str) -> Self {
+        let mut grants = compile(grants);
         grants.retain(|grant| Requirement::AnyInNamespace(namespace).is_met_by(grant));
-        if grants.iter().any(|grant| grant.names.matches_all()) {
+
+        if grants.iter().any(|grant| grant.names.pattern().matches_all()) {
             return Self::All;
         }
         Self::Matching(grants.into_iter().map(|grant| grant.names).collect())
@@ -73,35 +92,36 @@ impl VisibleNames {
     pub(crate) fn contains(&self, name: &str) -> bool {
         match self {
             Self::All => true,
-            Self::Matching(filters) => filters.iter().any(|filter| filter.matches(name)),
+            Self::Matching(matchers) => matchers.iter().any(|names| names.matches(name)),
         }
     }
 }
 
 impl Requirement<'_> {
-    fn is_met_by(self, grant: &Grant) -> bool {
+    fn is_met_by(self, CompiledGrant { grant, names }: &CompiledGrant) -> bool {
+        let includes_any = |permissions: &[Permission], namespace| {
+            permissions
+                .iter()
+                .any(|permission| grant.applies_in(*permission, namespace_or_default(namespace)))
+        };
+
         match self {
             Self::OnName(permission, namespace, name) => {
-                grant.permits(permission, namespace_or_default(namespace), matched_part(name))
-            }
-            Self::OnSomeName(permission, namespace) => {
-                grant.permits_somewhere(permission, namespace_or_default(namespace))
+                includes_any(&[permission], namespace) && names.matches(matched_part(name))
             }
             Self::EitherOnName(permissions, namespace, name) => {
-                let name = matched_part(name);
-                permissions.iter().any(|p| grant.permits(*p, namespace_or_default(namespace), name))
+                includes_any(&permissions, namespace) && names.matches(matched_part(name))
             }
             Self::AnyOnName(namespace, name) => {
-                let name = matched_part(name);
-                Permission::ALL.iter().any(|p| grant.permits(*p, namespace_or_default(namespace), name))
+                includes_any(&Permission::ALL, namespace) && names.matches(matched_part(name))
             }
-            Self::AnyInNamespace(namespace) => {
-                Permission::ALL.iter().any(|p| grant.permits_somewhere(*p, namespace_or_default(namespace)))
+            Self::OnSomeName(permission, namespace) => {
+                includes_any(&[permission], namespace) && !grant.names.matches_none()
             }
             Self::OnAllNames(permission, namespace) => {
-                grant.permits_somewhere(permission, namespace_or_default(namespace))
-                    && grant.names.as_str() == "#"
+                includes_any(&[permission], namespace) && grant.names.matches_all()
             }
+            Self::AnyInNamespace(namespace) => includes_any(&Permission::ALL, namespace),
             Self::Global(permission) => grant.permits_everywhere(permission),
         }
     }
@@ -125,7 +145,7 @@ impl AccessView {
         let roles = [name.to_owned()].into();
         Self {
             users: BTreeMap::from([(name.to_owned(), User { password, roles })]),
-            roles: BTreeMap::from([(name.to_owned(), grants)]),
+            roles: BTreeMap::from([(name.to_owned(), compile(grants))]),
         }
     }
 }
@@ -133,13 +153,13 @@ impl AccessView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_types::NamespaceName;
+    use quorate_types::{Filter, NamespaceName};
 
     fn grant(permission: Permission, namespace: Option<&str>, names: &str) -> Grant {
         Grant {
             permissions: vec![permission],
             namespace: namespace.map(|n| NamespaceName::parse(n).unwrap()),
-            names: Filter::parse(names).unwrap(),
+            names: NamePattern::Filter(Filter::parse(names).unwrap()),
         }
     }
 
@@ -163,6 +183,26 @@ mod tests {
         assert!(!may(Requirement::Global(Administer)) && may(Requirement::Global(Configure)));
         assert!(!view.permits(&["other".to_owned()], Requirement::AnyInNamespace("shop")));
         assert!(view.permits(&["admin".to_owned()], Requirement::Global(Administer)));
+    }
+
+    #[test]
+    fn regular_expression_decides_for_names_and_for_the_namespace() {
+        use Permission::{Configure, Consume, Publish};
+        let regex = |permission, regex: &str| Grant {
+            names: NamePattern::Regex(regex.to_owned()),
+            ..grant(permission, Some("shop"), "#")
+        };
+        let grants = vec![regex(Publish, r"^(?!amq\.)"), regex(Consume, ".*"), regex(Configure, "")];
+        let view = AccessView::with_user("clerk", None, grants);
+        let may = |required| view.permits(&["clerk".to_owned()], required);
+
+        assert!(may(Requirement::OnName(Publish, "shop", "orders")));
+        assert!(!may(Requirement::OnName(Publish, "shop", "amq.topic")));
+        assert!(!may(Requirement::OnName(Publish, "bank", "orders")));
+        assert!(!may(Requirement::OnAllNames(Publish, "shop")));
+        assert!(may(Requirement::OnAllNames(Consume, "shop")));
+        assert!(!may(Requirement::OnName(Configure, "shop", "orders")));
+        assert!(!may(Requirement::OnSomeName(Configure, "shop")));
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! The settings of a node and their validation. The binary parses them from flags, environment variables and a file.
 
+pub(crate) mod amqp;
 pub(crate) mod auth;
 mod dashboard;
 pub(crate) mod tls;
 
+use crate::config::amqp::AmqpConfig;
 use crate::config::auth::AuthConfig;
 use crate::config::tls::TlsConfig;
 use quorate_consensus::ConsensusOptions;
@@ -32,6 +34,8 @@ pub struct Config {
     pub tls: TlsConfig,
     /// Authentication settings. Default: off.
     pub auth: AuthConfig,
+    /// Settings of the AMQP port.
+    pub amqp: AmqpConfig,
     /// Allows listening on a non-loopback address without TLS or authentication. Default: off.
     pub insecure: bool,
     /// Allows this node to be added to an existing cluster that does not know its ID. If the node is not in `peers`, it
@@ -102,6 +106,8 @@ pub struct ListenConfig {
     pub http: Option<String>,
     /// For the router that is passed to [`crate::Node::serve_web`]. Default `None`: not served.
     pub dashboard: Option<String>,
+    /// For clients that use AMQP 0-9-1, without TLS. Default `None`: not served.
+    pub amqp: Option<String>,
 }
 
 /// The addresses that the node advertises. Each defaults to the bound address, except as noted.
@@ -188,11 +194,13 @@ impl Default for Config {
                 peer: "127.0.0.1:7421".to_owned(),
                 http: Some("127.0.0.1:7431".to_owned()),
                 dashboard: None,
+                amqp: None,
             },
             advertise: AdvertiseConfig::default(),
             peers: BTreeMap::new(),
             tls: TlsConfig::default(),
             auth: AuthConfig::default(),
+            amqp: AmqpConfig::default(),
             insecure: false,
             join: false,
             zone: String::new(),
@@ -233,6 +241,7 @@ impl Config {
         let optional = [
             ("listen.http", &self.listen.http),
             ("listen.dashboard", &self.listen.dashboard),
+            ("listen.amqp", &self.listen.amqp),
             ("advertise.client", &self.advertise.client),
             ("advertise.peer", &self.advertise.peer),
             ("trace.collector", &self.trace.collector),

@@ -101,6 +101,22 @@ pub enum ExposureError {
         /// The listen address of the client port or the dashboard.
         address: String,
     },
+    /// The AMQP port, which has no TLS, is exposed without the operator's consent.
+    #[error(
+        "{address} is reachable from other machines, but AMQP traffic, including passwords, is not encrypted: set amqp.allow_plaintext = true if the network is private, or listen on 127.0.0.1"
+    )]
+    AmqpInPlainText {
+        /// The listen address of the AMQP port.
+        address: String,
+    },
+    /// The AMQP port would accept any user name and password.
+    #[error(
+        "{address} is reachable from other machines, but AMQP clients are not authenticated: set auth.enabled = true, listen on 127.0.0.1, or pass --insecure"
+    )]
+    UnauthenticatedAmqp {
+        /// The listen address of the AMQP port.
+        address: String,
+    },
     /// Peers are not authenticated, so any connection to the peer port is trusted as a node.
     #[error(
         "{address} is reachable from other machines, and any connection to it is trusted as a node: set tls.peer_cert, tls.peer_key and tls.peer_ca, listen on 127.0.0.1, or pass --insecure"
@@ -128,6 +144,7 @@ impl Config {
         if self.insecure {
             return Ok(());
         }
+
         let mut for_clients = std::iter::once(&self.listen.client).chain(&self.listen.dashboard);
         if let Some(address) = for_clients.find(|address| !is_loopback(address)).cloned() {
             if self.tls.client_cert.is_none() {
@@ -137,6 +154,17 @@ impl Config {
                 return Err(ExposureError::UnauthenticatedClients { address });
             }
         }
+
+        if let Some(address) = self.listen.amqp.clone().filter(|address| !is_loopback(address)) {
+            if !self.amqp.allow_plaintext {
+                return Err(ExposureError::AmqpInPlainText { address });
+            }
+            // Without TLS there are no client certificates, so `tls.client_ca` does not protect this port.
+            if !self.auth.enabled {
+                return Err(ExposureError::UnauthenticatedAmqp { address });
+            }
+        }
+
         if !is_loopback(&self.listen.peer) && self.tls.peer_ca.is_none() {
             return Err(ExposureError::UnauthenticatedPeers { address: self.listen.peer.clone() });
         }
@@ -207,6 +235,28 @@ mod tests {
         assert_eq!(config.check_exposure(), Err(ExposureError::UnauthenticatedClients { address }));
         config.auth.enabled = true;
         assert_eq!(config.check_exposure(), Ok(()));
+    }
+
+    #[test]
+    fn exposed_amqp_port_needs_consent_and_authentication() {
+        let address = "0.0.0.0:5672".to_owned();
+        let mut config = Config::default();
+        config.listen.amqp = Some("127.0.0.1:5672".to_owned());
+        assert_eq!(config.check_exposure(), Ok(()));
+
+        config.listen.amqp = Some(address.clone());
+        config.tls.client_ca = path("ca");
+        assert_eq!(config.check_exposure(), Err(ExposureError::AmqpInPlainText { address: address.clone() }));
+
+        config.amqp.allow_plaintext = true;
+        assert_eq!(config.check_exposure(), Err(ExposureError::UnauthenticatedAmqp { address }));
+
+        config.auth.enabled = true;
+        assert_eq!(config.check_exposure(), Ok(()));
+
+        // The consent covers no other port.
+        config.listen.client = "0.0.0.0:7411".to_owned();
+        assert!(matches!(config.check_exposure(), Err(ExposureError::ClientsInPlainText { .. })));
     }
 
     #[test]

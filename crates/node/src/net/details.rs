@@ -7,10 +7,15 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
 
+/// Clients choose the names of their connections, and a page of the list must stay small.
+const CONNECTION_NAME_BYTES_MAX: usize = 255;
+
 /// The protocol that a port serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Grpc,
+    /// AMQP 0-9-1.
+    Amqp,
     /// gRPC calls of one user that another node passes on.
     Proxy,
     Dashboard,
@@ -25,6 +30,7 @@ impl Protocol {
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Grpc => "grpc",
+            Self::Amqp => "amqp",
             Self::Proxy => "proxy",
             Self::Dashboard => "dashboard",
             Self::Peer => "peer",
@@ -49,18 +55,43 @@ pub(crate) struct ConnectionDetails {
     pub(crate) opened_at: Instant,
     /// Set when the connection is established, if clients authenticate.
     pub(super) user: OnceLock<String>,
+    amqp: OnceLock<AmqpDetails>,
     /// By the number in their ID, which is unique on this node.
     consumers: Mutex<BTreeMap<u64, Arc<ConsumerDetails>>>,
 }
 
 impl ConnectionDetails {
     pub(super) fn new(number: u64, origin: Origin) -> Self {
-        Self { number, origin, opened_at: Instant::now(), user: OnceLock::new(), consumers: Mutex::default() }
+        Self {
+            number,
+            origin,
+            opened_at: Instant::now(),
+            user: OnceLock::new(),
+            amqp: OnceLock::new(),
+            consumers: Mutex::default(),
+        }
     }
 
     /// The user who made the connection's first authenticated request.
     pub(crate) fn user(&self) -> Option<&str> {
         self.user.get().map(String::as_str)
+    }
+
+    /// Records what an AMQP client has said in its handshake. Only the first call has an effect. A long name is cut.
+    pub(crate) fn set_amqp(&self, virtual_host: &str, connection_name: Option<&str>) {
+        let name = connection_name.unwrap_or_default();
+        let name = &name[..name.floor_char_boundary(CONNECTION_NAME_BYTES_MAX)];
+
+        self.amqp.get_or_init(|| AmqpDetails {
+            virtual_host: virtual_host.to_owned(),
+            // The name is shown on operators' terminals.
+            connection_name: name.replace(char::is_control, " "),
+        });
+    }
+
+    /// `None` until an AMQP client has opened a virtual host, and for other protocols.
+    pub(crate) fn amqp(&self) -> Option<&AmqpDetails> {
+        self.amqp.get()
     }
 
     /// The consumers that are attached through this connection, oldest first.
@@ -74,6 +105,13 @@ impl ConnectionDetails {
         self.consumers.lock().insert(consumer.id.number, Arc::clone(&consumer));
         ListedConsumer { connection: Arc::clone(self), consumer }
     }
+}
+
+/// The facts about an AMQP connection that a list of connections shows.
+pub(crate) struct AmqpDetails {
+    pub(crate) virtual_host: String,
+    /// The name that the client has given its connection. Empty if it has given none.
+    pub(crate) connection_name: String,
 }
 
 /// The facts about a consumer that a list of connections shows.

@@ -52,7 +52,7 @@ pub enum StartError {
     Bind {
         /// The configured address.
         address: String,
-        /// The purpose of the port: clients, peers, HTTP or the dashboard.
+        /// The purpose of the port: clients, peers, HTTP, the dashboard or AMQP.
         what: &'static str,
         /// The I/O error.
         source: io::Error,
@@ -89,6 +89,8 @@ pub struct Addresses {
     pub http: Option<SocketAddr>,
     /// The port for the dashboard, if enabled.
     pub dashboard: Option<SocketAddr>,
+    /// The AMQP port, if enabled.
+    pub amqp: Option<SocketAddr>,
 }
 
 /// A running node. Dropping it stops nothing: call [`Node::shutdown`].

@@ -1,4 +1,4 @@
-//! Binds the ports of a node (clients, peers, HTTP and dashboard), and gives each its TLS settings and connection limits.
+//! Binds the ports of a node (clients, peers, HTTP, dashboard and AMQP), and gives each its TLS settings and connection limits.
 
 use super::StartError;
 use crate::config::Config;
@@ -14,6 +14,7 @@ pub(super) struct Listeners {
     pub(super) peer: Port,
     pub(super) http: Option<Port>,
     pub(super) dashboard: Option<Port>,
+    pub(super) amqp: Option<Port>,
 }
 
 /// Binds all ports of the configuration.
@@ -48,7 +49,7 @@ pub(super) async fn bind(
     let table = ConnectionTable::new(limits, metrics.peer_connections.clone());
     let peer = open("peers", &listen.peer, Protocol::Peer, environment.peer_tls.clone(), table).await?;
 
-    let mut ports = Listeners { client, peer, http: None, dashboard: None };
+    let mut ports = Listeners { client, peer, http: None, dashboard: None, amqp: None };
     if let Some(address) = &listen.http {
         let table = ConnectionTable::new(limits, Connections::default());
         ports.http = Some(open("HTTP", address, Protocol::Http, None, table).await?);
@@ -58,6 +59,10 @@ pub(super) async fn bind(
         // Share the client port's table, so that a user's connections to both ports count against the same limits.
         let table = Arc::clone(&ports.client.connection_table);
         ports.dashboard = Some(open("the dashboard", address, Protocol::Dashboard, tls, table).await?);
+    }
+    if let Some(address) = &listen.amqp {
+        let table = Arc::clone(&ports.client.connection_table);
+        ports.amqp = Some(open("AMQP", address, Protocol::Amqp, None, table).await?);
     }
     Ok(ports)
 }

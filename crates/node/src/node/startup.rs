@@ -60,6 +60,7 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
         peer: listeners.peer.listener.address,
         http: listeners.http.as_ref().map(|port| port.listener.address),
         dashboard: listeners.dashboard.as_ref().map(|port| port.listener.address),
+        amqp: listeners.amqp.as_ref().map(|port| port.listener.address),
     };
     let (identity, storage) = data_directory::open(&config, &environment, &addresses).await?;
     let me = own_record(&config, &identity, &addresses);

@@ -1,10 +1,10 @@
 //! `quorate.v1.Access`: manages users and roles, which are stored in the system group (group 0).
 
-use crate::auth::Passwords;
+use crate::auth::{NameMatcher, Passwords};
 use crate::data::gateway::Gateway;
 use crate::rpc::read_system;
 use quorate_machine::{AccessChange, Grant, RoleRecord, SystemOp, UserChange, UserRecord};
-use quorate_types::{Filter, GroupId, NamespaceName, Permission, Refusal, RoleName, UserName};
+use quorate_types::{GroupId, NamePattern, NamespaceName, Permission, Refusal, RoleName, UserName};
 use quorate_wire::v1;
 
 /// The namespace of a grant that applies to all namespaces.
@@ -117,7 +117,7 @@ pub(crate) fn grant(proto: &v1::Grant) -> Result<Grant, Refusal> {
         EVERY_NAMESPACE => None,
         name => Some(NamespaceName::parse(name).map_err(Refusal::invalid)?),
     };
-    let names = Filter::parse(&proto.name_filter).map_err(Refusal::invalid)?;
+    let names = NameMatcher::of_grant(proto)?.pattern().clone();
     let permissions = proto.permissions.iter().map(permission).collect::<Result<_, _>>()?;
     Ok(Grant { permissions, namespace, names })
 }
@@ -125,7 +125,12 @@ pub(crate) fn grant(proto: &v1::Grant) -> Result<Grant, Refusal> {
 pub(crate) fn grant_to_proto(grant: &Grant) -> v1::Grant {
     let namespace = grant.namespace.as_ref().map_or(EVERY_NAMESPACE, |n| n.as_str()).to_owned();
     let permissions = grant.permissions.iter().map(ToString::to_string).collect();
-    v1::Grant { permissions, namespace, name_filter: grant.names.to_string() }
+    let unnamed = v1::Grant { permissions, namespace, ..v1::Grant::default() };
+
+    match &grant.names {
+        NamePattern::Filter(filter) => v1::Grant { name_filter: filter.to_string(), ..unnamed },
+        NamePattern::Regex(regex) => v1::Grant { name_regex: Some(regex.clone()), ..unnamed },
+    }
 }
 
 fn user_to_proto(user: &UserRecord) -> v1::User {

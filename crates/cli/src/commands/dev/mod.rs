@@ -1,6 +1,7 @@
 //! `quorate dev`: runs a local cluster as child processes, and restarts nodes that exit.
 
 mod auth;
+mod ports;
 
 use crate::failure::{Failure, describe_process_error};
 use crate::output::{Output, counted};
@@ -8,11 +9,10 @@ use crate::signals::Signals;
 use crate::temp_cluster::{READY_TIMEOUT, STOP_TIMEOUT, current_binary};
 use auth::AuthFiles;
 use clap::Args;
-use quorate_processes::{ClusterSpec, LocalCluster, Ports, ProcessError};
+use ports::DEFAULT_BASE_PORT;
+use quorate_processes::{ClusterSpec, LocalCluster, ProcessError};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -44,9 +44,9 @@ pub(crate) struct DevArgs {
     dir: PathBuf,
     /// Client port of the first node.
     ///
-    /// The other nodes use the following ports. Peer ports are 10 higher, HTTP ports 20 higher, and dashboard
-    /// ports 30 higher.
-    #[arg(long, value_name = "PORT", default_value_t = 7411)]
+    /// The other nodes use the following ports. Peer ports are 10 higher, HTTP ports 20 higher, dashboard
+    /// ports 30 higher, and AMQP ports 40 higher. With the default, the AMQP ports start at 5672 if those are free.
+    #[arg(long, value_name = "PORT", default_value_t = DEFAULT_BASE_PORT)]
     base_port: u16,
     /// Require clients to log in, and create the user `admin`.
     ///
@@ -60,8 +60,7 @@ pub(crate) async fn run(args: DevArgs, output: Output) -> Result<(), Failure> {
     let count: u16 = if args.nodes == "1" { 1 } else { 3 };
     let signals = Signals::catch()?;
     check_directory(&args.dir, count)?;
-    let ports = Ports::from_base(args.base_port, count)?;
-    check_ports(&ports)?;
+    let ports = ports::choose(args.base_port, count)?;
     let auth = args.auth.then(|| AuthFiles::create(&args.dir)).transpose()?;
     let mut arguments = vec!["--auto-create-topics=true".to_owned()];
     arguments.extend(auth.iter().flat_map(AuthFiles::node_arguments));
@@ -77,25 +76,6 @@ pub(crate) async fn run(args: DevArgs, output: Output) -> Result<(), Failure> {
     signals.exit_on_next();
     let stop_result = stop(&mut processes, output).await;
     result.and(stop_result)
-}
-
-/// Fails if a port is taken. Without this check, the nodes of another cluster could answer the readiness probes.
-fn check_ports(ports: &[Ports]) -> Result<(), Failure> {
-    let is_taken = |port: &u16| {
-        TcpListener::bind((Ipv4Addr::LOCALHOST, *port))
-            .is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
-    };
-    let mut taken: Vec<u16> = ports.iter().flat_map(|ports| ports.all()).filter(is_taken).collect();
-    taken.sort_unstable();
-    let taken: Vec<String> = taken.iter().map(u16::to_string).collect();
-    let subject = match taken.as_slice() {
-        [] => return Ok(()),
-        [port] => format!("port {port} is"),
-        ports => format!("ports {} are", ports.join(", ")),
-    };
-    let advice = "Stop it, or start a second cluster with another --base-port and --dir";
-    let message = format!("{subject} already in use. Is another `quorate dev` running? {advice}");
-    Err(Failure::CannotStart { code: "ADDRESS_IN_USE", message })
 }
 
 /// Fails if the directory holds a cluster of another size, whose nodes would not know each other.
@@ -181,6 +161,8 @@ fn print_welcome(
 ) -> Result<(), Failure> {
     let addresses = processes.addresses();
     let dashboards = processes.dashboard_urls();
+    let amqp_urls: Vec<String> =
+        processes.amqp_addresses().iter().map(|address| format!("amqp://{address}")).collect();
     let password_file = auth.map(|auth| auth.password_file.display().to_string());
     if output.is_json() {
         let pids: Vec<_> = processes.nodes().iter().map(|n| n.pid()).collect();
@@ -188,14 +170,17 @@ fn print_welcome(
             "ready": true,
             "nodes": addresses,
             "dashboards": dashboards,
+            "amqp": amqp_urls,
             "pids": pids,
             "password_file": password_file,
         }));
     }
     let mut dashboard = dashboards.first().cloned().unwrap_or_default();
+    let amqp_login = if auth.is_some() { "log in as admin" } else { "any user, such as guest" };
+    let amqp = format!("{} ({amqp_login})", amqp_urls.join(" "));
     let mut exports = String::new();
     // By default, commands connect to the default ports of `dev`.
-    if args.base_port != 7411 {
+    if args.base_port != DEFAULT_BASE_PORT {
         exports += &format!("  export QUORATE_NODES={}\n", addresses.join(","));
     }
     if let Some(file) = password_file {
@@ -206,7 +191,7 @@ fn print_welcome(
     let pids: Vec<String> =
         processes.nodes().iter().filter_map(|n| n.pid()).map(|pid| pid.to_string()).collect();
     output.text(format!(
-        "\nThe cluster is ready (processes {}).\n\nDashboard: {dashboard}\n\n\
+        "\nThe cluster is ready (processes {}).\n\nDashboard: {dashboard}\nAMQP:      {amqp}\n\n\
          Try, in another terminal:\n\n{exports}  \
          quorate subscription create packing orders '*.paid'\n  \
          quorate publish orders 'a book' --subject 7.paid\n  \

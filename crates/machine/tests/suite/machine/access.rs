@@ -5,7 +5,7 @@ use quorate_machine::{
     AccessChange, Answer, Effect, Grant, Machine, Op, PasswordHash, Reply, RoleRecord, SystemOp, UserChange,
     UserRecord,
 };
-use quorate_types::{Filter, GroupId, Permission, Reason, RoleName, UserName};
+use quorate_types::{Filter, GroupId, NamePattern, Permission, Reason, RoleName, UserName};
 
 fn name(name: &str) -> UserName {
     UserName::parse(name).unwrap()
@@ -28,7 +28,7 @@ fn put_role(role: &str, grants: usize) -> Op {
     let grant = Grant {
         permissions: vec![Permission::Publish],
         namespace: None,
-        names: Filter::parse("orders.#").unwrap(),
+        names: NamePattern::Filter(Filter::parse("orders.#").unwrap()),
     };
     let role = RoleRecord { name: roles(&[role])[0].clone(), grants: vec![grant; grants] };
     Op::System(SystemOp::Access(AccessChange::PutRole { role }))

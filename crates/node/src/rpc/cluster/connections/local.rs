@@ -150,6 +150,8 @@ fn connection_to_proto(
             address: consumer.remote.to_string(),
             shard: consumer.shard,
         });
+    let amqp = connection.amqp();
+
     v1::ClientConnection {
         id: id.to_string(),
         node: id.node.get(),
@@ -157,6 +159,8 @@ fn connection_to_proto(
         address: connection.origin.remote.to_string(),
         protocol: connection.origin.protocol.name().to_owned(),
         tls: connection.origin.tls,
+        virtual_host: amqp.map(|amqp| amqp.virtual_host.clone()).unwrap_or_default(),
+        name: amqp.map(|amqp| amqp.connection_name.clone()).unwrap_or_default(),
         connected_at_ms: clock.ms_at(connection.opened_at),
         consumers: consumers.collect(),
         consumers_total: held.len() as u64,

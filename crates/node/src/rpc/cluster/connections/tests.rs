@@ -146,3 +146,15 @@ async fn id_of_another_node_or_an_earlier_start_closes_nothing() {
     assert_eq!(close("1-b7-1"), Ok(()));
     assert_eq!(close("1-b7-1"), Err(Reason::ConnectionNotFound));
 }
+
+#[tokio::test]
+async fn name_of_an_amqp_connection_is_short_and_has_no_control_characters() {
+    let nodes = [node(1)];
+    let connection = connect(&nodes[0]);
+    connection.details().set_amqp("/", Some(&format!("mail\n{}", "é".repeat(1_000))));
+
+    let page = list(&nodes, &v1::ListConnectionsRequest::default()).await;
+
+    assert_eq!(page.connections[0].virtual_host, "/");
+    assert_eq!(page.connections[0].name, format!("mail {}", "é".repeat(125)));
+}

@@ -1,0 +1,122 @@
+//! Matches the names of topics and subscriptions against the pattern of a grant.
+
+use fancy_regex::{Regex, RegexBuilder};
+use quorate_types::{Filter, NamePattern, Refusal};
+use quorate_wire::v1;
+use std::sync::OnceLock;
+
+/// The longest regular expression. It has room for a list of a hundred names.
+const REGEX_BYTES_MAX: usize = 4 << 10;
+/// Limits the memory of a compiled expression. A short one with nested counted repetitions could take gigabytes.
+const COMPILED_BYTES_MAX: usize = 4 << 20;
+/// Limits the time of one match to about a millisecond. Only expressions with look-around or backreferences backtrack.
+const BACKTRACKS_MAX: usize = 20_000;
+
+/// A [`NamePattern`] that can be matched.
+#[derive(Clone, Debug)]
+pub struct NameMatcher {
+    pattern: NamePattern,
+    /// Compiled on first use, because a node reloads all roles whenever the system group changes. `None` if the
+    /// expression is invalid.
+    regex: OnceLock<Option<Regex>>,
+}
+
+impl NameMatcher {
+    pub(super) fn new(pattern: NamePattern) -> Self {
+        Self { pattern, regex: OnceLock::new() }
+    }
+
+    /// Validates and compiles the pattern of a grant.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if the filter or the regular expression is invalid, or if the grant has both.
+    pub fn of_grant(grant: &v1::Grant) -> Result<Self, Refusal> {
+        let Some(text) = &grant.name_regex else {
+            let filter = Filter::parse(&grant.name_filter).map_err(Refusal::invalid)?;
+            return Ok(Self::new(NamePattern::Filter(filter)));
+        };
+        if !grant.name_filter.is_empty() {
+            return Err(Refusal::invalid("a grant has both name_filter and name_regex: set only one"));
+        }
+
+        let regex = compile(text)?;
+        Ok(Self { pattern: NamePattern::Regex(text.clone()), regex: OnceLock::from(Some(regex)) })
+    }
+
+    /// The pattern as it is stored.
+    pub fn pattern(&self) -> &NamePattern {
+        &self.pattern
+    }
+
+    /// Returns whether the pattern matches `name`. A match that exceeds the limit on backtracking returns false.
+    pub fn matches(&self, name: &str) -> bool {
+        match &self.pattern {
+            pattern if pattern.matches_all() => true,
+            pattern if pattern.matches_none() => false,
+            NamePattern::Filter(filter) => filter.matches(name),
+            NamePattern::Regex(text) => {
+                let regex = self.regex.get_or_init(|| compile(text).ok());
+                regex.as_ref().is_some_and(|regex| regex.is_match(name).unwrap_or(false))
+            }
+        }
+    }
+}
+
+fn compile(text: &str) -> Result<Regex, Refusal> {
+    if text.len() > REGEX_BYTES_MAX {
+        let text = format!("the regular expression has {} bytes; the limit is {REGEX_BYTES_MAX}", text.len());
+        return Err(Refusal::invalid(text));
+    }
+
+    RegexBuilder::new(text)
+        .backtrack_limit(BACKTRACKS_MAX)
+        .delegate_size_limit(COMPILED_BYTES_MAX)
+        .build()
+        .map_err(|error| Refusal::invalid(format!("{text:?} is not a valid regular expression: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_types::Reason;
+
+    fn grant(regex: &str) -> v1::Grant {
+        v1::Grant { name_regex: Some(regex.to_owned()), ..v1::Grant::default() }
+    }
+
+    fn matches(regex: &str, name: &str) -> bool {
+        NameMatcher::new(NamePattern::Regex(regex.to_owned())).matches(name)
+    }
+
+    #[test]
+    fn regular_expressions_follow_the_rules_of_rabbitmq() {
+        assert!(matches("orders", "eu.orders.paid"));
+        assert!(!matches("^orders$", "orders.paid"));
+        assert!(matches(r"^(amq\.gen.*|app-\w+)$", "app-mail"));
+        assert!(matches(r"^(?!amq\.).*", "orders"));
+        assert!(!matches(r"^(?!amq\.).*", "amq.topic"));
+        assert!(!matches("", "orders"));
+        assert!(!matches("^$", "orders"));
+    }
+
+    #[test]
+    fn match_that_backtracks_too_much_denies() {
+        // The second alternative matches, but only after the first has failed in exponentially many ways.
+        let regex = r"^(?:(a|a)+\1(?=b)|a+)$";
+
+        assert!(matches(regex, "aaaa"));
+        assert!(!matches(regex, &"a".repeat(200)));
+    }
+
+    #[test]
+    fn invalid_patterns_are_refused_and_match_nothing() {
+        let both = v1::Grant { name_filter: "#".to_owned(), ..grant(".*") };
+        let too_long = "a".repeat(REGEX_BYTES_MAX + 1);
+
+        for invalid in [grant("(orders"), grant("((a{1000}){1000}){1000}"), grant(&too_long), both] {
+            let refusal = NameMatcher::of_grant(&invalid).unwrap_err();
+            assert_eq!(refusal.reason, Reason::InvalidArgument);
+        }
+        assert!(!matches("(orders", "(orders"));
+    }
+}
