@@ -279,6 +279,36 @@ async fn regular_expression_in_a_grant_selects_names() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn amqp_properties_are_checked_and_kept_and_their_headers_are_visible() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    let admin = cluster.client(0)?;
+    let clerk = cluster.create_clerk(&[(&["publish", "consume", "configure"], "#")]).await?;
+    let send = async |client: &Client, message: Message| {
+        client.publisher(PublisherOptions::default()).send("orders", message).await?.await.map(drop)
+    };
+    // The header `n` with the integer 7, and a `user_id` of five bytes.
+    let from_user = |user: &str| Message {
+        amqp_properties: [b"\x20\x10\x00\x00\x00\x04\x01nb\x07\x05", user.as_bytes()].concat().into(),
+        ..Message::new("x")
+    };
+
+    expect_refusal(Reason::PermissionDenied, send(&clerk, from_user("admin")).await)?;
+    expect_refusal(Reason::InvalidArgument, send(&clerk, from_user("truncated")).await)?;
+    send(&clerk, from_user("clerk")).await?;
+
+    let expected = from_user("clerk").header("n", "7");
+    let mut consumer = clerk.consume("orders", ConsumerOptions::default()).await?;
+    let delivery = consumer.next().await.context("no delivery")??;
+    assert_eq!(delivery.message, expected);
+
+    // An administrator may publish the message again, as `quorate move` does.
+    send(&admin, delivery.message.clone()).await?;
+    assert_eq!(consumer.next().await.context("no delivery")??.message, expected);
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn user_can_do_only_what_its_role_permits() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     for topic in ["orders.eu", "bills"] {

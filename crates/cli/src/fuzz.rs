@@ -25,6 +25,7 @@ fn message(source: &mut Source<'_>) -> Message {
         deliver_at: Millis::new(source.number()),
         delay: Duration::from_millis(source.number()),
         priority: source.byte(),
+        amqp_properties: bytes(source),
     }
 }
 

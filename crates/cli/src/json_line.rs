@@ -56,6 +56,8 @@ struct Line {
     delay_ms: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     priority: u8,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    amqp_properties_base64: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -82,6 +84,8 @@ pub(crate) fn encode(topic: &str, stored: StoredMessage) -> Result<Vec<u8>, Line
     };
     let (key, key_base64) = if message.key.is_empty() { (None, None) } else { encode_bytes(&message.key) };
     let (payload, payload_base64) = encode_bytes(&message.payload);
+    let amqp_properties = Some(&message.amqp_properties).filter(|bytes| !bytes.is_empty());
+
     Ok(serde_json::to_vec(&Line {
         topic: Some(topic.to_owned()),
         shard: Some(shard),
@@ -98,6 +102,7 @@ pub(crate) fn encode(topic: &str, stored: StoredMessage) -> Result<Vec<u8>, Line
         deliver_at_ms: message.deliver_at.get(),
         delay_ms: ms(message.delay),
         priority: message.priority,
+        amqp_properties_base64: amqp_properties.map(|bytes| STANDARD.encode(bytes)),
     })?)
 }
 
@@ -120,6 +125,7 @@ pub(crate) fn decode(line: &[u8]) -> Result<Message, LineError> {
         deliver_at: Millis::new(line.deliver_at_ms),
         delay: Duration::from_millis(line.delay_ms),
         priority: line.priority,
+        amqp_properties: decode_bytes("amqp_properties_base64", None, line.amqp_properties_base64)?,
     })
 }
 
@@ -164,9 +170,14 @@ mod tests {
     #[test]
     fn message_round_trips() {
         let stored = |message| StoredMessage { offset: 9, shard: 1, timestamp: Millis::new(8), message };
-        for message in
-            [message(), Message::new("text"), Message::default(), Message::new("x").key(vec![0xff])]
-        {
+        let from_amqp = Message { amqp_properties: Bytes::from_static(b"\x10\x00\x02"), ..message() };
+        for message in [
+            message(),
+            from_amqp,
+            Message::new("text"),
+            Message::default(),
+            Message::new("x").key(vec![0xff]),
+        ] {
             let line = encode("t", stored(message.clone())).unwrap();
             assert!(!line.contains(&b'\n'));
             assert_eq!(decode(&line).unwrap(), message);

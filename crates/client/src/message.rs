@@ -27,6 +27,11 @@ pub struct Message {
     pub delay: Duration,
     /// Priority from 0 to 255. Subscriptions with priorities deliver higher ones first.
     pub priority: u8,
+    /// The encoded properties of a message that an AMQP client published. Empty for other messages.
+    ///
+    /// A consumed message has its AMQP headers in `headers` too. If you publish it again, AMQP consumers receive these
+    /// bytes unchanged. Clear them if AMQP consumers must see your changes to `headers`.
+    pub amqp_properties: Bytes,
 }
 
 impl Message {
@@ -112,35 +117,35 @@ pub(crate) fn numbered(first: u64, messages: Vec<Bytes>) -> impl Iterator<Item =
 
 impl From<Message> for v1::Message {
     fn from(message: Message) -> Self {
-        let Message { subject, key, headers, payload, message_id, ttl, deliver_at, delay, priority } =
-            message;
-        let headers = headers.into_iter().map(|(name, value)| v1::Header { name, value }).collect();
-        let (ttl_ms, deliver_at_ms, delay_ms, priority) =
-            (millis(ttl), deliver_at.get(), millis(delay), priority.into());
         Self {
-            subject,
-            key,
-            headers,
-            payload,
-            message_id,
-            ttl_ms,
-            deliver_at_ms,
-            delay_ms,
-            priority,
-            amqp_properties: Bytes::new(),
+            subject: message.subject,
+            key: message.key,
+            headers: message.headers.into_iter().map(|(name, value)| v1::Header { name, value }).collect(),
+            payload: message.payload,
+            message_id: message.message_id,
+            ttl_ms: millis(message.ttl),
+            deliver_at_ms: message.deliver_at.get(),
+            delay_ms: millis(message.delay),
+            priority: message.priority.into(),
+            amqp_properties: message.amqp_properties,
         }
     }
 }
 
 impl From<v1::Message> for Message {
     fn from(message: v1::Message) -> Self {
-        let v1::Message { subject, key, headers, payload, message_id, .. } = message;
-        let headers = headers.into_iter().map(|h| (h.name, h.value)).collect();
-        let ms = Duration::from_millis;
-        let (ttl, delay) = (ms(message.ttl_ms), ms(message.delay_ms));
-        let deliver_at = Millis::new(message.deliver_at_ms);
-        let priority = u8::try_from(message.priority).unwrap_or(u8::MAX);
-        Self { subject, key, headers, payload, message_id, ttl, deliver_at, delay, priority }
+        Self {
+            subject: message.subject,
+            key: message.key,
+            headers: message.headers.into_iter().map(|header| (header.name, header.value)).collect(),
+            payload: message.payload,
+            message_id: message.message_id,
+            ttl: Duration::from_millis(message.ttl_ms),
+            deliver_at: Millis::new(message.deliver_at_ms),
+            delay: Duration::from_millis(message.delay_ms),
+            priority: u8::try_from(message.priority).unwrap_or(u8::MAX),
+            amqp_properties: message.amqp_properties,
+        }
     }
 }
 
@@ -202,6 +207,7 @@ mod tests {
             Message::new("p").subject("a.b").key("k").header("h", "1").header("h", "2").message_id("i");
         let message = message.ttl(Duration::from_secs(9)).deliver_at(Millis::new(5)).priority(7);
         let message = message.delay(Duration::from_millis(3));
+        let message = Message { amqp_properties: Bytes::from_static(b"\x10\x00\x02"), ..message };
         let encoded = v1::Message::from(message.clone()).encode_to_vec();
         assert_eq!(Message::decode(encoded.into()), Ok(message));
         assert!(Message::decode(Bytes::from_static(&[0x0a, 9])).is_err());

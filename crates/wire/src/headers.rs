@@ -33,6 +33,15 @@ pub fn headers(message: &[u8]) -> impl Iterator<Item = (&str, &[u8])> {
     })
 }
 
+/// Returns the field `amqp_properties` of an encoded message, or `None` if it is empty. This is faster than
+/// [`crate::MessageView::parse`], because it validates nothing.
+pub fn amqp_properties(message: &[u8]) -> Option<&[u8]> {
+    let fields = Fields::new(message).map_while(Result::ok);
+    // As in every protobuf decoder, the last occurrence of a field wins.
+    let field = fields.filter(|field| field.number == 10).last()?;
+    field.bytes.filter(|bytes| !bytes.is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,6 +62,17 @@ mod tests {
             prop_assert_eq!(found.collect::<Vec<_>>(), wanted);
             headers(&noise).for_each(drop);
         }
+    }
+
+    #[test]
+    fn last_amqp_properties_of_a_message_win() {
+        let with = |properties: &'static [u8]| {
+            v1::Message { amqp_properties: Bytes::from_static(properties), ..v1::Message::default() }
+                .encode_to_vec()
+        };
+
+        assert_eq!(amqp_properties(&with(b"")), None);
+        assert_eq!(amqp_properties(&[with(b"first"), with(b"last")].concat()), Some(&b"last"[..]));
     }
 
     #[test]

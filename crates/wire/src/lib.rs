@@ -2,8 +2,8 @@
 //! through which every connection is opened ([`Connect`]) or accepted ([`Listen`]).
 //!
 //! User messages are passed around as encoded bytes ([`raw_messages`]). A client encodes them once. A node validates
-//! them without decoding them ([`MessageView`]), then stores and delivers the same bytes. The exception is a message
-//! that was forwarded or dead-lettered from another topic: on delivery, [`add_headers`] appends its origin.
+//! them without decoding them ([`MessageView`]), then stores and delivers the same bytes. Only [`add_headers`]
+//! changes a message on delivery: it appends the decoded AMQP headers, and the origin of a forwarded message or a dead letter.
 
 pub mod peer;
 pub mod raw_messages;
@@ -32,7 +32,7 @@ mod vectored_message;
 mod view;
 
 pub use change::{ChangeError, ChangeRequest, change_shards};
-pub use headers::{add_headers, headers};
+pub use headers::{add_headers, amqp_properties, headers};
 pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
 pub use limits::{

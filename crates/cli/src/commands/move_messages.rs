@@ -23,7 +23,8 @@ use tokio::time::{Instant, sleep_until};
 
 const EXAMPLES: &str = "\
 Each message is published to the topic and acked in one step, so it is moved exactly once, even if this command or
-a node crashes. The message keeps its subject, key, headers, id and payload. Several commands can share the work.
+a node crashes. The message keeps its subject, key, headers, id, payload and AMQP properties.
+Several commands can share the work.
 
 A message stays in the subscription if the topic would not store it. This happens if it matches no binding and the
 topic has no retention, or if the topic has already seen its message id.

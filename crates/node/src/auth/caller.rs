@@ -222,6 +222,14 @@ impl CachedCaller {
         }
     }
 
+    /// Checks that the caller has a permission for all topics and subscriptions of a namespace.
+    ///
+    /// # Errors
+    /// As [`Caller::check`].
+    pub(crate) fn check_all_names(&self, permission: Permission, namespace: &str) -> Result<(), Refusal> {
+        self.caller.check(Requirement::OnAllNames(permission, namespace))
+    }
+
     /// Checks that the caller has at least one permission in a namespace.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! The data plane: the components that a message passes through between a service and the replicated log.
 
+pub(crate) mod amqp_properties;
 pub(crate) mod batcher;
 pub(crate) mod consumer;
 pub(crate) mod delivery;

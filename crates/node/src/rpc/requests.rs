@@ -41,7 +41,10 @@ pub(super) async fn reply(
 ) -> Result<(), Refusal> {
     let gateway = &local.gateway;
     let address: Address = request.address.parse()?;
-    let message = request.message.unwrap_or_default();
+    let mut message = request.message.unwrap_or_default();
+    // No AMQP client receives a reply, and the requester must not see a `user_id` that was not checked.
+    message.amqp_properties.clear();
+
     let bytes = prost::Message::encoded_len(&message);
     let max = gateway.limits().machine.message_bytes_max;
     if bytes > max as usize {

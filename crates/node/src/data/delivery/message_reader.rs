@@ -4,6 +4,7 @@
 //! Payloads are read from *blocks*: a block holds the payloads of one log entry.
 
 use super::{BlockReader, MessageSource, origin_headers};
+use crate::data::amqp_properties;
 use crate::net::Admission;
 use bytes::Bytes;
 use quorate_machine::{BlockSlice, Provenance};
@@ -47,7 +48,7 @@ impl MessageRun {
 /// The form in which a reader returns messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MessageForm {
-    /// As gRPC clients see them, with headers that describe their origin.
+    /// As gRPC clients see them, with their decoded AMQP headers, and headers that describe their origin.
     Grpc,
     /// The stored bytes, unchanged.
     Stored,
@@ -162,6 +163,8 @@ impl MessageReader {
     }
 
     fn convert_for_grpc(&self, run: &mut v1::Run, slice: &BlockSlice) {
+        run.messages.iter_mut().for_each(amqp_properties::append_headers);
+
         let Some(origin) = slice.provenance.as_deref() else { return };
         let is_own_dead_letter =
             origin.death().is_some_and(|death| Some(&death.subscription) == self.subscription.as_ref());

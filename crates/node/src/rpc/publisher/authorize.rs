@@ -2,9 +2,12 @@
 
 use super::request::{self, RequestInfo};
 use super::{Call, Pipeline};
+use crate::auth::CachedCaller;
+use crate::data::amqp_properties;
 use crate::data::publish_quota::{PublishQuota, PublishSize};
 use crate::data::quotas::OpenStream;
-use quorate_types::Permission::{Consume, Publish};
+use bytes::Bytes;
+use quorate_types::Permission::{Administer, Consume, Publish};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::v1;
 use std::collections::BTreeMap;
@@ -101,12 +104,27 @@ impl Pipeline {
         // Limit the number of checks, because each scans the caller's grants. A request with more topics than this is
         // refused as a whole when it is encoded.
         let topics_max = self.gateway.limits().machine.publish_messages_max as usize;
-        let denied =
-            request::publishes(request).take(topics_max).enumerate().filter_map(|(index, (topic, ..))| {
+        let denied = request::publishes(request).take(topics_max).enumerate().filter_map(
+            |(index, (topic, messages, _))| {
                 // A name that is not UTF-8 belongs to no topic. The next steps refuse it for callers who may publish to all topics.
                 let topic = std::str::from_utf8(topic).unwrap_or_default();
-                Some((index, caller.check(Publish, namespace, topic).err()?))
-            });
+                let permitted = caller.check(Publish, namespace, topic);
+                Some((index, permitted.and_then(|()| check_user_ids(caller, namespace, messages)).err()?))
+            },
+        );
         Denied { commit, topics: denied.collect() }
     }
+}
+
+/// Checks that no message names another user as its publisher. An administrator may do that, for example to move or
+/// import messages.
+fn check_user_ids(caller: &CachedCaller, namespace: &str, messages: &[Bytes]) -> Result<(), Refusal> {
+    let user = caller.user().unwrap_or_default();
+    let mut user_ids = messages.iter().filter_map(|message| amqp_properties::user_id(message));
+    let Some(other) = user_ids.find(|user_id| *user_id != user.as_bytes()) else { return Ok(()) };
+
+    caller.check_all_names(Administer, namespace).map_err(|refusal| {
+        let other = String::from_utf8_lossy(other);
+        Refusal::new(refusal.reason, format!("a message has the AMQP user_id {other:?}: {}", refusal.message))
+    })
 }

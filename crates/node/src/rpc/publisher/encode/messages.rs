@@ -2,16 +2,13 @@
 
 use super::Encoder;
 use super::request::{self, TopicPublish};
+use crate::data::amqp_properties::{self, HEADERS_MAX};
 use crate::data::gateway::PUBLISH_BYTES_MAX;
 use crate::data::message_options::publish_options;
 use bytes::Bytes;
 use quorate_machine::{PublishView, RunView, Runs, block};
 use quorate_types::{Reason, Refusal};
 use quorate_wire as wire;
-
-/// Maximum number of headers of a message. Matching a message takes time for each header and each binding with header
-/// conditions, and 1 MiB could otherwise hold half a million headers.
-const HEADERS_MAX: usize = 1_000;
 
 impl Encoder<'_> {
     /// Checks the whole request against the limits for the number and the size of its messages.
@@ -83,6 +80,8 @@ fn add_to_runs<'a>(message: &'a Bytes, runs: &mut Vec<RunView<'a>>) -> Result<()
         let text = format!("it has {} headers; the limit is {HEADERS_MAX}", view.header_count);
         return Err(Refusal::new(Reason::LimitReached, text));
     }
+    amqp_properties::validate(view.amqp_properties)?;
+
     let options = publish_options(&view);
     match runs.last_mut() {
         Some(run) if run.subject == view.subject && run.options == options => run.count += 1,

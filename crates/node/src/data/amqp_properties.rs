@@ -1,0 +1,171 @@
+//! The AMQP properties of a message, as gRPC clients send and see them.
+//!
+//! A message stores its properties in their AMQP encoding, so that AMQP consumers receive them byte for byte. gRPC
+//! clients and header bindings cannot read that encoding, so the AMQP headers are added to the message's own headers
+//! when it is read.
+
+use bytes::Bytes;
+use quorate_amqp::codec::{Properties, Value};
+use quorate_types::{Reason, Refusal};
+use quorate_wire::{self as wire, v1};
+use std::collections::BTreeSet;
+
+/// Maximum number of headers of a message. Matching a message takes time for each header and each binding with header
+/// conditions, and 1 MiB could otherwise hold half a million headers.
+pub(crate) const HEADERS_MAX: usize = 1_000;
+
+/// AMQP sends the properties in one frame of at most 128 KiB. The frame and the content header take 20 bytes of that.
+const PROPERTIES_BYTES_MAX: usize = (128 << 10) - 20;
+
+/// Validates the properties that a gRPC client has sent. AMQP consumers would fail on malformed ones.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if they are malformed; `MESSAGE_TOO_LARGE` if they do not fit into a frame.
+pub(crate) fn validate(encoded: &[u8]) -> Result<(), Refusal> {
+    if encoded.is_empty() {
+        return Ok(());
+    }
+    if encoded.len() > PROPERTIES_BYTES_MAX {
+        let text =
+            format!("amqp_properties has {} bytes; the limit is {PROPERTIES_BYTES_MAX}", encoded.len());
+        return Err(Refusal::new(Reason::MessageTooLarge, text));
+    }
+
+    let malformed = |_| Refusal::invalid("amqp_properties is not a valid list of AMQP 0-9-1 properties");
+    let properties = Properties::decode(encoded).map_err(malformed)?;
+
+    let is_number = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_digit);
+    if !properties.expiration.is_none_or(is_number) {
+        return Err(Refusal::invalid("the expiration in amqp_properties is not a number of milliseconds"));
+    }
+    Ok(())
+}
+
+/// The property `user_id` of an encoded message. AMQP consumers rely on it to name the publisher.
+pub(crate) fn user_id(message: &[u8]) -> Option<&[u8]> {
+    properties_of(message)?.user_id
+}
+
+/// Appends the AMQP headers of an encoded message to its own headers, up to [`HEADERS_MAX`] in total.
+///
+/// A name that the message's own headers already have is skipped. A message that a gRPC client consumes and publishes
+/// again therefore does not collect copies of its headers.
+pub(crate) fn append_headers(message: &mut Bytes) {
+    let Some(table) = properties_of(message).and_then(|properties| properties.headers) else { return };
+
+    let own_names: BTreeSet<&str> = wire::headers(message).map(|(name, _)| name).collect();
+    let room = HEADERS_MAX.saturating_sub(wire::headers(message).count());
+
+    let mut added = Vec::new();
+    for entry in table.entries() {
+        if added.len() == room {
+            break;
+        }
+        let name = String::from_utf8_lossy(entry.name);
+        if !own_names.contains(&*name) {
+            added.push(v1::Header { name: name.into_owned(), value: header_value(entry.value) });
+        }
+    }
+
+    if !added.is_empty() {
+        *message = wire::add_headers(message, added);
+    }
+}
+
+fn properties_of(message: &[u8]) -> Option<Properties<'_>> {
+    Properties::decode(wire::amqp_properties(message)?).ok()
+}
+
+/// A string keeps its bytes, and a void value is empty. All other values are written as JSON.
+fn header_value(value: Value<'_>) -> Bytes {
+    match value {
+        Value::String(bytes) => Bytes::copy_from_slice(bytes),
+        Value::Void => Bytes::new(),
+        other => other.to_json().to_string().into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::BytesMut;
+    use prost::Message as _;
+    use quorate_amqp::codec::TableBuilder;
+
+    fn encode(properties: Properties<'_>) -> Bytes {
+        let mut buffer = BytesMut::new();
+        properties.encode(&mut buffer);
+        buffer.freeze()
+    }
+
+    fn message_with(table: &TableBuilder, own_headers: Vec<v1::Header>) -> Bytes {
+        let amqp_properties = encode(Properties { headers: Some(table.table()), ..Properties::default() });
+        v1::Message { amqp_properties, headers: own_headers, ..v1::Message::default() }.encode_to_vec().into()
+    }
+
+    #[test]
+    fn headers_of_all_types_are_decoded_and_the_properties_stay() {
+        let mut nested = TableBuilder::default();
+        nested.push("count", Value::Integer(2));
+        let mut table = TableBuilder::default();
+        table.push("text", Value::String(b"\xFFa")).push("number", Value::Integer(-7));
+        table.push("flag", Value::Bool(true)).push("void", Value::Void);
+        table.push("table", Value::Table(nested.table()));
+        let stored = message_with(&table, Vec::new());
+
+        let mut message = stored.clone();
+        append_headers(&mut message);
+
+        let expected: [(&str, &[u8]); 5] = [
+            ("text", b"\xFFa"),
+            ("number", b"-7"),
+            ("flag", b"true"),
+            ("void", b""),
+            ("table", br#"{"count":2}"#),
+        ];
+        assert_eq!(wire::headers(&message).collect::<Vec<_>>(), expected);
+        assert_eq!(wire::amqp_properties(&message), wire::amqp_properties(&stored));
+    }
+
+    #[test]
+    fn own_header_replaces_the_amqp_header_with_its_name() {
+        let mut table = TableBuilder::default();
+        table.push("region", Value::String(b"eu")).push("tier", Value::String(b"gold"));
+        let own = v1::Header { name: "region".to_owned(), value: Bytes::from_static(b"us") };
+        let mut message = message_with(&table, vec![own]);
+
+        append_headers(&mut message);
+        append_headers(&mut message);
+
+        let expected: [(&str, &[u8]); 2] = [("region", b"us"), ("tier", b"gold")];
+        assert_eq!(wire::headers(&message).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn decoded_headers_stay_within_the_limit() {
+        let mut table = TableBuilder::default();
+        for _ in 0..2 * HEADERS_MAX {
+            table.push("name", Value::Void);
+        }
+        let mut message = message_with(&table, vec![v1::Header::default(); 10]);
+
+        append_headers(&mut message);
+
+        assert_eq!(wire::headers(&message).count(), HEADERS_MAX);
+    }
+
+    #[test]
+    fn properties_that_amqp_would_refuse_are_refused() {
+        let reason = |encoded: &[u8]| validate(encoded).err().map(|refusal| refusal.reason);
+        let expiring = |text| encode(Properties { expiration: Some(text), ..Properties::default() });
+        let mut table = TableBuilder::default();
+        table.push("large", Value::String(&vec![0; PROPERTIES_BYTES_MAX]));
+        let large = encode(Properties { headers: Some(table.table()), ..Properties::default() });
+
+        assert_eq!(reason(b""), None);
+        assert_eq!(reason(&expiring(b"60000")), None);
+        assert_eq!(reason(&expiring(b"soon")), Some(Reason::InvalidArgument));
+        assert_eq!(reason(b"\x80\x00"), Some(Reason::InvalidArgument));
+        assert_eq!(reason(&large), Some(Reason::MessageTooLarge));
+    }
+}
