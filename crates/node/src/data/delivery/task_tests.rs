@@ -20,6 +20,9 @@ async fn closed(channel: Arc<ConsumerChannel>) -> Refusal {
 #[tokio::test(start_paused = true)]
 async fn short_lived_consumers_neither_trigger_nor_delay_reconciling() {
     let fixture = Fixture::new().await;
+    // The task reconciles once when it starts.
+    sleep(RECONCILE_PERIOD / 100).await;
+    fixture.replica.scans.store(0, Ordering::Relaxed);
 
     for number in 1..=70 {
         drop(fixture.attach(number));
