@@ -133,9 +133,10 @@ async fn rejected_message_stays_until_it_is_redriven(cluster: &Cluster) -> Resul
     run_json(cluster, &["consume", "parcels", "--count", "1", "--reject"]).await?;
     let (_, seen) = run_json(cluster, &["subscription", "peek", "parcels", "--state", "dead"]).await?;
     assert_eq!((&seen[0]["payload"], &seen[0]["status"]["reason"]), (&"a vase".into(), &"rejected".into()));
-    for delete in [["subscription", "delete", "parcels"], ["topic", "delete", "parcels"]] {
-        assert_eq!(run_json(cluster, &delete).await?.0, Some(2), "{delete:?} would delete a dead letter");
-    }
+    let (exit, _) = run_json(cluster, &["subscription", "delete", "parcels"]).await?;
+    assert_eq!(exit, Some(2), "the command would delete a dead letter");
+    // The dead letter outlives its topic.
+    assert_eq!(run_json(cluster, &["topic", "delete", "parcels"]).await?.0, Some(0));
     let (_, listed) = run_json(cluster, &["redrive", "parcels", "--reason", "rejected", "--dry-run"]).await?;
     assert_eq!((listed.len(), &listed[0]["number"]), (1, &Value::from(0)));
     let (_, json) = run_json(cluster, &["redrive", "parcels"]).await?;
@@ -144,7 +145,6 @@ async fn rejected_message_stays_until_it_is_redriven(cluster: &Cluster) -> Resul
     assert_eq!((&consumed[0]["payload"], &consumed[0]["attempt"]), (&Value::from("a vase"), &Value::from(1)));
     let (_, json) = run_json(cluster, &["discard", "parcels", "--number", "1"]).await?;
     assert_eq!(json[0]["discarded"], 1);
-    assert_eq!(run_json(cluster, &["topic", "delete", "parcels"]).await?.0, Some(0));
     Ok(())
 }
 

@@ -95,14 +95,18 @@ async fn refusals_have_a_reason_code_and_name_the_offending_value() -> Result<()
     )?;
     expect_refusal(Reason::NamespaceNotEmpty, "default", client.delete_namespace("default").await)?;
     expect_refusal(Reason::InvalidArgument, "17 shards", client.create_namespace("wide", 17).await)?;
-    let many = [("orders", "#"); 1_001];
+    let many = [("orders", "#"); 10_001];
     expect_refusal(
         Reason::LimitReached,
-        "1000",
+        "10000",
         client.create_subscription("bound", Default::default(), &many).await,
     )?;
 
-    expect_refusal(Reason::InvalidArgument, "a b", client.create_topic("a b", Default::default()).await)?;
+    expect_refusal(
+        Reason::InvalidArgument,
+        "control character",
+        client.create_topic("a\tb", Default::default()).await,
+    )?;
     expect_refusal(Reason::InvalidArgument, "topic", client.create_topic("", Default::default()).await)?;
     expect_refusal(Reason::InvalidArgument, "paid*", client.bind("orders", "orders", "paid*").await)?;
     expect_refusal(
@@ -303,13 +307,17 @@ async fn cli_prints_the_error_and_exits_with_the_matching_status() -> Result<()>
     let typo = typo.to_string_lossy();
 
     let publish = ["publish", "nowhere", "x", nodes[0], nodes[1]];
-    let create = ["topic", "create", "a b", nodes[0], nodes[1]];
+    let create = ["topic", "create", "a\tb", nodes[0], nodes[1]];
     let bind = ["subscription", "bind", "orders", "orders", "paid*", nodes[0], nodes[1]];
     let consume = ["consume", "nobody", nodes[0], nodes[1]];
     let silent = ["topic", "list", "--nodes", "127.0.0.1:1", "--timeout", "1s"];
     let commands = [
         BadCommand { arguments: &publish, exit: REFUSED, stderr_contains: &["TOPIC_NOT_FOUND", "nowhere"] },
-        BadCommand { arguments: &create, exit: REFUSED, stderr_contains: &["INVALID_ARGUMENT", "a b"] },
+        BadCommand {
+            arguments: &create,
+            exit: REFUSED,
+            stderr_contains: &["INVALID_ARGUMENT", "control character"],
+        },
         BadCommand { arguments: &bind, exit: REFUSED, stderr_contains: &["INVALID_ARGUMENT", "paid*"] },
         BadCommand {
             arguments: &consume,

@@ -7,6 +7,7 @@ use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::parse::Invocation;
 use crate::suggest;
+use quorate_client::syntax::Command;
 use quorate_client::{Reason, Refusal};
 use quorate_types::NamespaceName;
 use std::time::Duration;
@@ -117,14 +118,14 @@ impl Kind {
         if let Some(create) =
             self.create.filter(|_| !is_typo && COMMANDS_SUGGESTING_CREATE.contains(&command))
         {
-            let arguments = match self.reason {
-                Reason::SubscriptionNotFound => " TOPIC",
-                Reason::RoleNotFound => " GRANT",
-                _ => "",
-            };
-            let option =
-                if is_non_default_namespace { format!(" --namespace {namespace}") } else { String::new() };
-            parts.push(format!("create it with `quorate {create} {name}{arguments}{option}`"));
+            let mut create = Command::new(create).argument(name);
+            match self.reason {
+                Reason::SubscriptionNotFound => create = create.argument("TOPIC"),
+                Reason::RoleNotFound => create = create.argument("GRANT"),
+                _ => {}
+            }
+            let create = create.options("namespace", is_non_default_namespace.then_some(namespace));
+            parts.push(format!("create it with `{create}`"));
         }
         parts.join("; ")
     }

@@ -58,13 +58,24 @@ impl Client {
         self.change(request, async |node, r| node.admin().create_topic(r).await).await.map(drop)
     }
 
-    /// Deletes a topic and its bindings. Subscriptions count its unsettled messages as purged.
+    /// Deletes a topic with its bindings and its retained messages. Messages that were already routed stay in their
+    /// subscriptions.
     ///
     /// # Errors
     /// [`CallError`]: `TOPIC_NOT_FOUND`, `TOPIC_IN_USE`, or no answer.
     pub async fn delete_topic(&self, topic: &str) -> Result<(), CallError> {
         let (namespace, topic) = self.full_name(topic);
         let request = v1::DeleteTopicRequest { namespace, topic, ..Default::default() };
+        self.change(request, async |node, r| node.admin().delete_topic(r).await).await.map(drop)
+    }
+
+    /// Like [`Client::delete_topic`], unless the topic has a binding to a subscription or to another topic.
+    ///
+    /// # Errors
+    /// [`CallError`]: as `delete_topic`, or `TOPIC_HAS_BINDINGS`.
+    pub async fn delete_topic_if_unused(&self, topic: &str) -> Result<(), CallError> {
+        let (namespace, topic) = self.full_name(topic);
+        let request = v1::DeleteTopicRequest { namespace, topic, if_unused: true, ..Default::default() };
         self.change(request, async |node, r| node.admin().delete_topic(r).await).await.map(drop)
     }
 
@@ -355,7 +366,11 @@ impl Client {
         self.add_binding(binding(topic, subscription, filter), start).await
     }
 
-    pub(crate) async fn add_binding(&self, binding: v1::Binding, start: Start) -> Result<(), CallError> {
+    /// Like [`Client::bind_from`], for a binding with any kind of filter.
+    ///
+    /// # Errors
+    /// [`CallError`]: as `bind_from`.
+    pub async fn add_binding(&self, binding: v1::Binding, start: Start) -> Result<(), CallError> {
         let (namespace, binding) = (self.namespace_name(), Some(binding));
         let request =
             v1::BindRequest { namespace, binding, start: start.to_proto(), request_id: None, shard: None };
@@ -370,7 +385,11 @@ impl Client {
         self.remove_binding(binding(topic, subscription, filter)).await
     }
 
-    pub(crate) async fn remove_binding(&self, binding: v1::Binding) -> Result<(), CallError> {
+    /// Like [`Client::unbind`], for a binding with any kind of filter, such as one that a description lists.
+    ///
+    /// # Errors
+    /// [`CallError`]: as `unbind`.
+    pub async fn remove_binding(&self, binding: v1::Binding) -> Result<(), CallError> {
         let (namespace, binding) = (self.namespace_name(), Some(binding));
         let request = v1::UnbindRequest { namespace, binding, ..Default::default() };
         self.change(request, async |node, r| node.admin().unbind(r).await).await.map(drop)
@@ -379,7 +398,7 @@ impl Client {
 
 pub(crate) fn binding(topic: &str, subscription: &str, filter: &str) -> v1::Binding {
     let (topic, subscription, filter) = (topic.to_owned(), subscription.to_owned(), filter.to_owned());
-    v1::Binding { topic, subscription, filter, headers: None }
+    v1::Binding { topic, subscription, filter, ..Default::default() }
 }
 
 /// Fetches all pages of a listing. `fetch_page` returns the items after a name, and whether more follow.

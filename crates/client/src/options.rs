@@ -190,7 +190,7 @@ impl Default for ProducerOptions {
 /// Options of a [`crate::Consumer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerOptions {
-    /// Maximum number of unsettled messages that the consumer can hold: 1 to 10,000. Throughput is at most the credit
+    /// Maximum number of unsettled messages that the consumer can hold: 1 to 65,535. Throughput is at most the credit
     /// divided by the time to process and settle one message. Default 1,000. A subscription on several shards
     /// gets a credit of at least 1 on each, so the total can be higher.
     pub credit: u32,

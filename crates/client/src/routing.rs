@@ -72,7 +72,15 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `TOPIC_NOT_FOUND`, `BINDING_LOOP`, `LIMIT_REACHED`, `INVALID_ARGUMENT`, or no answer.
     pub async fn bind_topic(&self, from: &str, to: &str, filter: &str) -> Result<(), CallError> {
-        let binding = Some(topic_binding(from, to, filter));
+        self.add_topic_binding(topic_binding(from, to, filter)).await
+    }
+
+    /// Like [`Client::bind_topic`], for a binding with any kind of filter.
+    ///
+    /// # Errors
+    /// [`CallError`]: as `bind_topic`.
+    pub async fn add_topic_binding(&self, binding: v1::TopicBinding) -> Result<(), CallError> {
+        let binding = Some(binding);
         let request =
             v1::BindTopicRequest { namespace: self.namespace_name(), binding, request_id: None, shard: None };
         self.change(request, async |node, r| node.admin().bind_topic(r).await).await.map(drop)
@@ -83,7 +91,15 @@ impl Client {
     /// # Errors
     /// [`CallError`]: `BINDING_NOT_FOUND`, `TOPIC_NOT_FOUND`, or no answer.
     pub async fn unbind_topic(&self, from: &str, to: &str, filter: &str) -> Result<(), CallError> {
-        let binding = Some(topic_binding(from, to, filter));
+        self.remove_topic_binding(topic_binding(from, to, filter)).await
+    }
+
+    /// Like [`Client::unbind_topic`], for a binding with any kind of filter.
+    ///
+    /// # Errors
+    /// [`CallError`]: as `unbind_topic`.
+    pub async fn remove_topic_binding(&self, binding: v1::TopicBinding) -> Result<(), CallError> {
+        let binding = Some(binding);
         let request =
             v1::UnbindTopicRequest { namespace: self.namespace_name(), binding, ..Default::default() };
         self.change(request, async |node, r| node.admin().unbind_topic(r).await).await.map(drop)
@@ -91,5 +107,10 @@ impl Client {
 }
 
 fn topic_binding(from: &str, to: &str, filter: &str) -> v1::TopicBinding {
-    v1::TopicBinding { from: from.to_owned(), to: to.to_owned(), filter: filter.to_owned() }
+    v1::TopicBinding {
+        from: from.to_owned(),
+        to: to.to_owned(),
+        filter: filter.to_owned(),
+        ..Default::default()
+    }
 }

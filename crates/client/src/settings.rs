@@ -144,6 +144,12 @@ impl TopicSettings {
         self.mark_changed("message_id_window_ms")
     }
 
+    /// Sets whether the topic is deleted when its last binding is removed.
+    pub fn delete_when_unused(&mut self, delete: bool) -> &mut Self {
+        self.config.delete_when_unused = delete;
+        self.mark_changed("delete_when_unused")
+    }
+
     /// Sets an annotation. `None` removes it.
     pub fn annotation(&mut self, key: &str, value: Option<&str>) -> &mut Self {
         match value {

@@ -1,10 +1,13 @@
 //! Subjects, and the filters that select them.
 //!
-//! A subject is the routing key of a message: words separated by dots. A filter is a pattern over subjects, as in the
-//! topic exchange of AMQP 0-9-1 §3.1.3.3: `*` matches exactly one word, and `#` matches zero or more words.
+//! A subject is the routing key of a message: words separated by dots. A filter is usually a pattern over subjects, as
+//! in the topic exchange of AMQP 0-9-1 §3.1.3.3: `*` matches exactly one word, and `#` matches zero or more words.
+//! [`FilterKind`] lists the other kinds.
 
 use crate::text;
+use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
+use std::fmt;
 use thiserror::Error;
 
 /// Maximum length of a subject or filter. Equal to AMQP's short string, and short enough for a metric label.
@@ -78,43 +81,126 @@ impl Subject {
 
 text::checked!(Subject, FilterError);
 
-/// A pattern over subjects, at most 255 bytes. Cheap to clone.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Filter(SmolStr);
+/// How a [`Filter`] compares its text with a subject. Add new variants at the end, because the variant index is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum FilterKind {
+    /// The words `*` and `#` are wildcards, as in a topic exchange. Any other word, including `a*`, matches itself.
+    Pattern,
+    /// The subject must equal the text, as in a direct exchange.
+    Exact,
+    /// Every subject matches, as in a fanout exchange. The text only distinguishes bindings from each other.
+    All,
+}
+
+/// A condition on subjects: a text of at most 255 bytes, and its [`FilterKind`]. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Filter {
+    /// The same texts are valid in filters and in subjects.
+    text: Subject,
+    kind: FilterKind,
+}
 
 impl Filter {
-    /// The filter that matches every subject.
+    /// The pattern that matches every subject.
     pub const ALL: &'static str = "#";
 
-    /// Returns the filter [`Self::ALL`].
-    pub fn all() -> Self {
-        Self(Self::ALL.into())
+    /// Returns the pattern [`Self::ALL`].
+    pub fn match_all() -> Self {
+        Self { text: Subject(Self::ALL.into()), kind: FilterKind::Pattern }
     }
 
-    /// Checks and wraps a filter.
+    /// Creates a filter of any kind. The text may be empty.
     ///
     /// # Errors
-    /// [`FilterError`] when it is too long, has control characters, or has a wildcard inside a word.
-    pub fn parse(filter: &str) -> Result<Self, FilterError> {
-        check("filter", filter)?;
-        let partial_wildcard = filter.split('.').find(|w| w.len() > 1 && w.contains(['*', '#']));
-        if let Some(word) = partial_wildcard {
-            return Err(FilterError::PartialWildcard { filter: filter.to_owned(), word: word.to_owned() });
-        }
-        Ok(Self(filter.into()))
+    /// [`FilterError`] if the text is too long or has control characters.
+    pub fn new(kind: FilterKind, text: &str) -> Result<Self, FilterError> {
+        check("filter", text)?;
+        Ok(Self { text: Subject(text.into()), kind })
     }
 
-    /// Returns whether the filter is `#`, so that callers can skip matching.
+    /// Creates a filter of the kind [`FilterKind::Pattern`].
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn pattern(text: &str) -> Result<Self, FilterError> {
+        Self::new(FilterKind::Pattern, text)
+    }
+
+    /// Creates a filter of the kind [`FilterKind::Exact`].
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn exact(text: &str) -> Result<Self, FilterError> {
+        Self::new(FilterKind::Exact, text)
+    }
+
+    /// Creates a filter of the kind [`FilterKind::All`].
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn all(text: &str) -> Result<Self, FilterError> {
+        Self::new(FilterKind::All, text)
+    }
+
+    /// Parses a pattern that a person has typed. Unlike [`Self::pattern`], it refuses a word such as `a*`, which is
+    /// most likely meant as a wildcard.
+    ///
+    /// # Errors
+    /// [`FilterError`] if the text is too long, has control characters, or has a wildcard inside a word.
+    pub fn parse(text: &str) -> Result<Self, FilterError> {
+        let filter = Self::pattern(text)?;
+
+        match words(text).find(|word| word.len() > 1 && word.contains(['*', '#'])) {
+            Some(word) => {
+                Err(FilterError::PartialWildcard { filter: text.to_owned(), word: word.to_owned() })
+            }
+            None => Ok(filter),
+        }
+    }
+
+    /// Returns the text of the filter, without its kind.
+    pub fn as_str(&self) -> &str {
+        self.text.as_str()
+    }
+
+    /// Returns how the text is compared with a subject.
+    pub fn kind(&self) -> FilterKind {
+        self.kind
+    }
+
+    /// Returns whether the filter is the pattern `#` or of the kind [`FilterKind::All`], so that callers can skip
+    /// matching.
     pub fn matches_all(&self) -> bool {
-        &*self.0 == Self::ALL
+        match self.kind {
+            FilterKind::Pattern => self.as_str() == Self::ALL,
+            FilterKind::Exact => false,
+            FilterKind::All => true,
+        }
+    }
+
+    /// Returns whether the filter matches only the subject that equals its text.
+    pub fn is_literal(&self) -> bool {
+        match self.kind {
+            FilterKind::Pattern => !words(self.as_str()).any(|word| word == "*" || word == "#"),
+            FilterKind::Exact => true,
+            FilterKind::All => false,
+        }
     }
 
     /// Returns whether the filter matches `subject`.
-    ///
+    pub fn matches(&self, subject: &str) -> bool {
+        match self.kind {
+            FilterKind::Pattern => self.matches_as_pattern(subject),
+            FilterKind::Exact => self.as_str() == subject,
+            FilterKind::All => true,
+        }
+    }
+
     /// Takes O(words of filter × words of subject) and does not allocate. On a mismatch the search backtracks to the
     /// most recent `#`, which then consumes one more word.
-    pub fn matches(&self, subject: &str) -> bool {
-        let (mut filter_words, mut subject_words) = (words(&self.0), words(subject));
+    fn matches_as_pattern(&self, subject: &str) -> bool {
+        let mut filter_words = words(self.as_str());
+        let mut subject_words = words(subject);
         // The filter after its most recent `#`, and the subject after the words that this `#` has consumed.
         let mut backtrack = None;
         loop {
@@ -138,7 +224,16 @@ impl Filter {
     }
 }
 
-text::checked!(Filter, FilterError);
+/// Shows the text, followed by the kind unless the filter is a pattern.
+impl fmt::Display for Filter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.kind {
+            FilterKind::Pattern => write!(f, "{}", self.text),
+            FilterKind::Exact => write!(f, "{} (exact)", self.text),
+            FilterKind::All => write!(f, "{} (all)", self.text),
+        }
+    }
+}
 
 /// The words of a subject or a filter, in order. The empty text has no words.
 pub fn words(text: &str) -> impl Iterator<Item = &str> + Clone {
@@ -151,7 +246,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn matches(filter: &str, subject: &str) -> bool {
-        Filter::parse(filter).unwrap().matches(Subject::parse(subject).unwrap().as_str())
+        Filter::pattern(filter).unwrap().matches(Subject::parse(subject).unwrap().as_str())
     }
 
     /// Recursive reference implementation of [`Filter::matches`].
@@ -178,6 +273,34 @@ mod tests {
         assert!(!matches("*", ""));
         assert!(matches("", ""));
         assert!(!matches("", "a"));
+    }
+
+    /// RabbitMQ splits a key at every dot, and only the empty key has no words.
+    #[test]
+    fn empty_words_count_but_the_empty_subject_has_none() {
+        assert!(matches("a.*.b", "a..b"));
+        assert!(matches("a.*", "a."));
+        assert!(matches("*.*", "."));
+        assert!(matches("#.#", ""));
+        assert!(!matches("a.b", "a..b"));
+        assert!(!matches("#.*.#", ""));
+        assert!(!matches("", "."));
+    }
+
+    #[test]
+    fn wildcard_inside_a_word_is_literal() {
+        assert!(matches("a*.#", "a*.b"));
+        assert!(!matches("a*.#", "ab.b"));
+    }
+
+    #[test]
+    fn only_patterns_have_wildcards() {
+        let exact = Filter::exact("#").unwrap();
+        assert!(exact.matches("#") && !exact.matches("a") && !exact.matches_all());
+
+        let all = Filter::all("a").unwrap();
+        assert!(all.matches("b") && all.matches("") && all.matches_all());
+        assert_ne!(all, Filter::all("b").unwrap());
     }
 
     #[test]

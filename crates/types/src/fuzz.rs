@@ -1,8 +1,8 @@
 //! Fuzz targets of this crate's decoders: see docs/development/fuzzing.md.
 
 use crate::{
-    ClusterId, Filter, HeaderMatch, MarkName, NamespaceName, Permission, ProducerName, Reason, RoleName,
-    Selector, Shards, Subject, SubscriptionName, TopicName, TraceParent, UserName,
+    ClusterId, Filter, FilterKind, HeaderMatch, MarkName, NamespaceName, Permission, ProducerName, Reason,
+    RoleName, Selector, Shards, Subject, SubscriptionName, TopicName, TraceParent, UserName,
 };
 use quorate_fuzz::{InputStats, Source, run};
 use std::fmt::{Debug, Display};
@@ -74,7 +74,8 @@ fn fuzz_selector() {
             words.join(".")
         };
         let (filter, subject) = (joined(source), joined(source));
-        let filter = Filter::parse(&filter);
+        let kind = source.choose(&[FilterKind::Pattern, FilterKind::Exact, FilterKind::All]).copied();
+        let filter = kind.map_or_else(|| Filter::parse(&filter), |kind| Filter::new(kind, &filter));
         stats.count_damaged(filter.is_ok());
         let Ok(filter) = filter else { return };
         stats.count_valid();

@@ -23,14 +23,16 @@ mod time;
 mod traceparent;
 
 pub use access::{Permission, UserName, UserNameError};
-pub use filter::{Filter, FilterError, Subject, words};
+pub use filter::{Filter, FilterError, FilterKind, Subject, words};
 pub use id::{
     BootId, ClusterId, ConsumerId, GroupId, Incarnation, LogId, NamespaceId, NodeId, SessionId,
     SubscriptionId, TopicId, Voter,
 };
 pub use limits::Limits;
 pub use memory::{Memory, MemoryUse};
-pub use name::{MarkName, NameError, NamespaceName, ProducerName, RoleName, SubscriptionName, TopicName};
+pub use name::{
+    MarkName, NAME_BYTES_MAX, NameError, NamespaceName, ProducerName, RoleName, SubscriptionName, TopicName,
+};
 pub use name_pattern::NamePattern;
 pub use parts::Parts;
 pub use refusal::{Kind, Reason, Refusal};

@@ -11,18 +11,18 @@ pub struct Limits {
     pub message_bytes_max: u32,
     /// Maximum messages in one publish operation. Default 10,000: more would stall the state machine.
     pub publish_messages_max: u32,
-    /// Maximum topics in a shard. Default 10,000.
+    /// Maximum topics in a shard. Default 100,000.
     pub topics_max: u32,
-    /// Maximum subscriptions in a shard. Every shard has all subscriptions of its namespace. Default 10,000.
+    /// Maximum subscriptions in a shard. Every shard has all subscriptions of its namespace. Default 100,000.
     pub subscriptions_max: u32,
     /// Maximum bindings of a subscription. Also limits the forwarding bindings from one topic, and those to one topic.
-    /// Default 1,000.
+    /// Default 10,000.
     pub bindings_max: u32,
     /// Maximum marks (saved points to seek to) of a subscription. Default 100.
     pub marks_max: u32,
     /// Maximum size of the annotations of all topics and subscriptions in a shard. Default 64 MiB.
     pub annotation_bytes_max: u32,
-    /// Maximum topics to which a message can be forwarded, directly or indirectly. Default 64, because the message is
+    /// Maximum topics to which a message can be forwarded, directly or indirectly. Default 2,000, because the message is
     /// stored in each of them.
     pub topics_reached_max: u32,
     /// Maximum message ids that a topic remembers in its deduplication window. Default 1,000,000. Each takes about 110
@@ -31,9 +31,9 @@ pub struct Limits {
     /// Maximum keys of a compacted topic. Default 1,000,000. Each takes about 100 bytes of memory, or up to 150 if each
     /// log entry holds only one message of the topic.
     pub keys_max: u32,
-    /// Maximum consumers attached to a subscription. Default 1,000.
+    /// Maximum consumers attached to a subscription. Default 10,000.
     pub consumers_max: u32,
-    /// Maximum unsettled messages of one consumer. Default 10,000.
+    /// Maximum unsettled messages of one consumer. Default 65,535, the largest prefetch of AMQP.
     pub credit_max: u32,
     /// Maximum open sessions in a shard, including those of producers and nodes. Default 100,000.
     pub sessions_max: u32,
@@ -75,16 +75,16 @@ impl Default for Limits {
         Self {
             message_bytes_max: 1 << 20,
             publish_messages_max: 10_000,
-            topics_max: 10_000,
-            subscriptions_max: 10_000,
-            bindings_max: 1_000,
+            topics_max: 100_000,
+            subscriptions_max: 100_000,
+            bindings_max: 10_000,
             marks_max: 100,
             annotation_bytes_max: 64 << 20,
-            topics_reached_max: 64,
+            topics_reached_max: 2_000,
             message_ids_max: 1_000_000,
             keys_max: 1_000_000,
-            consumers_max: 1_000,
-            credit_max: 10_000,
+            consumers_max: 10_000,
+            credit_max: 65_535,
             sessions_max: 100_000,
             sessions_per_owner_max: 10_000,
             producers_max: 10_000,

@@ -23,7 +23,18 @@ pub enum NameError {
         /// Maximum length in bytes.
         bytes_max: usize,
     },
-    /// The name contains a character that is not allowed.
+    /// The name of a namespace, topic or subscription contains a control character.
+    #[error("the {kind} name {name:?} contains a control character: use printable text")]
+    ControlCharacter {
+        /// The kind of object, such as "topic".
+        kind: &'static str,
+        /// The invalid name.
+        name: String,
+    },
+    /// The name of a namespace is [`NamespaceName::EVERY`].
+    #[error("a namespace cannot be named \"*\", which means all namespaces in a grant: choose another name")]
+    EveryNamespace,
+    /// The name of a mark, producer or role contains a character that is not allowed.
     #[error(
         "the {kind} name {name:?} contains {character:?}; use letters, digits, '.', '_' and '-', and do not start with '.' or '-'"
     )]
@@ -37,16 +48,40 @@ pub enum NameError {
     },
 }
 
-/// Long enough for a UUID with prefixes, short enough for file names, metric labels and log lines.
-const NAME_BYTES_MAX: usize = 200;
+/// The maximum length of a name in bytes. It is that of AMQP's short string, and fits into one length byte.
+pub const NAME_BYTES_MAX: usize = 255;
 
-fn check(kind: &'static str, name: &str) -> Result<(), NameError> {
+fn check_length(kind: &'static str, name: &str) -> Result<(), NameError> {
     if name.is_empty() {
         return Err(NameError::Empty { kind });
     }
     if name.len() > NAME_BYTES_MAX {
         return Err(NameError::TooLong { kind, bytes: name.len(), bytes_max: NAME_BYTES_MAX });
     }
+    Ok(())
+}
+
+/// Accepts any text without control characters. AMQP applications use names such as `celery@host.celery.pidbox`.
+fn check_text(kind: &'static str, name: &str) -> Result<(), NameError> {
+    check_length(kind, name)?;
+
+    if name.chars().any(char::is_control) {
+        return Err(NameError::ControlCharacter { kind, name: name.to_owned() });
+    }
+    Ok(())
+}
+
+fn check_namespace(kind: &'static str, name: &str) -> Result<(), NameError> {
+    if name == NamespaceName::EVERY {
+        return Err(NameError::EveryNamespace);
+    }
+    check_text(kind, name)
+}
+
+/// Accepts only characters that need no quoting in a shell or in a comma-separated list.
+fn check_identifier(kind: &'static str, name: &str) -> Result<(), NameError> {
+    check_length(kind, name)?;
+
     let allowed =
         |i: usize, c: char| c.is_ascii_alphanumeric() || c == '_' || (i > 0 && (c == '.' || c == '-'));
     match name.chars().enumerate().find(|&(i, c)| !allowed(i, c)) {
@@ -56,10 +91,10 @@ fn check(kind: &'static str, name: &str) -> Result<(), NameError> {
 }
 
 macro_rules! names {
-    ($($(#[$meta:meta])* $name:ident = $kind:literal,)*) => {$(
+    ($($(#[$meta:meta])* $name:ident = $check:ident($kind:literal),)*) => {$(
         $(#[$meta])*
         ///
-        /// 1 to 200 ASCII letters, digits, `.`, `_` and `-`. Must not start with `.` or `-`. Cheap to clone.
+        /// Has 1 to [`NAME_BYTES_MAX`] bytes. Cheap to clone.
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name(SmolStr);
 
@@ -78,7 +113,7 @@ macro_rules! names {
             /// # Errors
             /// As [`Self::parse`].
             pub fn check(name: &str) -> Result<(), NameError> {
-                check($kind, name)
+                $check($kind, name)
             }
         }
 
@@ -89,17 +124,29 @@ macro_rules! names {
 
 names! {
     /// The name of a namespace: a tenant's set of topics and subscriptions (an AMQP virtual host).
-    NamespaceName = "namespace",
+    ///
+    /// Any text without control characters, except `*`.
+    NamespaceName = check_namespace("namespace"),
     /// The name of a topic: a message log in a namespace (an AMQP exchange).
-    TopicName = "topic",
+    ///
+    /// Any text without control characters.
+    TopicName = check_text("topic"),
     /// The name of a subscription: durable delivery state that consumers share (an AMQP queue).
-    SubscriptionName = "subscription",
+    ///
+    /// Any text without control characters.
+    SubscriptionName = check_text("subscription"),
     /// The name of a mark: a saved point in a subscription, to which a user can seek later.
-    MarkName = "mark",
+    ///
+    /// ASCII letters, digits, `.`, `_` and `-`. Must not start with `.` or `-`.
+    MarkName = check_identifier("mark"),
     /// The name of a producer: a publisher whose sequence numbers survive its restarts.
-    ProducerName = "producer",
+    ///
+    /// ASCII letters, digits, `.`, `_` and `-`. Must not start with `.` or `-`.
+    ProducerName = check_identifier("producer"),
     /// The name of a role: a set of permissions that can be given to users.
-    RoleName = "role",
+    ///
+    /// ASCII letters, digits, `.`, `_` and `-`. Must not start with `.` or `-`.
+    RoleName = check_identifier("role"),
 }
 
 impl RoleName {
@@ -110,6 +157,9 @@ impl RoleName {
 impl NamespaceName {
     /// The built-in namespace, used when a request names none.
     pub const DEFAULT: &'static str = "default";
+
+    /// The text that stands for all namespaces in a grant. It is not a valid name.
+    pub const EVERY: &'static str = "*";
 }
 
 #[cfg(test)]
@@ -119,10 +169,21 @@ mod tests {
     #[test]
     fn invalid_names_are_refused_with_the_cause() {
         assert_eq!(TopicName::parse(""), Err(NameError::Empty { kind: "topic" }));
-        assert!(matches!(TopicName::parse("a b"), Err(NameError::Character { character: ' ', .. })));
-        assert!(matches!(TopicName::parse(".a"), Err(NameError::Character { character: '.', .. })));
-        assert!(matches!(TopicName::parse("a/b"), Err(NameError::Character { character: '/', .. })));
-        assert!(matches!(TopicName::parse(&"x".repeat(201)), Err(NameError::TooLong { bytes: 201, .. })));
-        assert_eq!(TopicName::parse("amq.topic").map(|n| n.to_string()), Ok("amq.topic".to_owned()));
+        assert!(matches!(TopicName::parse("a\nb"), Err(NameError::ControlCharacter { .. })));
+        assert!(matches!(TopicName::parse(&"é".repeat(128)), Err(NameError::TooLong { bytes: 256, .. })));
+        assert!(matches!(RoleName::parse("a b"), Err(NameError::Character { character: ' ', .. })));
+        assert!(matches!(MarkName::parse(".a"), Err(NameError::Character { character: '.', .. })));
+        assert_eq!(NamespaceName::parse("*"), Err(NameError::EveryNamespace));
+    }
+
+    #[test]
+    fn names_of_amqp_applications_are_valid() {
+        for name in ["celery@host.celery.pidbox", "Shop.Events:OrderPaid", "/a b", "-ü", &"x".repeat(255)] {
+            assert_eq!(TopicName::check(name), Ok(()));
+            assert_eq!(SubscriptionName::check(name), Ok(()));
+            assert_eq!(NamespaceName::check(name), Ok(()));
+            // Dead letters and the default exchange use the name of a subscription as a subject.
+            assert_eq!(crate::Subject::check(name), Ok(()));
+        }
     }
 }

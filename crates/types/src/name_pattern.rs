@@ -19,7 +19,7 @@ pub enum NamePattern {
 impl NamePattern {
     /// The pattern that matches every name.
     pub fn all() -> Self {
-        Self::Filter(Filter::all())
+        Self::Filter(Filter::match_all())
     }
 
     /// Returns whether the pattern is `#` or `.*`. Other patterns return false, even if they match every name.

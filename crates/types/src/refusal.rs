@@ -92,6 +92,8 @@ reasons! {
     NamespaceNotEmpty = "NAMESPACE_NOT_EMPTY", Refused;
     /// The topic is the dead-letter topic of a subscription or the alternate topic of another topic.
     TopicInUse = "TOPIC_IN_USE", Refused;
+    /// The topic still has bindings to subscriptions or topics, and the request deletes only an unused topic.
+    TopicHasBindings = "TOPIC_HAS_BINDINGS", Refused;
     /// The subscription has a consumer, and the request deletes it only if it is unused.
     SubscriptionInUse = "SUBSCRIPTION_IN_USE", Refused;
     /// The subscription has messages, and the request deletes it only if it is empty.

@@ -147,7 +147,7 @@ fn fuzz_texts() {
             parse::subscription(text).map(drop),
             parse::mark(text).map(drop),
             parse::producer(text).map(drop),
-            parse::filter(text).map(drop),
+            parse::filter(text, i32::from(source.byte() % 5)).map(drop),
             parse::subject(text).map(drop),
             parse::message_view(&bytes).map(drop),
         ];

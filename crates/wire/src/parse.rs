@@ -1,5 +1,6 @@
 //! Parses the strings of a request into validated names. An invalid string becomes an `INVALID_ARGUMENT` refusal.
 
+use crate::v1;
 use crate::view::MessageView;
 use quorate_types::{
     Filter, MarkName, NamespaceName, ProducerName, Refusal, Subject, SubscriptionName, TopicName,
@@ -56,12 +57,25 @@ pub fn producer(name: &str) -> Result<ProducerName, Refusal> {
     ProducerName::parse(name).map_err(Refusal::invalid)
 }
 
-/// Parses a subject filter. Empty means `#`, which matches every subject.
+/// Parses the subject filter of a binding. `kind` is a [`v1::FilterKind`]. Without a kind, the text is a pattern that a
+/// person has typed: empty means `#`, and a wildcard inside a word is refused.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`, stating the syntax rule that is violated.
-pub fn filter(text: &str) -> Result<Filter, Refusal> {
-    Filter::parse(if text.is_empty() { Filter::ALL } else { text }).map_err(Refusal::invalid)
+pub fn filter(text: &str, kind: i32) -> Result<Filter, Refusal> {
+    let filter = match v1::FilterKind::try_from(kind) {
+        Ok(v1::FilterKind::Unspecified) if text.is_empty() => Ok(Filter::match_all()),
+        Ok(v1::FilterKind::Unspecified) => Filter::parse(text),
+        Ok(v1::FilterKind::Pattern) => Filter::pattern(text),
+        Ok(v1::FilterKind::Exact) => Filter::exact(text),
+        Ok(v1::FilterKind::All) => Filter::all(text),
+        Err(_) => {
+            return Err(Refusal::invalid(format!(
+                "unknown filter kind {kind}: choose pattern, exact or all"
+            )));
+        }
+    };
+    filter.map_err(Refusal::invalid)
 }
 
 /// Parses a message's subject.
@@ -96,10 +110,19 @@ mod tests {
     #[test]
     fn empty_string_parses_as_default_if_there_is_one() {
         assert_eq!(namespace("").unwrap().as_str(), "default");
-        assert_eq!(filter("").unwrap().as_str(), "#");
+        assert_eq!(filter("", 0).unwrap().as_str(), "#");
         assert_eq!(subject("").unwrap().as_str(), "");
         assert_eq!(topic("").unwrap_err().reason, Reason::InvalidArgument);
-        assert_eq!(subscription("a b").unwrap_err().reason, Reason::InvalidArgument);
-        assert!(filter("a*").unwrap_err().message.contains("a*"));
+        assert_eq!(subscription("a\tb").unwrap_err().reason, Reason::InvalidArgument);
+    }
+
+    #[test]
+    fn filter_with_a_kind_is_taken_literally() {
+        let pattern = v1::FilterKind::Pattern.into();
+
+        assert!(filter("a*", 0).unwrap_err().message.contains("a*"));
+        assert_eq!(filter("a*", pattern).ok(), Filter::pattern("a*").ok());
+        assert_eq!(filter("", pattern).ok(), Filter::pattern("").ok());
+        assert!(filter("a", 9).is_err());
     }
 }

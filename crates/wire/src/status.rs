@@ -50,6 +50,7 @@ pub const fn code_of(reason: Reason) -> Code {
         Reason::NamespaceNotEmpty
         | Reason::WouldDeleteMessages
         | Reason::TopicInUse
+        | Reason::TopicHasBindings
         | Reason::RoleInUse
         | Reason::BindingLoop
         | Reason::Unroutable

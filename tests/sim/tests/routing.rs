@@ -219,3 +219,66 @@ fn unroutable_mandatory_message_is_refused_alone_but_fails_its_whole_commit() {
     };
     Scenario::run(4, |_| {}, script);
 }
+
+#[track_caller]
+fn assert_refused(result: Result<(), CallError>, reason: Reason) {
+    assert!(matches!(&result, Err(CallError::Refused(refusal)) if refusal.reason == reason), "{result:?}");
+}
+
+#[test]
+fn services_refuse_missing_targets_and_protect_targets_in_use() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        scenario.run_client(async |client: Client| {
+            let topic = v1::TopicConfig { alternate_topic: "rest".to_owned(), ..Default::default() };
+            let worker =
+                v1::SubscriptionConfig { dead_letter_topic: "rest".to_owned(), ..Default::default() };
+            assert_refused(client.create_topic("t", topic.clone()).await, Reason::TopicNotFound);
+
+            client.create_topic("rest", v1::TopicConfig::default()).await.unwrap();
+            client.create_topic("t", topic).await.unwrap();
+            assert_refused(client.delete_topic("rest").await, Reason::TopicInUse);
+
+            client.create_subscription("s", worker, &[("t", "#")]).await.unwrap();
+            assert_refused(client.delete_topic_if_unused("t").await, Reason::TopicHasBindings);
+            client.delete_topic("t").await.unwrap();
+            assert_refused(client.delete_topic("rest").await, Reason::TopicInUse);
+        });
+    };
+    Scenario::run(4, |_| {}, script);
+}
+
+#[test]
+fn message_of_an_unused_topic_is_delivered_with_its_name_after_the_topic_is_deleted() {
+    const TOPIC: &str = "Shop.Events:Paid / ü";
+    const SUBSCRIPTION: &str = "celery@host.celery.pidbox";
+
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        scenario.run_client(async |client: Client| {
+            let config = v1::TopicConfig { delete_when_unused: true, ..Default::default() };
+            let binding = v1::Binding {
+                topic: TOPIC.to_owned(),
+                subscription: SUBSCRIPTION.to_owned(),
+                filter: "a*".to_owned(),
+                filter_kind: v1::FilterKind::Exact.into(),
+                headers: None,
+            };
+            client.create_topic(TOPIC, config).await.unwrap();
+            client.create_subscription(SUBSCRIPTION, v1::SubscriptionConfig::default(), &[]).await.unwrap();
+            client.add_binding(binding.clone(), Start::Latest).await.unwrap();
+            assert_eq!(client.describe_topic(TOPIC).await.unwrap().bindings, std::slice::from_ref(&binding));
+
+            let publisher = client.publisher(PublisherOptions::default());
+            publisher.publish(TOPIC, Message::new("paid").subject("a*")).await.unwrap();
+            client.remove_binding(binding).await.unwrap();
+            assert_refused(client.describe_topic(TOPIC).await.map(drop), Reason::TopicNotFound);
+
+            let mut consumer = client.consume(SUBSCRIPTION, ConsumerOptions::default()).await.unwrap();
+            let delivery = consumer.next().await.unwrap().unwrap();
+            assert_eq!(&*delivery.topic, TOPIC);
+            delivery.ack().await.unwrap();
+        });
+    };
+    Scenario::run(5, |_| {}, script);
+}

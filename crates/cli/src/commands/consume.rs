@@ -62,7 +62,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(long)]
     raw: bool,
     /// Maximum number of unsettled messages to hold.
-    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=65_535))]
     credit: u32,
     /// Consumer priority; higher priorities receive messages first.
     #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]

@@ -11,6 +11,7 @@ use crate::signals::Signals;
 use bytes::Bytes;
 use clap::Args;
 use futures::stream::{FuturesUnordered, StreamExt};
+use quorate_client::syntax::Command;
 use quorate_client::{
     Client, Commit, Consumer, ConsumerOptions, Delivery, Message, PublishError, Publisher, PublisherOptions,
     Reason, Refusal,
@@ -29,7 +30,7 @@ Several commands can share the work.
 A message stays in the subscription if the topic would not store it. This happens if it matches no binding and the
 topic has no retention, or if the topic has already seen its message id.
 
-The command runs until you press Ctrl-C, until the limit of --count or --idle is reached, or until 10,000 messages
+The command runs until you press Ctrl-C, until the limit of --count or --idle is reached, or until 65,535 messages
 of one shard were refused.
 
 To retry failed messages, use `quorate redrive`, which delivers them only to their original subscription.
@@ -140,9 +141,8 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
 async fn note_if_paused(client: &Client, name: &str, output: Output) {
     let Ok(description) = client.describe_subscription(name).await else { return };
     if description.subscription.is_some_and(|subscription| subscription.pause.is_some()) {
-        output.note(format!(
-            "subscription {name} is paused: no messages are moved until you run `quorate subscription resume {name}`"
-        ));
+        let resume = Command::new("subscription resume").argument(name);
+        output.note(format!("subscription {name} is paused: no messages are moved until you run `{resume}`"));
     }
 }
 

@@ -1,9 +1,10 @@
 //! `quorate topic`: creates, describes, configures, binds and deletes topics, and cancels scheduled messages.
 
 use super::annotations::{AnnotationArgs, format_annotations};
+use super::choices::{Choices, one_of, word_for};
 use super::configure::{Confirmation, OrNone, nothing_to_change, or_none, set_if_given, suggest_yes};
 use super::inspect::{self, TraceArgs};
-use super::subscription::binding::{MATCH_ALL, bindings_document};
+use super::subscription::binding::{FilterArgs, bindings_document, filter_kind_word};
 use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::output::{Column, Output, counted};
@@ -27,6 +28,11 @@ Examples:
   quorate topic bind orders audit '*.paid'                    also send paid orders to audit
   quorate topic unbind orders audit '*.paid'";
 
+const ROUTINGS: Choices<v1::Routing> = &[
+    ("filters", v1::Routing::Filters, "To each subscription that has a matching binding"),
+    ("name", v1::Routing::Name, "To the subscription whose name equals the subject"),
+];
+
 #[derive(Debug, Subcommand)]
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum TopicCommand {
@@ -41,6 +47,9 @@ pub(crate) enum TopicCommand {
         /// Spread the topic over all shards of its namespace, by key.
         #[arg(long)]
         spread: bool,
+        /// Where the topic sends a message; cannot be changed later.
+        #[arg(long, default_value = "filters", value_parser = one_of(ROUTINGS))]
+        routing: v1::Routing,
     },
     /// List the topics of the namespace.
     List {
@@ -70,15 +79,15 @@ pub(crate) enum TopicCommand {
     Bind(TopicBinding),
     /// Remove a binding between topics; forwarded messages stay.
     Unbind(TopicBinding),
-    /// Delete a topic with its messages and bindings.
+    /// Delete a topic with its bindings and retained messages.
     ///
-    /// Subscriptions count their unsettled messages from this topic as purged.
+    /// Messages that already wait in subscriptions stay there.
     Delete {
         /// Name of the topic.
         topic: String,
-        /// Delete the topic even if subscriptions hold its dead letters.
+        /// Delete the topic only if it has no bindings.
         #[arg(long)]
-        yes: bool,
+        if_unused: bool,
     },
     /// Cancel a scheduled message that has not been delivered yet.
     Cancel {
@@ -117,6 +126,9 @@ pub(crate) struct Settings {
     /// Detect duplicates by message id for this long, or `none`.
     #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
     message_id_window: Option<OrNone<Duration>>,
+    /// Delete the topic when its last binding is removed.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    delete_when_unused: Option<bool>,
     #[command(flatten)]
     annotations: AnnotationArgs,
 }
@@ -132,6 +144,7 @@ impl From<Settings> for TopicSettings {
         }
         set_if_given(&mut settings, args.compact, Self::compacted);
         set_if_given(&mut settings, args.message_id_window.map(OrNone::get), Self::message_id_window);
+        set_if_given(&mut settings, args.delete_when_unused, Self::delete_when_unused);
         args.annotations.apply(&mut settings, Self::annotation);
         settings
     }
@@ -143,13 +156,34 @@ pub(crate) struct TopicBinding {
     from: String,
     /// Topic that receives the messages.
     to: String,
-    /// Subject filter.
-    #[arg(default_value = MATCH_ALL)]
-    filter: String,
+    #[command(flatten)]
+    filter: FilterArgs,
 }
 
-fn forwarding_document(from: &str, to: &str, filter: &str) -> Value {
-    json!({ "from": from, "to": to, "filter": filter })
+impl From<TopicBinding> for v1::TopicBinding {
+    fn from(TopicBinding { from, to, filter }: TopicBinding) -> Self {
+        Self { from, to, filter_kind: filter.kind().into(), filter: filter.filter }
+    }
+}
+
+fn forwarding_document(binding: &v1::TopicBinding) -> Value {
+    json!({
+        "from": binding.from,
+        "to": binding.to,
+        "filter": binding.filter,
+        "filter_kind": filter_kind_word(binding.filter_kind()),
+    })
+}
+
+/// Formats the filter and the destination of a binding between topics.
+fn format_forwarding(binding: &v1::TopicBinding) -> String {
+    format!("{} -> topic {}", syntax::format_filter(&binding.filter, binding.filter_kind()), binding.to)
+}
+
+/// Prints a binding between topics. `verb` is "added" or "removed".
+fn report_forwarding(verb: &str, binding: &v1::TopicBinding, output: Output) -> Result<(), Failure> {
+    let text = format!("{verb} binding {} {}", binding.from, format_forwarding(binding));
+    output.result(text, &forwarding_document(binding))
 }
 
 pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output) -> Result<(), Failure> {
@@ -159,8 +193,12 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
     }
     let client = args.connect().await?;
     match command {
-        TopicCommand::Create { topic, settings, spread } => {
-            let config = v1::TopicConfig { spread_by_key: spread, ..TopicSettings::from(settings).into() };
+        TopicCommand::Create { topic, settings, spread, routing } => {
+            let config = v1::TopicConfig {
+                spread_by_key: spread,
+                routing: routing.into(),
+                ..TopicSettings::from(settings).into()
+            };
             client.create_topic(&topic, config).await?;
             output.result(format!("topic {topic} is ready"), &json!({ "topic": topic }))
         }
@@ -171,21 +209,22 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
             confirmation.report(("topic", &topic), deleted.map_err(suggest_yes)?, output)
         }
         TopicCommand::Trace(trace) => inspect::trace(&client, trace, output).await,
-        TopicCommand::Bind(TopicBinding { from, to, filter }) => {
-            client.bind_topic(&from, &to, &filter).await?;
-            let text = format!("added binding {from} {filter} -> topic {to}");
-            output.result(text, &forwarding_document(&from, &to, &filter))
+        TopicCommand::Bind(binding) => {
+            let binding = v1::TopicBinding::from(binding);
+            client.add_topic_binding(binding.clone()).await?;
+            report_forwarding("added", &binding, output)
         }
-        TopicCommand::Unbind(TopicBinding { from, to, filter }) => {
-            client.unbind_topic(&from, &to, &filter).await?;
-            let text = format!("removed binding {from} {filter} -> topic {to}");
-            output.result(text, &forwarding_document(&from, &to, &filter))
+        TopicCommand::Unbind(binding) => {
+            let binding = v1::TopicBinding::from(binding);
+            client.remove_topic_binding(binding.clone()).await?;
+            report_forwarding("removed", &binding, output)
         }
-        TopicCommand::Delete { topic, yes } => {
-            if !yes {
-                check_dead_letters(&client, &topic).await?;
+        TopicCommand::Delete { topic, if_unused } => {
+            if if_unused {
+                client.delete_topic_if_unused(&topic).await?;
+            } else {
+                client.delete_topic(&topic).await?;
             }
-            client.delete_topic(&topic).await?;
             output.result(format!("deleted topic {topic}"), &json!({ "topic": topic }))
         }
         TopicCommand::Cancel { topic, offset } => {
@@ -195,17 +234,6 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
             output.result(text, &json!({ "topic": topic, "offset": offset, "subscriptions": subscriptions }))
         }
     }
-}
-
-/// Refuses to delete a topic if subscriptions hold dead letters from it.
-async fn check_dead_letters(client: &Client, topic: &str) -> Result<(), Failure> {
-    let dead = client.describe_topic(topic).await?.topic.map_or(0, |topic| topic.dead_letters);
-    if dead == 0 {
-        return Ok(());
-    }
-    Err(Failure::Usage(format!(
-        "subscriptions hold {dead} dead letters from topic {topic}, which would be deleted with it: add --yes to delete them, or deliver them again with `quorate redrive`"
-    )))
 }
 
 async fn list(client: &Client, contains: Option<String>, output: Output) -> Result<(), Failure> {
@@ -241,7 +269,13 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
         text += &format!("\nbinding      {} -> {}", syntax::format_binding(binding), binding.subscription);
     }
     for binding in &description.topic_bindings {
-        text += &format!("\nbinding      {} -> topic {}", binding.filter, binding.to);
+        text += &format!("\nbinding      {}", format_forwarding(binding));
+    }
+    if config.routing() == v1::Routing::Name {
+        text += "\nrouting      to the subscription whose name equals the subject";
+    }
+    if config.delete_when_unused {
+        text += "\nlifetime     until its last binding is removed";
     }
     if config.compacted {
         text += &format!("\ncompacted    {} keys, about {} bytes", topic.keys, topic.live_bytes);
@@ -264,9 +298,7 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     let mut document = document(&topic);
     document["annotations"] = json!(config.annotations);
     document["bindings"] = bindings_document(bindings);
-    let topic_bindings =
-        description.topic_bindings.iter().map(|b| forwarding_document(&b.from, &b.to, &b.filter));
-    document["topic_bindings"] = topic_bindings.collect();
+    document["topic_bindings"] = description.topic_bindings.iter().map(forwarding_document).collect();
     output.result(text, &document)
 }
 
@@ -312,6 +344,8 @@ fn document(topic: &v1::Topic) -> Value {
         "live_bytes": topic.live_bytes,
         "alternate_topic": alternate(topic),
         "spread_by_key": config.spread_by_key,
+        "routing": word_for(ROUTINGS, config.routing()),
+        "delete_when_unused": config.delete_when_unused,
         "bound_subscriptions": topic.bound_subscriptions,
         "bound_topics": topic.bound_topics,
         "group": topic.group,

@@ -107,7 +107,7 @@ impl Consumer {
         self.sources.iter().map(|source| source.attachment.clone())
     }
 
-    /// Replaces the credit on one shard; `shard` is 0 if the namespace has only one. The credit is clamped to between 1 and 10,000.
+    /// Replaces the credit on one shard; `shard` is 0 if the namespace has only one. The credit is clamped to between 1 and 65,535.
     ///
     /// Lowering the credit does not end any lease. While the consumer is reconnecting, the credit applies to the next
     /// attach. Does nothing if the consumer does not consume from that shard.

@@ -10,8 +10,9 @@ use quorate_wire::v1;
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
-/// Maximum number of ranges in one `Settle` request, as defined by the protocol.
-const RANGES_MAX: usize = 10_000;
+/// Maximum number of messages in one `Settle` request. The protocol allows this many in any ranges, and a consumer can
+/// hold more.
+const MESSAGES_MAX: usize = 10_000;
 
 /// The settlement of one message, until its result is known.
 #[derive(Debug)]
@@ -98,8 +99,8 @@ impl SettlementQueue {
         (self.closed, !self.waiting.is_empty(), self.in_flight.len())
     }
 
-    /// Turns the queued settlements into one request of merged ranges, and marks them as in flight. Settlements that do
-    /// not fit into [`RANGES_MAX`] ranges stay queued.
+    /// Turns the queued settlements into one request of merged ranges, and marks them as in flight. Settlements beyond
+    /// [`MESSAGES_MAX`] stay queued.
     pub(super) fn take_request(&mut self) -> Option<v1::Settle> {
         if self.waiting.is_empty() {
             return None;
@@ -108,17 +109,16 @@ impl SettlementQueue {
         // Consumers mostly settle in order, so this is cheap. The sort is stable, so two verdicts for one message keep
         // their order.
         waiting.sort_by_key(|p| p.position);
+        self.waiting = waiting.split_off(waiting.len().min(MESSAGES_MAX));
+
         let mut ranges: Vec<SettlementRange> = Vec::new();
-        let mut rest = Vec::new();
         for pending in waiting {
-            let is_full = ranges.len() >= RANGES_MAX;
             match ranges.last_mut() {
                 Some(range) if range.last().is_some_and(|last| pending.follows(last)) => range.push(pending),
-                _ if is_full => rest.push(pending),
                 _ => ranges.push(vec![pending]),
             }
         }
-        self.waiting = rest;
+
         let settlements = ranges.iter().filter_map(settlement_of).collect();
         self.last_id += 1;
         self.in_flight.insert(self.last_id, ranges);
@@ -217,6 +217,19 @@ mod tests {
 
     fn ranges(settle: &v1::Settle) -> Vec<(u64, u64, u32, i32)> {
         settle.settlements.iter().map(|s| (s.first, s.last, s.attempt, s.verdict)).collect()
+    }
+
+    #[test]
+    fn consecutive_settlements_beyond_the_limit_wait_for_the_next_request() {
+        let mut queue = SettlementQueue::default();
+        queue.attach(1);
+        for position in 0..=MESSAGES_MAX as u64 {
+            drop(settle_one(&mut queue, position, 1, Ack));
+        }
+
+        let lasts: Vec<u64> =
+            std::iter::from_fn(|| queue.take_request()).map(|r| r.settlements[0].last).collect();
+        assert_eq!(lasts, [9_999, 10_000]);
     }
 
     #[test]

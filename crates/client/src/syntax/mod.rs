@@ -4,6 +4,7 @@
 //! Each `parse_…` function fails with a message for the user who typed the text.
 
 mod backoff;
+mod command;
 mod lifetime;
 mod position;
 mod routing;
@@ -11,8 +12,9 @@ mod size;
 mod time;
 
 pub use backoff::{format_backoff, parse_backoff};
+pub use command::{Command, is_invisible};
 pub use lifetime::format_lifetime;
 pub use position::{parse_seek_target, parse_start};
-pub use routing::format_binding;
+pub use routing::{format_binding, format_filter};
 pub use size::{format_size, format_when_full, parse_size};
 pub use time::{format_duration, format_duration_ms, parse_duration, parse_time};

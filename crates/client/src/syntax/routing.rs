@@ -2,11 +2,25 @@
 
 use quorate_wire::v1;
 
+/// Formats a subject filter, followed by its kind unless it is a pattern: `orders.*`, `eu (exact)` or `"" (all)`.
+pub fn format_filter(filter: &str, kind: v1::FilterKind) -> String {
+    let text = if filter.is_empty() { "\"\"" } else { filter };
+
+    match kind {
+        v1::FilterKind::Unspecified if filter.is_empty() => "#".to_owned(),
+        v1::FilterKind::Unspecified | v1::FilterKind::Pattern => text.to_owned(),
+        v1::FilterKind::Exact => format!("{text} (exact)"),
+        v1::FilterKind::All => format!("{text} (all)"),
+    }
+}
+
 /// Formats the subject filter and the required headers of a binding, such as `*.paid with all of tier=gold`.
 pub fn format_binding(binding: &v1::Binding) -> String {
-    let Some(required) = &binding.headers else { return binding.filter.clone() };
+    let filter = format_filter(&binding.filter, binding.filter_kind());
+    let Some(required) = &binding.headers else { return filter };
+
     let rule = if required.rule() == v1::MatchRule::Any { "any" } else { "all" };
     let header = |header: &v1::Header| format!("{}={}", header.name, header.value.escape_ascii());
     let headers: Vec<String> = required.headers.iter().map(header).collect();
-    format!("{} with {rule} of {}", binding.filter, headers.join(" "))
+    format!("{filter} with {rule} of {}", headers.join(" "))
 }

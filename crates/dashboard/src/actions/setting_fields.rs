@@ -191,6 +191,14 @@ pub(super) const OF_TOPIC: &[Setting<v1::TopicConfig, TopicSettings>] = &[
         get: |config| Some(config.compacted.to_string()),
         set: |settings, text| Ok(settings.compacted(parse(text)?)),
     },
+    Setting {
+        option: "delete-when-unused",
+        label: "Delete when unused",
+        hint: "Deletes the topic when its last binding is removed.",
+        choices: BOOLEAN,
+        get: |config| Some(config.delete_when_unused.to_string()),
+        set: |settings, text| Ok(settings.delete_when_unused(parse(text)?)),
+    },
 ];
 
 fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {

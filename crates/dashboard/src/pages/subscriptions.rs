@@ -6,6 +6,7 @@ use crate::monitor::{Counter, Key, sort_key, stats_of};
 use crate::view::{Button, Count, Pager, Sentence, Url, Verdict};
 use crate::visit::{Failure, Visit};
 use askama::Template;
+use quorate_client::syntax::format_filter;
 use quorate_client::v1::{self, SubscriptionOrder, SubscriptionState};
 use quorate_types::Permission::Configure;
 
@@ -167,7 +168,9 @@ impl Row {
         let mut bindings: Vec<String> = subscription
             .first_bindings
             .iter()
-            .map(|binding| format!("{} {}", binding.topic, binding.filter))
+            .map(|binding| {
+                format!("{} {}", binding.topic, format_filter(&binding.filter, binding.filter_kind()))
+            })
             .collect();
         // The node sends four bindings at most, so the fourth stands for all the others.
         if let Some(fourth) = bindings.get_mut(3) {

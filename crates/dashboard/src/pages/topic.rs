@@ -10,7 +10,7 @@ use crate::view::{
 };
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_client::syntax::format_binding;
+use quorate_client::syntax::{format_binding, format_filter};
 use quorate_client::v1;
 use quorate_types::Permission::{Configure, Publish};
 
@@ -28,6 +28,7 @@ struct Topic<'a> {
     arrows: Vec<Arrow>,
     /// The number of bindings that do not fit into the drawing.
     more_arrows: u64,
+    routes_by_name: bool,
     facts: Vec<Fact>,
     /// An error if the viewer may not read the topic, the search is invalid, or the read failed.
     messages: Result<Messages, Failure>,
@@ -55,6 +56,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         figures: figures(visit, &topic),
         arrows,
         more_arrows,
+        routes_by_name: config.routing() == v1::Routing::Name,
         facts: facts(&config),
         messages,
     };
@@ -139,10 +141,9 @@ fn arrows(visit: &Visit, details: &v1::DescribeTopicResponse, config: &v1::Topic
     let subscriptions = details.bindings.iter().map(|binding| {
         arrow(format_binding(binding), &binding.subscription, "subscription", "/subscription")
     });
-    let topics = details
-        .topic_bindings
-        .iter()
-        .map(|binding| arrow(binding.filter.clone(), &binding.to, "topic", "/topic"));
+    let topics = details.topic_bindings.iter().map(|binding| {
+        arrow(format_filter(&binding.filter, binding.filter_kind()), &binding.to, "topic", "/topic")
+    });
     let alternate = Some(&config.alternate_topic).filter(|name| !name.is_empty());
     let alternate = alternate.map(|name| arrow("all others".to_owned(), name, "alternate topic", "/topic"));
     subscriptions.chain(topics).chain(alternate).collect()
@@ -159,6 +160,8 @@ fn facts(config: &v1::TopicConfig) -> Vec<Fact> {
         Fact::new("Message ID window", duration(config.message_id_window_ms)),
         Fact::new("Compacted", yes_or_no(config.compacted)),
         Fact::new("Spread by key", yes_or_no(config.spread_by_key)),
+        Fact::new("Routes by subscription name", yes_or_no(config.routing() == v1::Routing::Name)),
+        Fact::new("Deleted when unused", yes_or_no(config.delete_when_unused)),
     ];
     facts.extend(Fact::annotations(&config.annotations));
     facts

@@ -103,7 +103,13 @@ pub(super) fn receivers(topic: &v1::Topic) -> String {
     let has_alternate = topic.config.as_ref().is_some_and(|config| !config.alternate_topic.is_empty());
     let (subscriptions, topics) =
         (u64::from(topic.bound_subscriptions), u64::from(topic.bound_topics) + u64::from(has_alternate));
+    let routes_by_name = topic.config.as_ref().is_some_and(|config| config.routing() == v1::Routing::Name);
+
     match (subscriptions, topics) {
+        (_, 0) if routes_by_name => "the subscription that the subject names".to_owned(),
+        _ if routes_by_name => {
+            format!("the subscription that the subject names, and {}", topics.counted("topic"))
+        }
         (0, 0) => "no subscription".to_owned(),
         (_, 0) => subscriptions.counted("subscription"),
         (0, _) => topics.counted("topic"),

@@ -1,18 +1,12 @@
 //! Makes text from clients safe to show. The templates escape HTML. This module handles the characters that a browser
 //! would hide, or that would change the order of the text around them.
 
+use quorate_client::syntax::is_invisible;
+
 /// Longer names are shortened in sentences.
 const NAME_CHARS_MAX: usize = 40;
 /// A list shows this much of a payload.
 const PREVIEW_CHARS_MAX: usize = 120;
-
-/// Whether a character is a control or direction character, has no width, or looks like a space without being one.
-pub(super) fn is_invisible(character: char) -> bool {
-    character.is_control()
-        || (character.is_whitespace() && character != ' ')
-        || matches!(character, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}')
-        || matches!(character, '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{e0000}'..='\u{e007f}')
-}
 
 /// Replaces invisible characters with escapes such as `\u{202e}`. Line feeds and tabs stay.
 ///

@@ -9,8 +9,8 @@ use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Binding, Context, Shard, Topic};
-use quorate_types::{Filter, Selector, SubscriptionName, TopicName};
+use crate::shard::{Binding, Context, STEPS_PER_BINDING, Shard, Topic};
+use quorate_types::{Filter, Selector, SubscriptionId, SubscriptionName, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Shard {
@@ -35,6 +35,7 @@ impl Shard {
         else {
             return Ok(Answer::Done);
         };
+        refuse_if!(topic.routes_by_name(), Invalid::BindingWithNameRouting(topic.name.clone()));
         if state.config.backlog.rejects_publishes() && selectors.iter().any(|s| s.headers.is_some()) {
             return Err(Invalid::HeadersWithRejectPublish(name.clone()).into());
         }
@@ -95,7 +96,27 @@ impl Shard {
         } else {
             self.update_backfill((topic_id, id), ctx);
         }
+
+        self.delete_topic_if_unused(topic_id, ctx);
         Ok(Answer::Done)
+    }
+
+    /// Removes all bindings from a topic to a subscription.
+    pub(crate) fn unbind_all(&mut self, topic: TopicId, subscription: SubscriptionId, ctx: &mut Context) {
+        let Some(state) = self.topics.get_mut(&topic) else { return };
+
+        let removed = state.unbind_all(subscription);
+        for binding in removed.values() {
+            ctx.touch(RowKey::Binding(topic, subscription, binding.number));
+        }
+        ctx.count_steps(removed.len() as u64 * STEPS_PER_BINDING);
+
+        if let Some(state) = self.subscriptions.get_mut(&subscription) {
+            let count = u32::try_from(removed.len()).unwrap_or(u32::MAX);
+            state.topics.remove(&topic);
+            state.binding_count = state.binding_count.saturating_sub(count);
+        }
+        self.end_backfill((topic, subscription), ctx);
     }
 
     /// Binds a topic to another topic, so that new matching messages are forwarded.
@@ -116,20 +137,35 @@ impl Shard {
         if new_filters.is_empty() {
             return Ok(Answer::Done);
         }
-        self.check_forwarding(Some(id), target, &ctx.limits)?;
+
+        if bound.is_none() {
+            self.check_forwarding(from, to, ctx)?;
+        }
+
         let max = ctx.limits.bindings_max;
         let exceeds_limit = |count: usize| count + new_filters.len() > max as usize;
-        let outgoing = source.topic_bindings.values().map(BTreeMap::len);
-        refuse_if!(exceeds_limit(outgoing.sum()), Limit::BindingsFromTopic { topic: from.clone(), max });
-        let incoming = self.topics.values().filter_map(|t| t.topic_bindings.get(&target)).map(BTreeMap::len);
-        refuse_if!(exceeds_limit(incoming.sum()), Limit::BindingsToTopic { topic: to.clone(), max });
+        let outgoing: usize = source.topic_bindings.values().map(BTreeMap::len).sum();
+        let incoming = self.count_bindings_to(target);
+        ctx.count_steps((outgoing + incoming) as u64);
+        refuse_if!(exceeds_limit(outgoing), Limit::BindingsFromTopic { topic: from.clone(), max });
+        refuse_if!(exceeds_limit(incoming), Limit::BindingsToTopic { topic: to.clone(), max });
+
         let Some(source) = self.topics.get_mut(&id) else { return Ok(Answer::Done) };
         for filter in new_filters {
             self.last_binding += 1;
             source.bind_topic(target, filter.clone(), self.last_binding);
             ctx.touch(RowKey::TopicBinding(id, target, self.last_binding));
         }
+
+        self.update_sources(id, target);
         Ok(Answer::Done)
+    }
+
+    /// Counts the bindings from other topics to this one.
+    fn count_bindings_to(&self, target: TopicId) -> usize {
+        let sources = self.topics.get(&target).into_iter().flat_map(|topic| &topic.sources);
+        let filters = sources.filter_map(|source| self.topics.get(source)?.topic_bindings.get(&target));
+        filters.map(BTreeMap::len).sum()
     }
 
     /// Removes a binding between two topics. Messages that were already forwarded stay in the target.
@@ -148,7 +184,35 @@ impl Shard {
             filter: Box::new(filter.clone()),
         })?;
         ctx.touch(RowKey::TopicBinding(id, target, number));
+
+        self.update_sources(id, target);
+        self.delete_topic_if_unused(id, ctx);
         Ok(Answer::Done)
+    }
+
+    /// Removes all bindings from one topic to another.
+    pub(super) fn unbind_topic_all(&mut self, from: TopicId, to: TopicId, ctx: &mut Context) {
+        let Some(source) = self.topics.get_mut(&from) else { return };
+
+        let removed = source.unbind_topic_all(to);
+        for number in removed.values() {
+            ctx.touch(RowKey::TopicBinding(from, to, *number));
+        }
+        ctx.count_steps(removed.len() as u64 * STEPS_PER_BINDING);
+
+        self.update_sources(from, to);
+    }
+
+    /// Updates [`Topic::sources`] after the bindings from one topic to another have changed.
+    fn update_sources(&mut self, from: TopicId, to: TopicId) {
+        let is_bound = self.topics.get(&from).is_some_and(|source| source.topic_bindings.contains_key(&to));
+        let Some(target) = self.topics.get_mut(&to) else { return };
+
+        if is_bound {
+            target.sources.insert(from);
+        } else {
+            target.sources.remove(&from);
+        }
     }
 }
 

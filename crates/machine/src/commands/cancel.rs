@@ -7,7 +7,7 @@
 use crate::message::finished::Outcome;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{OpError, refuse_if};
-use crate::shard::{Context, Shard, Subscription, Topic};
+use crate::shard::{Context, Shard, Topic};
 use quorate_types::{SubscriptionId, TopicName, simulation};
 
 impl Shard {
@@ -16,9 +16,15 @@ impl Shard {
     pub(crate) fn cancel(&mut self, name: &TopicName, offset: u64, ctx: &mut Context) -> Reply {
         let topic = self.topic_id(name.as_str())?;
         let first = self.topics.get(&topic).map_or(offset, |topic| topic.block_start(offset));
-        let scheduled = |s: &Subscription| (s.id, s.scheduled_at(topic, first, offset));
-        let mut matches: Vec<(SubscriptionId, Vec<u64>)> =
-            self.subscriptions.values().map(scheduled).collect();
+
+        // An earlier operation of this entry may have delayed the first message of a subscription.
+        let candidates = self.subscriptions_with_delays.union(&ctx.changed_subscriptions);
+        let mut matches: Vec<(SubscriptionId, Vec<u64>)> = candidates
+            .filter_map(|id| self.subscriptions.get(id))
+            .map(|subscription| (subscription.id, subscription.scheduled_at(topic, first, offset)))
+            .collect();
+        ctx.count_steps(matches.len() as u64);
+
         matches.retain(|(_, positions)| !positions.is_empty());
         let subscriptions = u32::try_from(matches.len()).unwrap_or(u32::MAX);
         for (id, positions) in matches {

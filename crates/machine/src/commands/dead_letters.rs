@@ -43,7 +43,7 @@ impl Shard {
     /// Appends them to the end of the queue, with an attempt count of 0 and no time to live. They get new positions,
     /// because a running purge or a late ack could remove them at their old positions.
     ///
-    /// A dead letter is skipped if a backfill is about to route the same message again, or if its topic was deleted.
+    /// A dead letter is skipped if a backfill is about to route the same message again.
     fn redrive_retained(
         &mut self,
         id: SubscriptionId,
@@ -90,12 +90,9 @@ impl Shard {
         self.subscriptions.get(&id)?.dead_letters.next_in(first, last)
     }
 
-    /// How many of the leading messages of the run can be redriven. Excludes messages that a backfill will route again,
-    /// and all messages of a deleted topic.
+    /// How many of the leading messages of the run can be redriven. Excludes messages that a backfill will route again.
     fn redrivable_count(&self, id: SubscriptionId, dead_run: &DeadRun) -> u64 {
-        let Some(topic) = self.topics.get(&dead_run.run.topic).filter(|topic| !topic.is_deleting()) else {
-            return 0;
-        };
+        let Some(topic) = self.topics.get(&dead_run.run.topic) else { return 0 };
         let cursor = topic.backfills.get(&id).map_or(u64::MAX, |backfill| backfill.cursor);
         cursor.saturating_sub(dead_run.run.offset).min(dead_run.run.count)
     }

@@ -19,8 +19,8 @@ use std::ops::Bound::{Excluded, Included};
 use std::time::Duration;
 
 /// The most leases that the ranges of one request may cover in total, counting overlaps, so that a request cannot stall
-/// the state machine. Twice the largest credit: each lease of a consumer can be counted once more where a range ends
-/// inside it.
+/// the state machine. That is enough for 10,000 messages in any ranges: each lease can be counted once more where a
+/// range ends inside it. A consumer that holds more messages settles them in several requests.
 const LEASES_COVERED_MAX: u64 = 20_000;
 
 impl Shard {
@@ -86,7 +86,7 @@ impl Shard {
             if end <= next {
                 continue;
             }
-            if position > next || lease.attempt != settlement.attempt || self.is_deleting(lease.topic) {
+            if position > next || lease.attempt != settlement.attempt {
                 break;
             }
             if end > settlement.last {
@@ -108,8 +108,8 @@ impl Shard {
 
     /// Settles the part of one lease that lies in the settlement's range, and returns the number of messages settled.
     ///
-    /// Returns 0 if the settlement is stale: the lease belongs to another delivery attempt, the topic was deleted, or a
-    /// seek moved the subscription.
+    /// Returns 0 if the settlement is stale: the lease belongs to another delivery attempt, or a seek
+    /// moved the subscription.
     fn settle_lease(
         &mut self,
         subscription_id: SubscriptionId,
@@ -121,7 +121,7 @@ impl Shard {
         let lease = subscription.and_then(|s| s.leases.get(&position));
         let ignore_attempt = simulation::bug_enabled("ignore the attempt number of a settlement");
         let is_stale = |lease: &Lease| lease.attempt != settlement.attempt && !ignore_attempt;
-        if lease.is_none_or(|lease| is_stale(lease) || self.is_deleting(lease.topic)) {
+        if lease.is_none_or(is_stale) {
             simulation::reached("stale lease refused");
             return 0;
         }

@@ -76,8 +76,8 @@ impl Shard {
         Ok(Answer::Done)
     }
 
-    /// Checks that the dead-letter topic is usable, after creating it if `create` is set. In a namespace with several
-    /// shards it must be spread by key, because the subscription exists on every shard.
+    /// Checks that the dead-letter topic is usable, after creating it if `create` is set. It need not exist. In a
+    /// namespace with several shards it must be spread by key, because the subscription exists on every shard.
     fn ensure_dead_letter_topic(
         &mut self,
         name: &SubscriptionName,
@@ -90,12 +90,15 @@ impl Shard {
             spread_by_key: self.place.shards.is_sharded(),
             ..TopicConfig::default()
         };
-        let is_new = create && self.topic_names.get(topic.as_str()).is_none();
-        let id = match is_new {
-            true => self.get_or_create_topic(topic.as_str(), Some(&topic_config), ctx)?,
-            false => self.target_topic(topic, Entity::Subscription(name.clone()))?,
-        };
-        self.check_on_every_shard(id, Entity::Subscription(name.clone()))
+        if create {
+            self.get_or_create_topic(topic.as_str(), Some(&topic_config), ctx)?;
+        }
+
+        let sender = Entity::Subscription(name.clone());
+        match self.optional_target_topic(topic, sender.clone())? {
+            Some(id) => self.check_on_every_shard(id, sender),
+            None => Ok(()),
+        }
     }
 
     /// Removes the ready and delayed messages of a subscription. Leased messages stay with their consumers.
@@ -208,8 +211,7 @@ impl Shard {
         config: &SubscriptionConfig,
     ) -> Result<(), OpError> {
         let name = &subscription.name;
-        let topics = subscription.topics.iter().filter_map(|id| self.topics.get(id));
-        for topic in topics.filter(|topic| !topic.is_deleting()) {
+        for topic in self.bound_topics(subscription) {
             if config.dead_letter_topic.as_ref() == Some(&topic.name) {
                 let (subscription, topic) = (name.clone(), topic.name.clone());
                 return Err(Invalid::OwnDeadLetters { subscription, topic }.into());

@@ -6,7 +6,7 @@ use crate::config::settings::{ConfigureMode, Deletion, TopicSetting};
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::shard::{Annotated, Block, Context, Shard, Topic};
-use quorate_types::{Limits, Millis, TopicId, TopicName};
+use quorate_types::{Limits, Millis, SubscriptionId, TopicId, TopicName};
 use std::time::Duration;
 
 impl Shard {
@@ -54,7 +54,7 @@ impl Shard {
     ) -> Result<TopicId, OpError> {
         self.check_can_add_topic(name, 0, &ctx.limits)?;
         self.check_home(name, config)?;
-        self.check_alternate(name, config, &ctx.limits)?;
+        self.check_alternate(name, config, ctx)?;
         Ok(self.insert_topic(name, config, ctx))
     }
 
@@ -82,6 +82,7 @@ impl Shard {
         let id = TopicId::new(self.last_topic_id);
         self.topics.insert(id, Topic::new(id, name.clone(), config.clone()));
         self.topic_names.insert(name.clone(), id);
+        self.alternate_users.add(id, config);
         ctx.touch_topic(id);
         id
     }
@@ -102,55 +103,107 @@ impl Shard {
         let Some(topic) = self.topics.get(&id) else { return Ok(Answer::Done) };
         let config = topic.config.with(settings);
         validate(name, &config)?;
-        self.check_alternate(name, &config, &ctx.limits)?;
+        if config.alternate_topic != topic.config.alternate_topic {
+            self.check_alternate(name, &config, ctx)?;
+        }
 
         let annotations = self.annotations.changed(Annotated::Topic(id), annotation_changes, &ctx.limits)?;
         ctx.count_steps(topic.blocks.len() as u64);
         let answer = topic.deleted_by(&config, ctx.now).reply(mode, Entity::Topic(name.clone()))?;
-        if mode == ConfigureMode::DryRun {
-            return Ok(answer);
+        if mode != ConfigureMode::DryRun {
+            self.replace_topic_config(id, config, ctx);
+            self.annotations.set(Annotated::Topic(id), annotations, ctx);
         }
-        if let Some(topic) = self.topics.get_mut(&id) {
-            topic.message_ids.reconfigure(topic.config.message_id_window, config.message_id_window, ctx.now);
-            topic.config = config;
-            ctx.touch_topic(id);
-        }
-        self.annotations.set(Annotated::Topic(id), annotations, ctx);
-        self.expire_message_ids(id, ctx);
-        self.expire_keys(id, ctx);
         Ok(answer)
     }
 
-    /// Deletes a topic and its bindings.
+    fn replace_topic_config(&mut self, id: TopicId, config: TopicConfig, ctx: &mut Context) {
+        let Some(topic) = self.topics.get_mut(&id) else { return };
+
+        self.alternate_users.remove(id, &topic.config);
+        self.alternate_users.add(id, &config);
+        topic.message_ids.reconfigure(topic.config.message_id_window, config.message_id_window, ctx.now);
+        topic.config = config;
+        ctx.touch_topic(id);
+
+        self.expire_message_ids(id, ctx);
+        self.expire_keys(id, ctx);
+    }
+
+    /// Deletes a topic with its bindings and its retained messages, and frees its name.
     ///
-    /// Refused while the topic is a dead-letter topic or an alternate topic. Otherwise its name is freed immediately,
-    /// none of its messages is delivered any more, and settlements of them are stale. Its unsettled messages are
-    /// counted as purged.
-    pub(crate) fn delete_topic(&mut self, name: &TopicName, ctx: &mut Context) -> Reply {
+    /// Messages that were already routed stay in their subscriptions. With `if_unused`, a topic that has bindings to
+    /// subscriptions or to other topics is refused.
+    pub(crate) fn delete_topic(&mut self, name: &TopicName, if_unused: bool, ctx: &mut Context) -> Reply {
         let id = self.topic_id(name.as_str())?;
-        self.check_unused(name)?;
-        self.topic_names.remove(name);
-        self.annotations.remove(Annotated::Topic(id), ctx);
-        self.unbind_topics(id, ctx);
-        self.start_topic_deletion(id, ctx);
+        let has_bindings = self.topics.get(&id).is_some_and(Topic::has_bindings);
+        refuse_if!(if_unused && has_bindings, OpError::TopicHasBindings(name.clone()));
+
+        self.delete_with_unused_sources(id, ctx);
         Ok(Answer::Done)
     }
 
-    /// Checks that the topic is neither the dead-letter topic of a subscription nor the alternate topic of another
-    /// topic.
+    /// Applies [`TopicConfig::delete_when_unused`] to a topic that has just lost a binding.
+    pub(crate) fn delete_topic_if_unused(&mut self, id: TopicId, ctx: &mut Context) {
+        if self.topics.get(&id).is_some_and(Topic::is_due_for_deletion) {
+            self.delete_with_unused_sources(id, ctx);
+        }
+    }
+
+    /// Deletes a topic, and then each topic that loses its last binding and has [`TopicConfig::delete_when_unused`].
+    fn delete_with_unused_sources(&mut self, first: TopicId, ctx: &mut Context) {
+        let mut pending = vec![first];
+
+        while let Some(id) = pending.pop() {
+            let Some(topic) = self.topics.get_mut(&id) else { continue };
+            let sources = topic.sources.clone();
+            let targets: Vec<TopicId> = topic.topic_bindings.keys().copied().collect();
+            let subscriptions: Vec<SubscriptionId> = topic.bindings.keys().copied().collect();
+
+            topic.is_deleted = true;
+            self.topic_names.remove(&topic.name);
+            self.annotations.remove(Annotated::Topic(id), ctx);
+            // The default settings retain only unsettled messages. The topic is removed with the last of them.
+            self.replace_topic_config(id, TopicConfig::default(), ctx);
+
+            for subscription in subscriptions {
+                self.unbind_all(id, subscription, ctx);
+            }
+            for target in targets {
+                self.unbind_topic_all(id, target, ctx);
+            }
+            for source in sources {
+                self.unbind_topic_all(source, id, ctx);
+                if self.topics.get(&source).is_some_and(Topic::is_due_for_deletion) {
+                    pending.push(source);
+                }
+            }
+        }
+    }
+
+    /// Checks that an existing topic is neither the dead-letter topic of a subscription nor the alternate topic of
+    /// another topic. The state machine deletes such a topic, but the gRPC services protect it.
     ///
     /// # Errors
     /// `TOPIC_IN_USE`, naming the subscription or topic that uses it.
-    pub fn check_unused(&self, name: &TopicName) -> Result<(), OpError> {
-        let mut subscriptions = self.subscriptions.values().filter(|s| !s.deleting);
-        if let Some(user) = subscriptions.find(|s| s.config.dead_letter_topic.as_ref() == Some(name)) {
+    pub fn check_unreferenced(&self, name: &TopicName) -> Result<(), OpError> {
+        if self.find_topic(name.as_str()).is_none() {
+            return Ok(());
+        }
+
+        // Only a refusal searches the subscriptions, to name one in its message.
+        if self.config_counts.is_dead_letter_topic(name)
+            && let Some(user) =
+                self.live_subscriptions().find(|s| s.config.dead_letter_topic.as_ref() == Some(name))
+        {
             let subscription = user.name.clone();
             return Err(OpError::UsedAsDeadLetterTopic { topic: name.clone(), subscription });
         }
-        if let Some(user) = self.live_topics().find(|t| t.config.alternate_topic.as_ref() == Some(name)) {
-            return Err(OpError::UsedAsAlternateTopic { topic: name.clone(), of: user.name.clone() });
+
+        match self.alternate_users.of(name).find_map(|user| self.topic_name(user)) {
+            Some(user) => Err(OpError::UsedAsAlternateTopic { topic: name.clone(), of: user.clone() }),
+            None => Ok(()),
         }
-        Ok(())
     }
 }
 
@@ -163,6 +216,10 @@ fn validate(name: &TopicName, config: &TopicConfig) -> Result<(), OpError> {
 }
 
 impl Topic {
+    fn is_due_for_deletion(&self) -> bool {
+        self.config.delete_when_unused && !self.has_bindings()
+    }
+
     /// Messages that the current settings retain and `new_config` does not. Unsettled messages count too: they are
     /// deleted once settled.
     fn deleted_by(&self, new_config: &TopicConfig, now: Millis) -> Deletion {

@@ -28,8 +28,8 @@ pub struct TopicConfig {
     /// The time to live of messages, at least 1 ms. A message can set a shorter one. `None` means no limit.
     pub ttl: Option<Duration>,
     /// The topic that receives messages whose subject matches no binding to a subscription or a topic. A message that
-    /// fails only a binding's header condition is not sent there. The alternate topic must already exist, and cannot be
-    /// deleted while it is in use.
+    /// fails only a binding's header condition is not sent there. The alternate topic is looked up by name for each
+    /// publish. While it does not exist, those messages are unrouted.
     pub alternate_topic: Option<TopicName>,
     /// Whether the newest message of each key is retained regardless of its age, for readers and later subscriptions.
     ///
@@ -44,6 +44,24 @@ pub struct TopicConfig {
     /// Whether the messages are distributed over all shards of the namespace by their keys. Otherwise the entire topic
     /// is on one shard, which its name determines. Cannot be changed after creation.
     pub spread_by_key: bool,
+    /// How the topic selects the subscriptions for a message. Cannot be changed after creation.
+    pub routing: Routing,
+    /// Whether the topic is deleted when its last binding to a subscription or a topic is removed. A binding is also
+    /// removed when its destination is deleted. A topic that never had a binding stays.
+    pub delete_when_unused: bool,
+}
+
+/// How a topic selects the subscriptions for a message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Routing {
+    /// A message goes to each subscription that has a matching binding.
+    #[default]
+    Filters,
+    /// A message goes to the subscription whose name equals its subject, as in AMQP's default exchange.
+    ///
+    /// Subscriptions cannot be bound to the topic, because a backfill would miss or repeat the messages that are routed
+    /// by name. The topic still forwards messages to other topics.
+    Name,
 }
 
 impl TopicConfig {
@@ -76,8 +94,8 @@ pub struct SubscriptionConfig {
     /// configured, those that expired or overflowed the backlog.
     ///
     /// A dead letter stays in the subscription if this is `None`, if the topic is not certain to store it, or if
-    /// routing it would exceed the operation's work limit. The topic must exist or be created with the subscription.
-    /// While it is in use, it cannot be deleted or be bound to this subscription.
+    /// routing it would exceed the operation's work limit. The topic is looked up by name, and a dead letter also stays
+    /// while it does not exist. The topic cannot be bound to this subscription.
     pub dead_letter_topic: Option<TopicName>,
     /// How many dead letters stay in the subscription, and for how long.
     pub dead_letters: DeadLetterLimits,

@@ -60,6 +60,8 @@ settings! {
     Compacted(bool) => compacted,
     /// Sets [`TopicConfig::message_id_window`].
     MessageIdWindow(Option<Duration>) => message_id_window,
+    /// Sets [`TopicConfig::delete_when_unused`].
+    DeleteWhenUnused(bool) => delete_when_unused,
 }
 
 settings! {

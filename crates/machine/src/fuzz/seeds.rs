@@ -229,7 +229,7 @@ pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
 pub(super) fn cleanup_ops() -> Vec<(Op, Bytes)> {
     let purge = Op::Shard(ShardOp::Purge { subscription: subscription("s-2"), before: None });
     let (delete_topic, subscription) =
-        (Op::Shard(ShardOp::DeleteTopic { topic: topic("keys") }), subscription("s-1"));
+        (Op::Shard(ShardOp::DeleteTopic { topic: topic("keys"), if_unused: false }), subscription("s-1"));
     [
         purge,
         delete_topic,

@@ -17,9 +17,9 @@ use crate::sessions::producers::{FencedSession, Producer};
 use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
 use crate::sessions::{Session, SessionKind};
 use crate::shard::{
-    Abandonment, Backfill, Block, Closing, Consumer, DeadLetters, DeadRun, DelayedRun, KeyIndex, LatestEntry,
-    Lease, Mark, MessageIdRecord, MessageIds, Origin, Pause, ReadyRun, Subscription, SweepCursor, Timestamps,
-    Topic,
+    Abandonment, Backfill, Block, Closing, Consumer, Copies, DeadLetters, DeadRun, DelayedRun, KeyIndex,
+    LatestEntry, Lease, Mark, MessageIdRecord, MessageIds, Origin, Pause, ReadyRun, SharedCopy, Subscription,
+    Timestamps, Topic,
 };
 use crate::system::{NamespaceView, Placement};
 use quorate_types::{
@@ -137,12 +137,12 @@ fn origins() -> [(&'static str, Option<Origin>); 3] {
 
 fn topic_rows() -> Vec<Example> {
     let mut all = Vec::new();
-    let sweep = SweepCursor { subscription: SubscriptionId::new(2), position: 77 };
-    for (name, config, sweep) in
-        [("plain", TopicConfig::default(), None), ("full", topic_config(), Some(sweep))]
+    for (name, config, is_deleted) in
+        [("plain", TopicConfig::default(), false), ("full", topic_config(), true)]
     {
         let mut topic = Topic::new(TOPIC, topic("orders"), config);
-        (topic.next_offset, topic.appended_bytes, topic.unrouted, topic.sweep) = (1 << 40, 300, 3, sweep);
+        (topic.next_offset, topic.appended_bytes, topic.unrouted, topic.is_deleted) =
+            (1 << 40, 300, 3, is_deleted);
         topic.message_ids = MessageIds::with_numbers((1 << 41, 9));
         let bytes = rows::topic::encode(&topic);
         all.extend(Example::row((RowKey::Topic(TOPIC), name), topic, bytes, |b: &[u8]| {
@@ -165,7 +165,11 @@ fn topic_rows() -> Vec<Example> {
     let filter = Filter::parse("orders.*.packed").unwrap();
     let key = RowKey::TopicBinding(TOPIC, TopicId::new(5), 7);
     all.extend(Example::plain_row((key, ""), filter));
-    let catch_up = Backfill { cursor: 1 << 40, version: 7 };
+    let copies = Copies {
+        received: [(1 << 41, (1 << 41) + 3)].into(),
+        shared: [((1 << 42, TopicId::new(5)), SharedCopy { count: 2, other_offset: 300 })].into(),
+    };
+    let catch_up = Backfill { cursor: 1 << 40, version: 7, copies };
     all.extend(Example::plain_row((RowKey::Backfill(TOPIC, SUBSCRIPTION), ""), catch_up));
     let mut ids = MessageIds::with_numbers((70_000, 70_000));
     ids.push(MessageIdRecord {

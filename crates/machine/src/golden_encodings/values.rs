@@ -7,7 +7,7 @@ use crate::config::backlog::{BacklogLimit, WhenFull};
 use crate::config::backoff::Backoff;
 use crate::config::lifetime::{Lifetime, Owner};
 use crate::config::settings::{ConfigureMode, Deletion, SubscriptionSetting, TopicSetting};
-use crate::config::{DeadLetterLimits, SubscriptionConfig, SubscriptionKind, TopicConfig};
+use crate::config::{DeadLetterLimits, Routing, SubscriptionConfig, SubscriptionKind, TopicConfig};
 use crate::message::options::{KeyHash, Label, MessageOptions};
 use crate::message::provenance::DeathReason;
 use crate::op::applied::{Answer, Appended, Deliver, Discarded, Effect, LeaseRun, SettleResult};
@@ -25,9 +25,9 @@ use crate::sessions::producers::Producer;
 use crate::shard::{Abandonment, Holding};
 use bytes::Bytes;
 use quorate_types::{
-    BootId, ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName, MatchRule, Millis,
-    NamespaceId, NamespaceName, NodeId, ProducerName, Reason, Refusal, Selector, SessionId, ShardPlace,
-    Shards, Subject, SubscriptionId, SubscriptionName, TopicId, TopicName, UserName,
+    BootId, ConsumerId, Filter, FilterKind, GroupId, HeaderMatch, Incarnation, Kind, LogId, MarkName,
+    MatchRule, Millis, NamespaceId, NamespaceName, NodeId, ProducerName, Reason, Refusal, Selector,
+    SessionId, ShardPlace, Shards, Subject, SubscriptionId, SubscriptionName, TopicId, TopicName, UserName,
 };
 use std::time::Duration;
 
@@ -75,6 +75,8 @@ pub(super) fn topic_config() -> TopicConfig {
         compacted: true,
         message_id_window: Some(Duration::from_secs(3_600)),
         spread_by_key: true,
+        routing: Routing::Name,
+        delete_when_unused: true,
     }
 }
 
@@ -196,7 +198,7 @@ fn metadata_ops() -> Vec<ShardOp> {
             mode: ConfigureMode::AllowDeletion,
             annotations: annotation_changes(),
         },
-        ShardOp::DeleteTopic { topic: topic("orders") },
+        ShardOp::DeleteTopic { topic: topic("orders"), if_unused: true },
         ShardOp::CreateSubscription {
             subscription: subscription(),
             config: subscription_config(),
@@ -416,6 +418,11 @@ fn nested_values() -> Vec<Example> {
     all.extend(full.map(|when| Example::variant("when_full", when)));
     all.extend(kinds.map(|kind| Example::variant("subscription_kind", kind)));
     all.extend([MatchRule::All, MatchRule::Any].map(|rule| Example::variant("match_rule", rule)));
+    all.extend([Routing::Filters, Routing::Name].map(|routing| Example::variant("routing", routing)));
+    all.extend(
+        [FilterKind::Pattern, FilterKind::Exact, FilterKind::All]
+            .map(|kind| Example::variant("filter_kind", kind)),
+    );
     all.extend(
         [Holding::One, Holding::Isolated, Holding::Several].map(|held| Example::variant("holding", held)),
     );

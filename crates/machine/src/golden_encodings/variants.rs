@@ -1,10 +1,10 @@
 //! Lists the variants of every enum that is stored or sent, so that a test can check that each has an example.
 
 use crate::backup::{NamespaceRestore, RestoreStep};
-use crate::config::SubscriptionKind;
 use crate::config::backlog::WhenFull;
 use crate::config::backoff::Backoff;
 use crate::config::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
+use crate::config::{Routing, SubscriptionKind};
 use crate::message::provenance::DeathReason;
 use crate::op::applied::{Answer, Effect};
 use crate::op::batch::Origin;
@@ -18,7 +18,7 @@ use crate::sessions::SessionKind;
 use crate::shard::{Abandonment, Holding};
 use crate::system::quota::QuotaTarget;
 use crate::system::users::AccessChange;
-use quorate_types::{Kind, MatchRule, Permission};
+use quorate_types::{FilterKind, Kind, MatchRule, Permission};
 
 /// An enum whose variants are encoded by their position.
 pub(super) trait Variants {
@@ -82,7 +82,9 @@ variants! {
     "abandonment" Abandonment { LastConsumerLeft OwnerEnded }
     "run_place" RunLocation { Queued Dead }
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }
-    "topic_setting" TopicSetting { RetentionAge RetentionBytes Ttl AlternateTopic Compacted MessageIdWindow }
+    "topic_setting" TopicSetting { RetentionAge RetentionBytes Ttl AlternateTopic Compacted MessageIdWindow DeleteWhenUnused }
+    "routing" Routing { Filters Name }
+    "filter_kind" FilterKind { Pattern Exact All }
     "subscription_setting" SubscriptionSetting {
         LeaseTimeout MaxAttempts IsolateLastAttempt Backoff DeadLetterTopic DeadLetterExpired DeadLetterAge DeadLetterMessagesMax DeadLetterBytesMax
         BacklogMessagesMax BacklogBytesMax WhenFull DeleteWhenUnused ExpiresAfter

@@ -68,7 +68,7 @@ impl Machine {
             ShardOp::ConfigureTopic { topic, settings, annotations, mode } => {
                 shard.configure_topic(topic, settings, annotations, *mode, ctx)
             }
-            ShardOp::DeleteTopic { topic } => shard.delete_topic(topic, ctx),
+            ShardOp::DeleteTopic { topic, if_unused } => shard.delete_topic(topic, *if_unused, ctx),
 
             ShardOp::CreateSubscription { subscription, config, annotations, create_topic } => {
                 check_owner(subscription, config.lifetime, &self.sessions)?;

@@ -9,14 +9,8 @@ use crate::message::options::MessageOptions;
 use crate::op::publishes::{RunView, Runs};
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{CommitSettle, ConsumerIdentity, ConsumerMode, Op, ShardOp};
-use crate::shard::{STEPS_PER_LEASE, STEPS_PER_ROUTE, Shard, Subscription};
+use crate::shard::{STEPS_PER_BINDING, STEPS_PER_LEASE, STEPS_PER_ROUTE, Shard, Subscription};
 use quorate_types::{ConsumerId, TopicId};
-
-/// Steps per topic for an operation that checks the forwarding between all topics. Each topic can lead to up to 64
-/// others.
-const STEPS_PER_FORWARDING_TOPIC: u64 = 20;
-/// Steps for creating one binding.
-const STEPS_PER_BINDING: u64 = 20;
 
 /// How the steps of routing are estimated.
 #[derive(Clone, Copy)]
@@ -82,17 +76,12 @@ impl Machine {
         steps.min(steps_max)
     }
 
-    /// The steps of an operation apart from its publishes and settlements. Some operations visit all topics or subscriptions.
+    /// The steps of an operation apart from its publishes and settlements. An operation that checks forwarding or
+    /// removes many bindings counts further steps while it is applied.
     pub(super) fn base_steps(&self, op: &Op) -> u64 {
         let Some(shard) = self.shard() else { return 1 };
         let Op::Shard(op) = op else { return 1 };
-        let (topics, subscriptions) = (shard.topics.len() as u64, shard.subscriptions.len() as u64);
         match op {
-            ShardOp::CreateTopic { config, .. } if config.alternate_topic.is_none() => 1,
-            ShardOp::CreateTopic { .. } | ShardOp::ConfigureTopic { .. } | ShardOp::BindTopic { .. } => {
-                1 + topics * STEPS_PER_FORWARDING_TOPIC
-            }
-            ShardOp::DeleteTopic { .. } => 1 + topics + subscriptions,
             ShardOp::Bind { selectors, .. } => 1 + selectors.len() as u64 * STEPS_PER_BINDING,
             // The leases are granted at the end of the entry.
             ShardOp::Attach { subscription, credit, identity, mode, .. } => {

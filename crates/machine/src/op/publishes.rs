@@ -300,7 +300,7 @@ mod tests {
         let all = [
             publish("a", &[("x.y", 3), ("", u32::MAX)], u32::MAX),
             publish("b", &[], 4),
-            publish(&"c".repeat(200), &[(&"s".repeat(255), 1)], 7),
+            publish(&"c".repeat(255), &[(&"s".repeat(255), 1)], 7),
         ];
         let publishes = Publishes::new(&all);
         let seen: Vec<String> =

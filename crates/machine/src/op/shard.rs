@@ -46,13 +46,15 @@ pub enum ShardOp {
         /// Whether retained messages may be deleted.
         mode: ConfigureMode,
     },
-    /// Deletes a topic and its bindings. Its unsettled messages are counted as purged. Refused (`TOPIC_IN_USE`) while
-    /// the topic is the dead-letter topic of a subscription or the alternate topic of another topic.
+    /// Deletes a topic with its bindings and its retained messages. Messages that were already routed stay in their
+    /// subscriptions, and keep the name of this topic.
     DeleteTopic {
         /// The topic to delete.
         topic: TopicName,
+        /// Refuse (`TOPIC_HAS_BINDINGS`) if the topic has a binding to a subscription or to another topic.
+        if_unused: bool,
     },
-    /// Creates a subscription without bindings. Its dead-letter topic, if any, must exist unless `create_topic` is set.
+    /// Creates a subscription without bindings. Its dead-letter topic need not exist.
     ///
     /// A subscription that already exists with the same settings is only renewed. Refused (`OWNER_NOT_FOUND`) if the
     /// session of its owner is not an open node session. Answer: [`crate::Answer::Created`].

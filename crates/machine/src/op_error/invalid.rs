@@ -43,9 +43,7 @@ pub enum Invalid {
     DefaultNamespaceShards(u32),
     #[error("the cluster has no nodes for the namespace: form the cluster first")]
     NoNodes,
-    #[error(
-        "the topic name is invalid: use letters, digits, '.', '_' and '-', and do not start with '.' or '-'"
-    )]
+    #[error("the topic name is invalid: use 1 to 255 bytes without control characters")]
     TopicName,
     #[error("the time to live of topic {0} is less than 1 ms: choose a longer one, or none")]
     ZeroTtl(TopicName),
@@ -57,6 +55,10 @@ pub enum Invalid {
         "subscription {subscription} cannot be bound to its dead-letter topic {topic}, because it would receive its own dead letters: bind another subscription, or choose another dead-letter topic"
     )]
     OwnDeadLetters { subscription: SubscriptionName, topic: TopicName },
+    #[error(
+        "no subscription can be bound to topic {0}, because it routes by name: publish with the name of the subscription as the subject, or forward the messages to another topic"
+    )]
+    BindingWithNameRouting(TopicName),
     #[error(
         "subscription {0} cannot both select by headers and reject publishes when its backlog is full: bind by subject only, or let a full backlog drop its oldest messages"
     )]

@@ -58,10 +58,12 @@ pub enum Limit {
         "messages of topic {topic} would be forwarded to more than {max} topics: bind subscriptions instead of topics"
     )]
     TopicsReached { topic: TopicName, max: usize },
+    #[error("a message would be forwarded more than {max} times in a row: use a shorter chain of topics")]
+    ForwardingChain { max: usize },
     #[error(
-        "messages of the new topic would be forwarded to more than {max} topics: bind subscriptions instead of topics"
+        "topic {0} cannot forward messages, because checking all topics that lead to it is too much work for one request: bind subscriptions instead of topics"
     )]
-    TopicsReachedFromNew { max: usize },
+    ForwardingWork(TopicName),
     #[error(
         "topic {topic} has reached its limit of {max} message ids: publish more slowly, or choose a shorter message id window"
     )]

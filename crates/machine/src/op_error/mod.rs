@@ -133,6 +133,8 @@ pub enum OpError {
     UsedAsDeadLetterTopic { topic: TopicName, subscription: SubscriptionName },
     #[error("topic {topic} is the alternate topic of topic {of}: reconfigure or delete topic {of} first")]
     UsedAsAlternateTopic { topic: TopicName, of: TopicName },
+    #[error("topic {0} was not deleted, because it has bindings: remove them first")]
+    TopicHasBindings(TopicName),
     #[error(
         "{from} would forward messages to topic {to} on every shard, but topic {to} is on one shard only: use a topic that is spread by key"
     )]
@@ -356,6 +358,7 @@ impl OpError {
             Self::TopicNotFound(_) => Reason::TopicNotFound,
             Self::TopicExists(_) => Reason::TopicExists,
             Self::UsedAsDeadLetterTopic { .. } | Self::UsedAsAlternateTopic { .. } => Reason::TopicInUse,
+            Self::TopicHasBindings(_) => Reason::TopicHasBindings,
             Self::TargetNotSpread { .. } | Self::CommitAcrossShards(_) => Reason::CrossShard,
             Self::SubscriptionNotFound(_) | Self::SubscriptionDeleted(_) => Reason::SubscriptionNotFound,
             Self::SubscriptionExists(_) => Reason::SubscriptionExists,

@@ -148,8 +148,8 @@ mod tests {
     }
 
     #[test]
-    fn largest_mark_fits_in_a_row() {
-        let name = MarkName::parse(&"m".repeat(200)).unwrap();
+    fn mark_with_a_thousand_topics_fits_in_a_row() {
+        let name = MarkName::parse(&"m".repeat(255)).unwrap();
         let offsets = (0..1_000).map(|i| (TopicId::new(u64::MAX - i), u64::MAX)).collect();
         let mark = Mark { number: 0, at: Millis::new(u64::MAX), offsets };
         assert!(encode_row(&(name, mark)).len() <= 64 << 10);

@@ -6,7 +6,7 @@
 use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::config::TopicConfig;
-use crate::shard::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, SweepCursor, Timestamps, Topic};
+use crate::shard::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, Timestamps, Topic};
 use quorate_types::{Selector, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub(crate) const OFFSETS_PER_PAGE: u64 = 1_024;
 pub(crate) const IDS_PER_PAGE: u64 = 512;
 
 /// The selector of a binding, and the first offset that it applies to. Each binding is a row, because a subscription
-/// may have a thousand, each with a 255-byte filter and sixteen headers.
+/// may have ten thousand, each with a 255-byte filter and sixteen headers.
 pub(crate) type BindingRow = (Selector, u64);
 
 /// A page of a compacted topic's key index: the messages in a fixed range of offsets that are the newest of their key.
@@ -43,7 +43,7 @@ pub(crate) struct TopicRow {
     next_offset: u64,
     appended_bytes: u64,
     unrouted: u64,
-    sweep: Option<SweepCursor>,
+    is_deleted: bool,
     /// The number of the next message id, and the lowest number whose id still detects duplicates.
     message_ids: (u64, u64),
 }
@@ -55,7 +55,7 @@ pub(crate) fn encode(topic: &Topic) -> Vec<u8> {
         next_offset: topic.next_offset,
         appended_bytes: topic.appended_bytes,
         unrouted: topic.unrouted,
-        sweep: topic.sweep,
+        is_deleted: topic.is_deleted,
         message_ids: topic.message_ids.numbers(),
     })
 }
@@ -68,7 +68,7 @@ pub(crate) fn decode(id: TopicId, bytes: &[u8]) -> Result<Topic, DecodeError> {
         next_offset: row.next_offset,
         appended_bytes: row.appended_bytes,
         unrouted: row.unrouted,
-        sweep: row.sweep,
+        is_deleted: row.is_deleted,
         message_ids: MessageIds::with_numbers(row.message_ids),
         ..Topic::new(id, row.name, row.config)
     })
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
     use crate::message::options::KeyHash;
     use bytes::Bytes;
-    use quorate_types::{Filter, HeaderMatch, LogId, MatchRule, Millis, SubscriptionId};
+    use quorate_types::{Filter, FilterKind, HeaderMatch, LogId, MatchRule, Millis};
 
     #[test]
     fn topic_round_trip() {
@@ -120,8 +120,8 @@ mod tests {
         let mut topic = Topic::new(TopicId::new(4), TopicName::parse("orders").unwrap(), config);
         (topic.next_offset, topic.appended_bytes, topic.unrouted) = (1 << 40, 2, 3);
         topic.message_ids = MessageIds::with_numbers((1 << 41, 9));
-        for sweep in [None, Some(SweepCursor { subscription: SubscriptionId::new(2), position: 77 })] {
-            topic.sweep = sweep;
+        for is_deleted in [false, true] {
+            topic.is_deleted = is_deleted;
             assert_eq!(decode(topic.id, &encode(&topic)), Ok(topic.clone()));
         }
     }
@@ -142,11 +142,11 @@ mod tests {
     fn invalid_selector_is_refused() {
         let decode = |bytes: &[u8]| decode_row::<BindingRow>(bytes);
         let none: Option<u8> = None;
-        assert!(decode(&encode_row(&("a*", none, 0u64))).is_err());
-        assert!(decode(&encode_row(&("a.*", none, 0u64))).is_ok());
+        assert!(decode(&encode_row(&("a\n", FilterKind::Pattern, none, 0u64))).is_err());
+        assert!(decode(&encode_row(&("a.*", FilterKind::Pattern, none, 0u64))).is_ok());
         let pairs = |count: usize| vec![("k", vec![1u8]); count];
-        assert!(decode(&encode_row(&("#", Some((MatchRule::All, pairs(0))), 0u64))).is_err());
-        assert!(decode(&encode_row(&("#", Some((MatchRule::All, pairs(1))), 0u64))).is_ok());
+        assert!(decode(&encode_row(&(Filter::match_all(), Some((MatchRule::All, pairs(0))), 0u64))).is_err());
+        assert!(decode(&encode_row(&(Filter::match_all(), Some((MatchRule::All, pairs(1))), 0u64))).is_ok());
     }
 
     #[test]

@@ -82,11 +82,8 @@ impl Shard {
             self.check_consumer_modes(subscription, &mut report);
             check_lifetime(subscription, &mut report);
             self.check_backlog_bytes(subscription, &mut report);
-            if let Some(topic) = subscription.missing_dead_letter_topic(&self.topic_names) {
-                report(&format!("dead-letter topic {topic} does not exist"));
-            }
             let is_blocked = subscription.grants_are_blocked(now) || subscription.has_deferred_grants;
-            if self.can_grant(subscription) && !is_blocked && self.deleting_topics.is_empty() {
+            if self.can_grant(subscription) && !is_blocked {
                 report("messages are ready although a consumer has credit");
             }
         }
@@ -96,9 +93,8 @@ impl Shard {
         }
         let misplaced = "is on the wrong shard, or forwards to a topic that is not on every shard";
         for (topic, problem) in [
-            (self.missing_alternate(), "its alternate topic does not exist"),
             (self.find_misplaced_topic(), misplaced),
-            (self.find_invalid_forwarding(), "forwards messages in a loop or to a topic that does not exist"),
+            (self.find_invalid_forwarding(), "forwards messages in a loop or along too long a chain"),
         ] {
             violations.extend(topic.map(|topic| Violation::in_topic(topic, problem)));
         }
@@ -204,12 +200,18 @@ impl Shard {
                 ));
             }
         }
+        if topic.is_deleted && topic.blocks.is_empty() && topic.message_ids.is_empty() {
+            report("it was deleted and is empty, but was not removed");
+        }
+        if topic.is_deleted && (topic.has_bindings() || !topic.sources.is_empty()) {
+            report("it was deleted, but has bindings");
+        }
         if let Some(id) = topic.missing_cursor() {
             report(&format!("the backfill cursor of subscription {id} is missing"));
         }
         for (id, backfill) in &topic.backfills {
             let is_bound = topic.bindings.contains_key(id) && self.subscriptions.contains_key(id);
-            if !is_bound || topic.is_deleting() || backfill.cursor > topic.next_offset {
+            if !is_bound || backfill.cursor > topic.next_offset {
                 report(&format!("the backfill cursor of subscription {id} is invalid"));
             }
         }

@@ -15,9 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The smallest unit of progress visits a queue, a run and a block. With a lower budget, some work would never finish.
 const TRANSITIONS_MIN: u32 = 3;
 
-/// One entry creates enough leases to fill this many consumers with the highest credit, one message per lease. By
-/// default that is 100,000 leases, about as many as the settlements of a full entry can end.
+/// One entry creates enough leases to fill this many consumers with the highest credit, one message per lease, up to
+/// [`GRANTS_MAX`].
 const FULL_CONSUMERS_PER_ENTRY: u32 = 10;
+
+/// The most leases that one entry creates: about as many as the settlements of a full entry can end.
+const GRANTS_MAX: u32 = 100_000;
 
 /// Everything except the state itself that operations read or change while one log entry is applied.
 #[derive(Default)]
@@ -75,7 +78,9 @@ impl Context {
             budget,
             overflow_budget: budget,
             eviction_budget: Budget(u32::try_from(evictions).unwrap_or(u32::MAX).max(1)),
-            grant_budget: Budget(limits.credit_max.saturating_mul(FULL_CONSUMERS_PER_ENTRY).max(1)),
+            grant_budget: Budget(
+                limits.credit_max.saturating_mul(FULL_CONSUMERS_PER_ENTRY).clamp(1, GRANTS_MAX),
+            ),
             mark_budget: budget,
             id,
             now,

@@ -187,6 +187,7 @@ impl Shard {
         }
         for topic in subscription.topics.clone() {
             self.unbind_all(topic, id, ctx);
+            self.delete_topic_if_unused(topic, ctx);
         }
 
         self.remove_all_consumers(id, ctx);

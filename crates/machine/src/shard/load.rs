@@ -5,6 +5,7 @@
 use super::timers::TimerTask;
 use super::{Annotated, Binding, Block, Closing, Consumer, Mark, QueuedRun, ReadyRun, Shard};
 use crate::codec::encode_row;
+use crate::config::TopicConfig;
 use crate::op_error::refuse_if;
 use crate::rows::subscription::{DeadLetterPage, MarkRow, MessagePage, NUMBERS_PER_PAGE, POSITIONS_PER_PAGE};
 use crate::rows::topic::BindingRow;
@@ -95,23 +96,28 @@ impl Shard {
         match key {
             RowKey::Topic(id) => {
                 let topic = rows::topic::decode(id, bytes).map_err(invalid_row)?;
-                if topic.is_deleting() {
-                    self.deleting_topics.insert(id);
+                if topic.is_deleted {
+                    refuse_if!(topic.config != TopicConfig::default(), LoadError::contradiction(key));
                 } else {
+                    let is_taken = self.topic_names.get(topic.name.as_str()).is_some();
+                    refuse_if!(is_taken, LoadError::contradiction(key));
                     self.topic_names.insert(topic.name.clone(), id);
+                    self.alternate_users.add(id, &topic.config);
                 }
                 self.topics.insert(id, topic);
             }
             RowKey::Binding(topic, subscription, number) => {
                 let (selector, from): BindingRow = rows::decode(key, bytes)?;
-                let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
+                let topic =
+                    self.topics.get_mut(&topic).filter(|topic| !topic.is_deleted).ok_or_else(dangling)?;
                 topic.bind(subscription, selector, Binding { number, from });
             }
             RowKey::TopicBinding(from, to, number) => {
                 let filter = rows::decode(key, bytes)?;
-                let exists = |id| self.topics.get(&id).is_some_and(|topic| !topic.is_deleting());
+                let exists = |id| self.topics.get(&id).is_some_and(|topic| !topic.is_deleted);
                 refuse_if!(!exists(from) || !exists(to), dangling());
                 self.topics.get_mut(&from).ok_or_else(dangling)?.bind_topic(to, filter, number);
+                self.topics.get_mut(&to).ok_or_else(dangling)?.sources.insert(from);
             }
             RowKey::Block(topic, first) => self.load_block(key, (topic, first), rows::decode(key, bytes)?)?,
             RowKey::Subscription(id) => {
@@ -131,7 +137,7 @@ impl Shard {
             RowKey::Backfill(topic, subscription) => {
                 let backfill = rows::decode(key, bytes)?;
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
-                refuse_if!(topic.is_deleting() || !topic.bindings.contains_key(&subscription), dangling());
+                refuse_if!(!topic.bindings.contains_key(&subscription), dangling());
                 topic.backfills.insert(subscription, backfill);
             }
             RowKey::Mark(id, number) => {
@@ -247,7 +253,7 @@ impl Shard {
             return Err(LoadError::contradiction(RowKey::Topic(topic.id)));
         }
         self.link_bindings()?;
-        if let Some(topic) = self.missing_alternate().or_else(|| self.find_invalid_forwarding()) {
+        if let Some(topic) = self.find_invalid_forwarding() {
             return Err(LoadError::contradiction(RowKey::Topic(topic)));
         }
         for subscription in self.subscriptions.values_mut() {
@@ -258,8 +264,6 @@ impl Shard {
             refuse_if!(!subscription.counters.is_conserved(), LoadError::contradiction(key));
             let lacks_owner = subscription.owning_session().is_some_and(|session| !is_open(session));
             refuse_if!(lacks_owner, LoadError::dangling(key));
-            let missing_topic = subscription.missing_dead_letter_topic(&self.topic_names);
-            refuse_if!(missing_topic.is_some(), LoadError::dangling(key));
             for (position, lease) in &subscription.leases {
                 match self.consumers.get_mut(&lease.consumer) {
                     Some(holder) if holder.subscription == subscription.id => {

@@ -4,7 +4,7 @@
 //! subscription numbers the messages routed to it by *position* and tracks them in *runs* of consecutive messages. To
 //! *grant* messages is to lease them to a consumer.
 //!
-//! Each log entry has a limited work budget (see [`Context`]). Larger jobs, such as deleting a topic, start in one
+//! Each log entry has a limited work budget (see [`Context`]). Larger jobs, such as purging a subscription, start in one
 //! entry and continue in later *ticks*, which the leader proposes when a timer task is due.
 //!
 //! A field described as *derived* is not stored in a row. It is rebuilt from other state when the shard is loaded.
@@ -54,8 +54,11 @@ pub(crate) use routing::admission::BacklogProjection;
 #[cfg(test)]
 pub(crate) use routing::backfill::Backfill;
 pub use routing::backfill::Scan;
+#[cfg(test)]
+pub(crate) use routing::copies::{Copies, SharedCopy};
 pub(crate) use routing::range_set::{MessageRange, NumberedRuns, are_ordered_within, difference, union};
-pub(crate) use routing::{Route, Routing, STEPS_PER_LEASE, STEPS_PER_ROUTE, TopicRouting};
+use routing::topic_graph::AlternateUsers;
+pub(crate) use routing::{Route, Routing, STEPS_PER_BINDING, STEPS_PER_LEASE, STEPS_PER_ROUTE, TopicRouting};
 use subscription::ConfigCounts;
 pub use subscription::Pause;
 pub(crate) use subscription::Subscription;
@@ -70,7 +73,7 @@ pub(crate) use topic::message_ids::{MessageIdRecord, MessageIds};
 #[cfg(test)]
 pub(crate) use topic::origin::Origin;
 pub(crate) use topic::timestamps::Timestamps;
-pub(crate) use topic::{Binding, Block, SweepCursor, Topic};
+pub(crate) use topic::{Binding, Block, Topic};
 
 use crate::backup::RestoreProgress;
 use crate::op::applied::Effect;
@@ -84,7 +87,7 @@ use topic::names::TopicNames;
 /// The state of a shard of a namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shard {
-    /// All topics, including deleted ones that are still being cleaned up.
+    /// All topics, including deleted ones that still have unsettled messages.
     pub(crate) topics: BTreeMap<TopicId, Topic>,
     pub(crate) topic_names: TopicNames,
     pub(crate) last_topic_id: u64,
@@ -110,8 +113,10 @@ pub struct Shard {
     compacted_topics: BTreeSet<TopicId>,
     /// Log entries that are worth compacting. Derived.
     compaction: CompactionIndex,
-    /// Deleted topics that are still being cleaned up. Derived.
-    deleting_topics: BTreeSet<TopicId>,
+    /// The topics that use each alternate topic, which need not exist. Derived.
+    pub(crate) alternate_users: AlternateUsers,
+    /// Subscriptions that had delayed messages at the end of the last entry. Derived.
+    pub(crate) subscriptions_with_delays: BTreeSet<SubscriptionId>,
     /// Ended sessions whose consumers have not all been removed yet, because their leases are still being requeued.
     /// Derived.
     ending_sessions: BTreeSet<SessionId>,
@@ -146,37 +151,18 @@ impl Shard {
     }
 
     /// The subscriptions that are not deleted, in order of creation.
-    fn live_subscriptions(&self) -> impl Iterator<Item = &Subscription> {
+    pub(crate) fn live_subscriptions(&self) -> impl Iterator<Item = &Subscription> {
         self.subscriptions.values().filter(|subscription| !subscription.deleting)
     }
 
     /// The topics that are not deleted.
     pub(crate) fn live_topics(&self) -> impl Iterator<Item = &Topic> {
-        self.topics.values().filter(|topic| !topic.is_deleting())
+        self.topics.values().filter(|topic| !topic.is_deleted)
     }
 
     /// Bytes of the `count` messages of a topic starting at `offset`.
     fn message_bytes(&self, topic: TopicId, offset: u64, count: u64) -> u64 {
         self.topics.get(&topic).map_or(0, |topic| topic.bytes_in_range(offset, count, u32::MAX))
-    }
-
-    pub(crate) fn is_deleting(&self, topic: TopicId) -> bool {
-        self.deleting_topics.contains(&topic)
-    }
-
-    /// Starts removing a deleted topic's messages from all subscriptions. Ticks finish the work that exceeds the
-    /// entry's budget.
-    pub(crate) fn start_topic_deletion(&mut self, id: TopicId, ctx: &mut Context) {
-        let Some(topic) = self.topics.get_mut(&id) else { return };
-        topic.sweep = Some(SweepCursor::BEGIN);
-        topic.message_ids.invalidate_all();
-        let backfilling: Vec<SubscriptionId> = topic.backfills.keys().copied().collect();
-        self.deleting_topics.insert(id);
-        ctx.touch_topic(id);
-        backfilling.into_iter().for_each(|subscription| self.end_backfill((id, subscription), ctx));
-        self.run_task(TimerTask::Sweep(id), ctx);
-        self.run_task(TimerTask::ExpireMessageIds(id), ctx);
-        self.run_task(TimerTask::ExpireKeys(id), ctx);
     }
 
     /// Starts dropping the messages of a purged or deleted subscription. Ticks finish the work that exceeds the entry's

@@ -79,6 +79,18 @@ impl Shard {
         })
     }
 
+    /// Like [`Self::target_topic`], for a target that may be created later.
+    pub(crate) fn optional_target_topic(
+        &self,
+        name: &TopicName,
+        from: Entity,
+    ) -> Result<Option<TopicId>, OpError> {
+        match self.target_topic(name, from) {
+            Err(OpError::TopicNotFound(_)) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
     /// Checks that a topic to which `from` sends messages exists on every shard.
     pub(crate) fn check_on_every_shard(&self, to: TopicId, from: Entity) -> Result<(), OpError> {
         match self.topics.get(&to).filter(|to| self.place.shards.is_sharded() && !to.config.spread_by_key) {
@@ -101,7 +113,7 @@ impl Shard {
         WrongShard::Topic { topic: name.to_owned(), shard: this_shard, home, shards: count }
     }
 
-    /// Finds a topic that does not belong on this shard, or that is spread by key and forwards to a topic that is not.
+    /// Finds a topic that does not belong on this shard, or that is spread by key and bound to a topic that is not.
     pub(super) fn find_misplaced_topic(&self) -> Option<TopicId> {
         if !self.place.shards.is_sharded() {
             return None;
@@ -111,7 +123,7 @@ impl Shard {
                 |id: TopicId| self.topics.get(&id).is_some_and(|to| !to.config.spread_by_key);
             let is_spread = topic.config.spread_by_key;
             let is_home = is_spread || self.place.is_home_of(topic.name.as_str());
-            !is_home || (is_spread && self.next_topics(topic).any(is_single_shard))
+            !is_home || (is_spread && topic.topic_bindings.keys().copied().any(is_single_shard))
         };
         self.live_topics().find(is_misplaced).map(|topic| topic.id)
     }

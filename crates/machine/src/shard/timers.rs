@@ -10,10 +10,8 @@
 
 use super::delivery::requeue::LeaseEndReason;
 use super::sets::set_member;
-use super::topic::SweepCursor;
-use super::{Context, QueuedRun, ReadyRun, RemovedRun, Shard, Subscription, Topic, consumer_ids};
+use super::{Context, RemovedRun, Shard, Subscription, Topic, consumer_ids};
 use crate::message::finished::Outcome;
-use crate::rows::RowKey;
 use quorate_types::simulation;
 use quorate_types::{Millis, SessionId, SubscriptionId, TopicId};
 use std::collections::BTreeSet;
@@ -25,8 +23,6 @@ pub(crate) enum TimerTask {
     RequeueSessionLeases(SessionId),
     /// Drops the messages of a purged or deleted subscription.
     Purge(SubscriptionId),
-    /// Removes a deleted topic's messages from all subscriptions.
-    Sweep(TopicId),
     /// Handles a subscription's expired leases, delays, TTLs and dead letters, and its deferred grants.
     Timeouts(SubscriptionId),
     /// Removes blocks that retention no longer covers.
@@ -68,7 +64,6 @@ impl Shard {
         match task {
             TimerTask::RequeueSessionLeases(session) => self.requeue_session_leases(session, ctx),
             TimerTask::Purge(id) => self.continue_purge(id, ctx),
-            TimerTask::Sweep(id) => self.sweep_topic(id, ctx),
             TimerTask::Timeouts(id) => {
                 self.continue_grants(id, ctx);
                 self.expire_leases(id, ctx);
@@ -102,9 +97,6 @@ impl Shard {
                 subscription(id).filter(|s| !s.deleting).and_then(Subscription::next_timeout)
             }
             TimerTask::Evict(id) => subscription(id).and_then(Subscription::excess).and(IMMEDIATELY),
-            TimerTask::Sweep(id) => {
-                topic(id).filter(|t| t.sweep.is_some_and(|sweep| sweep != SweepCursor::END)).and(IMMEDIATELY)
-            }
             TimerTask::Retention(id) => {
                 topic(id).and_then(|t| t.next_prunable(t.lowest_backfill_cursor())).map(|(_, at)| at)
             }
@@ -125,10 +117,12 @@ impl Shard {
         self.schedule(TimerTask::Purge(id));
         self.schedule(TimerTask::Timeouts(id));
         self.schedule(TimerTask::Evict(id));
+
+        let has_delays = self.subscriptions.get(&id).is_some_and(|s| !s.delayed.is_empty());
+        set_member(&mut self.subscriptions_with_delays, id, has_delays);
     }
 
     pub(super) fn schedule_topic(&mut self, id: TopicId) {
-        self.schedule(TimerTask::Sweep(id));
         self.schedule(TimerTask::Retention(id));
         self.schedule(TimerTask::ExpireMessageIds(id));
         self.schedule(TimerTask::ExpireKeys(id));
@@ -191,74 +185,9 @@ impl Shard {
         }
     }
 
-    /// Removes a deleted topic's messages and bindings from every subscription.
-    fn sweep_topic(&mut self, id: TopicId, ctx: &mut Context) {
-        ctx.touch_topic(id);
-        while let Some(cursor) = self.topics.get(&id).and_then(|t| t.sweep) {
-            let Some((&subscription, state)) = self.subscriptions.range(cursor.subscription..).next() else {
-                self.set_sweep_cursor(id, SweepCursor::END);
-                return;
-            };
-            let position = if subscription == cursor.subscription { cursor.position } else { 0 };
-            if !ctx.spend() {
-                return;
-            }
-            let next = match state.next_run(position) {
-                None => {
-                    if !self.sweep_dead_letters(subscription, id, ctx) {
-                        return;
-                    }
-                    self.unbind_all(id, subscription, ctx);
-                    let next = SubscriptionId::new(subscription.get().saturating_add(1));
-                    SweepCursor { subscription: next, position: 0 }
-                }
-                Some((begin, queued)) => {
-                    let ReadyRun { topic, count, .. } = queued.messages();
-                    let may_advance = match queued {
-                        _ if topic != id => true,
-                        QueuedRun::Ready(_) => self.purge_ready(subscription, begin, count, ctx),
-                        _ => self.purge_lease_or_delayed(subscription, begin, count, ctx),
-                    };
-                    if !may_advance {
-                        return;
-                    }
-                    SweepCursor { subscription, position: begin.saturating_add(count) }
-                }
-            };
-            self.set_sweep_cursor(id, next);
-        }
-    }
-
-    fn set_sweep_cursor(&mut self, id: TopicId, sweep: SweepCursor) {
-        if let Some(topic) = self.topics.get_mut(&id) {
-            topic.sweep = Some(sweep);
-        }
-    }
-
-    /// Removes all bindings from a topic to a subscription.
-    pub(crate) fn unbind_all(&mut self, topic: TopicId, subscription: SubscriptionId, ctx: &mut Context) {
-        let Some(state) = self.topics.get_mut(&topic) else { return };
-        let filters = state.unbind_all(subscription);
-        for binding in filters.values() {
-            ctx.touch(RowKey::Binding(topic, subscription, binding.number));
-        }
-        if let Some(state) = self.subscriptions.get_mut(&subscription) {
-            state.topics.remove(&topic);
-            state.binding_count =
-                state.binding_count.saturating_sub(u32::try_from(filters.len()).unwrap_or(u32::MAX));
-        }
-        self.end_backfill((topic, subscription), ctx);
-    }
-
     /// Purges up to `count` messages of the ready run at `position`, within the entry's budget. Returns `false` if
     /// some remain, or if no ready run starts at `position`.
-    pub(super) fn purge_ready(
-        &mut self,
-        id: SubscriptionId,
-        position: u64,
-        count: u64,
-        ctx: &mut Context,
-    ) -> bool {
+    fn purge_ready(&mut self, id: SubscriptionId, position: u64, count: u64, ctx: &mut Context) -> bool {
         let run = self.subscriptions.get(&id).and_then(|s| s.ready.get(&position)).copied();
         let Some(run) = run.filter(|_| ctx.spend()) else { return false };
         let count = count.min(run.count);
@@ -292,14 +221,13 @@ impl Shard {
         true
     }
 
-    /// Applies a topic's retention, and removes a deleted topic once its sweep has ended and it is empty.
+    /// Applies a topic's retention, and removes a deleted topic once it is empty.
     pub(super) fn prune(&mut self, id: TopicId, ctx: &mut Context) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         topic.prune(ctx);
         let is_empty = topic.blocks.is_empty() && topic.message_ids.is_empty();
-        if topic.sweep == Some(SweepCursor::END) && is_empty {
+        if topic.is_deleted && is_empty {
             self.topics.remove(&id);
-            self.deleting_topics.remove(&id);
             ctx.touch_topic(id);
         }
     }

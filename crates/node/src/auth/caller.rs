@@ -3,7 +3,7 @@
 use super::access::AccessControl;
 use futures::future::BoxFuture;
 use quorate_machine::Grant;
-use quorate_types::{Permission, Reason, Refusal};
+use quorate_types::{NAME_BYTES_MAX, Permission, Reason, Refusal};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::fmt;
@@ -55,11 +55,8 @@ impl fmt::Display for Requirement<'_> {
     }
 }
 
-/// The maximum length of a valid name. Permissions are checked before names are validated, so a name that arrives here
-/// can be megabytes long.
-pub(super) const NAME_BYTES_MAX: usize = 200;
-
-/// A name in quotes, escaped and cut to [`NAME_BYTES_MAX`] characters.
+/// A name in quotes, escaped and cut to [`NAME_BYTES_MAX`] characters. Permissions are checked before names are
+/// validated, so a name that arrives here can be megabytes long.
 fn quoted(name: &str) -> String {
     format!("\"{}\"", name.escape_debug().take(NAME_BYTES_MAX).collect::<String>())
 }

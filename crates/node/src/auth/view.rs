@@ -1,10 +1,10 @@
 //! A node's in-memory copy of the users and roles, and the evaluation of their grants. A *grant* gives a role
 //! permissions for the names that match a pattern, in one namespace or in all.
 
-use super::caller::{NAME_BYTES_MAX, Requirement};
+use super::caller::Requirement;
 use super::name_matcher::NameMatcher;
 use quorate_machine::{Grant, PasswordHash, System};
-use quorate_types::{NamePattern, Permission, RoleName};
+use quorate_types::{NAME_BYTES_MAX, NamePattern, Permission, RoleName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

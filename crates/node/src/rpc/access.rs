@@ -7,9 +7,6 @@ use quorate_machine::{AccessChange, Grant, RoleRecord, SystemOp, UserChange, Use
 use quorate_types::{GroupId, NamePattern, NamespaceName, Permission, Refusal, RoleName, UserName};
 use quorate_wire::v1;
 
-/// The namespace of a grant that applies to all namespaces.
-const EVERY_NAMESPACE: &str = "*";
-
 /// Serves `quorate.v1.Access`.
 pub(crate) struct AccessService {
     pub(crate) gateway: Gateway,
@@ -114,7 +111,7 @@ pub(crate) fn grant(proto: &v1::Grant) -> Result<Grant, Refusal> {
             .ok_or_else(|| Refusal::invalid(format!("unknown permission {text:?}: choose from {known}")))
     };
     let namespace = match proto.namespace.as_str() {
-        EVERY_NAMESPACE => None,
+        NamespaceName::EVERY => None,
         name => Some(NamespaceName::parse(name).map_err(Refusal::invalid)?),
     };
     let names = NameMatcher::of_grant(proto)?.pattern().clone();
@@ -123,7 +120,7 @@ pub(crate) fn grant(proto: &v1::Grant) -> Result<Grant, Refusal> {
 }
 
 pub(crate) fn grant_to_proto(grant: &Grant) -> v1::Grant {
-    let namespace = grant.namespace.as_ref().map_or(EVERY_NAMESPACE, |n| n.as_str()).to_owned();
+    let namespace = grant.namespace.as_ref().map_or(NamespaceName::EVERY, |n| n.as_str()).to_owned();
     let permissions = grant.permissions.iter().map(ToString::to_string).collect();
     let unnamed = v1::Grant { permissions, namespace, ..v1::Grant::default() };
 

@@ -6,11 +6,42 @@ use crate::failure::Failure;
 use crate::message_text::parse_header;
 use crate::output::Output;
 use clap::Args;
-use quorate_client::{Client, Headers, Start, v1};
+use quorate_client::syntax::format_binding;
+use quorate_client::{Client, Start, v1};
 use serde_json::{Value, json};
 
 /// The filter that matches every subject.
 pub(in crate::commands) const MATCH_ALL: &str = "#";
+
+// The subject filter of a binding to a subscription or to a topic.
+#[derive(Args, Debug)]
+pub(in crate::commands) struct FilterArgs {
+    /// Subject filter.
+    #[arg(default_value = MATCH_ALL)]
+    pub(in crate::commands) filter: String,
+    /// How the filter is compared with a subject.
+    ///
+    /// Without this option the filter is a pattern, in which '*' and '#' must be whole words.
+    #[arg(long, value_name = "KIND", value_parser = one_of(FILTER_KINDS))]
+    filter_kind: Option<v1::FilterKind>,
+}
+
+const FILTER_KINDS: Choices<v1::FilterKind> = &[
+    ("pattern", v1::FilterKind::Pattern, "The words '*' and '#' are wildcards"),
+    ("exact", v1::FilterKind::Exact, "The subject must equal the filter"),
+    ("all", v1::FilterKind::All, "Every subject matches"),
+];
+
+impl FilterArgs {
+    pub(in crate::commands) fn kind(&self) -> v1::FilterKind {
+        self.filter_kind.unwrap_or_default()
+    }
+}
+
+/// The word for a kind of filter in JSON output.
+pub(in crate::commands) fn filter_kind_word(kind: v1::FilterKind) -> &'static str {
+    word_for(FILTER_KINDS, kind)
+}
 
 #[derive(Args, Debug)]
 pub(crate) struct Binding {
@@ -18,9 +49,8 @@ pub(crate) struct Binding {
     subscription: String,
     /// Name of the topic.
     topic: String,
-    /// Subject filter.
-    #[arg(default_value = MATCH_ALL)]
-    filter: String,
+    #[command(flatten)]
+    filter: FilterArgs,
     /// Also require this header; may be repeated up to 16 times.
     ///
     /// Header filters add latency, because the leader has to read each message.
@@ -38,62 +68,61 @@ const RULES: Choices<v1::MatchRule> = &[
 
 impl Binding {
     pub(super) async fn add(&self, client: &Client, start: Start, output: Output) -> Result<(), Failure> {
-        let Self { subscription, topic, filter, .. } = self;
-        match self.headers() {
-            None => client.bind_from(topic, subscription, filter, start).await?,
-            Some(headers) => client.bind_headers(topic, subscription, (filter, &headers), start).await?,
-        }
-        self.report("added", output)
+        let binding = self.to_proto();
+        client.add_binding(binding.clone(), start).await?;
+        report("added", &binding, output)
     }
 
     pub(super) async fn remove(&self, client: &Client, output: Output) -> Result<(), Failure> {
-        let Self { subscription, topic, filter, .. } = self;
-        match self.headers() {
-            None => client.unbind(topic, subscription, filter).await?,
-            Some(headers) => client.unbind_headers(topic, subscription, (filter, &headers)).await?,
-        }
-        self.report("removed", output)
+        let binding = self.to_proto();
+        client.remove_binding(binding.clone()).await?;
+        report("removed", &binding, output)
     }
 
-    fn headers(&self) -> Option<Headers> {
-        let pairs = self.headers.clone();
-        (!pairs.is_empty()).then(|| match self.rule {
-            v1::MatchRule::Any => Headers::any(pairs),
-            _ => Headers::all(pairs),
-        })
-    }
+    fn to_proto(&self) -> v1::Binding {
+        let headers: Vec<v1::Header> = self
+            .headers
+            .iter()
+            .map(|(name, value)| v1::Header { name: name.clone(), value: value.clone().into() })
+            .collect();
 
-    /// Prints the binding. `verb` is "added" or "removed".
-    fn report(&self, verb: &str, output: Output) -> Result<(), Failure> {
-        let Self { subscription, topic, filter, headers, rule } = self;
-        let mut text = format!("{verb} binding {topic} {filter}");
-        if !headers.is_empty() {
-            let pairs: Vec<String> = headers.iter().map(|(name, value)| format!("{name}={value}")).collect();
-            text += &format!(" with {} of {}", word_for(RULES, *rule), pairs.join(" "));
+        v1::Binding {
+            topic: self.topic.clone(),
+            subscription: self.subscription.clone(),
+            filter: self.filter.filter.clone(),
+            filter_kind: self.filter.kind().into(),
+            headers: (!headers.is_empty()).then(|| v1::HeaderMatch { rule: self.rule.into(), headers }),
         }
-        let document = document((topic, subscription, filter), *rule, headers);
-        output.result(format!("{text} -> {subscription}"), &document)
     }
+}
+
+/// Prints a binding. `verb` is "added" or "removed".
+fn report(verb: &str, binding: &v1::Binding, output: Output) -> Result<(), Failure> {
+    let text =
+        format!("{verb} binding {} {} -> {}", binding.topic, format_binding(binding), binding.subscription);
+    output.result(text, &document(binding))
 }
 
 /// Returns the bindings of a topic or subscription as a JSON array.
 pub(in crate::commands) fn bindings_document(bindings: &[v1::Binding]) -> Value {
-    let pair = |h: &v1::Header| (h.name.clone(), String::from_utf8_lossy(&h.value).into_owned());
-    let to_document = |b: &v1::Binding| {
-        let required = b.headers.clone().unwrap_or_default();
-        let headers: Vec<_> = required.headers.iter().map(pair).collect();
-        document((&b.topic, &b.subscription, &b.filter), required.rule(), &headers)
-    };
-    bindings.iter().map(to_document).collect()
+    bindings.iter().map(document).collect()
 }
 
-fn document(names: (&str, &str, &str), rule: v1::MatchRule, headers: &[(String, String)]) -> Value {
-    let (topic, subscription, filter) = names;
-    let mut document = json!({ "topic": topic, "subscription": subscription, "filter": filter });
-    if !headers.is_empty() {
-        let headers: Value =
-            headers.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
-        document["headers"] = json!({ "match": word_for(RULES, rule), "headers": headers });
+fn document(binding: &v1::Binding) -> Value {
+    let mut document = json!({
+        "topic": binding.topic,
+        "subscription": binding.subscription,
+        "filter": binding.filter,
+        "filter_kind": filter_kind_word(binding.filter_kind()),
+    });
+
+    if let Some(required) = &binding.headers {
+        let headers: Value = required
+            .headers
+            .iter()
+            .map(|header| json!({ "name": header.name, "value": String::from_utf8_lossy(&header.value) }))
+            .collect();
+        document["headers"] = json!({ "match": word_for(RULES, required.rule()), "headers": headers });
     }
     document
 }

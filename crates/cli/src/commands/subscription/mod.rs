@@ -18,6 +18,7 @@ use crate::failure::Failure;
 use crate::output::{Output, counted};
 use binding::{Binding, MATCH_ALL};
 use clap::{Args, Subcommand};
+use quorate_client::syntax::Command;
 use quorate_client::syntax::{parse_seek_target, parse_start};
 use quorate_client::{Client, SeekTo, Start, SubscriptionSettings, v1};
 use serde_json::json;
@@ -208,8 +209,8 @@ pub(crate) async fn run(
         SubscriptionCommand::Unbind(binding) => binding.remove(&client, output).await,
         SubscriptionCommand::Pause { subscription: name } => {
             client.pause_subscription(&name).await?;
-            let text =
-                format!("paused subscription {name}; resume it with `quorate subscription resume {name}`");
+            let resume = Command::new("subscription resume").argument(&name);
+            let text = format!("paused subscription {name}; resume it with `{resume}`");
             output.result(text, &json!({ "subscription": name, "paused": true }))
         }
         SubscriptionCommand::Resume { subscription: name } => {
@@ -230,9 +231,8 @@ pub(crate) async fn run(
         }
         SubscriptionCommand::Mark { subscription: name, mark } => {
             client.mark_subscription(&name, &mark).await?;
-            let text = format!(
-                "saved mark {mark}; return to it with `quorate subscription seek {name} mark:{mark}`"
-            );
+            let seek = Command::new("subscription seek").argument(&name).argument(format!("mark:{mark}"));
+            let text = format!("saved mark {mark}; return to it with `{seek}`");
             output.result(text, &json!({ "subscription": name, "mark": mark }))
         }
         SubscriptionCommand::Unmark { subscription: name, mark } => {
@@ -251,8 +251,10 @@ async fn check_dead_letters(client: &Client, name: &str) -> Result<(), Failure> 
     if dead == 0 {
         return Ok(());
     }
+
+    let redrive = Command::new("redrive").argument(name);
     Err(Failure::Usage(format!(
-        "subscription {name} has {dead} dead letters, which would be deleted with it: add --yes to delete them, or deliver them again with `quorate redrive {name}`"
+        "subscription {name} has {dead} dead letters, which would be deleted with it: add --yes to delete them, or deliver them again with `{redrive}`"
     )))
 }
 
@@ -265,7 +267,10 @@ async fn create(client: &Client, args: CreateArgs, output: Output) -> Result<(),
     client.create_subscription_from(&name, config, bound.as_slice(), start).await?;
     let suffix = match bound {
         Some((topic, filter)) => format!(" and receives {filter} from {topic}"),
-        None => format!("; to receive messages, run `quorate subscription bind {name} TOPIC`"),
+        None => {
+            let bind = Command::new("subscription bind").argument(&name).argument("TOPIC");
+            format!("; to receive messages, run `{bind}`")
+        }
     };
     let (topic, filter) = bound.unzip();
     let document = json!({ "subscription": name, "topic": topic, "filter": filter });

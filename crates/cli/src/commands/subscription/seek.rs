@@ -6,6 +6,7 @@
 use crate::counters::{counters_of, unsettled};
 use crate::failure::Failure;
 use crate::output::Output;
+use quorate_client::syntax::Command;
 use quorate_client::{Client, SeekTo, v1};
 use serde_json::json;
 use std::time::Duration;
@@ -36,9 +37,10 @@ pub(super) async fn run(
             (least_remaining, last_progress) = (remaining, Instant::now());
             spinner.set_message(format!("seeking: {remaining} messages to go"));
         } else if last_progress.elapsed() >= timeout {
+            let describe = Command::new("subscription describe").argument(name);
             let waited_for = format!(
                 "the seek is committed and continues, with {remaining} messages to go; \
-                 watch it with `quorate subscription describe {name}`"
+                 watch it with `{describe}`"
             );
             return Err(Failure::WaitTimedOut { after: timeout, waited_for });
         }

@@ -144,8 +144,9 @@ async fn replace_filters(
         client.bind(topic, subscription, filter).await?;
     }
     for old in client.describe_subscription(subscription).await?.bindings {
-        if old.topic == topic && old.headers.is_none() && !filters.contains(&old.filter) {
-            client.unbind(topic, subscription, &old.filter).await?;
+        let is_kept = old.filter_kind() == v1::FilterKind::Pattern && filters.contains(&old.filter);
+        if old.topic == topic && old.headers.is_none() && !is_kept {
+            client.remove_binding(old).await?;
         }
     }
     Ok(())

@@ -116,7 +116,7 @@ impl Block {
 impl Topic {
     /// Whether the topic retains the newest message of each key.
     pub(crate) fn is_compacted(&self) -> bool {
-        self.config.compacted && !self.is_deleting()
+        self.config.compacted
     }
 
     /// Updates the key index for messages that were stored from `first_offset` on. A topic that is no longer compacted

@@ -66,7 +66,7 @@ impl Topic {
         let &MergedBlock { first, ref parts, fragment_bytes: bytes, .. } = merge;
         let Some(mut merged) = self.merged_block(first, parts) else { return false };
         let has_room = crate::block::fragment_bytes(merged.count as usize, 0) <= bytes as usize;
-        if !has_room || self.is_deleting() {
+        if !has_room {
             return false;
         }
         let (mut offset, mut superseded_since) = (first, None);

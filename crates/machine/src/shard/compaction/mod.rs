@@ -118,7 +118,7 @@ impl Topic {
         byte_position: u32,
         ctx: &mut Context,
     ) -> u32 {
-        let current = self.blocks.get(&first).filter(|block| block.index == index && !self.is_deleting());
+        let current = self.blocks.get(&first).filter(|block| block.index == index);
         let Some(block) = current.filter(|block| !self.must_retain_all(first, block, ctx.now)) else {
             return 0;
         };

@@ -70,9 +70,7 @@ impl Shard {
     ) -> bool {
         let Some(subscription) = self.subscriptions.get(&id) else { return false };
         let front = subscription.front().filter(|front| subscription.must_isolate(*front));
-        let is_deleted =
-            |front: &u64| subscription.ready.get(front).is_some_and(|run| self.is_deleting(run.topic));
-        let Some(front) = front.filter(|front| !is_deleted(front)) else { return false };
+        let Some(front) = front else { return false };
         let idle = idle.get_or_insert_with(|| self.idle_consumers(subscription).into_iter());
         let Some(consumer_id) = idle.find(|consumer| self.is_idle(*consumer)) else { return false };
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
@@ -128,15 +126,6 @@ impl Shard {
             let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
             let Some(consumer) = self.consumers.get_mut(&consumer_id) else { return false };
             let Some(front) = subscription.front() else { return false };
-            // Messages of a deleted topic are purged instead of granted.
-            if !self.deleting_topics.is_empty()
-                && subscription.ready.get(&front).is_some_and(|run| self.deleting_topics.contains(&run.topic))
-            {
-                if !self.purge_ready(id, front, u64::MAX, ctx) {
-                    return false;
-                }
-                continue;
-            }
             if subscription.must_isolate(front) {
                 return false;
             }
@@ -164,9 +153,6 @@ impl Shard {
             subscription.front()?
         };
         if subscription.must_isolate(position) && consumer.outstanding > 0 {
-            return None;
-        }
-        if self.deleting_topics.contains(&subscription.ready.get(&position)?.topic) {
             return None;
         }
 

@@ -37,28 +37,22 @@ impl Shard {
         consumer_count: u64,
         ctx: &mut Context,
     ) -> bool {
-        loop {
-            let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
-            let Some(position) = subscription.indexes.keys.next_grantable(consumer_id) else { return false };
-            let Some(run) = subscription.ready.get(&position).copied() else { return false };
-            if self.deleting_topics.contains(&run.topic) {
-                if !self.purge_ready(id, position, run.count, ctx) {
-                    return false;
-                }
-                continue;
-            }
-            let Some(consumer) = self.consumers.get_mut(&consumer_id) else { return false };
-            let max = if subscription.must_isolate(position) {
-                u64::from(consumer.outstanding == 0)
-            } else if run.label.key.is_some() {
-                consumer.available_credit()
-            } else {
-                run.count.div_ceil(consumer_count).min(consumer.available_credit())
-            };
-            return max > 0
-                && lease_run(subscription, consumer, (position, max), ctx) > 0
-                && consumer.available_credit() > 0;
-        }
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
+        let Some(position) = subscription.indexes.keys.next_grantable(consumer_id) else { return false };
+        let Some(run) = subscription.ready.get(&position).copied() else { return false };
+        let Some(consumer) = self.consumers.get_mut(&consumer_id) else { return false };
+
+        let max = if subscription.must_isolate(position) {
+            u64::from(consumer.outstanding == 0)
+        } else if run.label.key.is_some() {
+            consumer.available_credit()
+        } else {
+            run.count.div_ceil(consumer_count).min(consumer.available_credit())
+        };
+
+        max > 0
+            && lease_run(subscription, consumer, (position, max), ctx) > 0
+            && consumer.available_credit() > 0
     }
 
     /// Whether a consumer with credit could be granted a message now.

@@ -43,9 +43,8 @@ impl Shard {
         let sent_count = sent_count.min(lease.count);
         let (failed, unsent) = (lease.part(0, sent_count), lease.part(sent_count, lease.count - sent_count));
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-        // Messages of a deleted topic, and leases from before a seek, are about to be purged and must not be
-        // dead-lettered.
-        let will_be_purged = subscription.leases_revoked || self.deleting_topics.contains(&lease.topic);
+        // Leases from before a seek are about to be purged and must not be dead-lettered.
+        let will_be_purged = subscription.leases_revoked;
         let caused_failure = match reason {
             LeaseEndReason::Failed | LeaseEndReason::FailedWithDelay(_) => true,
             LeaseEndReason::TimedOut | LeaseEndReason::Detached => {

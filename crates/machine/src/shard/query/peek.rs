@@ -115,9 +115,6 @@ impl Shard {
                 return Ok(PeekPage { runs, next: Some(run.position) });
             }
             position = run.position.saturating_add(run.count);
-            if self.is_deleting(run.topic) {
-                continue;
-            }
             if run.count > remaining {
                 (run.count, position) = (remaining, run.position.saturating_add(remaining));
             }

@@ -40,9 +40,7 @@ impl Shard {
         (subject, headers): (&str, &[(&str, &[u8])]),
         outcomes: &[FinishedRun],
     ) -> Vec<TraceRoute> {
-        let Some(topic_state) = self.topics.get(&topic).filter(|topic| !topic.is_deleting()) else {
-            return Vec::new();
-        };
+        let Some(topic_state) = self.topics.get(&topic) else { return Vec::new() };
         let block = topic_state.block_at(offset).map(|(_, block)| block);
         // The routing subject of a dead letter is the name of the subscription that dead-lettered it.
         let subject = block.and_then(Block::death).map_or(subject, |death| death.subscription.as_str());

@@ -65,8 +65,6 @@ pub struct TopicView {
     pub newest_bytes: u64,
     /// Number of message IDs remembered for deduplication.
     pub message_ids: u64,
-    /// Number of the topic's messages that subscriptions retain as dead letters. They are deleted with the topic.
-    pub dead_letters: u64,
     /// Bindings to subscriptions, ordered by subscription ID and selector.
     pub bindings: Vec<BindingView>,
     /// Bindings to other topics, ordered by topic ID and filter.
@@ -189,38 +187,36 @@ pub struct BlockSlice {
 impl Shard {
     /// Looks up a topic by name.
     pub fn topic(&self, name: &TopicName) -> Option<TopicView> {
-        let topic = self.find_topic(name.as_str())?;
-        let dead_letters =
-            self.subscriptions.values().map(|s| s.dead_letters.count_from_topic(topic.id)).sum();
-        Some(self.view_topic(topic, dead_letters))
+        self.find_topic(name.as_str()).map(|topic| self.view_topic(topic))
     }
 
-    /// The name of a topic, even if it is being deleted.
+    /// The settings of a topic. Unlike [`Self::topic`], it takes no time for the topic's bindings.
+    pub fn topic_config(&self, name: &str) -> Option<&TopicConfig> {
+        self.find_topic(name).map(|topic| &topic.config)
+    }
+
+    /// The name of a topic, even if it was deleted and only its unsettled messages remain.
     pub fn topic_name(&self, id: TopicId) -> Option<&TopicName> {
         self.topics.get(&id).map(|t| &t.name)
     }
 
     /// All topics, ordered by name.
     pub fn topics(&self) -> Vec<TopicView> {
-        self.view_topics(self.topic_names.ids().filter_map(|id| self.topics.get(&id)))
+        self.topic_names
+            .ids()
+            .filter_map(|id| self.topics.get(&id))
+            .map(|topic| self.view_topic(topic))
+            .collect()
     }
 
     /// The topics with these names, in the same order. Unknown names are skipped.
     pub fn topics_named<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<TopicView> {
-        self.view_topics(names.filter_map(|name| self.find_topic(name)))
+        names.filter_map(|name| self.find_topic(name)).map(|topic| self.view_topic(topic)).collect()
     }
 
     /// The names of all topics, in order of creation.
     pub fn topic_names(&self) -> impl Iterator<Item = &TopicName> {
         self.live_topics().map(|topic| &topic.name)
-    }
-
-    fn view_topics<'a>(&self, topics: impl Iterator<Item = &'a Topic>) -> Vec<TopicView> {
-        let mut dead_letters: BTreeMap<TopicId, u64> = BTreeMap::new();
-        for (_, dead_run) in self.subscriptions.values().flat_map(|s| s.dead_letters.runs()) {
-            *dead_letters.entry(dead_run.run.topic).or_default() += dead_run.run.count;
-        }
-        topics.map(|t| self.view_topic(t, dead_letters.get(&t.id).copied().unwrap_or(0))).collect()
     }
 
     /// Looks up a subscription by name.
@@ -346,7 +342,7 @@ impl Shard {
         self.consumers.get(&consumer).map_or(0, |consumer| consumer.outstanding)
     }
 
-    fn view_topic(&self, topic: &Topic, dead_letters: u64) -> TopicView {
+    fn view_topic(&self, topic: &Topic) -> TopicView {
         let subscriptions = topic.bindings.keys().filter_map(|id| self.subscriptions.get(id));
         let filters = topic.topic_bindings.iter().flat_map(|(id, all)| all.keys().map(move |f| (id, f)));
         let topic_binding = |(id, filter): (&TopicId, &Filter)| {
@@ -365,7 +361,6 @@ impl Shard {
             keys: topic.key_index.count(),
             newest_bytes: topic.newest_bytes,
             message_ids: topic.message_ids.count(),
-            dead_letters,
             bindings: subscriptions.flat_map(|subscription| view_bindings(topic, subscription)).collect(),
             topic_bindings: filters.filter_map(topic_binding).collect(),
         }
@@ -405,7 +400,7 @@ impl Shard {
 
     fn view_mark(&self, name: &MarkName, mark: &Mark) -> MarkView {
         let if_exists = |(id, offset): &(TopicId, u64)| {
-            let topic = self.topics.get(id).filter(|topic| !topic.is_deleting())?;
+            let topic = self.topics.get(id).filter(|topic| !topic.is_deleted)?;
             Some((topic.name.clone(), *offset))
         };
         let offsets = mark.offsets.iter().filter_map(if_exists).collect();

@@ -32,6 +32,12 @@ struct BacklogDelta {
 }
 
 impl Shard {
+    /// Whether any subscription refuses publishes when its backlog or its dead letters are at their limit. A publish is
+    /// refused as a whole, so independent messages then need a publish each.
+    pub fn has_rejecting_subscription(&self) -> bool {
+        self.config_counts.rejecting > 0
+    }
+
     /// Refuses all of the publishes if they would exceed a subscription's backlog limit. `projection` holds the effects
     /// of the earlier parts of the same operation.
     pub(crate) fn check_backlogs<'a>(
@@ -39,7 +45,7 @@ impl Shard {
         publishes: impl IntoIterator<Item = (&'a PublishView<'a>, &'a Routing)>,
         mut projection: BacklogProjection,
     ) -> Result<(), OpError> {
-        if self.config_counts.rejecting == 0 {
+        if !self.has_rejecting_subscription() {
             return Ok(());
         }
         for (publish, routing) in publishes {

@@ -15,6 +15,7 @@
 //! topic, and the leader is notified of each new publish. The subscription's other selectors use the same cursor, to
 //! preserve order.
 
+use super::copies::{Copies, LeadingPart};
 use crate::message::options::MessageOptions;
 use crate::rows::RowKey;
 use crate::shard::context::Context;
@@ -30,12 +31,14 @@ use std::collections::BTreeMap;
 type BackfillId = (TopicId, SubscriptionId);
 
 /// Progress of a subscription's backfill from one topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Backfill {
     /// All matching messages below this offset have been routed, each binding counting from its own start.
     pub(crate) cursor: u64,
     /// Changes whenever the selectors (the conditions of the bindings) change, which invalidates scans in flight.
     pub(crate) version: u64,
+    /// Messages after the cursor that the subscription receives, or may receive, through another topic.
+    pub(crate) copies: Copies,
 }
 
 /// A range of a topic whose payloads the leader must scan to advance a backfill.
@@ -83,8 +86,10 @@ impl Topic {
 
     /// Finds a subscription that selects by headers but has no cursor. It would never receive a message.
     pub(crate) fn missing_cursor(&self) -> Option<SubscriptionId> {
-        let mut subscriptions = self.bindings.keys().filter(|_| !self.is_deleting());
-        subscriptions.find(|id| self.selects_by_headers(**id) && !self.backfills.contains_key(id)).copied()
+        self.bindings
+            .keys()
+            .find(|id| self.selects_by_headers(**id) && !self.backfills.contains_key(id))
+            .copied()
     }
 }
 
@@ -132,7 +137,7 @@ impl Shard {
 
     pub(crate) fn scan_for(&self, topic: TopicId, subscription: SubscriptionId) -> Option<Scan> {
         let state = self.topics.get(&topic)?;
-        let Backfill { cursor: from, version } = *state.backfills.get(&subscription)?;
+        let Backfill { cursor: from, version, .. } = *state.backfills.get(&subscription)?;
         let Some(BackfillStep::NeedsPayloadScan(to)) = self.next_backfill_step((topic, subscription)) else {
             return None;
         };
@@ -155,7 +160,7 @@ impl Shard {
             None if from >= state.next_offset && !never_ends => return,
             None => {
                 let cursor = from.min(state.next_offset);
-                state.backfills.insert(subscription, Backfill { cursor, version });
+                state.backfills.insert(subscription, Backfill { cursor, version, copies: Copies::default() });
                 if let Some(subscription) = self.subscriptions.get_mut(&subscription) {
                     subscription.last_rewind_position = subscription.next_position;
                     ctx.touch(RowKey::Subscription(subscription.id));
@@ -233,6 +238,7 @@ impl Shard {
         let (topic, subscription) = pair;
         if let Some(backfill) = self.topics.get_mut(&topic).and_then(|t| t.backfills.get_mut(&subscription)) {
             backfill.cursor = to;
+            backfill.copies.forget_before(to);
             ctx.touch(RowKey::Backfill(topic, subscription));
             // Blocks below the cursor can now be pruned.
             ctx.changed_topics.insert(topic);
@@ -284,10 +290,14 @@ impl Shard {
             if ((block.has_timed_messages || needs_options) && options.is_none()) || !ctx.spend() {
                 return begin;
             }
+
+            let Some(backfill) = topic.backfills.get(&subscription) else { break };
+            let LeadingPart { count, is_received } = backfill.copies.leading_part(begin..begin + count);
             offset = begin + count;
-            if block.is_cycle(&state.name) {
+            if is_received || block.is_cycle(&state.name) {
                 continue;
             }
+
             if state.tracks_bytes() {
                 let share = block.byte_share(begin - first, count);
                 state.backlog_bytes = state.backlog_bytes.saturating_add(share);
@@ -302,6 +312,7 @@ impl Shard {
             let run = ReadyRun { topic: topic.id, offset: begin, count, attempts: 0, label };
             state.enqueue(run, options.delivery_time(timestamp), ctx);
             self.remove_rerouted_dead_letters(subscription, (run.topic, begin, offset), ctx);
+            self.skip_other_copies(run.topic, subscription, begin..offset, ctx);
         }
         end
     }

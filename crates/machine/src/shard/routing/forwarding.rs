@@ -7,17 +7,14 @@
 
 use super::range_set::{MessageRange, difference, intersection, starting_within, union};
 use crate::commands::{discarded_ranges, keyed_ranges};
-use crate::config::TopicConfig;
 use crate::op::applied::{Appended, Discarded};
 use crate::op::publishes::{PublishView, RunView, Runs};
-use crate::op_error::{Entity, Limit, OpError};
-use crate::rows::RowKey;
+use crate::op_error::OpError;
 use crate::shard::Block;
 use crate::shard::topic::Piece;
 use crate::shard::{Context, NumberedRuns, Route, Routing, Shard, Topic, TopicRouting};
 use quorate_types::simulation;
-use quorate_types::{Limits, SubscriptionId, TopicId, TopicName};
-use std::collections::BTreeSet;
+use quorate_types::{SubscriptionId, TopicName};
 
 impl Topic {
     /// Whether the topic can forward messages to other topics.
@@ -42,6 +39,7 @@ impl Shard {
             return self.append_and_route(first.topic, runs, block, (&first.routes, &first.forwarded), ctx);
         }
         let (name, begin) = (state.name.clone(), state.next_offset);
+        self.record_copies(&routing.topics, ctx);
         let appended =
             self.append_and_route(first.topic, runs, block.clone(), (&first.routes, &first.forwarded), ctx);
         let all_messages = (0, u64::from(appended.count));
@@ -140,112 +138,6 @@ impl Shard {
         let Some((index, subject)) = first_message_outside(publish, routed) else { return Ok(()) };
         simulation::reached("mandatory publish refused");
         Err(OpError::Unroutable { topic: publish.topic.to_owned(), index, subject })
-    }
-
-    /// The alternate topic, if one is configured. It cannot be deleted while it is in use.
-    pub(crate) fn alternate_topic_id(&self, config: &TopicConfig) -> Option<TopicId> {
-        config.alternate_topic.as_ref().and_then(|name| self.topic_names.get(name.as_str()))
-    }
-
-    /// The topics to which a topic forwards directly.
-    pub(crate) fn next_topics<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = TopicId> + 'a {
-        topic.topic_bindings.keys().copied().chain(self.alternate_topic_id(&topic.config))
-    }
-
-    /// A topic and all topics reachable from it, in topological order.
-    pub(crate) fn downstream_topics(&self, topic: TopicId) -> Vec<TopicId> {
-        let (mut visited, mut order) = (BTreeSet::new(), Vec::new());
-        self.visit_downstream(topic, &mut visited, &mut order);
-        order.reverse();
-        order
-    }
-
-    /// Depth-first search that appends a topic after all its downstream topics. [`Self::check_forwarding`] bounds the
-    /// depth.
-    fn visit_downstream(&self, topic: TopicId, visited: &mut BTreeSet<TopicId>, order: &mut Vec<TopicId>) {
-        if !visited.insert(topic) {
-            return;
-        }
-        let next = self.topics.get(&topic).into_iter().flat_map(|topic| self.next_topics(topic));
-        // The caller reverses the order, so that independent topics end up in order of creation.
-        let next: BTreeSet<TopicId> = next.collect();
-        next.into_iter().rev().for_each(|next| self.visit_downstream(next, visited, order));
-        order.push(topic);
-    }
-
-    /// Checks that one topic may forward to another: this must not create a loop (`BINDING_LOOP`) or let a message
-    /// reach too many topics (`LIMIT_REACHED`). `from` is `None` if the topic does not exist yet.
-    pub(crate) fn check_forwarding(
-        &self,
-        from: Option<TopicId>,
-        to: TopicId,
-        limits: &Limits,
-    ) -> Result<(), OpError> {
-        let downstream: BTreeSet<TopicId> = self.downstream_topics(to).into_iter().collect();
-        if from.is_some_and(|from| downstream.contains(&from)) {
-            let name = |id| self.topic_name(id).map(ToString::to_string).unwrap_or_default();
-            let (from, to) = (from.map(name).unwrap_or_default(), name(to));
-            return Err(OpError::BindingLoop { from, to });
-        }
-        let max = limits.topics_reached_max as usize;
-        let too_many = |topic: &&Topic| {
-            let reached: BTreeSet<TopicId> = self.downstream_topics(topic.id).into_iter().collect();
-            let is_upstream = from.is_some_and(|from| reached.contains(&from));
-            // The set includes the topic itself.
-            is_upstream && reached.union(&downstream).count() > max + 1
-        };
-        let mut forwarding = self.topics.values().filter(|topic| topic.forwards() || Some(topic.id) == from);
-        match forwarding.find(too_many) {
-            None if downstream.len() <= max => Ok(()),
-            None => Err(Limit::TopicsReachedFromNew { max }.into()),
-            Some(topic) => Err(Limit::TopicsReached { topic: topic.name.clone(), max }.into()),
-        }
-    }
-
-    /// Checks the alternate topic in the configuration of an existing or new topic.
-    pub(crate) fn check_alternate(
-        &self,
-        name: &TopicName,
-        config: &TopicConfig,
-        limits: &Limits,
-    ) -> Result<(), OpError> {
-        let Some(alternate) = &config.alternate_topic else { return Ok(()) };
-        if alternate == name {
-            return Err(OpError::BindingLoop { from: name.to_string(), to: name.to_string() });
-        }
-        let to = self.target_topic(alternate, Entity::Topic(name.clone()))?;
-        self.check_target_on_same_shards((name, config), to)?;
-        let from = self.topic_names.get(name.as_str());
-        self.check_forwarding(from, to, limits)
-    }
-
-    /// Finds a topic whose alternate topic does not exist, which violates an invariant.
-    pub(crate) fn missing_alternate(&self) -> Option<TopicId> {
-        let lacks_alternate = |topic: &&Topic| {
-            topic.config.alternate_topic.is_some() && self.alternate_topic_id(&topic.config).is_none()
-        };
-        self.live_topics().find(lacks_alternate).map(|topic| topic.id)
-    }
-
-    /// Finds a topic that forwards in a loop or to a deleted topic, which violates an invariant.
-    pub(crate) fn find_invalid_forwarding(&self) -> Option<TopicId> {
-        let is_live = |id: &TopicId| self.topics.get(id).is_some_and(|topic| !topic.is_deleting());
-        let is_invalid = |topic: &&Topic| {
-            !topic.topic_bindings.keys().all(is_live)
-                || self.next_topics(topic).any(|next| self.downstream_topics(next).contains(&topic.id))
-        };
-        self.live_topics().find(is_invalid).map(|topic| topic.id)
-    }
-
-    /// Removes all topic-to-topic bindings from and to a deleted topic.
-    pub(crate) fn unbind_topics(&mut self, id: TopicId, ctx: &mut Context) {
-        for topic in self.topics.values_mut() {
-            let targets = topic.topic_bindings.keys().copied().filter(|to| topic.id == id || *to == id);
-            for to in targets.collect::<Vec<_>>() {
-                let removed = topic.unbind_topic_all(to);
-                removed.values().for_each(|number| ctx.touch(RowKey::TopicBinding(topic.id, to, *number)));
-            }
-        }
     }
 }
 

@@ -2,7 +2,8 @@
 //! before any state changes, and is used both to check and to store the publish.
 //!
 //! Downstream topics are visited in topological order. So a topic receives a message once even if several paths lead to
-//! it, and its unmatched messages are known when it is visited.
+//! it, and its unmatched messages are known when it is visited. A subscription also receives a message once: see
+//! [`copies`].
 //!
 //! The messages of a publish are numbered from 0. A *run* is a range of them with the same subject and options.
 //!
@@ -10,12 +11,16 @@
 
 pub(super) mod admission;
 pub(super) mod backfill;
+pub(super) mod copies;
 mod forwarding;
 pub(super) mod range_set;
 pub(super) mod subject_index;
+pub(super) mod topic_graph;
 
 use super::{Shard, Topic};
+use crate::config;
 use crate::op::publishes::{RunView, Runs};
+use copies::SharedRoute;
 use quorate_types::{SubscriptionId, TopicId, simulation};
 use range_set::{MessageRange, difference, run_starts, union, union_by_target};
 use std::collections::BTreeMap;
@@ -27,6 +32,9 @@ pub(crate) const STEPS_PER_ROUTE: u64 = 10;
 
 /// Cost in steps of ending or extending a lease in a settlement.
 pub(crate) const STEPS_PER_LEASE: u64 = 10;
+
+/// Cost in steps of creating or removing one binding.
+pub(crate) const STEPS_PER_BINDING: u64 = 20;
 
 /// Consecutive messages of a publish that go to one subscription.
 pub(crate) type Route = (SubscriptionId, MessageRange);
@@ -42,8 +50,13 @@ pub(crate) struct TopicRouting {
     pub(crate) routes: Vec<Route>,
     /// The routes from bindings that have no header condition. `None` if these are all of `routes`.
     certain: Option<Vec<Route>>,
-    /// The messages that the topic forwards to other topics.
+    /// The messages that the topic forwards to other topics, and its `second_copies`. They do not count as unrouted.
     pub(crate) forwarded: Vec<MessageRange>,
+    /// The routes that were left out, because the subscription receives those messages through another topic. Ordered
+    /// by subscription.
+    second_copies: Vec<Route>,
+    /// The routes whose messages a backfill from another topic may route too.
+    shared: Vec<SharedRoute>,
 }
 
 /// All topics that a publish reaches, in topological order, starting with its own.
@@ -68,11 +81,14 @@ impl TopicRouting {
                 Target::Topic(_) => {}
             }
         }
-        if candidates.is_empty() {
-            return Self { topic, received, routes, certain: None, forwarded };
+
+        let mut certain = None;
+        if !candidates.is_empty() {
+            candidates.extend_from_slice(&routes);
+            certain = Some(std::mem::replace(&mut routes, union_by_target(candidates)));
         }
-        candidates.extend_from_slice(&routes);
-        Self { topic, received, routes: union_by_target(candidates), certain: Some(routes), forwarded }
+
+        Self { topic, received, routes, certain, forwarded, second_copies: Vec::new(), shared: Vec::new() }
     }
 
     /// The routes that do not depend on the headers of a message.
@@ -120,9 +136,10 @@ impl Shard {
                         topics.push(self.route_in_topic(state, received, runs, &mut pending, steps_left)?);
                     }
                 }
+                self.remove_second_copies(&mut topics, steps_left)?;
             }
             Some(state) => {
-                let selected = state.select(runs, &all_messages, steps_left)?;
+                let selected = self.select(state, runs, &all_messages, steps_left)?;
                 topics.push(TopicRouting::new(source, all_messages, &selected, Vec::new()));
             }
             None => {}
@@ -131,17 +148,25 @@ impl Shard {
         Some(Routing { topics })
     }
 
-    /// Estimates the steps of a publish with `runs` runs if every binding matches. Does not compare subjects.
+    /// The most steps that one more message can add to a publish to this topic. A caller that combines messages into one
+    /// publish stays within [`quorate_types::Limits::steps_max`] by adding up these bounds.
+    ///
+    /// Takes time for each topic to which this one forwards, but not for bindings to subscriptions. Comparing a subject
+    /// of many words with many wildcards can take more steps than are counted here.
+    pub fn publish_steps_per_message_bound(&self, topic: &str) -> u64 {
+        self.topic_names.get(topic).map_or(STEPS_PER_ROUTE, |id| self.routing_steps_bound(id, 1))
+    }
+
+    /// Estimates the steps of a publish with `runs` runs if each matches as many bindings as one subject can. Does not
+    /// compare subjects.
     pub(crate) fn routing_steps_bound(&self, source: TopicId, runs: u64) -> u64 {
-        let topic_steps = |id: TopicId| {
-            self.topics.get(&id).map_or(0, |topic| {
-                let targets = (1 + topic.bindings.len() + topic.topic_bindings.len()) as u64;
-                targets * (1 + STEPS_PER_ROUTE) + topic.index.subject_filters()
-            })
-        };
-        let steps = match self.topics.get(&source).is_some_and(Topic::forwards) {
-            true => self.downstream_topics(source).into_iter().map(topic_steps).sum(),
-            false => topic_steps(source),
+        let Some(topic) = self.topics.get(&source) else { return 0 };
+
+        let steps = if topic.forwards() {
+            let downstream = self.downstream_topics(source);
+            downstream.iter().filter_map(|id| self.topics.get(id)).map(Topic::steps_per_run_bound).sum()
+        } else {
+            topic.steps_per_run_bound()
         };
         steps.saturating_mul(runs.max(1))
     }
@@ -155,7 +180,7 @@ impl Shard {
         pending: &mut BTreeMap<TopicId, Vec<MessageRange>>,
         steps_left: &mut u64,
     ) -> Option<TopicRouting> {
-        let selected = state.select(runs, &received, steps_left)?;
+        let selected = self.select(state, runs, &received, steps_left)?;
         let mut forwarded = Vec::new();
         for &(target, range) in &selected {
             if let Target::Topic(to) = target {
@@ -199,23 +224,25 @@ impl Shard {
         }
         Some(())
     }
-}
 
-impl Topic {
-    /// Matches the `received` messages against the filters. The result is sorted by target, with adjacent ranges
-    /// joined.
+    /// Matches the `received` messages against the filters of a topic, and against the names of the subscriptions if
+    /// the topic routes by name. The result is sorted by target, with adjacent ranges joined.
     fn select(
         &self,
+        topic: &Topic,
         runs: Runs<'_>,
         received: &[MessageRange],
         steps_left: &mut u64,
     ) -> Option<Vec<(Target, MessageRange)>> {
-        let match_all = self.index.match_all_targets();
+        let match_all = topic.index.match_all_targets();
         // Each publish also wakes the topic's backfills.
-        take_steps(steps_left, self.backfills.len() as u64 + match_all.len() as u64 * received.len() as u64)?;
+        take_steps(
+            steps_left,
+            topic.backfills.len() as u64 + match_all.len() as u64 * received.len() as u64,
+        )?;
         let mut selected: Vec<(Target, MessageRange)> =
             match_all.flat_map(|target| received.iter().map(move |range| (target, *range))).collect();
-        if self.index.subject_filters() == 0 {
+        if !topic.index.depends_on_subject() && !topic.routes_by_name() {
             return Some(selected);
         }
         let (mut matches, mut buffers) = (Vec::new(), SearchBuffers::default());
@@ -231,11 +258,30 @@ impl Topic {
                 continue;
             }
             matches.clear();
-            let steps = self.index.search(subject, *steps_left, &mut buffers, &mut matches);
+            let steps = topic.index.search(subject, *steps_left, &mut buffers, &mut matches);
             take_steps(steps_left, steps)?;
+            if topic.routes_by_name() {
+                matches.extend(self.subscription_names.get(subject).copied().map(Target::Subscription));
+            }
             selected.extend(matches.iter().map(|target| (*target, range)));
         }
         Some(union_by_target(selected))
+    }
+}
+
+impl Topic {
+    /// Whether the subject of a message names the subscription that receives it.
+    pub(crate) fn routes_by_name(&self) -> bool {
+        self.config.routing == config::Routing::Name
+    }
+
+    /// See [`Shard::routing_steps_bound`].
+    fn steps_per_run_bound(&self) -> u64 {
+        let targets = self.index.matches_max() + u64::from(self.routes_by_name());
+        // The topic stores the run too. Each target is matched, compared with its other copies, and routed.
+        let routing = (1 + targets) * (3 + STEPS_PER_ROUTE);
+
+        routing + self.index.pattern_filters() + (self.topic_bindings.len() + self.backfills.len()) as u64
     }
 }
 

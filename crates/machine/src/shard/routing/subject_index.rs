@@ -20,14 +20,16 @@ pub(crate) enum Target {
 /// An index of a topic's filters. Rebuilt from the topic's bindings on load.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SubjectIndex {
-    /// Targets of the filter `#`, which matches every subject.
+    /// Targets of the filters that match every subject.
     all: Targets,
     /// Targets of filters without wildcards.
     literal: BTreeMap<Box<str>, Targets>,
     /// Targets of all other filters.
     patterns: Node,
-    /// Number of bindings in `literal` and `patterns`. Several of them may have the same filter.
-    subject_filters: u64,
+    /// Number of bindings in `patterns`.
+    pattern_filters: u64,
+    /// For each number of targets, how many entries of `literal` have that many.
+    literal_sizes: BTreeMap<usize, u64>,
 }
 
 /// Sorted targets, each with the number of its bindings that use this filter.
@@ -64,30 +66,59 @@ struct SearchState<'a> {
 
 impl SubjectIndex {
     pub(crate) fn insert(&mut self, filter: &Filter, target: Target) {
-        self.subject_filters += u64::from(!filter.matches_all());
         if filter.matches_all() {
             self.all.insert(target);
-        } else if is_literal(filter) {
-            self.literal.entry(filter.as_str().into()).or_default().insert(target);
+        } else if filter.is_literal() {
+            self.change_literal(filter.as_str(), |targets| targets.insert(target));
         } else {
+            self.pattern_filters += 1;
             self.patterns.insert(&mut words(filter.as_str()), target);
         }
     }
 
     /// Undoes one [`Self::insert`] with the same arguments.
     pub(crate) fn remove(&mut self, filter: &Filter, target: Target) {
-        self.subject_filters -= u64::from(!filter.matches_all());
         if filter.matches_all() {
             self.all.remove(target);
-        } else if is_literal(filter) {
-            let Some(targets) = self.literal.get_mut(filter.as_str()) else { return };
-            targets.remove(target);
-            if targets.0.is_empty() {
-                self.literal.remove(filter.as_str());
-            }
+        } else if filter.is_literal() {
+            self.change_literal(filter.as_str(), |targets| targets.remove(target));
         } else {
+            self.pattern_filters -= 1;
             self.patterns.remove(&mut words(filter.as_str()), target);
         }
+    }
+
+    /// Changes the targets of a literal filter, and updates `literal_sizes`.
+    fn change_literal(&mut self, text: &str, change: impl FnOnce(&mut Targets)) {
+        let targets = self.literal.entry(text.into()).or_default();
+        let old_size = targets.0.len();
+        change(targets);
+        let new_size = targets.0.len();
+
+        if let Some(entries) = self.literal_sizes.get_mut(&old_size) {
+            *entries -= 1;
+            if *entries == 0 {
+                self.literal_sizes.remove(&old_size);
+            }
+        }
+
+        if new_size == 0 {
+            self.literal.remove(text);
+        } else {
+            *self.literal_sizes.entry(new_size).or_default() += 1;
+        }
+    }
+
+    /// The most targets that one subject can match. A subject equals only one literal text, so a topic with a
+    /// different literal filter for each subscription has a small bound.
+    pub(crate) fn matches_max(&self) -> u64 {
+        let literal = self.literal_sizes.last_key_value().map_or(0, |(size, _)| *size);
+        (self.all.0.len() + literal) as u64 + self.pattern_filters
+    }
+
+    /// Number of bindings whose filter has wildcards and depends on the subject.
+    pub(crate) fn pattern_filters(&self) -> u64 {
+        self.pattern_filters
     }
 
     /// Targets that receive every message, in order.
@@ -95,12 +126,12 @@ impl SubjectIndex {
         self.all.0.iter().map(|(target, _)| *target)
     }
 
-    /// Number of bindings whose filter depends on the subject.
-    pub(crate) fn subject_filters(&self) -> u64 {
-        self.subject_filters
+    /// Whether the filter of any binding depends on the subject.
+    pub(crate) fn depends_on_subject(&self) -> bool {
+        !self.literal.is_empty() || self.pattern_filters > 0
     }
 
-    /// Adds the targets of all filters that match the subject to `matches`, except the targets of `#`. A target is
+    /// Adds the targets of all filters that match the subject to `matches`, except [`Self::match_all_targets`]. A target is
     /// added once for each matching filter. Returns the number of steps (nodes visited and targets added), and stops
     /// early after about `steps_max`, in which case `matches` is incomplete.
     pub(crate) fn search<'a>(
@@ -257,14 +288,15 @@ impl<'a> SearchState<'a> {
     }
 }
 
-fn is_literal(filter: &Filter) -> bool {
-    !words(filter.as_str()).any(|word| word == "*" || word == "#")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use quorate_types::FilterKind;
+
+    fn kind() -> impl Strategy<Value = FilterKind> {
+        prop_oneof![8 => Just(FilterKind::Pattern), 3 => Just(FilterKind::Exact), 1 => Just(FilterKind::All)]
+    }
 
     fn text(words: &'static [&'static str], most: usize) -> impl Strategy<Value = String> {
         prop::collection::vec(prop::sample::select(words), 0..most).prop_map(|words| words.join("."))
@@ -281,13 +313,13 @@ mod tests {
     proptest! {
         #[test]
         fn index_agrees_with_comparing_each_filter(
-            changes in prop::collection::vec((text(&["a", "b", "", "*", "#"], 6), 0..6u64, prop::bool::weighted(0.7)), 0..40),
-            subjects in prop::collection::vec(text(&["a", "b", "c", ""], 7), 1..8),
+            changes in prop::collection::vec((text(&["a", "b", "", "*", "#"], 6), kind(), 0..6u64, prop::bool::weighted(0.7)), 0..40),
+            subjects in prop::collection::vec(text(&["a", "b", "c", "", "*"], 7), 1..8),
         ) {
             let mut bound: Vec<(Filter, Target)> = Vec::new();
             let mut index = SubjectIndex::default();
-            for (filter, number, is_new) in changes {
-                let filter = Filter::parse(&filter).unwrap();
+            for (filter, kind, number, is_new) in changes {
+                let filter = Filter::new(kind, &filter).unwrap();
                 let target = match number % 2 {
                     0 => Target::Subscription(SubscriptionId::new(number)),
                     _ => Target::Topic(TopicId::new(number)),
@@ -305,6 +337,7 @@ mod tests {
                 let mut expected: Vec<Target> = matching.map(|(_, target)| *target).collect();
                 expected.sort_unstable();
                 expected.dedup();
+                prop_assert!(expected.len() as u64 <= index.matches_max());
                 prop_assert_eq!(find(&index, subject), expected, "{}", subject);
             }
             for (filter, target) in bound {

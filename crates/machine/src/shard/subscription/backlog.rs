@@ -94,7 +94,7 @@ impl Shard {
             if oldest.is_leased() {
                 simulation::reached("leased message evicted");
             }
-            if purged_count > 0 || self.deleting_topics.contains(&topic) {
+            if purged_count > 0 {
                 self.finish_messages(id, removed, Outcome::Purged, ctx);
             } else if should_dead_letter && !was_evicted_before && (!is_repeat || ctx.overflow_budget.spend())
             {

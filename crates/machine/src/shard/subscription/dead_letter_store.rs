@@ -109,12 +109,6 @@ impl DeadLetters {
         classes.filter_map(first_in_class).min().map(|(_, number, count)| (number, count))
     }
 
-    /// Counts the dead letters that came from a topic.
-    pub(crate) fn count_from_topic(&self, topic: TopicId) -> u64 {
-        let by_offset = self.by_offset.range((topic, 0, 0, 0)..(topic, u32::MAX, 0, 0));
-        by_offset.filter_map(|(.., number)| self.runs.get(number)).map(|dead_run| dead_run.run.count).sum()
-    }
-
     /// When the oldest dead letter expires.
     pub(crate) fn next_expiry(&self, limits: &DeadLetterLimits) -> Option<Millis> {
         self.runs.first_key_value().map(|(_, dead_run)| dead_run.dead_lettered_at.after(limits.age))
@@ -282,23 +276,6 @@ impl Shard {
         }
     }
 
-    /// Drops a subscription's dead letters that came from a deleted topic. Returns `false` if the entry's budget ran
-    /// out first.
-    pub(crate) fn sweep_dead_letters(
-        &mut self,
-        id: SubscriptionId,
-        topic: TopicId,
-        ctx: &mut Context,
-    ) -> bool {
-        while let Some(subscription) = self.subscriptions.get(&id) {
-            let Some(dead) = subscription.dead_letters.next_from_topic(topic, (0, u64::MAX)) else { break };
-            if self.drop_dead_letters(id, dead, |_| Outcome::Purged, ctx) < dead.1 {
-                return false;
-            }
-        }
-        true
-    }
-
     /// Removes the dead letters with offsets `from..end` of a topic, because those messages were routed to the
     /// subscription again.
     pub(crate) fn remove_rerouted_dead_letters(
@@ -384,6 +361,6 @@ mod tests {
         assert_eq!([messages(0, 50), messages(0, 51)], [None, Some((10, 1))]);
         assert_eq!([messages(101, 200), messages(103, 200)], [Some((5, 2)), None]);
         assert_eq!(dead.next_from_topic(TopicId::new(2), (0, u64::MAX)), None);
-        assert_eq!((dead.count_from_topic(TopicId::new(1)), dead.bytes), (5, 50));
+        assert_eq!(dead.bytes, 50);
     }
 }

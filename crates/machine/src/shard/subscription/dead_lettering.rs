@@ -113,8 +113,7 @@ impl Shard {
         ctx.touch_subscription(id);
     }
 
-    /// The subscription's dead-letter topic, if it has one. That topic cannot be deleted while the subscription uses
-    /// it.
+    /// The subscription's dead-letter topic, if it has one and that topic exists.
     pub(crate) fn dead_letter_topic(&self, id: SubscriptionId) -> Option<TopicId> {
         let name = self.subscriptions.get(&id)?.config.dead_letter_topic.as_ref()?;
         self.topic_names.get(name.as_str())

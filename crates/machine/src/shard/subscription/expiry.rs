@@ -26,7 +26,7 @@ impl Shard {
             let Some(run) = subscription.take_from_run(position, (0, count), ctx) else { return };
             ctx.touch_subscription(id);
             simulation::reached("message expired");
-            if purged_count > 0 || self.deleting_topics.contains(&run.topic) {
+            if purged_count > 0 {
                 self.finish_messages(id, &run, Outcome::Purged, ctx);
             } else {
                 self.dead_letter_or_drop((id, position), &run, DeathReason::Expired, ctx);

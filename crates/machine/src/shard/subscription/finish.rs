@@ -76,10 +76,7 @@ impl Shard {
         let is_seeking = |s: &Subscription| {
             s.leases_revoked && !s.deleting && s.retains_dead_letters() && !s.topics.contains(&removed.topic)
         };
-        if outcome == Outcome::Purged
-            && self.subscriptions.get(&id).is_some_and(is_seeking)
-            && !self.is_deleting(removed.topic)
-        {
+        if outcome == Outcome::Purged && self.subscriptions.get(&id).is_some_and(is_seeking) {
             return self.purge_unbound(id, removed, blocks_max, ctx);
         }
         self.remove_from_backlog((id, removed), outcome, blocks_max, ctx)

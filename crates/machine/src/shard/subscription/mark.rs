@@ -54,10 +54,9 @@ impl Subscription {
 }
 
 impl Shard {
-    /// The topics that are bound to a subscription and not deleted, ordered by ID.
+    /// The topics that are bound to a subscription, ordered by ID.
     pub(crate) fn bound_topics(&self, subscription: &Subscription) -> Vec<&Topic> {
-        let topics = subscription.topics.iter().filter_map(|id| self.topics.get(id));
-        topics.filter(|topic| !topic.is_deleting()).collect()
+        subscription.topics.iter().filter_map(|id| self.topics.get(id)).collect()
     }
 
     /// For each bound topic, the oldest offset that the subscription has not settled or not received yet. If the budget

@@ -23,7 +23,6 @@ use super::delivery::consumer::Consumer;
 use super::delivery::round_robin::{Rank, RoundRobin};
 use super::lifetime::Abandonment;
 use super::timers::first_due;
-use super::topic::names::TopicNames;
 use crate::config::SubscriptionConfig;
 use crate::message::counters::MessageCounters;
 use crate::message::options::{KeyHash, Label};
@@ -165,12 +164,6 @@ impl Subscription {
         }
     }
 
-    /// Returns the name of the configured dead-letter topic if that topic does not exist, which violates an invariant.
-    pub(super) fn missing_dead_letter_topic(&self, topics: &TopicNames) -> Option<&TopicName> {
-        let topic = self.config.dead_letter_topic.as_ref().filter(|_| !self.deleting);
-        topic.filter(|name| topics.get(name.as_str()).is_none())
-    }
-
     /// Whether grants must wait because the subscription is paused, is being deleted or purged, or has expired
     /// messages to remove.
     pub(super) fn grants_are_blocked(&self, now: Millis) -> bool {
@@ -285,6 +278,11 @@ pub(crate) struct ConfigCounts {
 }
 
 impl ConfigCounts {
+    /// Whether a subscription uses this topic as its dead-letter topic.
+    pub(crate) fn is_dead_letter_topic(&self, topic: &TopicName) -> bool {
+        self.dead_letter_topics.contains_key(topic)
+    }
+
     pub(crate) fn add(&mut self, config: &SubscriptionConfig) {
         self.change(config, 1);
     }

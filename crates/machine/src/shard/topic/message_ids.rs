@@ -110,7 +110,7 @@ impl MessageIds {
     }
 
     /// Makes all current IDs stop matching.
-    pub(crate) fn invalidate_all(&mut self) {
+    fn invalidate_all(&mut self) {
         self.valid_from = self.next_number;
     }
 
@@ -222,7 +222,7 @@ impl Shard {
                 ctx.touch(RowKey::MessageIds(id, page));
             }
         }
-        if topic.is_deleting() {
+        if topic.is_deleted {
             // A deleted topic is removed only when it has no IDs left, so check it again at the end of the entry.
             ctx.changed_topics.insert(id);
         }

@@ -131,19 +131,6 @@ pub(crate) struct Binding {
     pub(crate) from: u64,
 }
 
-/// Progress of removing a deleted topic's messages from all subscriptions. Everything before this point has been
-/// removed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SweepCursor {
-    pub(crate) subscription: SubscriptionId,
-    pub(crate) position: u64,
-}
-
-impl SweepCursor {
-    pub(crate) const BEGIN: Self = Self { subscription: SubscriptionId::new(0), position: 0 };
-    pub(crate) const END: Self = Self { subscription: SubscriptionId::new(u64::MAX), position: 0 };
-}
-
 /// A topic: its settings, its bindings and its retained blocks.
 ///
 /// The fields that every publish reads come first and are adjacent in memory. This reduces cache misses when a
@@ -164,8 +151,9 @@ pub(crate) struct Topic {
     /// Subscriptions that are being backfilled from this topic.
     pub(crate) backfills: BTreeMap<SubscriptionId, Backfill>,
     pub(crate) config: TopicConfig,
-    /// Set if the topic was deleted and its messages are being removed from the subscriptions.
-    pub(crate) sweep: Option<SweepCursor>,
+    /// The topic was deleted. It has no bindings and the default settings, and cannot be found by its name. It remains
+    /// until the subscriptions have settled its messages.
+    pub(crate) is_deleted: bool,
     /// First offsets of blocks that only retention or a backfill still needs: they have no unsettled message and no
     /// newest message of a key. Derived.
     pub(crate) settled_blocks: BTreeSet<u64>,
@@ -185,6 +173,8 @@ pub(crate) struct Topic {
     pub(crate) newest_bytes: u64,
     /// IDs of recently published messages, for deduplication.
     pub(crate) message_ids: MessageIds,
+    /// Topics that have a binding to this one. Derived.
+    pub(crate) sources: BTreeSet<TopicId>,
     pub(crate) id: TopicId,
     pub(crate) name: TopicName,
 }
@@ -198,12 +188,13 @@ impl Topic {
             next_offset: 0,
             appended_bytes: 0,
             unrouted: 0,
-            sweep: None,
+            is_deleted: false,
             index: SubjectIndex::default(),
             bindings: BTreeMap::new(),
             topic_bindings: BTreeMap::new(),
             backfills: BTreeMap::new(),
             message_ids: MessageIds::default(),
+            sources: BTreeSet::new(),
             blocks: BTreeMap::new(),
             key_index: KeyIndex::default(),
             superseded: SupersededBlocks::default(),
@@ -214,12 +205,13 @@ impl Topic {
         }
     }
 
-    pub(crate) fn is_deleting(&self) -> bool {
-        self.sweep.is_some()
+    pub(crate) fn has_retention(&self) -> bool {
+        self.config.has_retention()
     }
 
-    pub(crate) fn has_retention(&self) -> bool {
-        !self.is_deleting() && self.config.has_retention()
+    /// Whether the topic has a binding to a subscription or to another topic.
+    pub(crate) fn has_bindings(&self) -> bool {
+        !self.bindings.is_empty() || !self.topic_bindings.is_empty()
     }
 
     /// Whether the topic retains messages that all subscriptions have settled.
@@ -306,7 +298,8 @@ impl Topic {
             }
         }
         for first in emptied {
-            if self.retains_settled() || self.is_deleting() {
+            // A deleted topic is pruned at the end of the entry, which also removes it after its last block.
+            if self.retains_settled() || self.is_deleted {
                 self.settled_blocks.insert(first);
                 ctx.changed_topics.insert(self.id);
             } else {
@@ -394,9 +387,6 @@ impl Topic {
     pub(crate) fn next_prunable(&self, backfill_from: Option<u64>) -> Option<(u64, Millis)> {
         let first = *self.settled_blocks.first()?;
         let block = self.blocks.get(&first)?;
-        if self.is_deleting() {
-            return Some((first, Millis::new(0)));
-        }
         let due = self.retention_end(&self.config, block)?;
         (!block.is_needed_by_backfill(first, backfill_from)).then_some((first, due))
     }

@@ -140,10 +140,20 @@ pub fn bind_from(topic_name: &str, subscription: &str, filters: &[&str], start: 
     })
 }
 
+/// Parses a pattern, `exact:TEXT` or `all:TEXT`.
+pub fn filter(text: &str) -> Filter {
+    let filter = match text.split_once(':') {
+        Some(("exact", text)) => Filter::exact(text),
+        Some(("all", text)) => Filter::all(text),
+        _ => Filter::pattern(text),
+    };
+    filter.unwrap()
+}
+
 /// Parses a subject filter with optional header conditions: `a.*{all:k=v&j=w}` or `#{any:k=v}`.
 pub fn selector(text: &str) -> Selector {
     let (filter, headers) = text.split_once('{').unwrap_or((text, ""));
-    let filter = Filter::parse(filter).unwrap();
+    let filter = self::filter(filter);
     let Some((rule, pairs)) = headers.strip_suffix('}').and_then(|headers| headers.split_once(':')) else {
         return filter.into();
     };

@@ -56,7 +56,7 @@ impl Owner {
             Action::Set { key, value_bytes } => self.change(key, Some("v".repeat(value_bytes))),
             Action::Remove { key } => self.change(key, None),
             Action::Delete => match self {
-                Self::Topic(name) => ShardOp::DeleteTopic { topic: topic(name) },
+                Self::Topic(name) => ShardOp::DeleteTopic { topic: topic(name), if_unused: false },
                 Self::Subscription(name) => ShardOp::DeleteSubscription {
                     subscription: sub(name),
                     conditions: DeleteConditions::default(),

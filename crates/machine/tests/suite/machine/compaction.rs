@@ -349,7 +349,7 @@ fn keys_are_removed_in_bounded_steps_after_compaction_is_disabled() {
     driver.run_ok(session, common::configure_topic(topic("t"), compacted_config(None)));
     driver.advance(0);
     assert_eq!(driver.topic_view("t").keys, 90, "re-enabling compaction keeps the remaining keys");
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t") });
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t"), if_unused: false });
     driver.advance(0);
     driver.check();
     assert_eq!(driver.machine.live_blocks(), [] as [u64; 0]);

@@ -16,8 +16,6 @@ use std::time::Duration;
 /// More runs than one entry may process.
 const MANY: u64 = 12_000;
 
-/// Number of messages per topic in the test that interleaves two topics.
-const INTERLEAVED: u64 = 500;
 const LEASE_MS: u64 = 10_000;
 
 /// Creates a topic `t` and a subscription `s` that selects subject `a`.
@@ -158,24 +156,7 @@ fn overdue_tasks_run_in_the_same_order_after_a_snapshot() {
 }
 
 #[test]
-fn deleting_a_topic_spares_interleaved_messages_of_another() {
-    let (mut driver, session) = setup();
-    driver.create_topic(session, "u");
-    driver.run_ok(session, bind("u", "s", "#"));
-    for _ in 0..INTERLEAVED {
-        let steps =
-            [driver.publish_step(session, "t", &[("a", 1)]), driver.publish_step(session, "u", &[("a", 1)])];
-        driver.apply(&steps);
-    }
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t") });
-    driver.check();
-    finish_timer_tasks(&mut driver);
-    let counters = driver.subscription("s").counters;
-    assert_eq!((counters.ready, counters.purged), (INTERLEAVED, INTERLEAVED));
-}
-
-#[test]
-fn messages_are_not_delivered_while_being_purged_or_deleted() {
+fn messages_are_not_delivered_while_being_purged() {
     let (mut driver, session) = setup();
     driver.create_topic(session, "u");
     driver.run_ok(session, bind("u", "s", "a"));
@@ -187,17 +168,6 @@ fn messages_are_not_delivered_while_being_purged_or_deleted() {
     let mut got = positions(&effects, first);
     got.extend(positions(&finish_timer_tasks(&mut driver).1, first));
     assert_eq!(got, [(MANY, 1)], "only the message published after the purge is delivered");
-    driver.settle(first, MANY, MANY, 1, Verdict::Ack);
-    driver.run_ok(session, ShardOp::Detach { consumer: first, written: 1 });
-
-    publish_separate_runs(&mut driver, session, "u");
-    driver.publish(session, "t", &[("a", 1)]);
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("u") });
-    assert!(driver.subscription("s").counters.ready > 1, "the deletion must still be in progress");
-    let (second, effects) = driver.attach(session, 2, "s", 10);
-    let mut got = positions(&effects, second);
-    got.extend(positions(&finish_timer_tasks(&mut driver).1, second));
-    assert_eq!(got, [(2 * MANY + 1, 1)], "only the message of the remaining topic is delivered");
     driver.check();
 }
 

@@ -77,7 +77,7 @@ fn expired_ids_never_match_and_are_removed_in_bounded_steps() {
     driver.run_ok(session, common::configure_topic(topic("t"), config_with_window(1_000_000)));
     assert!(remembered(&driver) > 10);
     assert!(is_new(&publish(&mut driver, session, 95)));
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t") });
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t"), if_unused: false });
     driver.run_ok(session, create_topic("t", config_with_window(1_000_000)));
     assert!(is_new(&publish(&mut driver, session, 95)));
     driver.advance(0);

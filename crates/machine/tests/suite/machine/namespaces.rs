@@ -164,7 +164,10 @@ impl Cluster {
             }
             Action::DeleteTopic(pick) => {
                 let group = shard(pick, &self.shards);
-                drop(self.deliver(&(group, Op::Shard(ShardOp::DeleteTopic { topic: topic("t") }))));
+                drop(self.deliver(&(
+                    group,
+                    Op::Shard(ShardOp::DeleteTopic { topic: topic("t"), if_unused: false }),
+                )));
             }
             Action::CreateSubscription(pick) => {
                 let (subscription, config) = (common::sub("s"), SubscriptionConfig::default());
@@ -227,7 +230,7 @@ proptest! {
         let groups: Vec<GroupId> = cluster.views.last().unwrap().groups.clone();
         for group in &groups {
             prop_assert!(!cluster.shards[group].state().is_closed());
-            for op in [Op::Shard(ShardOp::DeleteTopic { topic: topic("t") }), common::delete_subscription("s")] {
+            for op in [Op::Shard(ShardOp::DeleteTopic { topic: topic("t"), if_unused: false }), common::delete_subscription("s")] {
                 drop(cluster.deliver(&(*group, op)));
             }
         }

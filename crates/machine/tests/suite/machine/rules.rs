@@ -495,17 +495,21 @@ fn an_unsent_grant_is_not_an_attempt() {
 }
 
 #[test]
-fn deleted_topic_disappears_at_once_and_its_leases_are_stale() {
+fn deleted_topic_disappears_at_once_and_its_messages_stay() {
     let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 3);
     driver.publish(session, "t", &[("a", 5)]);
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t") });
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t"), if_unused: false });
     assert_eq!(driver.state().topic(&topic("t")), None);
-    let result = driver.settle(consumer, 0, 2, 1, Verdict::Ack).0;
-    assert_eq!(result, SettleResult { settled: 0, stale: 3 });
-    driver.advance(0);
-    let counters = driver.subscription("s").counters;
-    assert_eq!((counters.ready, counters.leased, counters.acked, counters.purged), (0, 0, 0, 5));
+
+    driver.create_topic(session, "t");
+    let old = driver.state().leases_of(consumer)[0].topic;
+    assert_ne!(driver.topic_view("t").id, old);
+    assert_eq!(driver.state().topic_name(old), Some(&topic("t")));
+
+    assert_eq!(driver.settle(consumer, 0, 2, 1, Verdict::Ack).0, SettleResult { settled: 3, stale: 0 });
+    assert_eq!(driver.settle(consumer, 3, 4, 1, Verdict::Ack).0, SettleResult { settled: 2, stale: 0 });
+    assert_eq!(driver.state().topic_name(old), None, "the old topic is removed with its last message");
     assert_eq!(driver.machine.live_blocks(), Vec::<u64>::new());
     driver.check();
 }
@@ -585,7 +589,7 @@ fn shard_closes_only_after_pending_deletions_finish() {
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "#");
     (0..20).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t") });
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("t"), if_unused: false });
     driver.run_ok(session, common::delete_subscription("s"));
     let close = Op::Shard(ShardOp::CloseShard { revision: 1 });
     assert_eq!(reason(&driver.run(session, close.clone()).0), Some(Reason::NotReady));

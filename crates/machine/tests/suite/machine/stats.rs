@@ -18,7 +18,7 @@ fn setup() -> Driver {
     driver.time += 100;
     driver.publish(session, "m", &[("a", 1)]);
     driver.attach(session, 1, "plain", 4);
-    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("a") });
+    driver.run_ok(session, ShardOp::DeleteTopic { topic: topic("a"), if_unused: false });
     driver
 }
 

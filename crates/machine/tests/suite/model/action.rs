@@ -26,7 +26,8 @@ pub(crate) enum Action {
     /// Source topic, target topic, filter.
     BindTopic(usize, usize, usize),
     UnbindTopic(usize, usize, usize),
-    DeleteTopic(usize),
+    /// Topic, and whether it is deleted only if it is unused.
+    DeleteTopic(usize, bool),
     /// Subscription, and the variant of its settings.
     CreateSubscription(usize, usize),
     DeleteSubscription(usize),
@@ -188,7 +189,7 @@ pub(crate) fn any_action() -> impl Strategy<Value = Action> {
         2 => (n(), n()).prop_map(|(t, to)| Action::ConfigureTopic(t, to)),
         4 => (n(), n(), n()).prop_map(|(from, to, f)| Action::BindTopic(from, to, f)),
         1 => (n(), n(), n()).prop_map(|(from, to, f)| Action::UnbindTopic(from, to, f)),
-        1 => n().prop_map(Action::DeleteTopic),
+        2 => (n(), any::<bool>()).prop_map(|(t, if_unused)| Action::DeleteTopic(t, if_unused)),
         3 => (n(), 0usize..48).prop_map(|(s, kind)| Action::CreateSubscription(s, kind)),
         1 => n().prop_map(Action::DeleteSubscription),
         20 => any_lifetime_action().prop_map(Action::Lifetime),

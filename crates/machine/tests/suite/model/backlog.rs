@@ -45,11 +45,10 @@ impl Model {
         let name = static_name(&TOPICS, publish.topic);
         let mut added: BTreeMap<&str, u64> = BTreeMap::new();
         for run in publish.runs {
-            for topic in self.reached(name, run.subject) {
-                for (queue, state) in &self.subscriptions {
-                    if state.selects(topic, run.subject) {
-                        *added.entry(queue).or_default() += u64::from(run.count);
-                    }
+            for (queue, state) in &self.subscriptions {
+                let copies = self.expected_copies(state, name, run.subject);
+                if copies > 0 {
+                    *added.entry(queue).or_default() += copies * u64::from(run.count);
                 }
             }
         }

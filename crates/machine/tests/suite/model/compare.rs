@@ -8,7 +8,7 @@ use crate::model::subscription::{Message, MessageState, ModelSubscription};
 use quorate_machine::{
     Effect, LeaseRun, MarkView, Outcome, PeekStates, PeekedRun, PeekedState, SubscriptionKind,
 };
-use quorate_types::{ConsumerId, Millis, NodeId, TopicId};
+use quorate_types::{ConsumerId, Millis, NodeId, TopicId, TopicName};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -98,10 +98,10 @@ impl Pair {
     fn compare_trace(&self) {
         let state = self.driver.state();
         let (mut traced, mut unsettled) = (0, 0);
-        for (topic, stored) in self.model.topics.values() {
+        for (topic, stored) in self.model.all_topics() {
             let routes = (0u64..)
                 .zip(stored)
-                .flat_map(|(offset, m)| state.trace(*topic, offset, (&m.subject, &[]), &[]));
+                .flat_map(|(offset, m)| state.trace(topic, offset, (&m.subject, &[]), &[]));
             traced += routes.map(|route| route.occurrences.len()).sum::<usize>();
         }
         for queue in self.model.subscriptions.values() {
@@ -119,6 +119,8 @@ impl Pair {
             }
             let found = state.locate(message.topic, message.offset, 1);
             assert_eq!(found.len(), 1, "an unsettled message has no block");
+            let name = state.topic_name(message.topic).map(TopicName::as_str);
+            assert_eq!(name, Some(self.model.topic_name(message.topic)), "the topic that a delivery reports");
             let known = |name: &str| SUBSCRIPTIONS.into_iter().find(|s| *s == name).unwrap();
             let provenance = found[0].provenance.as_ref().map(|from| ExpectedProvenance {
                 topic: from.topic.to_string(),
@@ -239,6 +241,8 @@ impl Pair {
             );
         }
         assert_eq!(state.consumers_on_node(NodeId::new(1)).len(), self.model.consumers.len());
+        let topics: Vec<String> = state.topics().iter().map(|topic| topic.name.to_string()).collect();
+        assert_eq!(topics, self.model.topics.keys().copied().collect::<Vec<_>>());
         assert_eq!(state.has_scan(), self.model.has_scan());
         assert_eq!(state.is_closed(), self.model.closing.1);
         let producers = self.driver.machine.producers();

@@ -46,7 +46,9 @@ impl Model {
         let reached = self.reached(static_name(&TOPICS, target), subject);
         let selects = |queue: &ModelSubscription, topic: &str| {
             let mut filters = queue.bindings.keys().filter(|(t, _)| *t == topic).map(|(_, filter)| *filter);
-            filters.any(|filter| !filter.contains('{') && common::selector(filter).filter.matches(subject))
+            self.is_named(queue, topic, subject)
+                || filters
+                    .any(|filter| !filter.contains('{') && common::selector(filter).filter.matches(subject))
         };
         let selected = |topic: &str| {
             self.subscriptions.values().any(|q| !excluded.contains(q.name) && selects(q, topic))
@@ -110,7 +112,11 @@ impl Model {
         };
         for run in publish.runs {
             for topic in self.reached(static_name(&TOPICS, publish.topic), run.subject) {
-                if self.subscriptions.values().filter(refuses).any(|queue| queue.selects(topic, run.subject))
+                if self
+                    .subscriptions
+                    .values()
+                    .filter(refuses)
+                    .any(|queue| self.selects(queue, topic, run.subject))
                 {
                     return Err(Reason::BacklogFull);
                 }

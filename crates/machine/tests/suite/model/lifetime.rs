@@ -79,5 +79,6 @@ impl Model {
         let queue = self.subscriptions.remove(name).unwrap();
         self.consumers.retain(|_, consumer| consumer.subscription != name);
         self.used_positions = self.used_positions.max(queue.messages.len());
+        queue.bindings.keys().for_each(|(topic, _)| self.delete_if_unused(topic));
     }
 }

@@ -9,6 +9,7 @@ mod action;
 mod backlog;
 mod compare;
 mod consumers;
+mod copies;
 mod dead_letters;
 mod grants;
 mod lifetime;

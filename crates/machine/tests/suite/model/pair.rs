@@ -8,8 +8,8 @@ use crate::model::backlog::{self, MESSAGE_BYTES};
 use crate::model::shard::Model;
 use quorate_machine::{
     Annotations, Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConsumerIdentity, ConsumerMode,
-    DeadLetterLimits, Lifetime, MessageOptions, Op, Origin, SeekTo, SessionOp, Settlement, ShardOp, Start,
-    SubscriptionConfig, SubscriptionKind, TopicConfig, WhenFull,
+    DeadLetterLimits, Lifetime, MessageOptions, Op, Origin, Routing, SeekTo, SessionOp, Settlement, ShardOp,
+    Start, SubscriptionConfig, SubscriptionKind, TopicConfig, WhenFull,
 };
 use quorate_types::{BootId, ConsumerId, Filter, Millis, NodeId, Reason, SessionId, ShardPlace};
 use std::time::Duration;
@@ -18,8 +18,10 @@ use std::time::Duration;
 /// cannot easily predict the order and provenance of forwarded dead letters.
 pub(crate) const TOPICS: [&str; 4] = ["t", "u", "v", "w"];
 pub(crate) const SUBSCRIPTIONS: [&str; 2] = ["s", "z"];
-pub(crate) const FILTERS: [&str; 5] = ["#", "a.*", "b", "#{all:k=v}", "b{any:k=v&other=x}"];
-pub(crate) const SUBJECTS: [&str; 3] = ["a.x", "b", "c"];
+pub(crate) const FILTERS: [&str; 7] =
+    ["#", "a.*", "b", "#{all:k=v}", "b{any:k=v&other=x}", "exact:b", "all:b"];
+/// The last subject is the name of a subscription, for the topic that routes by name.
+pub(crate) const SUBJECTS: [&str; 3] = ["a.x", "b", "s"];
 pub(crate) const MARKS: [&str; 2] = ["m", "n"];
 pub(crate) const KINDS: [SubscriptionKind; 4] = [
     SubscriptionKind::Shared,
@@ -63,6 +65,17 @@ impl Pair {
             attach,
         ];
         start.iter().for_each(|act| pair.act(act));
+
+        // In half of the cases, a message to `v` reaches the subscription through up to three topics.
+        if variant % 4 > 1 {
+            let paths = [
+                Action::BindTopic(0, 0, 0),
+                Action::BindTopic(0, 1, 0),
+                Action::Bind(2, 0, variant / 4, None),
+                Action::Bind(1, 0, variant / 3, None),
+            ];
+            paths.iter().for_each(|act| pair.act(act));
+        }
         pair
     }
 
@@ -140,8 +153,7 @@ impl Pair {
             }
             Action::Clear => {
                 (0..2).for_each(|i| self.act(&Action::DeleteSubscription(i)));
-                (0..4).for_each(|i| self.act(&Action::ConfigureTopic(i, 0)));
-                (0..4).for_each(|i| self.act(&Action::DeleteTopic(i)));
+                (0..4).for_each(|i| self.act(&Action::DeleteTopic(i, false)));
             }
             _ => {
                 let step = self.step(action);
@@ -219,7 +231,9 @@ impl Pair {
                 to: topic(TOPICS[to % 4]),
                 filter: Filter::parse(FILTERS[f % 3]).unwrap(),
             }),
-            Action::DeleteTopic(t) => Op::Shard(ShardOp::DeleteTopic { topic: topic(TOPICS[t % 4]) }),
+            Action::DeleteTopic(t, if_unused) => {
+                Op::Shard(ShardOp::DeleteTopic { topic: topic(TOPICS[t % 4]), if_unused: *if_unused })
+            }
             Action::CreateSubscription(s, kind) => {
                 let create_topic = kind % 2 == 1;
                 Op::Shard(ShardOp::CreateSubscription {
@@ -240,12 +254,12 @@ impl Pair {
             }
             Action::Bind(t, s, f, start) => {
                 let start = start.filter(|_| t % 4 == 1).map_or(Start::Latest, Start::Offset);
-                common::bind_from(TOPICS[t % 4], SUBSCRIPTIONS[s % 2], &[FILTERS[f % 5]], start)
+                common::bind_from(TOPICS[t % 4], SUBSCRIPTIONS[s % 2], &[FILTERS[f % FILTERS.len()]], start)
             }
             Action::Unbind(t, s, f) => Op::Shard(ShardOp::Unbind {
                 topic: topic(TOPICS[t % 4]),
                 subscription: sub(SUBSCRIPTIONS[s % 2]),
-                selector: common::selector(FILTERS[f % 5]),
+                selector: common::selector(FILTERS[f % FILTERS.len()]),
             }),
             Action::Attach(c, s, (credit, priority), (number, epoch)) => Op::Shard(ShardOp::Attach {
                 consumer: consumer(*c),
@@ -444,6 +458,9 @@ fn topic_config(which: usize, alternate: usize, variant: usize) -> TopicConfig {
         alternate_topic,
         message_id_window,
         compacted,
+        // Topic `w` routes by name in every third test case.
+        routing: if which % 4 == 3 && variant % 3 == 1 { Routing::Name } else { Routing::Filters },
+        delete_when_unused: (alternate + variant) % 5 == 4,
         ..TopicConfig::default()
     }
 }

@@ -298,8 +298,9 @@ impl Model {
         self.provenance.insert((target, dead_offset), provenance);
     }
 
-    fn topic_name(&self, id: TopicId) -> &'static str {
-        self.topics.iter().find(|(_, (topic, _))| *topic == id).map(|(name, _)| *name).unwrap()
+    pub(crate) fn topic_name(&self, id: TopicId) -> &'static str {
+        let live = self.topics.iter().find(|(_, (topic, _))| *topic == id);
+        live.map_or_else(|| self.deleted_topics[&id].name, |(name, _)| *name)
     }
 
     pub(crate) fn set_state(&mut self, queue: &'static str, position: usize, place: MessageState) {

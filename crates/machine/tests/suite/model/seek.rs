@@ -66,6 +66,7 @@ impl Model {
             let bindings = queue.bindings.iter_mut().filter(|((t, _), _)| *t == topic);
             bindings.for_each(|(_, from)| *from = start);
             queue.cursors.insert(topic, start);
+            queue.copies.start_replay(topic);
             self.backfill(name, topic);
         }
         Ok(Answer::Purged { messages })

@@ -8,7 +8,7 @@ use crate::model::pair::{FILTERS, SUBSCRIPTIONS, TOPICS};
 use crate::model::producers::Producers;
 use crate::model::requeue::{ExpectedProvenance, completes};
 use crate::model::subscription::{Message, MessageState, ModelSubscription, is_held};
-use crate::model::topics::StoredMessage;
+use crate::model::topics::{DeletedTopic, StoredMessage};
 use quorate_machine::{
     Answer, Appended, Backoff, Commit, DeadLetterAction, DeadLetterSource, Deletion, LeaseRun, Op, OpError,
     Reply, RunView, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, TopicConfig,
@@ -21,6 +21,12 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Model {
     /// The id and all messages of each topic.
     pub(crate) topics: BTreeMap<&'static str, (TopicId, Vec<StoredMessage>)>,
+    /// Deleted topics, whose messages can still be in subscriptions.
+    pub(crate) deleted_topics: BTreeMap<TopicId, DeletedTopic>,
+    /// Topics that route by the name of a subscription.
+    pub(crate) routes_by_name: BTreeSet<&'static str>,
+    /// Topics that are deleted with their last binding.
+    pub(crate) delete_when_unused: BTreeSet<&'static str>,
     /// The log id of the entry that is being applied.
     pub(crate) entry: LogId,
     pub(crate) ids: MessageIds,
@@ -92,7 +98,9 @@ impl Model {
             ShardOp::UnbindTopic { from, to, filter } => {
                 self.unbind_topic(from.as_str(), to.as_str(), filter)
             }
-            ShardOp::DeleteTopic { topic } => self.delete_topic(static_name(&TOPICS, topic.as_str())),
+            ShardOp::DeleteTopic { topic, if_unused } => {
+                self.delete_topic(static_name(&TOPICS, topic.as_str()), *if_unused)
+            }
             ShardOp::CreateSubscription { subscription, config, create_topic, .. } => {
                 self.create_subscription(subscription.as_str(), config, *create_topic)
             }
@@ -114,6 +122,7 @@ impl Model {
                     queue.cursors.remove(binding.0);
                 }
                 self.update_backfill(static_name(&SUBSCRIPTIONS, subscription.as_str()), binding.0);
+                self.delete_if_unused(binding.0);
                 Ok(Answer::Done)
             }
             &ShardOp::Attach { consumer, ref subscription, credit, priority, identity, mode } => {
@@ -211,6 +220,9 @@ impl Model {
         {
             return Err(Reason::InvalidArgument);
         }
+        if self.routes_by_name.contains(topic) {
+            return Err(Reason::InvalidArgument);
+        }
         let limit = self.subscription_mut(name)?.config.backlog;
         if limit.is_set() && limit.when_full == WhenFull::RejectPublish && filter.contains('{') {
             return Err(Reason::InvalidArgument);
@@ -230,6 +242,7 @@ impl Model {
         queue.bindings.insert((topic, filter), from);
         if first {
             queue.cursors.insert(topic, from);
+            queue.copies.start_replay(topic);
         }
         self.update_backfill(static_name(&SUBSCRIPTIONS, name), topic);
         Ok(Answer::Done)
@@ -265,7 +278,9 @@ impl Model {
                 queue.bindings.iter().filter(|((t, _), from)| *t == topic && **from <= at).peekable();
             let next = &stored[usize::try_from(at).unwrap()];
             let needs_scan = next.timed || (queue.needs_options() && !next.is_dead_letter);
-            if begun.peek().is_some() && (needs_scan || !begun.any(|((_, filter), _)| *filter == "#")) {
+            if begun.peek().is_some()
+                && (needs_scan || !begun.any(|((_, filter), _)| common::selector(filter).matches_all()))
+            {
                 return;
             }
             queue.advance_cursor(*id, topic, next, (ttl, now));
@@ -295,7 +310,7 @@ impl Model {
     }
 
     pub(crate) fn message(&self, topic: TopicId, offset: u64) -> &StoredMessage {
-        let (_, stored) = self.topics.values().find(|(id, _)| *id == topic).unwrap();
+        let (_, stored) = self.all_topics().find(|(id, _)| *id == topic).unwrap();
         &stored[usize::try_from(offset).unwrap()]
     }
 
@@ -313,15 +328,20 @@ impl Model {
         let offsets = first_offset..first_offset + messages.len() as u64;
         self.timestamps.extend(offsets.map(|offset| ((topic, offset), self.now)));
         let (ttl, now) = (self.ttl.get(name).copied(), self.now);
+        let routes_by_name = self.routes_by_name.contains(name);
         let mut routed = 0;
         for queue in self.subscriptions.values_mut() {
             let before = queue.messages.len();
             for (offset, message) in (first_offset..).zip(messages) {
+                if queue.skips(name, offset, message) {
+                    continue;
+                }
                 if queue.cursors.contains_key(name) {
-                    let selected =
-                        queue.selects(name, &message.subject) && !message.excluded.contains(queue.name);
+                    let selected = queue.selects(name, &message.subject);
                     queue.pending_in_commit += u64::from(self.committing && selected);
-                } else if queue.wants(name, offset, message) {
+                } else if queue.wants(name, offset, message)
+                    || (routes_by_name && message.subject == queue.name)
+                {
                     queue.messages.push(message.to_message((topic, offset), ttl, now));
                 }
             }
@@ -440,10 +460,8 @@ impl Model {
         self.check_open()?;
         if let Some(topic) = config.dead_letter_topic.as_ref().map(|t| static_name(&TOPICS, t.as_str()))
             && !self.topics.contains_key(topic)
+            && create_topic
         {
-            if !create_topic {
-                return Err(Reason::TopicNotFound);
-            }
             self.add_topic(topic);
             self.auto_created.insert(topic);
             self.retained.insert(topic);
@@ -481,41 +499,10 @@ impl Model {
         self.closing = (revision.max(self.closing.0), false);
         Ok(Answer::Done)
     }
-
-    fn delete_topic(&mut self, name: &'static str) -> Result<Answer, Reason> {
-        let (topic, _) = *self.topics.get(name).ok_or(Reason::TopicNotFound)?;
-        let user =
-            |q: &ModelSubscription| q.config.dead_letter_topic.as_ref().is_some_and(|t| t.as_str() == name);
-        if self.subscriptions.values().any(user) {
-            return Err(Reason::TopicInUse);
-        }
-        if self.alternates.iter().any(|(_, to)| *to == name) {
-            return Err(Reason::TopicInUse);
-        }
-        self.topics.remove(name);
-        self.ttl.remove(name);
-        self.auto_created.remove(name);
-        self.retained.remove(name);
-        self.compacted.remove(name);
-        self.ids.windows.remove(name);
-        self.ids.records.retain(|(topic, _), _| *topic != name);
-        self.alternates.remove(name);
-        self.topic_bindings.retain(|(from, to, _)| *from != name && *to != name);
-        for queue in self.subscriptions.values_mut() {
-            queue.bindings.retain(|(t, _), _| *t != name);
-            queue.cursors.remove(name);
-            for message in queue.messages.iter_mut().filter(|m| m.topic == topic) {
-                if message.state.is_present() {
-                    message.state = MessageState::Purged;
-                }
-            }
-        }
-        Ok(Answer::Done)
-    }
 }
 
 pub(crate) fn check_credit(credit: u32) -> Result<(), Reason> {
-    if (1..=10_000).contains(&credit) { Ok(()) } else { Err(Reason::InvalidArgument) }
+    if (1..=65_535).contains(&credit) { Ok(()) } else { Err(Reason::InvalidArgument) }
 }
 
 fn check_delays<'a>(mut settlements: impl Iterator<Item = &'a Settlement>) -> Result<(), Reason> {

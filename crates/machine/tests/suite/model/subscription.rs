@@ -1,6 +1,7 @@
 //! A subscription in the model: a list of messages, indexed by position, each with its state.
 
 use crate::common;
+use crate::model::copies::{Copies, Location};
 use crate::model::topics::StoredMessage;
 use quorate_machine::{DeathReason, MessageOptions, SubscriptionConfig, SubscriptionKind};
 use quorate_types::{ConsumerId, SubscriptionId, TopicId};
@@ -84,6 +85,7 @@ pub(crate) struct ModelSubscription {
     pub(crate) bindings: BTreeMap<(&'static str, &'static str), u64>,
     /// The next offset to backfill for each topic that is being backfilled.
     pub(crate) cursors: BTreeMap<&'static str, u64>,
+    pub(crate) copies: Copies,
     /// Number of messages of the current commit that a backfill will route to this subscription later.
     pub(crate) pending_in_commit: u64,
     /// The number of the next dead letter.
@@ -125,8 +127,13 @@ impl ModelSubscription {
         self.config.priority_max > 0 || self.config.kind == SubscriptionKind::KeyShared
     }
 
-    pub(crate) fn wants(&self, topic: &str, offset: u64, message: &StoredMessage) -> bool {
-        if message.excluded.contains(self.name) {
+    /// Whether the message would form a dead-letter cycle, or would be a second copy.
+    pub(crate) fn skips(&self, topic: &'static str, offset: u64, message: &StoredMessage) -> bool {
+        message.excluded.contains(self.name) || self.copies.skipped.contains(&Location { topic, offset })
+    }
+
+    pub(crate) fn wants(&self, topic: &'static str, offset: u64, message: &StoredMessage) -> bool {
+        if self.skips(topic, offset, message) {
             return false;
         }
         let header = message.has_header.then_some(("k", &b"v"[..]));
@@ -143,7 +150,8 @@ impl ModelSubscription {
     /// Whether routing depends on headers: a filter has header conditions, and no filter selects everything.
     pub(crate) fn selects_by_headers(&self, topic: &str) -> bool {
         let mut filters = self.bindings.keys().filter(|(t, _)| *t == topic).map(|(_, filter)| *filter);
-        filters.clone().any(|filter| filter.contains('{')) && !filters.any(|filter| filter == "#")
+        filters.clone().any(|filter| filter.contains('{'))
+            && !filters.any(|filter| common::selector(filter).matches_all())
     }
 
     /// Advances the backfill cursor by one message, and routes that message if it is selected.
@@ -159,6 +167,7 @@ impl ModelSubscription {
             let same = |m: &&mut Message| (m.topic, m.offset) == (id, offset) && m.state.is_dead();
             self.messages.iter_mut().filter(same).for_each(|m| m.state = MessageState::Purged);
             self.messages.push(message.to_message((id, offset), ttl, now));
+            self.copies.skip_alternatives(Location { topic, offset });
         }
         self.cursors.insert(topic, offset + 1);
     }

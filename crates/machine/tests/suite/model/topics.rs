@@ -1,14 +1,19 @@
 //! Topics, publishing and forwarding in the model. Each message is forwarded individually to a set of topics.
 
+use crate::common;
+use crate::model::copies::Location;
 use crate::model::pair::{FILTERS, TOPICS};
 use crate::model::requeue::ExpectedProvenance;
 use crate::model::shard::{Model, static_name};
-use quorate_machine::{Answer, Appended, Discarded, MessageOptions, PublishView, RunView, TopicConfig};
-use quorate_types::{Filter, Reason, TopicName};
+use crate::model::subscription::ModelSubscription;
+use quorate_machine::{
+    Answer, Appended, Discarded, MessageOptions, PublishView, Routing, RunView, TopicConfig,
+};
+use quorate_types::{Filter, Reason, TopicId, TopicName};
 use std::collections::BTreeSet;
 
 fn selects(filter: &str, subject: &str) -> bool {
-    Filter::parse(filter).unwrap().matches(subject)
+    common::filter(filter).matches(subject)
 }
 
 fn ttl_of(config: &TopicConfig) -> Option<u64> {
@@ -23,12 +28,16 @@ impl Model {
             let current = (self.alternates.get(name).copied(), self.ttl.get(name).copied());
             let same = !self.auto_created.contains(name)
                 && current == (alternate, ttl_of(config))
+                && self.routes_by_name.contains(name) == (config.routing == Routing::Name)
+                && self.delete_when_unused.contains(name) == config.delete_when_unused
                 && self.ids.windows.get(name) == config.message_id_window.as_ref();
             return if same { Ok(Answer::Created { is_new: false }) } else { Err(Reason::TopicExists) };
         }
         self.check_open()?;
         self.check_alternate(name, alternate)?;
         self.add_topic(name);
+        self.routes_by_name.extend((config.routing == Routing::Name).then_some(name));
+        self.delete_when_unused.extend(config.delete_when_unused.then_some(name));
         self.set_retained(name, config);
         self.alternates.extend(alternate.map(|to| (name, to)));
         self.ttl.extend(ttl_of(config).map(|ttl| (name, ttl)));
@@ -46,12 +55,63 @@ impl Model {
         self.topics.get(name).ok_or(Reason::TopicNotFound)?;
         self.check_alternate(name, alternate)?;
         self.set_retained(name, config);
+        self.delete_when_unused.remove(name);
+        self.delete_when_unused.extend(config.delete_when_unused.then_some(name));
         self.alternates.remove(name);
         self.alternates.extend(alternate.map(|to| (name, to)));
         self.ttl.remove(name);
         self.ttl.extend(ttl_of(config).map(|ttl| (name, ttl)));
         self.set_window(name, config.message_id_window);
         Ok(Answer::Done)
+    }
+
+    pub(crate) fn delete_topic(&mut self, name: &'static str, if_unused: bool) -> Result<Answer, Reason> {
+        if if_unused && self.has_bindings(name) {
+            return Err(Reason::TopicHasBindings);
+        }
+
+        let (id, messages) = self.topics.remove(name).ok_or(Reason::TopicNotFound)?;
+        self.deleted_topics.insert(id, DeletedTopic { name, messages });
+        self.ttl.remove(name);
+        self.auto_created.remove(name);
+        self.retained.remove(name);
+        self.compacted.remove(name);
+        self.routes_by_name.remove(name);
+        self.delete_when_unused.remove(name);
+        self.ids.windows.remove(name);
+        self.ids.records.retain(|(topic, _), _| *topic != name);
+        self.alternates.remove(name);
+
+        for queue in self.subscriptions.values_mut() {
+            queue.bindings.retain(|(topic, _), _| *topic != name);
+            queue.cursors.remove(name);
+            queue.copies.forget_topic(name);
+        }
+
+        let sources: Vec<&'static str> =
+            self.topic_bindings.iter().filter(|(_, to, _)| *to == name).map(|(from, ..)| *from).collect();
+        self.topic_bindings.retain(|(from, to, _)| *from != name && *to != name);
+        sources.into_iter().for_each(|source| self.delete_if_unused(source));
+        Ok(Answer::Done)
+    }
+
+    /// Deletes a topic that has just lost a binding, if that was its last and its settings ask for it.
+    pub(crate) fn delete_if_unused(&mut self, name: &'static str) {
+        if self.delete_when_unused.contains(name) && !self.has_bindings(name) {
+            self.delete_topic(name, false).unwrap();
+        }
+    }
+
+    fn has_bindings(&self, name: &str) -> bool {
+        let mut bindings = self.subscriptions.values().flat_map(|queue| queue.bindings.keys());
+        bindings.any(|(topic, _)| *topic == name)
+            || self.topic_bindings.iter().any(|(from, ..)| *from == name)
+    }
+
+    /// The messages of each topic, including the deleted ones.
+    pub(crate) fn all_topics(&self) -> impl Iterator<Item = (TopicId, &Vec<StoredMessage>)> {
+        let live = self.topics.values().map(|(id, messages)| (*id, messages));
+        live.chain(self.deleted_topics.iter().map(|(id, topic)| (*id, &topic.messages)))
     }
 
     fn set_retained(&mut self, name: &'static str, config: &TopicConfig) {
@@ -67,7 +127,6 @@ impl Model {
         if name == to {
             return Err(Reason::BindingLoop);
         }
-        self.topics.get(to).ok_or(Reason::TopicNotFound)?;
         if self.reaches(to, name) { Err(Reason::BindingLoop) } else { Ok(()) }
     }
 
@@ -83,7 +142,12 @@ impl Model {
 
     pub(crate) fn unbind_topic(&mut self, from: &str, to: &str, filter: &Filter) -> Result<Answer, Reason> {
         let binding = self.topic_binding(from, to, filter)?;
-        if self.topic_bindings.remove(&binding) { Ok(Answer::Done) } else { Err(Reason::BindingNotFound) }
+        if !self.topic_bindings.remove(&binding) {
+            return Err(Reason::BindingNotFound);
+        }
+
+        self.delete_if_unused(binding.0);
+        Ok(Answer::Done)
     }
 
     fn topic_binding(
@@ -108,9 +172,19 @@ impl Model {
         next.any(|next| next == to || self.reaches(next, to))
     }
 
-    /// Whether a binding to a subscription selects the subject, ignoring header conditions.
+    /// Whether the topic routes by name, and the subject names this subscription.
+    pub(crate) fn is_named(&self, queue: &ModelSubscription, topic: &str, subject: &str) -> bool {
+        self.routes_by_name.contains(topic) && queue.name == subject
+    }
+
+    /// Whether the topic selects the subscription by its name or by a binding, ignoring header conditions.
+    pub(crate) fn selects(&self, queue: &ModelSubscription, topic: &str, subject: &str) -> bool {
+        self.is_named(queue, topic, subject) || queue.selects(topic, subject)
+    }
+
+    /// Whether the topic selects any subscription for the subject, ignoring header conditions.
     fn is_selected(&self, topic: &str, subject: &str) -> bool {
-        self.subscriptions.values().any(|queue| queue.selects(topic, subject))
+        self.subscriptions.values().any(|queue| self.selects(queue, topic, subject))
     }
 
     /// The topics that receive a message that is published to `first` with this subject.
@@ -124,7 +198,7 @@ impl Model {
                 .filter(|(from, _, filter)| *from == topic && selects(filter, subject));
             let mut next: Vec<&'static str> = bound.map(|(_, to, _)| *to).collect();
             if next.is_empty() && !self.is_selected(topic, subject) {
-                next.extend(self.alternates.get(topic));
+                next.extend(self.alternates.get(topic).filter(|to| self.topics.contains_key(**to)));
             }
             remaining.extend(next);
         }
@@ -147,8 +221,21 @@ impl Model {
         if routable { Ok(()) } else { Err(Reason::Unroutable) }
     }
 
-    /// Appends a publish to every topic that it reaches: each topic after those that forward to it, and otherwise in
-    /// order of creation. Messages at even offsets get the test header.
+    /// All topics, each after the topics that forward to it, and otherwise in order of creation.
+    fn routing_order(&self) -> Vec<&'static str> {
+        let mut remaining: Vec<&'static str> = self.topics.keys().copied().collect();
+        remaining.sort_unstable_by_key(|topic| self.topics[topic].0);
+
+        let mut order = Vec::new();
+        while !remaining.is_empty() {
+            let is_free = |topic: &&str| !remaining.iter().any(|other| self.reaches(other, topic));
+            let next = remaining.iter().position(is_free).unwrap();
+            order.push(remaining.remove(next));
+        }
+        order
+    }
+
+    /// Appends a publish to every topic that it reaches. Messages at even offsets get the test header.
     pub(crate) fn publish(&mut self, publish: &PublishView<'_>) -> Result<Appended, Reason> {
         let name = static_name(&TOPICS, publish.topic);
         let (_, stored) = self.topics.get(name).ok_or(Reason::TopicNotFound)?;
@@ -190,13 +277,21 @@ impl Model {
                 _ => discarded.push(Discarded { first: number, count: 1 }),
             }
         }
-        let mut remaining: Vec<&'static str> =
-            TOPICS.into_iter().filter(|t| self.topics.contains_key(t)).collect();
-        remaining.sort_unstable_by_key(|topic| self.topics[topic].0);
+
+        let order = self.routing_order();
+        for (number, message) in messages.iter().enumerate() {
+            let location = |topic: &'static str| {
+                let earlier =
+                    reached_topics[..number].iter().filter(|reached| reached.contains(topic)).count();
+                Location { topic, offset: (self.topics[topic].1.len() + earlier) as u64 }
+            };
+            let topics = order.iter().copied().filter(|topic| reached_topics[number].contains(topic));
+            let locations: Vec<Location> = topics.map(location).collect();
+            self.choose_copies(&message.subject, &locations);
+        }
+
         let mut appended = None;
-        while !remaining.is_empty() {
-            let free = |topic: &str| !remaining.iter().any(|other| self.reaches(other, topic));
-            let next = remaining.remove(remaining.iter().position(|topic| free(topic)).unwrap());
+        for next in order {
             let received = messages
                 .iter()
                 .zip(&reached_topics)
@@ -219,6 +314,13 @@ impl Model {
         self.remember(publish, &appended);
         Ok(appended)
     }
+}
+
+/// The name and the messages of a deleted topic.
+#[derive(Clone, Debug)]
+pub(crate) struct DeletedTopic {
+    pub(crate) name: &'static str,
+    messages: Vec<StoredMessage>,
 }
 
 /// A message in a topic.

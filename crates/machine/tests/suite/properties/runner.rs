@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_machine::{
     Answer, Applied, BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode,
     DeadLetterLimits, DeadLetterRange, Effect, Envelope, KeyHash, Lifetime, Machine, MessageOptions, Op,
-    Origin, SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind,
+    Origin, Routing, SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind,
     SubscriptionView, TopicConfig, Verdict, WhenFull,
 };
 use quorate_types::{BootId, ConsumerId, Limits, Millis, NodeId, SessionId, ShardPlace, SubscriptionId};
@@ -253,6 +253,8 @@ impl ScenarioRunner {
                 .get(to % (2 * TOPICS.len() + 1) / 2)
                 .filter(|_| to % 2 == 1)
                 .map(|t| topic(t)),
+            routing: if to % 11 == 10 { Routing::Name } else { Routing::Filters },
+            delete_when_unused: to % 7 == 6,
             compacted: to % 5 > 1,
             message_id_window: Some(Duration::from_millis(1 + (to % 90) as u64 * 100)).filter(|_| to % 4 > 1),
             spread_by_key: false,
@@ -379,7 +381,7 @@ impl ScenarioRunner {
             Action::UnbindTopic(from, to, pick) => {
                 Op::Shard(ShardOp::UnbindTopic { from: t(from), to: t(to), filter: f(pick).filter })
             }
-            Action::DeleteTopic(pick) => Op::Shard(ShardOp::DeleteTopic { topic: t(pick) }),
+            Action::DeleteTopic(pick) => Op::Shard(ShardOp::DeleteTopic { topic: t(pick), if_unused: false }),
             Action::CreateSubscription(pick, ms, kind) => {
                 let (config, create_topic) = (settings(*ms, *kind), kind % 2 == 0);
                 Op::Shard(ShardOp::CreateSubscription {

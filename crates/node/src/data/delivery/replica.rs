@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// The location of a range of a topic's messages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MessageLocations {
-    /// The topic's name, or `None` if the topic was deleted.
+    /// The topic's name. `None` if the topic was deleted and none of its messages remains.
     pub(crate) topic: Option<Arc<str>>,
     /// The requested messages that are still retained, in offset order.
     pub(crate) slices: Vec<BlockSlice>,

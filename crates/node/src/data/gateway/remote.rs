@@ -154,7 +154,7 @@ fn answer_query(shard: &Shard, target: &Target) -> Result<peer::QueryResponse, R
         Target::Topic(name) => {
             let topic = wire::topic(name)?;
             response.spread = shard.is_spread(&topic);
-            response.in_use_reason = shard.check_unused(&topic).err().map(|error| error.to_string());
+            response.in_use_reason = shard.check_unreferenced(&topic).err().map(|error| error.to_string());
         }
         Target::Message(StoredMessage { topic, offset }) => {
             let check = shard.check_backfills_passed(&wire::topic(topic)?, *offset);

@@ -16,7 +16,7 @@ const DOCUMENT: &str = include_str!("../../../../../docs/reference/metrics.md");
 fn full() -> NodeStats {
     let voter = Voter { node: NodeId::new(1), incarnation: Incarnation::new(1) };
     let topic = TopicStats {
-        name: quorate_wire::topic("orders").unwrap(),
+        name: quorate_wire::topic(r#"Shop:"new"\orders"#).unwrap(),
         published: 7,
         messages: 3,
         bytes: 300,
@@ -151,7 +151,7 @@ fn stats_are_rendered_with_their_values() {
         r#"quorate_group_replication_lag_entries{group="1",node="1"} 2"#,
         r#"quorate_group_quorum_age_seconds{group="1"} 1.5"#,
         r#"quorate_group_role{group="1",role="leader"} 1"#,
-        r#"quorate_topic_published_total{group="1",namespace="shop",topic="orders"} 7"#,
+        r#"quorate_topic_published_total{group="1",namespace="shop",topic="Shop:\"new\"\\orders"} 7"#,
         r#"quorate_subscription_messages{group="1",namespace="shop",subscription="packing",state="acked"} 6"#,
         r#"quorate_subscription_oldest_due_timestamp_seconds{group="1",namespace="shop",subscription="packing"} 5"#,
         "quorate_fsync_seconds_sum 1.5",

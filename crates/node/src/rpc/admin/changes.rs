@@ -8,7 +8,7 @@ use crate::data::gateway::{Gateway, NamespaceShards, ShardLocation};
 use crate::rpc::admin::operations::{ChangeContext, ShardChange};
 use crate::rpc::session;
 use futures::future::try_join_all;
-use quorate_machine::{Answer, Envelope, Op, Origin, ShardOp};
+use quorate_machine::{Answer, Envelope, Op, OpError, Origin, ShardOp, SubscriptionSetting, TopicSetting};
 use quorate_types::{Reason, Refusal, TopicName, UserName};
 use quorate_wire::peer::query_request::{StoredMessage, Target};
 use quorate_wire::{Scope, change_shards, v1};
@@ -67,10 +67,8 @@ async fn change_in<Q: ShardChange>(
             "sequence numbers are counted per shard: name a shard, and use a separate session for each shard";
         return Err(Refusal::new(Reason::WrongShard, text));
     }
-    if let Scope::DeleteTopic(topic) = request.scope()
-        && is_sharded
-    {
-        check_unused(gateway, namespace, topic).await?;
+    if let Scope::DeleteTopic(topic) = request.scope() {
+        check_unreferenced(gateway, namespace, topic).await?;
     }
     if let Some(location) = single_shard {
         return change_shard(gateway, location, request, context).await;
@@ -99,6 +97,10 @@ async fn change_shard<Q: ShardChange>(
         if let Op::Shard(ShardOp::Cancel { topic, offset }) = &op {
             check_backfills_passed(gateway, location, topic, *offset).await?;
         }
+        if let Some(target) = target_topic(&op) {
+            check_target_exists(gateway, location, target).await?;
+        }
+
         let origin = match request.request_id() {
             // The client sent no sequence number, so the gateway numbers the operation in this node's session.
             None => Origin::Unnumbered,
@@ -124,8 +126,55 @@ pub(crate) async fn query_spread(
     Ok(gateway.query(home, Target::Topic(topic.to_owned()), gateway.deadline()).await?.spread)
 }
 
-/// Refuses to delete a topic while it is in use on any shard.
-async fn check_unused(gateway: &Gateway, namespace: &NamespaceShards, topic: &str) -> Result<(), Refusal> {
+/// The alternate or dead-letter topic that an operation sets, unless the operation creates that topic itself.
+fn target_topic(op: &Op) -> Option<&TopicName> {
+    let Op::Shard(op) = op else { return None };
+
+    match op {
+        // The state machine refuses a topic that is its own alternate, with a better explanation.
+        ShardOp::CreateTopic { topic, config } => {
+            config.alternate_topic.as_ref().filter(|target| *target != topic)
+        }
+        ShardOp::ConfigureTopic { settings, .. } => settings.iter().find_map(|setting| match setting {
+            TopicSetting::AlternateTopic(target) => target.as_ref(),
+            _ => None,
+        }),
+        ShardOp::CreateSubscription { config, create_topic: false, .. } => config.dead_letter_topic.as_ref(),
+        ShardOp::ConfigureSubscription { settings, .. } => {
+            settings.iter().find_map(|setting| match setting {
+                SubscriptionSetting::DeadLetterTopic(target) => target.as_ref(),
+                _ => None,
+            })
+        }
+        _ => None,
+    }
+}
+
+/// Refuses an alternate or dead-letter topic that does not exist, because its name is most likely mistyped. The state
+/// machine accepts it for AMQP applications, which declare their topics in any order.
+async fn check_target_exists(
+    gateway: &Gateway,
+    location: ShardLocation,
+    target: &TopicName,
+) -> Result<(), Refusal> {
+    // On other shards, the state machine refuses a missing topic with `CROSS_SHARD`.
+    if !location.place.is_home_of(target.as_str()) {
+        return Ok(());
+    }
+
+    let topic = gateway.query(location.group, Target::Topic(target.to_string()), gateway.deadline()).await?;
+    if topic.spread.is_none() {
+        return Err(OpError::TopicNotFound(target.to_string()).into());
+    }
+    Ok(())
+}
+
+/// Refuses to delete a topic while it is an alternate or dead-letter topic on any shard.
+async fn check_unreferenced(
+    gateway: &Gateway,
+    namespace: &NamespaceShards,
+    topic: &str,
+) -> Result<(), Refusal> {
     let deadline = gateway.deadline();
     let queries = namespace
         .all()

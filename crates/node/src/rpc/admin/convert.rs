@@ -6,10 +6,10 @@ use crate::rpc::{millis, session};
 use bytes::Bytes;
 use quorate_machine::{
     BackfillView, BacklogLimit, Backoff, BindingView, ConsumerView, DeadLetterLimits, MarkView, NodeSession,
-    Owner, Pause, ProducerView, SubscriptionConfig, SubscriptionKind, SubscriptionView, TopicBindingView,
-    TopicConfig, TopicView, WhenFull,
+    Owner, Pause, ProducerView, Routing, SubscriptionConfig, SubscriptionKind, SubscriptionView,
+    TopicBindingView, TopicConfig, TopicView, WhenFull,
 };
-use quorate_types::{GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
+use quorate_types::{Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
 use quorate_wire::v1::{self, backoff::Kind};
 
 /// Length of `Subscription.first_bindings`: enough for a row of a list to show where messages come from.
@@ -29,6 +29,11 @@ pub(crate) fn producer_to_proto(location: ShardLocation, producer: &ProducerView
 }
 
 pub(crate) fn topic_config_to_proto(config: &TopicConfig) -> v1::TopicConfig {
+    let routing = match config.routing {
+        Routing::Filters => v1::Routing::Filters,
+        Routing::Name => v1::Routing::Name,
+    };
+
     v1::TopicConfig {
         retention_ms: config.retention_age.map(millis),
         retention_bytes: config.retention_bytes,
@@ -38,6 +43,16 @@ pub(crate) fn topic_config_to_proto(config: &TopicConfig) -> v1::TopicConfig {
         compacted: config.compacted,
         spread_by_key: config.spread_by_key,
         annotations: AnnotationMap::new(),
+        routing: routing.into(),
+        delete_when_unused: config.delete_when_unused,
+    }
+}
+
+fn filter_kind_to_proto(filter: &Filter) -> v1::FilterKind {
+    match filter.kind() {
+        FilterKind::Pattern => v1::FilterKind::Pattern,
+        FilterKind::Exact => v1::FilterKind::Exact,
+        FilterKind::All => v1::FilterKind::All,
     }
 }
 
@@ -120,7 +135,6 @@ pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView) -> v1::Topic {
         unrouted: topic.unrouted,
         group: group.get(),
         message_ids: topic.message_ids,
-        dead_letters: topic.dead_letters,
         keys: topic.keys,
         live_bytes: topic.newest_bytes,
         bound_subscriptions: u32::try_from(subscriptions).unwrap_or(u32::MAX),
@@ -133,7 +147,8 @@ pub(super) fn binding_to_proto(binding: &BindingView) -> v1::Binding {
     v1::Binding {
         topic: binding.topic.to_string(),
         subscription: binding.subscription.to_string(),
-        filter: binding.selector.filter.to_string(),
+        filter: binding.selector.filter.as_str().to_owned(),
+        filter_kind: filter_kind_to_proto(&binding.selector.filter).into(),
         headers: binding.selector.headers.as_ref().map(header_match_to_proto),
     }
 }
@@ -143,7 +158,8 @@ pub(crate) fn topic_details(group: GroupId, topic: &TopicView) -> v1::DescribeTo
     let topic_binding_to_proto = |b: &TopicBindingView| v1::TopicBinding {
         from: b.from.to_string(),
         to: b.to.to_string(),
-        filter: b.filter.to_string(),
+        filter: b.filter.as_str().to_owned(),
+        filter_kind: filter_kind_to_proto(&b.filter).into(),
     };
     v1::DescribeTopicResponse {
         topic: Some(topic_to_proto(group, topic)),

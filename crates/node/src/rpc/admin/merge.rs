@@ -72,7 +72,6 @@ pub(crate) fn topic(mut parts: Vec<(ShardLocation, v1::Topic)>) -> v1::Topic {
         merged.messages += part.messages;
         merged.bytes += part.bytes;
         merged.unrouted += part.unrouted;
-        merged.dead_letters += part.dead_letters;
         merged.message_ids += part.message_ids;
         merged.keys += part.keys;
         merged.live_bytes += part.live_bytes;

@@ -63,7 +63,7 @@ single_operations! {
         config: parse_topic_config(r.config.clone())?,
         annotations: annotations::of_new(r.config.as_ref().map(|config| &config.annotations)),
     };
-    DeleteTopicRequest: |r| ShardOp::DeleteTopic { topic: topic(&r.topic)? };
+    DeleteTopicRequest: |r| ShardOp::DeleteTopic { topic: topic(&r.topic)?, if_unused: r.if_unused };
     DeleteSubscriptionRequest: |r| ShardOp::DeleteSubscription { subscription: subscription(&r.subscription)?, conditions: DeleteConditions::default() };
     ResumeSubscriptionRequest: |r| ShardOp::SetPaused { subscription: subscription(&r.subscription)?, paused: false, user: None };
     DeleteProducerRequest: |r| SessionOp::DeleteProducer { producer: producer(&r.producer)? };
@@ -128,11 +128,11 @@ single_operations! {
     };
     BindTopicRequest: |r| {
         let binding = r.binding.clone().unwrap_or_default();
-        ShardOp::BindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, filters: vec![filter(&binding.filter)?] }
+        ShardOp::BindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, filters: vec![filter(&binding.filter, binding.filter_kind)?] }
     };
     UnbindTopicRequest: |r| {
         let binding = r.binding.clone().unwrap_or_default();
-        ShardOp::UnbindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, filter: filter(&binding.filter)? }
+        ShardOp::UnbindTopic { from: topic(&binding.from)?, to: topic(&binding.to)?, filter: filter(&binding.filter, binding.filter_kind)? }
     };
 }
 

@@ -2,8 +2,8 @@
 //! are checked here. The state machine checks numeric ranges and combinations of settings.
 
 use quorate_machine::{
-    BacklogLimit, Backoff, DeadLetterLimits, Lifetime, SeekTo, Start, SubscriptionConfig, SubscriptionKind,
-    TopicConfig, WhenFull,
+    BacklogLimit, Backoff, DeadLetterLimits, Lifetime, Routing, SeekTo, Start, SubscriptionConfig,
+    SubscriptionKind, TopicConfig, WhenFull,
 };
 use quorate_types::{HeaderMatch, MatchRule, Millis, Refusal, Selector, TopicName};
 use quorate_wire as wire;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Converts a topic's configuration.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the name of the alternate topic is invalid.
+/// `INVALID_ARGUMENT` if the name of the alternate topic is invalid, or the routing is unknown to this version.
 pub(crate) fn parse_topic_config(config: Option<v1::TopicConfig>) -> Result<TopicConfig, Refusal> {
     let config = config.unwrap_or_default();
     Ok(TopicConfig {
@@ -24,7 +24,17 @@ pub(crate) fn parse_topic_config(config: Option<v1::TopicConfig>) -> Result<Topi
         message_id_window: config.message_id_window_ms.map(Duration::from_millis),
         compacted: config.compacted,
         spread_by_key: config.spread_by_key,
+        routing: parse_routing(config.routing)?,
+        delete_when_unused: config.delete_when_unused,
     })
+}
+
+fn parse_routing(routing: i32) -> Result<Routing, Refusal> {
+    match v1::Routing::try_from(routing) {
+        Ok(v1::Routing::Unspecified | v1::Routing::Filters) => Ok(Routing::Filters),
+        Ok(v1::Routing::Name) => Ok(Routing::Name),
+        Err(_) => Err(unknown(&format!("routing {routing}"))),
+    }
 }
 
 /// Parses the name of a topic. An empty name means no topic.
@@ -37,7 +47,7 @@ fn optional_topic(name: &str) -> Result<Option<TopicName>, Refusal> {
 /// # Errors
 /// `INVALID_ARGUMENT` if the filter or the header conditions are invalid.
 pub(crate) fn parse_selector(binding: &v1::Binding) -> Result<Selector, Refusal> {
-    let filter = wire::filter(&binding.filter)?;
+    let filter = wire::filter(&binding.filter, binding.filter_kind)?;
     Ok(Selector { filter, headers: binding.headers.as_ref().map(parse_header_match).transpose()? })
 }
 
@@ -163,6 +173,7 @@ mod tests {
     use crate::rpc::admin::convert::{binding_to_proto, subscription_config_to_proto, topic_config_to_proto};
     use bytes::Bytes;
     use quorate_machine::BindingView;
+    use quorate_types::Filter;
 
     #[test]
     fn subscription_config_round_trips() {
@@ -195,7 +206,7 @@ mod tests {
         assert_eq!(parse_subscription_config(None), Ok(SubscriptionConfig::default()));
         let too_high = v1::SubscriptionConfig { priority_max: 256, ..Default::default() };
         assert!(parse_subscription_config(Some(too_high)).is_err());
-        let wrong = v1::SubscriptionConfig { dead_letter_topic: ".".to_owned(), ..Default::default() };
+        let wrong = v1::SubscriptionConfig { dead_letter_topic: "\n".to_owned(), ..Default::default() };
         assert!(parse_subscription_config(Some(wrong)).is_err());
         let backlog = Some(v1::BacklogLimit { when_full: 9, ..Default::default() });
         assert!(
@@ -214,22 +225,24 @@ mod tests {
             message_id_window: Some(Duration::from_millis(6)),
             compacted: true,
             spread_by_key: true,
+            routing: Routing::Name,
+            delete_when_unused: true,
         };
         for config in [config, TopicConfig::default()] {
             assert_eq!(parse_topic_config(Some(topic_config_to_proto(&config))), Ok(config));
         }
-        let wrong = v1::TopicConfig { alternate_topic: ".".to_owned(), ..Default::default() };
+        let wrong = v1::TopicConfig { alternate_topic: "\n".to_owned(), ..Default::default() };
         assert!(parse_topic_config(Some(wrong)).is_err());
     }
 
     #[test]
     fn binding_selector_round_trips() {
-        let filter = wire::filter("a.*").unwrap();
+        let filters = [Filter::pattern(""), Filter::exact("a*"), Filter::all("k")].map(Result::unwrap);
         let pairs = [("k".to_owned(), Bytes::from_static(&[0, 255])), ("j".to_owned(), Bytes::new())];
         let header_match =
             [MatchRule::All, MatchRule::Any].map(|rule| HeaderMatch::new(rule, pairs.clone()).ok());
-        for headers in [None].into_iter().chain(header_match) {
-            let selector = Selector { filter: filter.clone(), headers };
+        for (filter, headers) in filters.into_iter().zip([None].into_iter().chain(header_match)) {
+            let selector = Selector { filter, headers };
             let view = BindingView {
                 topic: wire::topic("t").unwrap(),
                 subscription: wire::subscription("s").unwrap(),

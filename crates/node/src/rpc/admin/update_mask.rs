@@ -24,8 +24,10 @@ pub(super) fn topic_settings(request: &v1::ConfigureTopicRequest) -> Result<Vec<
         ("alternate_topic", new.alternate_topic.is_some(), S::AlternateTopic(new.alternate_topic)),
         ("compacted", proto.compacted, S::Compacted(new.compacted)),
         ("message_id_window_ms", new.message_id_window.is_some(), S::MessageIdWindow(new.message_id_window)),
+        ("delete_when_unused", proto.delete_when_unused, S::DeleteWhenUnused(new.delete_when_unused)),
     ];
-    select(fields, &[("spread_by_key", proto.spread_by_key)], request.update_mask.as_ref())
+    let fixed = [("spread_by_key", proto.spread_by_key), ("routing", proto.routing != 0)];
+    select(fields, &fixed, request.update_mask.as_ref())
 }
 
 /// The subscription settings that the request changes.

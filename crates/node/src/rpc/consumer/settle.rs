@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn covered_messages_are_capped_at_the_maximum_credit() {
         let requested = [one(5, 9, v1::Verdict::Ack), one(0, u64::MAX, v1::Verdict::Extend)];
-        assert_eq!(covered_messages(&requested), 5 + 10_000);
+        assert_eq!(covered_messages(&requested), 5 + 65_535);
     }
 
     #[test]

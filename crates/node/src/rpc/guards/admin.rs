@@ -20,7 +20,8 @@ fn annotations<'a>(
 }
 
 /// Permissions to create or configure a topic. An alternate topic receives the messages that match no binding, so
-/// setting one needs the same permissions as [`bind_topic`].
+/// setting one needs the same permissions as [`bind_topic`]. A topic that routes by name reaches every subscription
+/// without a binding, so its creator must be allowed to publish to all names.
 fn topic<'a>(
     namespace: &'a str,
     topic: &'a str,
@@ -30,9 +31,11 @@ fn topic<'a>(
     let alternate = config.map(|config| config.alternate_topic.as_str()).filter(|name| !name.is_empty());
     let forwarding =
         alternate.map(|alternate| [OnName(Consume, namespace, topic), OnName(Publish, namespace, alternate)]);
+    let routes_by_name = config.is_some_and(|config| config.routing() == v1::Routing::Name);
 
     let mut needs = vec![OnName(Configure, namespace, topic)];
     needs.extend(forwarding.into_iter().flatten());
+    needs.extend(routes_by_name.then_some(OnAllNames(Publish, namespace)));
     needs.extend(annotations(namespace, config.map(|config| &config.annotations), mask));
     needs
 }
@@ -174,6 +177,13 @@ mod tests {
 
             assert_eq!(all_needs.map(|needs| needs.contains(&administer)), [is_reserved; 5], "{key}");
         }
+    }
+
+    #[test]
+    fn routing_by_name_needs_permission_to_publish_to_all_names() {
+        let config = v1::TopicConfig { routing: v1::Routing::Name.into(), ..Default::default() };
+        let needs = [OnName(Configure, "shop", "direct"), OnAllNames(Publish, "shop")];
+        assert_eq!(topic("shop", "direct", Some(&config), None), needs);
     }
 
     #[test]

@@ -10,7 +10,7 @@
 //! | `open-producer P MS [as=INSTANCE]`, `delete-producer P` | open and delete producers |
 //! | `as ID: OP`, `as ID#N: OP` | run OP in session ID (default 1), with the next sequence number or with number N |
 //! | `again` | apply the operations of the previous entry again, unchanged |
-//! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread]`, `configure-topic …`, `delete-topic T` | manage topics |
+//! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread] [by-name] [delete-when-unused]`, `configure-topic …`, `delete-topic T [if-unused]` | manage topics |
 //! | `create-subscription S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [dead=T] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-subscription S`, `purge S` | manage subscriptions |
 //! | `create-subscription S … [owner=SESSION.CONNECTION] [delete-when-unused] [expires=MS]`, `renew S` | limit and renew the lifetime of a subscription |
 //! | `delete-subscription S [if-unused] [if-empty] [owner=SESSION.CONNECTION]` | delete a subscription under conditions |
@@ -20,7 +20,7 @@
 //! | `pause S [user=NAME]`, `resume S`, `purge S before=POSITION` | pause and resume deliveries, and purge older messages |
 //! | `redrive-to-origin S [FIRST-LAST]…`, `discard-queued S [FIRST-LAST]…` | redrive or discard messages of a subscription of a dead-letter topic, by position |
 //! | `seek S latest`, `seek S offset=N`, `seek S time=MS`, `seek S mark=M`, `mark S M`, `unmark S M` | seek, and manage marks |
-//! | `bind T S FILTER[,FILTER]… [start=OFFSET] [time=MS] [auto]`, `unbind T S FILTER` | manage bindings; a filter may match headers: `#{all:K=V&K=V}`, `a.*{any:K=V}` |
+//! | `bind T S FILTER[,FILTER]… [start=OFFSET] [time=MS] [auto]`, `unbind T S FILTER` | manage bindings; a filter is a pattern, `exact:TEXT` or `all:TEXT`, and may match headers: `#{all:K=V&K=V}`, `a.*{any:K=V}` |
 //! | `bind-topic FROM TO FILTER[,FILTER]…`, `unbind-topic FROM TO FILTER` | manage bindings between topics |
 //! | `backfill T S VERSION FROM-TO [OFFSET*COUNT[OPTION…]]…` | the matches of the leader's scan; TO is exclusive, and T and S are ids |
 //! | `publish T SUBJECT[*COUNT][OPTION…]… [mandatory] [auto]` | publish messages of ten bytes; `''` is the empty subject; an OPTION is `|key=K`, `|priority=N`, `|ttl=MS`, `|at=MS`, `|delay=MS`, `|id=ID` or `|empty` |
@@ -56,12 +56,13 @@ use crate::common::{self, Driver, Step, mark, node_record, sub, topic};
 use bytes::Bytes;
 use quorate_machine::{
     BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterLimits, DeadLetterRange,
-    Envelope, KeyHash, Machine, Match, MessageOptions, Op, Origin, Publish, SeekTo, SessionOp, Settlement,
-    ShardOp, Start, SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig, Verdict, WhenFull,
+    Envelope, KeyHash, Machine, Match, MessageOptions, Op, Origin, Publish, Routing, SeekTo, SessionOp,
+    Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig, Verdict,
+    WhenFull,
 };
 use quorate_types::{
-    BootId, ConsumerId, Filter, GroupId, Millis, NamespaceId, NamespaceName, NodeId, SessionId, ShardPlace,
-    Shards, SubscriptionId, TopicId, UserName,
+    BootId, ConsumerId, GroupId, Millis, NamespaceId, NamespaceName, NodeId, SessionId, ShardPlace, Shards,
+    SubscriptionId, TopicId, UserName,
 };
 use std::time::Duration;
 
@@ -321,7 +322,9 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
                 annotations: annotations::parse_changes(options),
             })
         }
-        ("delete-topic", [t]) => Op::Shard(ShardOp::DeleteTopic { topic: topic(t) }),
+        ("delete-topic", [t, options @ ..]) => {
+            Op::Shard(ShardOp::DeleteTopic { topic: topic(t), if_unused: options.contains(&"if-unused") })
+        }
         ("create-subscription", [s, options @ ..]) => {
             let create_topic = options.contains(&"auto");
             Op::Shard(ShardOp::CreateSubscription {
@@ -375,13 +378,11 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
         ("bind-topic", [from, to, filters]) => Op::Shard(ShardOp::BindTopic {
             from: topic(from),
             to: topic(to),
-            filters: filters.split(',').map(|f| Filter::parse(f).unwrap()).collect(),
+            filters: filters.split(',').map(common::filter).collect(),
         }),
-        ("unbind-topic", [from, to, f]) => Op::Shard(ShardOp::UnbindTopic {
-            from: topic(from),
-            to: topic(to),
-            filter: Filter::parse(f).unwrap(),
-        }),
+        ("unbind-topic", [from, to, f]) => {
+            Op::Shard(ShardOp::UnbindTopic { from: topic(from), to: topic(to), filter: common::filter(f) })
+        }
         _ => return None,
     })
 }
@@ -517,6 +518,8 @@ fn topic_config(options: &[&str]) -> TopicConfig {
         compacted: options.contains(&"compacted"),
         message_id_window: number_option(options, "window").map(Duration::from_millis),
         spread_by_key: options.contains(&"spread"),
+        routing: if options.contains(&"by-name") { Routing::Name } else { Routing::Filters },
+        delete_when_unused: options.contains(&"delete-when-unused"),
     }
 }
 

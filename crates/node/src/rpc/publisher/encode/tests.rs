@@ -79,7 +79,7 @@ fn refusal_of_an_invalid_message_names_its_index() {
     assert!(broken.message.starts_with("message 1"), "{broken}");
     assert_eq!(refused(vec![encoded("a\n", 1)]).reason, Reason::InvalidArgument);
     let mut unnamed = request(vec![encoded("a", 1)]);
-    unnamed.topic = "a b".into();
+    unnamed.topic = "a\tb".into();
     assert_eq!(encode_request(&unnamed).unwrap_err().reason, Reason::InvalidArgument);
 }
 

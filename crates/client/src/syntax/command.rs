@@ -1,11 +1,10 @@
 //! `quorate` commands that an operator can paste into a shell.
 
-use super::escape::is_invisible;
 use std::fmt::{self, Display};
 
 /// A command line. Its text is quoted for the shell, so that no argument can run as code or count as an option.
 #[derive(Clone, Debug)]
-pub(crate) struct Command {
+pub struct Command {
     subcommand: String,
     arguments: Vec<String>,
     /// Already quoted.
@@ -14,18 +13,20 @@ pub(crate) struct Command {
 
 impl Command {
     /// `subcommand` is the part after `quorate`, such as `subscription purge`. It is not quoted.
-    pub(crate) fn new(subcommand: &str) -> Self {
+    pub fn new(subcommand: &str) -> Self {
         Self { subcommand: subcommand.to_owned(), arguments: Vec::new(), options: Vec::new() }
     }
 
     /// Appends a positional argument.
-    pub(crate) fn argument(mut self, value: impl Display) -> Self {
+    #[must_use]
+    pub fn argument(mut self, value: impl Display) -> Self {
         self.arguments.push(value.to_string());
         self
     }
 
     /// Appends `--name value`.
-    pub(crate) fn option(mut self, name: &str, value: impl Display) -> Self {
+    #[must_use]
+    pub fn option(mut self, name: &str, value: impl Display) -> Self {
         let value = value.to_string();
         // A value such as `-x` would count as an option, and an option such as `--compact` needs `=` before its value.
         let needs_equals_sign = value.starts_with('-') || ["true", "false"].contains(&value.as_str());
@@ -34,12 +35,14 @@ impl Command {
     }
 
     /// Appends `--name value` once for each value. An `Option` appends it only if it is `Some`.
-    pub(crate) fn options(self, name: &str, values: impl IntoIterator<Item: Display>) -> Self {
+    #[must_use]
+    pub fn options(self, name: &str, values: impl IntoIterator<Item: Display>) -> Self {
         values.into_iter().fold(self, |command, value| command.option(name, value))
     }
 
     /// Appends `--name` if `is_set` is true.
-    pub(crate) fn flag(mut self, name: &str, is_set: bool) -> Self {
+    #[must_use]
+    pub fn flag(mut self, name: &str, is_set: bool) -> Self {
         self.options.extend(is_set.then(|| format!("--{name}")));
         self
     }
@@ -79,6 +82,14 @@ fn quote(word: &str) -> String {
         _ => character.to_string(),
     };
     format!("'{}'", word.chars().map(quote_character).collect::<String>())
+}
+
+/// Whether a character is a control or direction character, has no width, or looks like a space without being one.
+pub fn is_invisible(character: char) -> bool {
+    character.is_control()
+        || (character.is_whitespace() && character != ' ')
+        || matches!(character, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}')
+        || matches!(character, '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{e0000}'..='\u{e007f}')
 }
 
 #[cfg(test)]

@@ -1,0 +1,77 @@
+//! Messages that reach a subscription through several topics in the model. The subscription receives one copy.
+
+use crate::model::shard::Model;
+use crate::model::subscription::ModelSubscription;
+use std::collections::BTreeSet;
+
+/// A message in one topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Location {
+    pub(crate) topic: &'static str,
+    pub(crate) offset: u64,
+}
+
+/// The copies of messages that a subscription must not receive.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Copies {
+    pub(crate) skipped: BTreeSet<Location>,
+    /// If a backfill routes the first location, the second is skipped.
+    alternatives: BTreeSet<(Location, Location)>,
+}
+
+impl Copies {
+    /// Records that a backfill has routed a message.
+    pub(crate) fn skip_alternatives(&mut self, routed: Location) {
+        let pairs = self.alternatives.iter().filter(|(first, _)| *first == routed);
+        self.skipped.extend(pairs.map(|(_, other)| *other));
+    }
+
+    /// Forgets the copies in a topic before it is replayed.
+    pub(crate) fn start_replay(&mut self, topic: &str) {
+        self.skipped.retain(|location| location.topic != topic);
+        self.alternatives.retain(|(first, _)| first.topic != topic);
+    }
+
+    /// Forgets a deleted topic, whose name can be used again.
+    pub(crate) fn forget_topic(&mut self, topic: &str) {
+        self.start_replay(topic);
+        self.alternatives.retain(|(_, other)| other.topic != topic);
+    }
+}
+
+impl Model {
+    /// Decides which copy of a new message each subscription receives. `locations` are in the order of routing.
+    pub(crate) fn choose_copies(&mut self, subject: &str, locations: &[Location]) {
+        let names: Vec<&'static str> = self.subscriptions.keys().copied().collect();
+
+        for name in names {
+            let mut selected = locations.to_vec();
+            selected.retain(|location| self.selects(&self.subscriptions[name], location.topic, subject));
+
+            let queue = self.subscriptions.get_mut(name).unwrap();
+            let direct = selected.iter().find(|location| !queue.cursors.contains_key(location.topic));
+            for location in &selected {
+                let others = selected.iter().filter(|other| *other != location);
+                match direct {
+                    Some(direct) if direct == location => queue.copies.skipped.extend(others),
+                    Some(_) => {}
+                    None => queue.copies.alternatives.extend(others.map(|other| (*location, *other))),
+                }
+            }
+        }
+    }
+
+    /// How often a new message counts against a backlog limit: once, or once for each backfill that may route it.
+    pub(crate) fn expected_copies(
+        &self,
+        queue: &ModelSubscription,
+        first: &'static str,
+        subject: &str,
+    ) -> u64 {
+        let mut topics = self.reached(first, subject);
+        topics.retain(|topic| self.selects(queue, topic, subject));
+
+        let has_direct_route = topics.iter().any(|topic| !queue.cursors.contains_key(topic));
+        if has_direct_route { 1 } else { topics.len() as u64 }
+    }
+}
