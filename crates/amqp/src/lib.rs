@@ -2,4 +2,5 @@
 //!
 //! [`codec`] reads and writes frames. Section numbers (§) refer to the AMQP 0-9-1 specification.
 
+pub mod client;
 pub mod codec;

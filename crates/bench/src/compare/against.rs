@@ -4,8 +4,8 @@
 //! runs on one cluster and then on the other. The order alternates between rounds, so that a machine that slows down
 //! affects both binaries equally.
 //!
-//! A workload's *ratio* is the candidate's median speed divided by the baseline's. A ratio below [`RATIO_MIN`] can be
-//! noise, so the workload is measured in a second set of rounds. It counts as slower only if both ratios are too low.
+//! A workload passes if its [`Ratios`] are within [`SPEED_RATIO_MIN`] and [`CPU_RATIO_MAX`]. A failure can be noise, so
+//! the workload is then measured in a second set of rounds. It counts as slower only if it fails in both sets.
 
 use crate::brokers::{Broker, Paths};
 use crate::measure;
@@ -15,8 +15,12 @@ use crate::workloads::Workload;
 use anyhow::{Result, ensure};
 use std::fmt;
 
-/// Below this ratio a workload may be slower. Smaller differences are usually noise.
-const RATIO_MIN: f64 = 0.97;
+/// The lowest speed that passes, relative to the baseline. Smaller differences are usually noise of the disk.
+const SPEED_RATIO_MIN: f64 = 0.9;
+
+/// The highest CPU time per message that passes, relative to the baseline. It reveals a slower candidate even if the
+/// disk limits the speed of both binaries.
+const CPU_RATIO_MAX: f64 = 1.1;
 
 /// With fewer rounds the medians vary too much for a verdict.
 const ROUNDS_MIN: u32 = 5;
@@ -79,7 +83,7 @@ fn order(round: u32) -> [Broker; 2] {
     }
 }
 
-/// The metric by which a workload is judged.
+/// The metric by which a workload's speed is judged.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Metric {
     /// Messages per second: delivered ones if the workload has consumers, else confirmed ones.
@@ -119,6 +123,15 @@ impl Metric {
     }
 }
 
+/// The candidate's medians relative to the baseline's.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Ratios {
+    /// Below 1 the candidate is slower.
+    speed: f64,
+    /// The CPU time of all nodes per message. Above 1 the candidate needs more.
+    cpu: f64,
+}
+
 /// The rounds that a ratio comes from.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Set {
@@ -130,18 +143,18 @@ enum Set {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Verdict {
     NotSlower,
-    /// Below the limit in the first set of rounds: has to be measured again.
+    /// Outside the limits in the first set of rounds: has to be measured again.
     Suspect,
-    /// Below the limit in both sets.
+    /// Outside the limits in both sets.
     Slower,
     TooFewRounds,
 }
 
 impl Verdict {
-    fn of(ratio: f64, rounds: u32, set: Set) -> Self {
+    fn of(ratios: Ratios, rounds: u32, set: Set) -> Self {
         match set {
             _ if rounds < ROUNDS_MIN => Self::TooFewRounds,
-            _ if ratio >= RATIO_MIN => Self::NotSlower,
+            _ if ratios.speed >= SPEED_RATIO_MIN && ratios.cpu <= CPU_RATIO_MAX => Self::NotSlower,
             Set::First => Self::Suspect,
             Set::Repeat => Self::Slower,
         }
@@ -165,21 +178,31 @@ struct Row {
     /// Medians over the rounds.
     baseline: f64,
     candidate: f64,
-    ratio: f64,
+    ratios: Ratios,
     verdict: Verdict,
+}
+
+impl Row {
+    /// Returns `None` if a binary never completed the workload.
+    fn of(workload: &Workload, results: &Results, rounds: u32, set: Set) -> Option<Self> {
+        let metric = Metric::of(workload);
+        let speed = |m: &Measurement| Some(metric.read(m));
+        let baseline = results.spread(Broker::QuorateBaseline, workload.name, speed)?.median;
+        let candidate = results.spread(Broker::Quorate, workload.name, speed)?.median;
+
+        let cpu = |m: &Measurement| Some(m.costs.node_cpu_us);
+        let baseline_cpu = results.spread(Broker::QuorateBaseline, workload.name, cpu)?.median;
+        let candidate_cpu = results.spread(Broker::Quorate, workload.name, cpu)?.median;
+
+        let ratios = Ratios { speed: metric.ratio(baseline, candidate), cpu: candidate_cpu / baseline_cpu };
+        let verdict = Verdict::of(ratios, rounds, set);
+        Some(Self { workload: workload.clone(), metric, baseline, candidate, ratios, verdict })
+    }
 }
 
 /// Returns one row for each workload that both binaries completed at least once.
 fn compute_verdicts(workloads: &[Workload], results: &Results, rounds: u32, set: Set) -> Vec<Row> {
-    let row = |workload: &Workload| {
-        let metric = Metric::of(workload);
-        let median = |broker| Some(results.spread(broker, workload.name, |m| Some(metric.read(m)))?.median);
-        let (baseline, candidate) = (median(Broker::QuorateBaseline)?, median(Broker::Quorate)?);
-        let ratio = metric.ratio(baseline, candidate);
-        let verdict = Verdict::of(ratio, rounds, set);
-        Some(Row { workload: workload.clone(), metric, baseline, candidate, ratio, verdict })
-    };
-    workloads.iter().filter_map(row).collect()
+    workloads.iter().filter_map(|workload| Row::of(workload, results, rounds, set)).collect()
 }
 
 /// The workloads that have received this verdict.
@@ -190,16 +213,31 @@ fn workloads_judged(rows: &[Row], verdict: Verdict) -> impl Iterator<Item = &Wor
 /// Formats the comparison as a table for the terminal.
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut line = |[workload, title, baseline, candidate, ratio, verdict]: [&str; 6]| {
-            writeln!(f, "{workload:<8} {title:<33} {baseline:>11} {candidate:>11} {ratio:>6}  {verdict}")
+        let mut line = |[workload, title, baseline, candidate, speed, cpu, verdict]: [&str; 7]| {
+            writeln!(
+                f,
+                "{workload:<8} {title:<33} {baseline:>11} {candidate:>11} {speed:>6} {cpu:>6}  {verdict}"
+            )
         };
-        line(["workload", "", "baseline", "candidate", "ratio", "verdict"])?;
+        line(["workload", "", "baseline", "candidate", "speed", "CPU", "verdict"])?;
         for row in &self.rows {
             let [baseline, candidate] = [row.baseline, row.candidate].map(|median| row.metric.format(median));
-            let ratio = format!("{:.3}", row.ratio);
-            line([row.workload.name, row.workload.title, &baseline, &candidate, &ratio, row.verdict.text()])?;
+            let speed = format!("{:.3}", row.ratios.speed);
+            let cpu = format!("{:.3}", row.ratios.cpu);
+            line([
+                row.workload.name,
+                row.workload.title,
+                &baseline,
+                &candidate,
+                &speed,
+                &cpu,
+                row.verdict.text(),
+            ])?;
         }
-        write!(f, "\nValues are medians over the rounds. A ratio below 1 means that the candidate is slower.")
+        write!(
+            f,
+            "\nValues are medians over the rounds. Speed and CPU time per message are relative to the baseline."
+        )
     }
 }
 
@@ -225,16 +263,20 @@ mod tests {
     }
 
     #[test]
-    fn workload_is_slower_only_if_both_sets_are_below_the_limit() {
-        assert_eq!(Verdict::of(0.97, 5, Set::First), Verdict::NotSlower);
-        assert_eq!(Verdict::of(0.969, 5, Set::First), Verdict::Suspect);
-        assert_eq!(Verdict::of(0.97, 5, Set::Repeat), Verdict::NotSlower);
-        assert_eq!(Verdict::of(0.969, 5, Set::Repeat), Verdict::Slower);
+    fn workload_is_slower_only_if_both_sets_are_outside_the_limits() {
+        let at_limits = Ratios { speed: 0.9, cpu: 1.1 };
+        assert_eq!(Verdict::of(at_limits, 5, Set::First), Verdict::NotSlower);
+        assert_eq!(Verdict::of(at_limits, 5, Set::Repeat), Verdict::NotSlower);
+
+        for ratios in [Ratios { speed: 0.899, cpu: 0.5 }, Ratios { speed: 2.0, cpu: 1.101 }] {
+            assert_eq!(Verdict::of(ratios, 5, Set::First), Verdict::Suspect);
+            assert_eq!(Verdict::of(ratios, 5, Set::Repeat), Verdict::Slower);
+        }
     }
 
     #[test]
     fn fewer_than_five_rounds_give_no_verdict() {
-        assert_eq!(Verdict::of(0.5, 4, Set::First), Verdict::TooFewRounds);
-        assert_eq!(Verdict::of(1.5, 4, Set::First), Verdict::TooFewRounds);
+        assert_eq!(Verdict::of(Ratios { speed: 0.5, cpu: 1.0 }, 4, Set::First), Verdict::TooFewRounds);
+        assert_eq!(Verdict::of(Ratios { speed: 1.5, cpu: 1.0 }, 4, Set::First), Verdict::TooFewRounds);
     }
 }

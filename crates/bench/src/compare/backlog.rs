@@ -6,8 +6,7 @@
 use crate::brokers::{Broker, Cluster, Paths};
 use crate::disk;
 use crate::measure::command_line;
-use crate::targets::RabbitMqKind::{Quorum, Stream};
-use crate::targets::{Floor, JetStream, RabbitMq};
+use crate::targets::{Floor, JetStream};
 use anyhow::{Context, Error, Result};
 use quorate_bench::{Load, Quorate, Report, StageStats, StopCondition, Target, run};
 use quorate_client::{Client, ClientOptions};
@@ -119,8 +118,9 @@ pub(crate) async fn measure(broker: Broker, plan: Plan, paths: &Paths) -> Result
         Broker::JetstreamAlways | Broker::Jetstream => {
             run_backlog(&JetStream::new(addresses).publishing_to_leader(), plan, &cluster).await
         }
-        Broker::RabbitmqQuorum => run_backlog(&RabbitMq::new(addresses, Quorum), plan, &cluster).await,
-        Broker::RabbitmqStream => run_backlog(&RabbitMq::new(addresses, Stream), plan, &cluster).await,
+        Broker::QuorateAmqp | Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
+            run_backlog(&cluster.amqp_target().await?, plan, &cluster).await
+        }
     };
     cluster.stop().await?;
     result.with_context(|| format!("backlog benchmark of {}", broker.title())).map(Some)
@@ -175,7 +175,7 @@ async fn run_backlog(target: &impl Target, plan: Plan, cluster: &Cluster) -> Res
 /// Whether the broker frees the disk space of consumed messages. Streams of JetStream and RabbitMQ retain all messages,
 /// and the floor has no consumers.
 pub(crate) fn reclaims_disk_space(broker: Broker) -> bool {
-    matches!(broker, Broker::Quorate | Broker::QuorateBaseline | Broker::RabbitmqQuorum)
+    matches!(broker, Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp | Broker::RabbitmqQuorum)
 }
 
 /// Waits until disk usage has fallen to the threshold and returns the elapsed seconds, or `None` on timeout.

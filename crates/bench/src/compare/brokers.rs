@@ -3,7 +3,7 @@
 //! The *floor* is a minimal replicated log that serves as a baseline. *Peers* are the third-party brokers.
 
 use crate::peers::{Installation, NotInstalled, start_nats, start_rabbitmq};
-use crate::targets::FLOOR_FILE_BYTES;
+use crate::targets::{Amqp, FLOOR_FILE_BYTES, QueueType};
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use quorate_processes::{ClusterSpec, Command, LocalCluster, Ports, Process, Usage};
@@ -30,6 +30,8 @@ pub(crate) enum Broker {
     /// The Quorate binary given by `--against`. Cannot be selected with `--brokers`.
     #[value(skip)]
     QuorateBaseline,
+    /// Quorate through its AMQP port, with the same client as RabbitMQ.
+    QuorateAmqp,
     /// A minimal log that only appends and syncs on a majority.
     Floor,
     /// The floor with a growing file, as a baseline for backlogs.
@@ -61,6 +63,7 @@ impl Broker {
         match self {
             Self::Quorate => "Quorate",
             Self::QuorateBaseline => "Quorate, baseline",
+            Self::QuorateAmqp => "Quorate, AMQP 0-9-1",
             Self::Floor => "floor",
             Self::FloorKeeping => "floor, growing file",
             Self::JetstreamAlways => "JetStream, fsync always",
@@ -82,10 +85,10 @@ pub(crate) struct Paths {
     quorate: Option<PathBuf>,
     /// Check whether `--quorate` is slower than this Quorate binary.
     ///
-    /// Runs both binaries alternately, prints the ratio of their medians for each workload, and exits with 1 if a
-    /// workload is slower. A ratio below 1 means that `--quorate` is slower. A ratio below 0.97 is measured a second
-    /// time, and counts only if it is below 0.97 again. This needs at least 5 rounds: with fewer, only ratios are
-    /// printed.
+    /// Runs both binaries alternately, prints the ratios of their medians for each workload, and exits with 1 if a
+    /// workload is slower. A workload is not slower if its speed is at least 0.9 of the baseline's, and its CPU time per
+    /// message at most 1.1. A workload that fails is measured a second time, and counts only if it fails again. This
+    /// needs at least 5 rounds: with fewer, only ratios are printed.
     ///
     /// Defaults with this option: 6 rounds, 3 seconds, and ten workloads that cover publishing, delivery and latency. They
     /// take about 12 minutes, and up to twice as long if workloads are measured a second time.
@@ -105,7 +108,7 @@ pub(crate) struct Cluster {
     pub(crate) quorate: Option<LocalCluster>,
     /// For RabbitMQ: access to `rabbitmqctl`, because AMQP clients cannot query the cluster's state.
     pub(crate) rabbitmq: Option<Installation>,
-    /// The client address of each node, such as `127.0.0.1:4222`.
+    /// The client address of each node, such as `127.0.0.1:4222`. For Quorate, these are the gRPC ports.
     pub(crate) addresses: Vec<String>,
     /// The last field, so that it is deleted after the processes were killed.
     pub(crate) dir: TempDir,
@@ -121,7 +124,9 @@ impl Cluster {
         let mut cluster = Self { broker, processes, quorate: None, rabbitmq: None, addresses, dir };
         let root = paths.peers_root.as_deref();
         let started = match broker {
-            Broker::Quorate | Broker::QuorateBaseline => cluster.start_quorate(paths).await,
+            Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp => {
+                cluster.start_quorate(paths).await
+            }
             Broker::Floor | Broker::FloorKeeping => cluster.start_floor().await,
             Broker::JetstreamAlways | Broker::Jetstream => start_nats(&mut cluster, root).await,
             Broker::RabbitmqQuorum | Broker::RabbitmqStream => start_rabbitmq(&mut cluster, root).await,
@@ -134,6 +139,24 @@ impl Cluster {
             }
             Err(error) => Err(error.context(format!("starting {}", broker.title()))),
         }
+    }
+
+    /// Returns the AMQP address of each node of Quorate or RabbitMQ, in the order of `addresses`.
+    pub(crate) fn amqp_addresses(&self) -> Vec<String> {
+        self.quorate.as_ref().map_or_else(|| self.addresses.clone(), LocalCluster::amqp_addresses)
+    }
+
+    /// Returns an AMQP target whose first producer connects to the leader, as Quorate's own client does. In RabbitMQ,
+    /// the first node declares the queues and therefore leads them.
+    pub(crate) async fn amqp_target(&self) -> Result<Amqp> {
+        let mut addresses = self.amqp_addresses();
+        if self.quorate.is_some() {
+            addresses.rotate_left(self.leader("", "").await?);
+        }
+
+        let queue_type =
+            if self.broker == Broker::RabbitmqStream { QueueType::Stream } else { QueueType::Quorum };
+        Ok(Amqp::new(addresses, queue_type))
     }
 
     /// Returns the resource usage of each Quorate node, or of each of `processes`, in order.

@@ -51,7 +51,9 @@ impl Cluster {
     /// `queue`. For Quorate, both are ignored, and the leader is that of the default namespace's shard.
     pub(crate) async fn leader(&self, topic: &str, queue: &str) -> Result<usize> {
         match self.broker {
-            Broker::Quorate | Broker::QuorateBaseline => quorate_leader(&self.addresses).await,
+            Broker::Quorate | Broker::QuorateBaseline | Broker::QuorateAmqp => {
+                quorate_leader(&self.addresses).await
+            }
             Broker::JetstreamAlways | Broker::Jetstream => nats_leader(&self.addresses, topic).await,
             Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
                 let rabbitmq = self.rabbitmq.as_ref().context("the cluster has no rabbitmqctl")?;

@@ -4,6 +4,7 @@
 //! `cargo build --profile dist && cargo run --release -p quorate-bench --features compare --bin compare -- --help`
 
 mod against;
+mod amqp;
 mod backlog;
 mod brokers;
 mod disk;
@@ -39,6 +40,7 @@ Examples:
   compare --rounds 3 --peers-root /opt/peers --out docs/reference
   compare --workloads w64,w4096 --seconds 10
   compare --against /tmp/before/quorate --workloads w1,e2e
+  compare --rounds 2 amqp
   compare --rounds 1 --brokers quorate,floor --out docs/reference backlog --bytes 5GB
   compare --rounds 1 --brokers quorate backlog --messages 5000000
   compare --brokers quorate,jetstream-always --peers-root /opt/peers --out docs/reference failover
@@ -87,6 +89,11 @@ enum Mode {
     Failover(failover::Plan),
     /// Publish a backlog, then drain it; measure rates, memory and disk usage.
     Backlog(backlog::Plan),
+    /// Compare Quorate's AMQP port with its gRPC port and with RabbitMQ.
+    ///
+    /// Measures confirmed publishes at window 1,024, the memory of an idle connection, and how fast 64 connections
+    /// create and delete temporary queues.
+    Amqp,
     /// Run one process of the floor.
     #[command(hide = true)]
     FloorNode(FloorConfig),
@@ -118,6 +125,7 @@ async fn measure(args: &Args, mode: Option<Mode>) -> Result<()> {
         }
         Some(Mode::Failover(plan)) => run_failovers(args, plan).await,
         Some(Mode::Backlog(plan)) => run_backlogs(args, plan).await,
+        Some(Mode::Amqp) => run_amqp(args).await,
         _ if args.paths.against.is_some() => compare_binaries(args).await,
         _ => compare(args).await,
     }
@@ -173,6 +181,20 @@ async fn run_backlogs(args: &Args, plan: backlog::Plan) -> Result<()> {
             }
         }
     }
+    args.report(results)
+}
+
+async fn run_amqp(args: &Args) -> Result<()> {
+    let duration = Duration::from_secs(args.seconds);
+    let mut results = Results::default();
+
+    for _ in 0..args.rounds {
+        for broker in amqp::BROKERS.into_iter().filter(|broker| args.brokers.contains(broker)) {
+            let result = amqp::measure(broker, duration, &args.paths).await;
+            results.amqp.extend(unwrap_or_report(broker, result));
+        }
+    }
+
     args.report(results)
 }
 

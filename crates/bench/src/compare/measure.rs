@@ -4,8 +4,7 @@
 use crate::brokers::{Broker, Cluster, Paths};
 use crate::disk;
 use crate::results::{Costs, Measurement, Results};
-use crate::targets::RabbitMqKind::{Quorum, Stream};
-use crate::targets::{Floor, JetStream, RabbitMq};
+use crate::targets::{Floor, JetStream};
 use crate::workloads::{ConsumerPlacement, Workload};
 use anyhow::{Context, Error, Result};
 use quorate_bench::{Quorate, Report, Target, run};
@@ -76,13 +75,14 @@ fn unsupported_reason(broker: Broker, workload: &Workload) -> Option<&'static st
         }
         Broker::Quorate | Broker::QuorateBaseline => None,
         _ if workload.consumer_placement != ConsumerPlacement::Anywhere => {
-            Some("consumer placement is measured only for Quorate")
+            Some("consumer placement is measured only for Quorate's own client")
         }
         _ => None,
     }
 }
 
-async fn measure_workload(cluster: &Cluster, workload: &Workload) -> Result<Measurement> {
+/// Runs one workload against a running cluster.
+pub(crate) async fn measure_workload(cluster: &Cluster, workload: &Workload) -> Result<Measurement> {
     let broker = cluster.broker;
     let leader = match workload.consumer_placement {
         ConsumerPlacement::Anywhere => None,
@@ -99,8 +99,9 @@ async fn measure_workload(cluster: &Cluster, workload: &Workload) -> Result<Meas
         Broker::JetstreamAlways | Broker::Jetstream => {
             run_load(&JetStream::new(addresses).publishing_to_leader(), workload, &meter).await
         }
-        Broker::RabbitmqQuorum => run_load(&RabbitMq::new(addresses, Quorum), workload, &meter).await,
-        Broker::RabbitmqStream => run_load(&RabbitMq::new(addresses, Stream), workload, &meter).await,
+        Broker::QuorateAmqp | Broker::RabbitmqQuorum | Broker::RabbitmqStream => {
+            run_load(&cluster.amqp_target().await?, workload, &meter).await
+        }
     };
     let (report, costs) = measured.with_context(|| format!("workload {}", workload.name))?;
     Ok(Measurement { command: command_line(), broker, workload: workload.name.to_owned(), report, costs })

@@ -68,7 +68,9 @@ pub(crate) fn tables(results: &Results) -> String {
         });
         text += &table(heading, &brokers, rows);
     }
-    text + &scenario_tables::backlogs(results) + &scenario_tables::failovers(results)
+    text + &scenario_tables::backlogs(results)
+        + &scenario_tables::failovers(results)
+        + &scenario_tables::amqp(results)
 }
 
 /// Returns the workloads that have at least one measurement.

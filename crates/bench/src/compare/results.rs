@@ -1,6 +1,7 @@
 //! The results of all benchmarks, as stored in `benchmarks.json`, and their medians. The field names are part of that
 //! file's format.
 
+use crate::amqp::AmqpResult;
 use crate::backlog::BacklogResult;
 use crate::brokers::Broker;
 use crate::failover::FailoverResult;
@@ -101,6 +102,7 @@ pub(crate) struct Results {
     pub(crate) measurements: Vec<Measurement>,
     pub(crate) backlogs: Vec<BacklogResult>,
     pub(crate) failovers: Vec<FailoverResult>,
+    pub(crate) amqp: Vec<AmqpResult>,
 }
 
 impl Results {
@@ -126,6 +128,9 @@ impl Results {
         self.measurements.extend(later.measurements);
         self.backlogs.extend(later.backlogs);
         self.failovers.extend(later.failovers);
+        if !later.amqp.is_empty() {
+            self.amqp = later.amqp;
+        }
         self
     }
 
@@ -134,7 +139,8 @@ impl Results {
         let mut commands = Vec::new();
         let all = self.measurements.iter().map(|m| &m.command);
         let all = all.chain(self.backlogs.iter().map(|b| &b.command));
-        for command in all.chain(self.failovers.iter().map(|f| &f.command)) {
+        let all = all.chain(self.failovers.iter().map(|f| &f.command));
+        for command in all.chain(self.amqp.iter().map(|result| &result.command)) {
             if !commands.contains(&command.as_str()) {
                 commands.push(command);
             }

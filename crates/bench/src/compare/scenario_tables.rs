@@ -1,8 +1,9 @@
-//! Renders the results of the backlog and failover benchmarks as Markdown tables.
+//! Renders the results of the backlog, failover and AMQP benchmarks as Markdown tables.
 //!
 //! A [`Spread`] is the median and range of a value. The *floor* is a minimal replicated log that serves as a baseline:
 //! [`Broker::Floor`] overwrites its file, and [`Broker::FloorKeeping`] lets the file grow.
 
+use crate::amqp::AmqpResult;
 use crate::backlog::{BacklogResult, RECLAIM_TIMEOUT, reclaims_disk_space};
 use crate::brokers::Broker;
 use crate::failover::FailoverResult;
@@ -95,4 +96,39 @@ pub(crate) fn failovers(results: &Results) -> String {
         rows.push(row(title, &brokers, |broker| number_cell(result_of(broker).and_then(metric), 0)));
     }
     table("Failover under a steady load", &brokers, rows)
+}
+
+/// Renders the table of the AMQP benchmark.
+pub(crate) fn amqp(results: &Results) -> String {
+    let brokers = distinct(results.amqp.iter().map(|result| result.broker));
+
+    let mut rows = vec![row("publish, window 1,024, messages/s", &brokers, |broker| {
+        cell(amqp_spread(results, broker, |result| Some(result.confirms_per_second)), 0)
+    })];
+
+    for reference in [Broker::Quorate, Broker::RabbitmqQuorum] {
+        let title = format!("publish, relative to: {}", reference.title());
+        rows.push(row(&title, &brokers, |broker| number_cell(publish_ratio(results, broker, reference), 2)));
+    }
+
+    rows.push(row("memory of an idle connection with one channel, KiB", &brokers, |broker| {
+        cell(amqp_spread(results, broker, |result| Some(result.idle_connection_bytes? / 1024.0)), 1)
+    }));
+    rows.push(row("declare, bind, consume and delete on 64 connections, cycles/s", &brokers, |broker| {
+        cell(amqp_spread(results, broker, |result| result.cycles_per_second), 0)
+    }));
+
+    table("AMQP 0-9-1", &brokers, rows)
+}
+
+fn amqp_spread(results: &Results, broker: Broker, metric: fn(&AmqpResult) -> Option<f64>) -> Option<Spread> {
+    Spread::of(results.amqp.iter().filter(|result| result.broker == broker).filter_map(metric).collect())
+}
+
+/// The median rate of confirms of `broker`, divided by that of `reference`.
+fn publish_ratio(results: &Results, broker: Broker, reference: Broker) -> Option<f64> {
+    let rate = amqp_spread(results, broker, |result| Some(result.confirms_per_second))?;
+    let reference_rate = amqp_spread(results, reference, |result| Some(result.confirms_per_second))?;
+
+    Some(rate.median / reference_rate.median)
 }

@@ -9,7 +9,7 @@ mod publish;
 use crate::brokers::{Broker, Cluster, Paths};
 use crate::measure::command_line;
 use crate::results::Spread;
-use crate::targets::{JetStream, RabbitMq, RabbitMqKind};
+use crate::targets::{Amqp, JetStream, QueueType};
 use anyhow::{Context, Error, Result};
 use consume::{consume_peer, consume_quorate};
 use publish::{NewestConfirm, PEER_CONFIRM_TIMEOUT, RetryingPublisher};
@@ -111,14 +111,17 @@ pub(crate) async fn measure(broker: Broker, plan: Plan, paths: &Paths) -> Result
         Broker::JetstreamAlways | Broker::Jetstream => {
             run_failover(&mut cluster, plan, JetStream::new(addresses).with_message_ids(), None).await
         }
-        _ => run_failover(&mut cluster, plan, RabbitMq::new(addresses, RabbitMqKind::Quorum), None).await,
+        _ => {
+            let target = Amqp::new(cluster.amqp_addresses(), QueueType::Quorum);
+            run_failover(&mut cluster, plan, target, None).await
+        }
     };
     cluster.stop().await?;
     outcome.with_context(|| format!("failover of {}", broker.title())).map(Some)
 }
 
 /// Kills the leader `plan.kills` times and then pauses it `plan.pauses` times, under load. `quorate_client` is `None`
-/// for a third-party broker.
+/// for a third-party broker and for AMQP.
 async fn run_failover(
     cluster: &mut Cluster,
     plan: Plan,

@@ -1,12 +1,12 @@
-//! The implementations of [`quorate_bench::Target`] for the brokers that Quorate is compared with.
+//! The implementations of [`quorate_bench::Target`] for AMQP and for the brokers that Quorate is compared with.
 
+mod amqp;
 mod floor;
 mod jetstream;
-mod rabbitmq;
 
+pub(crate) use amqp::{Amqp, CHANNEL, Connection, QueueType};
 pub(crate) use floor::{FLOOR_FILE_BYTES, Floor, FloorConfig, serve_floor};
 pub(crate) use jetstream::JetStream;
-pub(crate) use rabbitmq::{RabbitMq, RabbitMqKind};
 
 /// Returns the topic of a subscription. [`quorate_bench::Layout`] names subscriptions `TOPIC.NUMBER`.
 fn topic_of(subscription: &str) -> &str {

@@ -1,0 +1,185 @@
+//! Turns the server's frames into events and replies.
+
+use super::{ClientError, CloseReason, Confirm, Delivery, Event, FRAME_BYTES_MAX, Message};
+use crate::codec::method::{BasicAck, BasicNack, ChannelClose, ConnectionClose};
+use crate::codec::{ContentHeader, Frame, FrameKind, Method, MethodId};
+use bytes::{Bytes, BytesMut};
+use std::collections::BTreeMap;
+
+/// One method from the server, with its message if it carries one.
+#[derive(Debug)]
+pub(super) enum Incoming {
+    Event(Event),
+    Reply(Reply),
+    /// The message of a `basic.get-ok`.
+    Fetched(Delivery),
+    /// `channel.close`, or `connection.close` on channel 0.
+    Close {
+        channel: u16,
+        reason: CloseReason,
+    },
+}
+
+/// A method that answers a request of the client.
+#[derive(Debug)]
+pub(super) struct Reply {
+    pub(super) channel: u16,
+    payload: Bytes,
+}
+
+impl Reply {
+    pub(super) fn method(&self) -> Result<Method<'_>, ClientError> {
+        Ok(Method::decode(&self.payload)?)
+    }
+
+    /// The error for a reply that the client did not expect.
+    pub(super) fn unexpected(&self) -> ClientError {
+        match self.method() {
+            Ok(method) => ClientError::UnexpectedMethod { name: method.name() },
+            Err(error) => error,
+        }
+    }
+}
+
+/// Joins the frames of each message. Frames of different channels may be interleaved (§4.2.6).
+#[derive(Debug, Default)]
+pub(super) struct Assembler {
+    partial_messages: BTreeMap<u16, PartialMessage>,
+}
+
+/// A message of which only the first frames have arrived.
+#[derive(Debug)]
+struct PartialMessage {
+    /// The payload of the method frame.
+    method: Bytes,
+    header: Option<Header>,
+    /// Stays empty if the body is a single frame.
+    body: BytesMut,
+}
+
+#[derive(Debug)]
+struct Header {
+    properties: Bytes,
+    body_bytes: u64,
+}
+
+impl Assembler {
+    /// Removes frames from `input` until they form something complete. Returns `None` if it needs more input.
+    pub(super) fn next(&mut self, input: &mut BytesMut) -> Result<Option<Incoming>, ClientError> {
+        while let Some(frame) = Frame::decode(input, FRAME_BYTES_MAX as usize)? {
+            let Frame { kind, channel, .. } = frame;
+            let length = frame.encoded_len();
+            let payload = input.split_to(length).freeze().slice(Frame::HEADER_BYTES..length - 1);
+
+            if let Some(incoming) = self.add_frame(kind, channel, payload)? {
+                return Ok(Some(incoming));
+            }
+        }
+
+        Ok(None)
+    }
+
+    fn add_frame(
+        &mut self,
+        kind: FrameKind,
+        channel: u16,
+        payload: Bytes,
+    ) -> Result<Option<Incoming>, ClientError> {
+        let Some(partial) = self.partial_messages.get_mut(&channel) else {
+            return match kind {
+                FrameKind::Heartbeat => Ok(Some(Incoming::Event(Event::Heartbeat))),
+                FrameKind::Method => self.add_method(channel, payload),
+                FrameKind::Header | FrameKind::Body => Err(ClientError::UnexpectedFrame { channel, kind }),
+            };
+        };
+
+        let received = (partial.body.len() + payload.len()) as u64;
+        let body = match (kind, &partial.header) {
+            (FrameKind::Header, None) => {
+                let ContentHeader { body_bytes, properties, .. } = ContentHeader::decode(&payload)?;
+                partial.header = Some(Header { properties: payload.slice_ref(properties), body_bytes });
+                (body_bytes == 0).then(Bytes::new)
+            }
+            (FrameKind::Body, Some(header)) if received == header.body_bytes && partial.body.is_empty() => {
+                Some(payload)
+            }
+            (FrameKind::Body, Some(header)) if received <= header.body_bytes => {
+                partial.body.extend_from_slice(&payload);
+                (received == header.body_bytes).then(|| partial.body.split().freeze())
+            }
+            _ => return Err(ClientError::UnexpectedFrame { channel, kind }),
+        };
+
+        let Some(body) = body else { return Ok(None) };
+        self.partial_messages.remove(&channel).map(|partial| partial.finish(channel, body)).transpose()
+    }
+
+    fn add_method(&mut self, channel: u16, payload: Bytes) -> Result<Option<Incoming>, ClientError> {
+        let event = match Method::decode(&payload)? {
+            Method::BasicDeliver(_) | Method::BasicGetOk(_) | Method::BasicReturn(_) => {
+                let partial = PartialMessage { method: payload, header: None, body: BytesMut::new() };
+                self.partial_messages.insert(channel, partial);
+                return Ok(None);
+            }
+            Method::ConnectionClose(ConnectionClose { reply_code, reply_text, class_id, method_id })
+            | Method::ChannelClose(ChannelClose { reply_code, reply_text, class_id, method_id }) => {
+                let reason = CloseReason {
+                    code: reply_code,
+                    text: String::from_utf8_lossy(reply_text).into_owned(),
+                    method: MethodId { class: class_id, method: method_id },
+                };
+                return Ok(Some(Incoming::Close { channel, reason }));
+            }
+            Method::BasicAck(BasicAck { delivery_tag, multiple }) => {
+                Event::Confirm(Confirm { channel, tag: delivery_tag, multiple, is_ack: true })
+            }
+            Method::BasicNack(BasicNack { delivery_tag, multiple, .. }) => {
+                Event::Confirm(Confirm { channel, tag: delivery_tag, multiple, is_ack: false })
+            }
+            Method::BasicCancel(cancel) => {
+                Event::Cancelled { channel, consumer_tag: payload.slice_ref(cancel.consumer_tag) }
+            }
+            Method::ConnectionBlocked(_) => Event::Blocked,
+            Method::ConnectionUnblocked(_) => Event::Unblocked,
+            _ => return Ok(Some(Incoming::Reply(Reply { channel, payload }))),
+        };
+
+        Ok(Some(Incoming::Event(event)))
+    }
+}
+
+impl PartialMessage {
+    fn finish(self, channel: u16, body: Bytes) -> Result<Incoming, ClientError> {
+        let payload = &self.method;
+        let properties = self.header.map(|header| header.properties).unwrap_or_default();
+        let message = |exchange, routing_key| Message {
+            exchange: payload.slice_ref(exchange),
+            routing_key: payload.slice_ref(routing_key),
+            properties,
+            body,
+        };
+
+        match Method::decode(payload)? {
+            Method::BasicDeliver(deliver) => Ok(Incoming::Event(Event::Delivery(Delivery {
+                channel,
+                consumer_tag: payload.slice_ref(deliver.consumer_tag),
+                tag: deliver.delivery_tag,
+                redelivered: deliver.redelivered,
+                message: message(deliver.exchange, deliver.routing_key),
+            }))),
+            Method::BasicGetOk(fetched) => Ok(Incoming::Fetched(Delivery {
+                channel,
+                consumer_tag: Bytes::new(),
+                tag: fetched.delivery_tag,
+                redelivered: fetched.redelivered,
+                message: message(fetched.exchange, fetched.routing_key),
+            })),
+            Method::BasicReturn(returned) => Ok(Incoming::Event(Event::Returned {
+                channel,
+                code: returned.reply_code,
+                message: message(returned.exchange, returned.routing_key),
+            })),
+            other => Err(ClientError::UnexpectedMethod { name: other.name() }),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! A small AMQP client for tests, the simulator and the load generator. It works with Quorate and with RabbitMQ.
+//!
+//! The client has no tasks and no clock. Methods that are not `async` only append to a buffer. The client reads and
+//! writes while the caller awaits it, and always does both, so it cannot deadlock with a server that also writes.
+//! Timeouts, heartbeats and reconnecting are left to the caller.
+
+mod error;
+mod event;
+mod incoming;
+mod requests;
+#[cfg(test)]
+mod tests;
+mod transport;
+mod unconfirmed;
+
+pub use error::{ClientError, CloseReason};
+pub use event::{Confirm, Delivery, Event, Message};
+pub use requests::{ConnectOptions, DeclaredQueue};
+pub use unconfirmed::Unconfirmed;
+
+use crate::codec::method::{BasicAck, BasicNack, BasicPublish, ChannelCloseOk, ConnectionCloseOk};
+use crate::codec::{Frame, Method, encode_content};
+use bytes::Bytes;
+use incoming::{Assembler, Incoming, Reply};
+use std::collections::VecDeque;
+use tokio::io::{AsyncRead, AsyncWrite};
+use transport::Transport;
+
+/// The largest frame that the client sends or accepts. It is RabbitMQ's default.
+const FRAME_BYTES_MAX: u32 = 128 << 10;
+
+/// One AMQP connection. The caller chooses the channel numbers.
+#[derive(Debug)]
+pub struct Client<S> {
+    transport: Transport<S>,
+    assembler: Assembler,
+    /// Events that arrived while the client waited for a reply.
+    events: VecDeque<Event>,
+    /// The negotiated limit for frames, in bytes.
+    frame_max: usize,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
+    /// Buffers a method that has no reply. Use [`Self::call`] for the others.
+    pub fn send<'a>(&mut self, channel: u16, method: impl Into<Method<'a>>) {
+        method.into().encode(channel, self.transport.output.inline());
+    }
+
+    /// Buffers a message. `properties` are encoded [`crate::codec::Properties`].
+    pub fn publish(&mut self, channel: u16, method: BasicPublish<'_>, properties: &[u8], body: &Bytes) {
+        self.send(channel, method);
+        encode_content(channel, properties, body, self.frame_max, &mut self.transport.output);
+    }
+
+    /// Buffers the ack of one delivery.
+    pub fn ack(&mut self, delivery: &Delivery) {
+        self.send(delivery.channel, BasicAck { delivery_tag: delivery.tag, multiple: false });
+    }
+
+    /// Buffers a nack that returns one delivery to its queue.
+    pub fn requeue(&mut self, delivery: &Delivery) {
+        self.send(delivery.channel, BasicNack { delivery_tag: delivery.tag, multiple: false, requeue: true });
+    }
+
+    /// Buffers a heartbeat.
+    pub fn send_heartbeat(&mut self) {
+        Frame::HEARTBEAT.encode(self.transport.output.inline());
+    }
+
+    /// Waits for the next event, and writes the buffered frames while it waits. Cancel safe.
+    ///
+    /// # Errors
+    /// After [`ClientError::ChannelClosed`] the other channels still work. All other errors end the connection.
+    pub async fn next_event(&mut self) -> Result<Event, ClientError> {
+        if let Some(event) = self.events.pop_front() {
+            return Ok(event);
+        }
+
+        match self.receive().await? {
+            Incoming::Event(event) => Ok(event),
+            Incoming::Reply(reply) => Err(reply.unexpected()),
+            Incoming::Fetched(_) => Err(ClientError::UnexpectedMethod { name: "basic.get-ok" }),
+            Incoming::Close { channel, reason } => Err(self.accept_close(channel, reason).await),
+        }
+    }
+
+    /// Removes the events that arrived while the client waited for replies. They remain available after an error.
+    pub fn take_events(&mut self) -> impl Iterator<Item = Event> + use<S> {
+        std::mem::take(&mut self.events).into_iter()
+    }
+
+    /// Writes all buffered frames. Cancel safe.
+    ///
+    /// # Errors
+    /// The socket failed.
+    pub async fn flush(&mut self) -> Result<(), ClientError> {
+        self.transport.flush().await
+    }
+
+    /// Waits for the reply to a method, and keeps the events that arrive before it.
+    async fn next_reply(&mut self) -> Result<Reply, ClientError> {
+        match self.next_answer().await? {
+            Answer::Reply(reply) => Ok(reply),
+            Answer::Fetched(_) => Err(ClientError::UnexpectedMethod { name: "basic.get-ok" }),
+        }
+    }
+
+    async fn next_answer(&mut self) -> Result<Answer, ClientError> {
+        loop {
+            match self.receive().await? {
+                Incoming::Event(event) => self.events.push_back(event),
+                Incoming::Reply(reply) => return Ok(Answer::Reply(reply)),
+                Incoming::Fetched(delivery) => return Ok(Answer::Fetched(delivery)),
+                Incoming::Close { channel, reason } => return Err(self.accept_close(channel, reason).await),
+            }
+        }
+    }
+
+    async fn receive(&mut self) -> Result<Incoming, ClientError> {
+        loop {
+            match self.assembler.next(&mut self.transport.input)? {
+                Some(incoming) => return Ok(incoming),
+                None => self.transport.read().await?,
+            }
+        }
+    }
+
+    /// Answers the server's `connection.close` or `channel.close`. It never waits, so its callers stay cancel safe.
+    async fn accept_close(&mut self, channel: u16, reason: CloseReason) -> ClientError {
+        if channel != 0 {
+            self.send(channel, ChannelCloseOk {});
+            return ClientError::ChannelClosed { channel, reason };
+        }
+
+        self.send(0, ConnectionCloseOk {});
+        self.transport.write_without_waiting().await;
+        ClientError::ConnectionClosed(reason)
+    }
+}
+
+/// The response to a synchronous method.
+enum Answer {
+    Reply(Reply),
+    /// The message of a `basic.get-ok`.
+    Fetched(Delivery),
+}
