@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 /// Names of the probes that must be reached.
 pub const PROBES: &[&str] = &[
+    "AMQP connection closed with its node's session",
     "attached consumer taken over",
     "backfill scan completed",
     "block compacted",

@@ -9,7 +9,19 @@ use syn::{Path, UseTree};
 const FOLDERS: &[(&str, &[&str])] = &[
     (
         "node",
-        &["config", "auth", "environment", "observe", "net", "cluster", "data", "leader", "rpc", "node"],
+        &[
+            "config",
+            "auth",
+            "environment",
+            "observe",
+            "net",
+            "cluster",
+            "data",
+            "leader",
+            "rpc",
+            "amqp",
+            "node",
+        ],
     ),
     ("dashboard", &["view", "monitor", "diagnosis", "visit", "pages", "actions", "server"]),
 ];

@@ -1,6 +1,23 @@
 //! AMQP 0-9-1 as RabbitMQ speaks it, without sockets, clocks or tasks.
 //!
-//! [`codec`] reads and writes frames. Section numbers (§) refer to the AMQP 0-9-1 specification.
+//! [`Connection`] is the server's side of one connection. It takes bytes from the client, and produces bytes for the
+//! client and [`Request`]s for the node. [`codec`] reads and writes frames, and [`topology`] translates exchanges and
+//! queues into topics and subscriptions.
+//!
+//! Section numbers (§) refer to the AMQP 0-9-1 specification.
 
 pub mod client;
 pub mod codec;
+pub mod topology;
+
+mod connection;
+mod exception;
+mod message;
+mod request;
+
+pub use connection::{Connection, Settings};
+pub use exception::{Exception, ReplyCode};
+pub use request::{
+    AttachedConsumer, Call, ConsumeRequest, Credentials, Deliveries, PublishTarget, Pulled, QueueStatus,
+    Reply, Request,
+};

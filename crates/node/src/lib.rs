@@ -4,6 +4,7 @@
 //! only difference between production and the simulator. ARCHITECTURE.md describes the modules and their allowed
 //! dependencies.
 
+mod amqp;
 mod auth;
 mod cluster;
 mod config;

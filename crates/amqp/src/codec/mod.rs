@@ -7,7 +7,7 @@ mod content;
 mod field;
 mod frame;
 #[cfg(test)]
-mod fuzz;
+pub(crate) mod fuzz;
 pub mod method;
 mod properties;
 mod table;

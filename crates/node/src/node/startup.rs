@@ -10,6 +10,7 @@ use super::registration::Registration;
 use super::replicas::Replicas;
 use super::store_cleanup::clean_up_stores;
 use super::{Addresses, Node, StartError};
+use crate::amqp::AmqpServer;
 use crate::auth::{AccessControl, AccessView, Passwords};
 use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::formation::{ForeignPeer, PeerList, find_cluster, wait_for_foreign_peer};
@@ -74,14 +75,16 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
         || AccessControl::new(token_keys.clone(), Arc::clone(clock), Arc::clone(entropy));
     let tls = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
     let tls = tls.into_iter().filter_map(|(port, tls)| Some((port, tls.clone()?))).collect();
+    let access = config.auth.enabled.then(new_access_control);
     let startup = Startup {
+        amqp: AmqpServer::new(&config, access.clone(), Arc::clone(entropy)),
         pages: Endpoints { metrics, tls, status: Arc::default(), is_restart: identity.cluster.is_some() },
         peers,
         raft: DeferredRaft::default(),
         clients: ClientServices::default(),
         client_connections: Arc::clone(&listeners.client.connection_table),
         dashboard_url: addresses.dashboard.map(|bound| config.dashboard_url(bound)).unwrap_or_default(),
-        access: config.auth.enabled.then(new_access_control),
+        access,
         config,
         environment,
         identity,
@@ -122,6 +125,7 @@ pub(super) struct Startup {
     peers: PeersService,
     raft: DeferredRaft,
     clients: ClientServices,
+    amqp: Arc<AmqpServer>,
     client_connections: Arc<ConnectionTable>,
     /// Empty if the node has no dashboard.
     dashboard_url: String,
@@ -150,6 +154,9 @@ impl Startup {
         let mut tasks = vec![tokio::spawn(peers), tokio::spawn(clients)];
         if let Some(port) = listeners.http {
             tasks.push(tokio::spawn(http::serve(port, self.pages.clone(), stop())));
+        }
+        if let Some(port) = listeners.amqp {
+            tasks.push(tokio::spawn(Arc::clone(&self.amqp).serve(port, stop())));
         }
         if let Some(port) = listeners.dashboard {
             let server = WebServer::new(&self.config, self.clients.clone(), self.access.clone(), &port);
@@ -279,7 +286,7 @@ impl Startup {
         }
     }
 
-    /// Gives the peer, client and HTTP services their dependencies, so that they start to answer requests.
+    /// Gives the peer, client, AMQP and HTTP services their dependencies, so that they start to answer requests.
     fn start_services(&self, plane: &DataPlane, handover: Handover) {
         let DataPlane { gateway, registry, state } = plane;
         let status = Arc::new(NodeStatus {
@@ -309,6 +316,7 @@ impl Startup {
         let access = AccessService { gateway: gateway.clone(), passwords: self.passwords() };
         self.clients
             .serve(Guarded { gateway: gateway.clone(), inboxes, access, cluster: cluster.clone() }, proxy);
+        self.amqp.start(gateway.clone());
         // Both are set only here, once.
         drop(self.pages.status.set(status));
         drop(self.serving.set(cluster));

@@ -97,6 +97,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
         number().prop_map(|seconds| Op::Shard(ShardOp::ConfigureSubscription {
             subscription: sub("s0"),
             settings: vec![SubscriptionSetting::ExpiresAfter(Some(Duration::from_secs(seconds)))],
+            annotations: Vec::new(),
             mode: ConfigureMode::KeepMessages,
         })),
         number().prop_map(|offset| Op::Shard(ShardOp::Cancel { topic: topic(TOPICS[0]), offset })),

@@ -13,7 +13,7 @@ use quorate_machine::{Op, Settlement, ShardOp, Verdict};
 use quorate_types::{ConsumerId, Reason, Refusal};
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::Poll;
 use std::time::Duration;
 
 /// A consumer that is attached to a subscription. Dropping it detaches it, which requeues its messages.
@@ -103,30 +103,23 @@ impl Consumer {
         !self.runs.is_empty() || self.channel.has_runs()
     }
 
-    /// Waits until granted messages can be read. Cancel safe.
+    /// Waits until granted messages can be read. Cancel safe. Of several such futures, only the last polled one is woken.
     ///
     /// # Errors
     /// The refusal with which the shard or this node has closed the consumer. Every later call returns it too.
-    pub(crate) async fn ready(&self) -> Result<(), Refusal> {
-        poll_fn(|context| self.poll_ready(context)).await
-    }
+    pub(crate) fn ready(&self) -> impl Future<Output = Result<(), Refusal>> + Send + use<> {
+        let channel = Arc::clone(&self.channel);
+        let has_runs = !self.runs.is_empty();
 
-    /// Like [`Self::ready`], for a task that waits for many consumers. Only the waker of the last poll is woken.
-    pub(crate) fn poll_ready(&self, context: &Context<'_>) -> Poll<Result<(), Refusal>> {
-        match self.channel.poll_runs(context) {
-            Poll::Pending if !self.runs.is_empty() => Poll::Ready(Ok(())),
+        poll_fn(move |context| match channel.poll_runs(context) {
+            Poll::Pending if has_runs => Poll::Ready(Ok(())),
             poll => poll,
-        }
+        })
     }
 
     /// Waits until the shard or this node closes the consumer, and returns the reason. Cancel safe.
     pub(crate) async fn closed(&self) -> Refusal {
-        poll_fn(|context| self.poll_closed(context)).await
-    }
-
-    /// Like [`Self::closed`], for a task that waits for many consumers. Only the waker of the last poll is woken.
-    pub(crate) fn poll_closed(&self, context: &Context<'_>) -> Poll<Refusal> {
-        self.channel.poll_closed(context)
+        poll_fn(|context| self.channel.poll_closed(context)).await
     }
 
     /// Reads the next granted messages. Waits for the disk, but not for grants. The result is empty if no granted

@@ -54,6 +54,9 @@ impl Default for ForwarderOptions {
 pub(crate) enum Numbering {
     /// The operation gets the next sequence number of the gateway's own session.
     Gateway,
+    /// Like `Gateway`, but the operation fails with `UNAVAILABLE` if this session of the gateway has ended. Operations
+    /// can be lost with a session, so a later one in the next session would leave a gap.
+    GatewaySession(SessionId),
     /// The client has numbered the operation.
     Client {
         /// The client's session.
@@ -63,6 +66,13 @@ pub(crate) enum Numbering {
     },
     /// The operation has no sequence number, because it opens or closes a session.
     None,
+}
+
+impl Numbering {
+    /// Whether the gateway's session numbers the operation.
+    pub(super) fn is_gateway(self) -> bool {
+        matches!(self, Self::Gateway | Self::GatewaySession(_))
+    }
 }
 
 /// An operation for a group.

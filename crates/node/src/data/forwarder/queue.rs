@@ -105,7 +105,13 @@ impl Queue {
                 continue;
             }
             let origin = match queued_op.numbering {
-                Numbering::Gateway => {
+                Numbering::GatewaySession(required) if required != session => {
+                    let text = "the node's session with the group ended before the operation was applied";
+                    queued_op.complete(session, Err(Refusal::new(Reason::Unavailable, text)));
+                    self.trim();
+                    continue;
+                }
+                Numbering::Gateway | Numbering::GatewaySession(_) => {
                     let sequence = *queued_op.gateway_sequence.get_or_insert_with(|| {
                         self.session = Some((session, next_sequence + 1));
                         next_sequence
@@ -144,7 +150,7 @@ impl Queue {
                 return NextStep::Resend(Refusal::new(Reason::Overloaded, text));
             }
             // No earlier operation can fill this gap in the gateway's own sequence, so start a new session.
-            Err(Reason::SequenceGap | Reason::SessionNotFound) if numbering == Numbering::Gateway => {
+            Err(Reason::SequenceGap | Reason::SessionNotFound) if numbering.is_gateway() => {
                 return NextStep::OpenSession;
             }
             // The operation may have been applied before its session ended, so its outcome is unknown.
@@ -169,12 +175,11 @@ impl Queue {
     fn has_predecessor(&self, index: usize) -> bool {
         let mut unanswered = self.ops.iter().take(index).filter(|earlier| !earlier.is_answered());
         unanswered.any(|earlier| match (earlier.numbering, self.ops[index].numbering) {
-            (Numbering::Gateway, Numbering::Gateway) => true,
             (
                 Numbering::Client { session: a, sequence: n },
                 Numbering::Client { session: b, sequence: m },
             ) => a == b && n < m,
-            _ => false,
+            (earlier, later) => earlier.is_gateway() && later.is_gateway(),
         })
     }
 
@@ -195,7 +200,7 @@ impl Queue {
         let old_session = self.session.take().map_or(SessionId::NONE, |(session, _)| session);
         let sent_count = std::mem::take(&mut self.sent_count);
         for (index, op) in self.ops.iter_mut().enumerate().filter(|(_, op)| !op.is_answered()) {
-            if op.numbering != Numbering::Gateway {
+            if !op.numbering.is_gateway() {
                 // Not in the gateway's session. If it was sent, its answer may have been in transit.
                 op.outcome_unknown |= index < sent_count;
             } else if op.outcome_unknown {

@@ -69,6 +69,22 @@ fn nothing_is_sent_before_the_session_is_open() {
 }
 
 #[test]
+fn operation_for_one_session_is_not_sent_in_the_next() {
+    let mut queue = open();
+    let mut lost = push(&mut queue, Numbering::GatewaySession(SESSION), Op::Tick);
+    assert_eq!(send_all(&mut queue), [(0, numbered(SESSION, 1))]);
+    queue.link_lost();
+    let mut later = push(&mut queue, Numbering::GatewaySession(SESSION), Op::Tick);
+
+    queue.session_lost();
+    queue.session_opened(SessionId::new(8));
+
+    assert_eq!(send_all(&mut queue), []);
+    assert_eq!(lost.try_recv().unwrap().reply.unwrap_err().reason, Reason::NoQuorum);
+    assert_eq!(later.try_recv().unwrap().reply.unwrap_err().reason, Reason::Unavailable);
+}
+
+#[test]
 fn an_operation_whose_caller_has_gone_is_not_sent_late() {
     let mut queue = Queue::default();
     let gone = push_with_policy(&mut queue, Numbering::Gateway, Op::Tick, OnCallerGone::Discard);

@@ -132,7 +132,7 @@ fn target_topic(op: &Op) -> Option<&TopicName> {
 
     match op {
         // The state machine refuses a topic that is its own alternate, with a better explanation.
-        ShardOp::CreateTopic { topic, config } => {
+        ShardOp::CreateTopic { topic, config, .. } => {
             config.alternate_topic.as_ref().filter(|target| *target != topic)
         }
         ShardOp::ConfigureTopic { settings, .. } => settings.iter().find_map(|setting| match setting {

@@ -1,0 +1,65 @@
+//! Turns the shard's answers to publishes and commits into confirms, returns and exceptions.
+
+use super::Connection;
+use super::batch::SubmittedBatch;
+use super::channel::commit_exception;
+use super::operations::Unanswered;
+use crate::exception::ReplyCode;
+use quorate_machine::{Answer, Appended, RenderedReply};
+use quorate_types::Refusal;
+
+impl Connection {
+    /// Answers the oldest unanswered [`crate::Request::Submit`]. A refusal must be final. If the outcome of the operation
+    /// is unknown, call [`Self::abort`] instead.
+    pub fn answered(&mut self, reply: RenderedReply) {
+        // An aborted connection has forgotten its operations.
+        let Some(operation) = self.context.operations.pop_answered() else { return };
+
+        match (&operation, reply) {
+            (Unanswered::Publish(batch), Ok(Answer::Published { outcomes, .. })) => {
+                self.report_outcomes(
+                    batch,
+                    outcomes.into_iter().map(|outcome| outcome.map_err(Refusal::from)),
+                );
+            }
+            (Unanswered::Publish(batch), Err(refusal)) => {
+                self.report_outcomes(batch, std::iter::repeat(Err(refusal)))
+            }
+            (Unanswered::Commit { channel, batch }, Ok(Answer::Committed { appended, .. })) => {
+                self.with_channel(*channel, |channel, context| channel.committed(batch, &appended, context));
+            }
+            (Unanswered::Commit { channel, .. }, Err(refusal)) => {
+                self.close_channel(*channel, commit_exception(&refusal));
+            }
+            // A settle is refused only if the queue was deleted, and its messages with it.
+            (Unanswered::Settle { .. }, _) => {}
+            (_, Ok(answer)) => {
+                self.abort(ReplyCode::InternalError.because(format_args!("unexpected answer {answer:?}")))
+            }
+        }
+
+        let mut previous = None;
+        for number in operation.awaited_by().filter(|number| previous.replace(*number) != Some(*number)) {
+            self.with_channel(number, |channel, context| {
+                channel.send_confirms(context);
+                Ok(())
+            });
+        }
+        self.continue_closing();
+    }
+
+    /// No channel proceeds until all outcomes are reported, because its next method must follow all of its confirms.
+    fn report_outcomes(
+        &mut self,
+        batch: &SubmittedBatch,
+        outcomes: impl Iterator<Item = Result<Appended, Refusal>>,
+    ) {
+        for (publish, outcome) in batch.publishes.iter().zip(outcomes) {
+            let Some(channel) = self.channels.get_mut(&publish.channel) else { continue };
+
+            if let Err(exception) = channel.published(publish, &batch.fragments, outcome, &mut self.context) {
+                return self.abort(exception);
+            }
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The consumers of a channel.
+//!
+//! Every unacked message is leased to a consumer, and a detach would requeue it. So `basic.get` uses a passive consumer,
+//! the *getter* of its queue, and a cancelled consumer is only *retired*: it is detached after its last settle.
+
+use super::Context;
+use crate::request::{AttachedConsumer, Request};
+use quorate_machine::ConsumerToken;
+use quorate_types::{ConsumerId, SubscriptionName};
+use std::collections::BTreeMap;
+
+/// The most getters of a channel. A client that polls more queues makes the node attach its getters again.
+const GETTERS_MAX: usize = 64;
+
+/// The attached consumers of a channel.
+#[derive(Debug, Default)]
+pub(super) struct Consumers {
+    by_id: BTreeMap<ConsumerId, Consumer>,
+    by_tag: BTreeMap<Box<[u8]>, ConsumerId>,
+    getters: BTreeMap<SubscriptionName, ConsumerId>,
+}
+
+#[derive(Debug)]
+pub(super) struct Consumer {
+    pub(super) queue: SubscriptionName,
+    pub(super) token: ConsumerToken,
+    pub(super) role: Role,
+    /// Number of delivered messages whose settlement is not yet submitted.
+    pub(super) unsettled: u64,
+}
+
+#[derive(Debug)]
+pub(super) enum Role {
+    /// Created by `basic.consume`. With `no_ack`, the server acks each message when it sends it.
+    Active {
+        tag: Box<[u8]>,
+        no_ack: bool,
+    },
+    Getter,
+    Retired,
+}
+
+impl Consumers {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
+    pub(super) fn has_active(&self) -> bool {
+        !self.by_tag.is_empty()
+    }
+
+    pub(super) fn into_ids(self) -> Vec<ConsumerId> {
+        self.by_id.into_keys().collect()
+    }
+
+    /// Returns `None` if the consumer's queue was deleted.
+    pub(super) fn get_mut(&mut self, id: ConsumerId) -> Option<&mut Consumer> {
+        self.by_id.get_mut(&id)
+    }
+
+    pub(super) fn with_tag(&self, tag: &[u8]) -> Option<ConsumerId> {
+        self.by_tag.get(tag).copied()
+    }
+
+    pub(super) fn getter(&self, queue: &SubscriptionName) -> Option<ConsumerId> {
+        self.getters.get(queue).copied()
+    }
+
+    pub(super) fn add_active(
+        &mut self,
+        attached: AttachedConsumer,
+        queue: SubscriptionName,
+        tag: Box<[u8]>,
+        no_ack: bool,
+    ) {
+        self.by_tag.insert(tag.clone(), attached.id);
+        self.add(attached, queue, Role::Active { tag, no_ack });
+    }
+
+    /// Makes a consumer the getter of its queue, unless it already is.
+    pub(super) fn set_getter(
+        &mut self,
+        attached: AttachedConsumer,
+        queue: SubscriptionName,
+        context: &mut Context,
+    ) {
+        match self.getter(&queue) {
+            Some(id) if id == attached.id => return,
+            // The node replaces a getter only if its queue was deleted.
+            Some(id) => drop(self.remove(id)),
+            None => {}
+        }
+
+        if self.getters.len() >= GETTERS_MAX
+            && let Some((_, id)) = self.getters.pop_first()
+        {
+            self.retire(id);
+            self.record_settled(id, 0, context);
+        }
+
+        self.getters.insert(queue.clone(), attached.id);
+        self.add(attached, queue, Role::Getter);
+    }
+
+    /// Frees the tag of a consumer, and keeps the consumer for its unsettled messages.
+    pub(super) fn retire(&mut self, id: ConsumerId) {
+        if let Some(consumer) = self.remove(id) {
+            self.by_id.insert(id, Consumer { role: Role::Retired, ..consumer });
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: ConsumerId) -> Option<Consumer> {
+        let consumer = self.by_id.remove(&id)?;
+
+        match &consumer.role {
+            Role::Active { tag, .. } => self.by_tag.remove(tag),
+            Role::Getter => self.getters.remove(&consumer.queue),
+            Role::Retired => None,
+        };
+        Some(consumer)
+    }
+
+    /// Records that the settlement of `count` messages was submitted, and detaches a retired consumer after its last one.
+    pub(super) fn record_settled(&mut self, id: ConsumerId, count: u64, context: &mut Context) {
+        let Some(consumer) = self.by_id.get_mut(&id) else { return };
+        consumer.unsettled -= count;
+
+        if consumer.unsettled == 0 && matches!(consumer.role, Role::Retired) {
+            self.by_id.remove(&id);
+            context.request(Request::Detach(id));
+        }
+    }
+
+    fn add(&mut self, attached: AttachedConsumer, queue: SubscriptionName, role: Role) {
+        self.by_id.insert(attached.id, Consumer { queue, token: attached.token, role, unsettled: 0 });
+    }
+}

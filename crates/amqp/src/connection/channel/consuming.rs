@@ -1,0 +1,232 @@
+//! Starts and cancels consumers, and sends their messages.
+
+use super::calls::{Continuation, PendingCall, to_count};
+use super::consumers::{Consumer, Role};
+use super::unacked::TagRun;
+use super::{Channel, Context, Phase};
+use crate::codec::method::{
+    BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGet, BasicGetEmpty, BasicGetOk, BasicQos,
+    BasicQosOk,
+};
+use crate::codec::{Table, Value};
+use crate::exception::{Exception, ReplyCode};
+use crate::message::StoredMessage;
+use crate::request::{Call, ConsumeRequest, Deliveries, Pulled};
+use crate::topology::{Resource, exchange_of_topic, generate_name};
+use quorate_machine::Verdict;
+use quorate_types::{ConsumerId, SubscriptionName};
+
+/// The pseudo-queue of RabbitMQ's direct reply-to.
+const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
+
+/// Consumer arguments that change which messages are delivered, and that Quorate does not support.
+const UNSUPPORTED_ARGUMENTS: [&str; 2] = ["x-consumer-timeout", "x-stream-offset"];
+
+impl Channel {
+    pub(super) fn set_prefetch(&mut self, qos: BasicQos, context: &mut Context) -> Result<(), Exception> {
+        if qos.prefetch_size != 0 {
+            return Err(
+                ReplyCode::NotImplemented.because(format_args!("prefetch_size!=0 ({})", qos.prefetch_size))
+            );
+        }
+
+        // As in RabbitMQ, a limit for each consumer replaces the limit for the channel.
+        self.session.has_global_prefetch = qos.global && qos.prefetch_count > 0;
+        if self.session.has_global_prefetch && self.session.consumers.has_active() {
+            return Err(
+                ReplyCode::NotImplemented.because("this version of Quorate does not support global qos")
+            );
+        }
+        if !qos.global {
+            self.session.prefetch = qos.prefetch_count;
+        }
+
+        context.send(self.number, BasicQosOk {});
+        Ok(())
+    }
+
+    pub(super) fn consume(
+        &mut self,
+        method: &BasicConsume<'_>,
+        context: &mut Context,
+    ) -> Result<(), Exception> {
+        let queue = self.queue_name(method.queue)?;
+        let resource = Resource::queue(queue.as_str(), &context.virtual_host);
+
+        if self.session.consumers.with_tag(method.consumer_tag).is_some() {
+            let tag = String::from_utf8_lossy(method.consumer_tag);
+            return Err(ReplyCode::NotAllowed.because(format_args!("attempt to reuse consumer tag '{tag}'")));
+        }
+        if self.session.has_global_prefetch {
+            return Err(
+                ReplyCode::NotImplemented.because(format_args!("{resource} does not support global qos"))
+            );
+        }
+        if queue.as_str() == DIRECT_REPLY_TO {
+            return Err(Exception::unsupported("direct reply-to"));
+        }
+        let priority = parse_arguments(method.arguments, resource)?;
+
+        let credit_max = context.settings.limits.credit_max;
+        let is_unlimited = method.no_ack || self.session.prefetch == 0;
+        let credit = if is_unlimited { credit_max } else { credit_max.min(self.session.prefetch.into()) };
+        let tag = match method.consumer_tag {
+            b"" => generate_name("amq.ctag-", &*context.settings.entropy).into_bytes().into(),
+            tag => tag.into(),
+        };
+
+        let call = Call::Consume(ConsumeRequest {
+            queue: queue.clone(),
+            credit,
+            priority,
+            exclusive: method.exclusive,
+        });
+        let pending =
+            PendingCall::new(BasicConsume::ID, Continuation::Consume { queue, tag, no_ack: method.no_ack });
+        self.start_call(call, pending.with_no_wait(method.no_wait), context);
+        Ok(())
+    }
+
+    pub(super) fn cancel(&mut self, method: &BasicCancel<'_>, context: &mut Context) {
+        let consumers = &mut self.session.consumers;
+        let Some(id) = consumers.with_tag(method.consumer_tag) else {
+            return self.answer(BasicCancelOk { consumer_tag: method.consumer_tag }, method.no_wait, context);
+        };
+
+        let call = if consumers.get_mut(id).is_some_and(|consumer| consumer.unsettled > 0) {
+            consumers.retire(id);
+            Call::Cancel(id)
+        } else {
+            consumers.remove(id);
+            Call::Detach(vec![id])
+        };
+
+        let pending =
+            PendingCall::new(BasicCancel::ID, Continuation::Cancel { tag: method.consumer_tag.into() });
+        self.start_call(call, pending.with_no_wait(method.no_wait), context);
+    }
+
+    /// Forgets a consumer that the shard has detached. The client may still settle its messages, without an effect.
+    pub(in crate::connection) fn queue_deleted(&mut self, id: ConsumerId, context: &mut Context) {
+        if let Some(Consumer { role: Role::Active { tag, .. }, .. }) = self.session.consumers.remove(id)
+            && context.client.understands_cancel
+        {
+            context.send(self.number, BasicCancel { consumer_tag: &tag, no_wait: true });
+        }
+    }
+
+    /// Returns whether the messages were sent.
+    pub(in crate::connection) fn deliver(
+        &mut self,
+        id: ConsumerId,
+        deliveries: &Deliveries,
+        context: &mut Context,
+    ) -> Result<bool, Exception> {
+        let (Phase::Open, Some(Consumer { role: Role::Active { tag, no_ack }, .. })) =
+            (&self.phase, self.session.consumers.get_mut(id))
+        else {
+            return Ok(false);
+        };
+
+        let first_tag = self.session.unacked.next_tags(deliveries.messages.len() as u64);
+        for (delivery_tag, stored) in (first_tag..).zip(&deliveries.messages) {
+            let message = StoredMessage::parse(stored)?;
+            let method = BasicDeliver {
+                consumer_tag: tag,
+                delivery_tag,
+                redelivered: deliveries.attempt > 1,
+                exchange: exchange_of_topic(&deliveries.topic),
+                routing_key: message.routing_key(),
+            };
+            context.send_message(self.number, method, &message);
+        }
+
+        let no_ack = *no_ack;
+        self.record_sent(id, first_tag, deliveries, no_ack, context);
+        Ok(true)
+    }
+
+    pub(super) fn get(&mut self, method: &BasicGet<'_>, context: &mut Context) -> Result<(), Exception> {
+        let queue = self.queue_name(method.queue)?;
+        let call = Call::Get { queue: queue.clone(), consumer: self.session.consumers.getter(&queue) };
+
+        self.start_call(
+            call,
+            PendingCall::new(BasicGet::ID, Continuation::Get { queue, no_ack: method.no_ack }),
+            context,
+        );
+        Ok(())
+    }
+
+    pub(super) fn finish_get(
+        &mut self,
+        queue: SubscriptionName,
+        no_ack: bool,
+        pulled: Pulled,
+        context: &mut Context,
+    ) -> Result<(), Exception> {
+        if let Some(getter) = pulled.consumer {
+            self.session.consumers.set_getter(getter, queue, context);
+        }
+
+        let stored = pulled.message.as_ref().and_then(|deliveries| deliveries.messages.first());
+        let (Some(getter), Some(deliveries), Some(stored)) = (pulled.consumer, &pulled.message, stored)
+        else {
+            context.send(self.number, BasicGetEmpty::default());
+            return Ok(());
+        };
+
+        let message = StoredMessage::parse(stored)?;
+        let method = BasicGetOk {
+            delivery_tag: self.session.unacked.next_tags(1),
+            redelivered: deliveries.attempt > 1,
+            exchange: exchange_of_topic(&deliveries.topic),
+            routing_key: message.routing_key(),
+            message_count: to_count(pulled.remaining),
+        };
+        context.send_message(self.number, method, &message);
+
+        self.record_sent(getter.id, method.delivery_tag, deliveries, no_ack, context);
+        Ok(())
+    }
+
+    /// Acks messages that the client will not settle, or else remembers their tags.
+    fn record_sent(
+        &mut self,
+        id: ConsumerId,
+        first_tag: u64,
+        deliveries: &Deliveries,
+        no_ack: bool,
+        context: &mut Context,
+    ) {
+        let count = deliveries.messages.len() as u64;
+        debug_assert!(count > 0, "the node delivers at least one message");
+
+        let Deliveries { first_position, attempt, .. } = *deliveries;
+        let run = TagRun { first_tag, count, consumer: id, first_position, attempt };
+
+        if no_ack {
+            context.operations.settle(self.number, id, run.settlement(Verdict::Ack));
+        } else if let Some(consumer) = self.session.consumers.get_mut(id) {
+            consumer.unsettled += count;
+            self.session.unacked.insert(run);
+        }
+    }
+}
+
+/// Checks the arguments of a consumer, and returns its priority. Unknown arguments are ignored, as in RabbitMQ.
+fn parse_arguments(arguments: Table<'_>, queue: Resource<'_>) -> Result<i32, Exception> {
+    if let Some(argument) = UNSUPPORTED_ARGUMENTS.iter().find(|name| arguments.get(name).is_some()) {
+        return Err(Exception::unsupported(format_args!("the consumer argument '{argument}'")));
+    }
+
+    let Some(argument) = arguments.entry("x-priority") else { return Ok(0) };
+    let Value::Integer(priority) = argument.value else {
+        return Err(queue.invalid_argument(
+            "x-priority",
+            format_args!("\"expected integer, got {}\"", argument.type_name),
+        ));
+    };
+
+    Ok(i32::try_from(priority).unwrap_or(if priority < 0 { i32::MIN } else { i32::MAX }))
+}

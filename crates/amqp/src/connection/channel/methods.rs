@@ -1,0 +1,83 @@
+//! Passes each method of an open channel to its handler.
+
+use super::{Channel, Context, Progress};
+use crate::codec::Method;
+use crate::codec::method::{AccessRequestOk, BasicRecoverOk, ChannelFlow, ChannelFlowOk};
+use crate::exception::{Exception, ReplyCode};
+use quorate_machine::Verdict;
+
+impl Channel {
+    pub(super) fn process_method(
+        &mut self,
+        method: Method<'_>,
+        context: &mut Context,
+    ) -> Result<Progress, Exception> {
+        match method {
+            Method::BasicPublish(publish) => return self.begin_publish(&publish, context),
+            Method::BasicAck(ack) => self.settle(ack.delivery_tag, ack.multiple, Verdict::Ack, context)?,
+            Method::BasicNack(nack) => {
+                self.settle(nack.delivery_tag, nack.multiple, refusal(nack.requeue), context)?
+            }
+            Method::BasicReject(reject) => {
+                self.settle(reject.delivery_tag, false, refusal(reject.requeue), context)?
+            }
+            Method::BasicRecoverAsync(recover) => self.recover(recover.requeue, context)?,
+            _ if context.operations.is_awaited_by(self.number) => return Ok(Progress::Deferred),
+            _ => self.process_synchronous_method(method, context)?,
+        }
+        Ok(Progress::Done)
+    }
+
+    fn process_synchronous_method(
+        &mut self,
+        method: Method<'_>,
+        context: &mut Context,
+    ) -> Result<(), Exception> {
+        match method {
+            Method::ChannelOpen(_) => {
+                return Err(ReplyCode::ChannelError.because("second 'channel.open' seen"));
+            }
+            Method::ChannelClose(_) => self.close(context),
+            Method::ChannelFlow(ChannelFlow { active: true }) => {
+                context.send(self.number, ChannelFlowOk { active: true })
+            }
+            Method::ChannelFlow(_) => return Err(ReplyCode::NotImplemented.because("active=false")),
+            // AMQP 0-9-1 has removed this method, but older clients still send it.
+            Method::AccessRequest(_) => context.send(self.number, AccessRequestOk { ticket: 1 }),
+
+            Method::ExchangeDeclare(declare) => self.declare_exchange(&declare, context)?,
+            Method::ExchangeDelete(delete) => self.delete_exchange(&delete, context)?,
+            Method::ExchangeBind(bind) => self.bind_exchange(&bind, context)?,
+            Method::ExchangeUnbind(unbind) => self.unbind_exchange(&unbind, context)?,
+            Method::QueueDeclare(declare) => self.declare_queue(&declare, context)?,
+            Method::QueueBind(bind) => self.bind_queue(&bind, context)?,
+            Method::QueueUnbind(unbind) => self.unbind_queue(&unbind, context)?,
+            Method::QueuePurge(purge) => self.purge_queue(&purge, context)?,
+            Method::QueueDelete(delete) => self.delete_queue(&delete, context)?,
+
+            Method::BasicQos(qos) => self.set_prefetch(qos, context)?,
+            Method::BasicConsume(consume) => self.consume(&consume, context)?,
+            Method::BasicCancel(cancel) => self.cancel(&cancel, context),
+            // Some clients answer the server's `basic.cancel`, although it asks for no answer.
+            Method::BasicCancelOk(_) => {}
+            Method::BasicGet(get) => self.get(&get, context)?,
+            Method::BasicRecover(recover) => {
+                self.recover(recover.requeue, context)?;
+                context.send(self.number, BasicRecoverOk {});
+            }
+
+            Method::ConfirmSelect(select) => self.select_confirms(select, context)?,
+            Method::TxSelect(_) => self.select_transactions(context)?,
+            Method::TxCommit(_) => self.commit(context)?,
+            Method::TxRollback(_) => self.roll_back(context)?,
+
+            _ => return Err(ReplyCode::CommandInvalid.because("unimplemented method")),
+        }
+        Ok(())
+    }
+}
+
+/// The verdict for a nack or a reject. A requeue is never a release, which would hide that the message is redelivered.
+fn refusal(requeue: bool) -> Verdict {
+    if requeue { Verdict::Nack } else { Verdict::Reject }
+}

@@ -1,0 +1,255 @@
+//! One channel of a connection.
+//!
+//! The frames of a channel are processed in order. A frame that cannot be processed yet is *deferred*, together with all
+//! later frames of the channel, while other channels continue. A channel waits for these reasons:
+//!
+//! - It has made a [`Call`]. Later methods must not run if the call fails.
+//! - A synchronous method follows unanswered publishes, whose effects and errors must come first.
+//! - A publish has arrived while the connection is blocked.
+
+mod calls;
+mod consumers;
+mod consuming;
+mod declarations;
+mod methods;
+mod publishing;
+mod settling;
+mod transaction;
+mod unacked;
+
+pub(super) use transaction::commit_exception;
+
+use super::context::Context;
+use super::frames::decode_method;
+use crate::codec::method::{ChannelClose, ChannelCloseOk, ChannelOpenOk};
+use crate::codec::{Frame, FrameKind, Method};
+use crate::exception::{Exception, ReplyCode};
+use crate::request::Call;
+use bytes::{Buf, BytesMut};
+use calls::{Continuation, PendingCall};
+use consumers::Consumers;
+use publishing::{Confirms, Content};
+use quorate_types::SubscriptionName;
+use transaction::Transaction;
+use unacked::Unacked;
+
+/// The state of one channel number.
+#[derive(Debug)]
+pub(super) struct Channel {
+    number: u16,
+    phase: Phase,
+    /// Complete, encoded frames that wait to be processed.
+    deferred: BytesMut,
+    call: Option<PendingCall>,
+    session: Session,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// The client has not opened the channel, or has closed it.
+    Closed,
+    Open,
+    /// `channel.close` is sent when the earlier operations are answered and the consumers are detached.
+    Failed(Exception),
+    /// The server has sent `channel.close`, and discards frames until the client answers.
+    AwaitingCloseOk,
+}
+
+/// The state that begins with `channel.open`.
+#[derive(Debug, Default)]
+struct Session {
+    /// The message whose frames are arriving.
+    content: Option<Content>,
+    /// Set by `confirm.select`.
+    confirms: Option<Confirms>,
+    /// Set by `tx.select`.
+    transaction: Option<Transaction>,
+    consumers: Consumers,
+    unacked: Unacked,
+    /// The limit on unacked messages for each later consumer. 0 means no limit.
+    prefetch: u16,
+    /// Whether the client has set a limit for the whole channel.
+    has_global_prefetch: bool,
+    /// The queue that an empty queue name stands for.
+    last_declared_queue: Option<SubscriptionName>,
+}
+
+/// Whether a frame was processed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Done,
+    /// The frame must be tried again later.
+    Deferred,
+}
+
+impl Channel {
+    /// Creates a channel that expects `channel.open`.
+    pub(super) fn new(number: u16) -> Self {
+        Self {
+            number,
+            phase: Phase::Closed,
+            deferred: BytesMut::new(),
+            call: None,
+            session: Session::default(),
+        }
+    }
+
+    /// Whether the connection can forget the channel.
+    pub(super) fn is_closed(&self) -> bool {
+        matches!(self.phase, Phase::Closed) && self.deferred.is_empty()
+    }
+
+    pub(super) fn has_call(&self) -> bool {
+        self.call.is_some()
+    }
+
+    pub(super) fn deferred_bytes(&self) -> usize {
+        self.deferred.len()
+    }
+
+    /// The memory of the incomplete message and of the open transaction, in bytes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let Session { content, transaction, .. } = &self.session;
+        content.as_ref().map_or(0, Content::memory_bytes)
+            + transaction.as_ref().map_or(0, Transaction::memory_bytes)
+    }
+
+    pub(super) fn receive(&mut self, frame: Frame<'_>, context: &mut Context) -> Result<(), Exception> {
+        if !self.deferred.is_empty() || self.process(frame, context)? == Progress::Deferred {
+            frame.encode(&mut self.deferred);
+        }
+        Ok(())
+    }
+
+    /// Handles the result of an event, and then processes deferred frames until the channel must wait again.
+    ///
+    /// # Errors
+    /// An exception that closes the connection. The channel handles the others itself.
+    pub(super) fn proceed(
+        &mut self,
+        result: Result<(), Exception>,
+        context: &mut Context,
+    ) -> Result<(), Exception> {
+        result.or_else(|exception| self.fail(exception))?;
+        self.close_if_failed(context);
+
+        if self.deferred.is_empty() {
+            return Ok(());
+        }
+
+        let mut deferred = std::mem::take(&mut self.deferred);
+        while let Ok(Some(frame)) = Frame::decode(&deferred, usize::MAX) {
+            match self.process(frame, context) {
+                Ok(Progress::Deferred) => break,
+                Ok(Progress::Done) => {}
+                Err(exception) => self.fail(exception)?,
+            }
+            deferred.advance(frame.encoded_len());
+            self.close_if_failed(context);
+        }
+
+        if !deferred.is_empty() {
+            self.deferred = deferred;
+        }
+        Ok(())
+    }
+
+    /// Begins to close the channel. Returns the exception instead if it closes the connection.
+    fn fail(&mut self, exception: Exception) -> Result<(), Exception> {
+        if exception.code.closes_connection() {
+            return Err(exception);
+        }
+
+        if matches!(self.phase, Phase::Open) {
+            self.phase = Phase::Failed(exception);
+        }
+        Ok(())
+    }
+
+    fn close_if_failed(&mut self, context: &mut Context) {
+        let Phase::Failed(exception) = &self.phase else { return };
+        if self.has_call() || context.operations.is_awaited_by(self.number) {
+            return;
+        }
+
+        if !self.session.consumers.is_empty() {
+            return self.detach_consumers(Continuation::Nothing, context);
+        }
+
+        let close = ChannelClose {
+            reply_code: exception.code as u16,
+            reply_text: exception.text.as_bytes(),
+            class_id: exception.method.class,
+            method_id: exception.method.method,
+        };
+        context.send(self.number, close);
+
+        self.phase = Phase::AwaitingCloseOk;
+        self.session = Session::default();
+    }
+
+    /// Handles the client's `channel.close`. The answer follows the detach, so that the client finds its unacked messages
+    /// in the queue again.
+    fn close(&mut self, context: &mut Context) {
+        if self.session.consumers.is_empty() {
+            self.finish_closing(context);
+        } else {
+            self.detach_consumers(Continuation::Close, context);
+        }
+    }
+
+    fn finish_closing(&mut self, context: &mut Context) {
+        context.send(self.number, ChannelCloseOk {});
+
+        self.phase = Phase::Closed;
+        self.session = Session::default();
+    }
+
+    fn detach_consumers(&mut self, continuation: Continuation, context: &mut Context) {
+        let consumers = std::mem::take(&mut self.session.consumers).into_ids();
+        self.start_call(Call::Detach(consumers), PendingCall::new(ChannelClose::ID, continuation), context);
+    }
+
+    fn process(&mut self, frame: Frame<'_>, context: &mut Context) -> Result<Progress, Exception> {
+        if self.has_call() {
+            return Ok(Progress::Deferred);
+        }
+
+        match self.phase {
+            Phase::Open if self.session.content.is_some() => self.receive_content(frame, context)?,
+            Phase::Open => {
+                let method = expect_method(frame)?;
+                return self
+                    .process_method(method, context)
+                    .map_err(|exception| exception.caused_by(method.id()));
+            }
+            Phase::Closed => self.open(expect_method(frame)?, context)?,
+            Phase::Failed(_) => return Ok(Progress::Deferred),
+            Phase::AwaitingCloseOk => match expect_method(frame) {
+                // Both sides may send `channel.close` at the same time. Each then answers the other.
+                Ok(Method::ChannelClose(_)) => context.send(self.number, ChannelCloseOk {}),
+                Ok(Method::ChannelCloseOk(_)) => self.phase = Phase::Closed,
+                _ => {}
+            },
+        }
+        Ok(Progress::Done)
+    }
+
+    fn open(&mut self, method: Method<'_>, context: &mut Context) -> Result<(), Exception> {
+        let Method::ChannelOpen(_) = method else {
+            return Err(ReplyCode::ChannelError.because("expected 'channel.open'").caused_by(method.id()));
+        };
+
+        self.phase = Phase::Open;
+        context.send(self.number, ChannelOpenOk::default());
+        Ok(())
+    }
+}
+
+fn expect_method(frame: Frame<'_>) -> Result<Method<'_>, Exception> {
+    if frame.kind != FrameKind::Method {
+        return Err(ReplyCode::UnexpectedFrame.because("expected method frame, got non method frame instead"));
+    }
+
+    decode_method(frame.payload)
+}

@@ -1,0 +1,286 @@
+//! Receives published messages, and sends their confirms and returns.
+
+use super::calls::{Continuation, PendingCall};
+use super::{Channel, Context, Progress};
+use crate::codec::method::{BasicAck, BasicNack, BasicPublish, BasicReturn, ConfirmSelect, ConfirmSelectOk};
+use crate::codec::{ContentHeader, Frame, FrameKind, Properties};
+use crate::connection::batch::{Message, Publish};
+use crate::exception::{Exception, ReplyCode};
+use crate::message::{self, StoredMessage};
+use crate::request::Call;
+use crate::topology::{Resource, exchange_of_topic, parse_exchange_name};
+use bytes::Bytes;
+use quorate_machine::{Appended, MessageOptions, block};
+use quorate_types::{Reason, Refusal, Subject};
+
+/// The reply code of `basic.return` for a message that reached no queue.
+const NO_ROUTE: u16 = 312;
+
+/// A message whose frames are arriving.
+#[derive(Debug)]
+pub(super) struct Content {
+    message: Message,
+    /// Number of body bytes that have not arrived. `None` until the content header has arrived.
+    missing_bytes: Option<u64>,
+}
+
+/// The confirms of a channel. Its messages are numbered from 1, and are answered in that order.
+#[derive(Debug, Default)]
+pub(super) struct Confirms {
+    /// Number of messages that the shard has answered.
+    answered: u64,
+    /// Number of messages that were confirmed to the client.
+    sent: u64,
+}
+
+impl Content {
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.message.stored.capacity()
+    }
+
+    fn receive_header(&mut self, frame: Frame<'_>, context: &Context) -> Result<(), Exception> {
+        let header = expect_header(frame)?;
+        let properties = Properties::decode(header.properties)
+            .map_err(|_| ReplyCode::FrameError.because("cannot decode the properties of the message"))?;
+
+        let Message { stored, options, .. } = &mut self.message;
+        *options = message::options_of(&properties, &context.user)?;
+        message::store_header(header.properties, options, header.body_bytes, stored);
+
+        let bytes = header.body_bytes.saturating_add(stored.len() as u64);
+        let bytes_max = context.settings.limits.message_bytes_max;
+        if bytes > bytes_max.into() {
+            return Err(ReplyCode::PreconditionFailed.because(format_args!(
+                "message size {bytes} is larger than configured max size {bytes_max}"
+            )));
+        }
+
+        self.missing_bytes = Some(header.body_bytes);
+        Ok(())
+    }
+
+    fn receive_body(&mut self, frame: Frame<'_>, missing_bytes: u64) -> Result<(), Exception> {
+        if frame.kind != FrameKind::Body {
+            return Err(ReplyCode::UnexpectedFrame
+                .because("expected content body, got non content body frame instead"));
+        }
+        let Some(missing_bytes) = missing_bytes.checked_sub(frame.payload.len() as u64) else {
+            return Err(ReplyCode::FrameError.because("the body is longer than its content header announced"));
+        };
+
+        self.message.stored.extend_from_slice(frame.payload);
+        self.missing_bytes = Some(missing_bytes);
+        Ok(())
+    }
+}
+
+fn expect_header(frame: Frame<'_>) -> Result<ContentHeader<'_>, Exception> {
+    const EXPECTED: &str = "expected content header for class 60";
+
+    if frame.kind != FrameKind::Header {
+        return Err(ReplyCode::UnexpectedFrame
+            .because(format_args!("{EXPECTED}, got non content header frame instead")));
+    }
+
+    let header = ContentHeader::decode(frame.payload)
+        .map_err(|_| ReplyCode::FrameError.because("cannot decode the content header"))?;
+    if header.class != ContentHeader::BASIC_CLASS {
+        let class = header.class;
+        return Err(
+            ReplyCode::UnexpectedFrame.because(format_args!("{EXPECTED}, got one for class {class} instead"))
+        );
+    }
+    Ok(header)
+}
+
+impl Channel {
+    pub(super) fn begin_publish(
+        &mut self,
+        method: &BasicPublish<'_>,
+        context: &mut Context,
+    ) -> Result<Progress, Exception> {
+        if method.immediate {
+            return Err(ReplyCode::NotImplemented.because("immediate=true"));
+        }
+        if context.is_blocked() {
+            context.report_block();
+            return Ok(Progress::Deferred);
+        }
+        let Some(target) = context.targets.get(method.exchange).cloned() else {
+            self.prepare_publish(method.exchange, context)?;
+            return Ok(Progress::Deferred);
+        };
+
+        let Ok(routing_key) = std::str::from_utf8(method.routing_key) else {
+            return Err(ReplyCode::PreconditionFailed.because("a routing key must be UTF-8 text"));
+        };
+        let subject_bytes = match Subject::check(routing_key) {
+            Ok(()) => routing_key.len(),
+            // No queue has such a name. The empty subject makes the message unroutable, as it is in RabbitMQ.
+            Err(_) if method.exchange.is_empty() => 0,
+            Err(error) => return Err(ReplyCode::PreconditionFailed.because(error)),
+        };
+
+        let mut stored = std::mem::take(&mut context.spare_buffer);
+        stored.clear();
+        let start = message::store_routing_key(routing_key, &mut stored);
+
+        let message = Message {
+            target,
+            mandatory: method.mandatory,
+            stored,
+            subject: start..start + subject_bytes,
+            options: MessageOptions::default(),
+        };
+        self.session.content = Some(Content { message, missing_bytes: None });
+        Ok(Progress::Done)
+    }
+
+    fn prepare_publish(&mut self, exchange: &[u8], context: &mut Context) -> Result<(), Exception> {
+        let topic = if exchange.is_empty() { None } else { Some(parse_exchange_name(exchange)?) };
+
+        let pending = PendingCall::new(BasicPublish::ID, Continuation::Publish { exchange: exchange.into() });
+        self.start_call(Call::PreparePublish(topic), pending, context);
+        Ok(())
+    }
+
+    /// Handles the content header or a body frame of the incomplete message.
+    pub(super) fn receive_content(
+        &mut self,
+        frame: Frame<'_>,
+        context: &mut Context,
+    ) -> Result<(), Exception> {
+        let Some(content) = &mut self.session.content else { return Ok(()) };
+
+        let received = match content.missing_bytes {
+            None => content.receive_header(frame, context),
+            Some(missing_bytes) => content.receive_body(frame, missing_bytes),
+        };
+
+        received
+            .and_then(|()| self.publish_if_complete(context))
+            .map_err(|exception| exception.caused_by(BasicPublish::ID))
+    }
+
+    fn publish_if_complete(&mut self, context: &mut Context) -> Result<(), Exception> {
+        let complete = self.session.content.take_if(|content| content.missing_bytes == Some(0));
+        let Some(Content { message, .. }) = complete else { return Ok(()) };
+
+        match &mut self.session.transaction {
+            Some(transaction) => transaction.publish(self.number, &message, &context.settings)?,
+            None => context.operations.publish(self.number, &message, &context.settings.limits),
+        }
+
+        context.spare_buffer = message.stored;
+        Ok(())
+    }
+
+    pub(super) fn select_confirms(
+        &mut self,
+        method: ConfirmSelect,
+        context: &mut Context,
+    ) -> Result<(), Exception> {
+        if self.session.transaction.is_some() {
+            return Err(ReplyCode::PreconditionFailed.because("cannot switch from tx to confirm mode"));
+        }
+
+        // This method has waited for the earlier publishes, so every later answer is for a numbered message.
+        self.session.confirms.get_or_insert_default();
+        self.answer(ConfirmSelectOk {}, method.no_wait, context);
+        Ok(())
+    }
+
+    /// Handles the outcome of one publish. [`Self::send_confirms`] must follow, which lets publishes share one ack.
+    ///
+    /// # Errors
+    /// An exception that closes the connection.
+    pub(in crate::connection) fn published(
+        &mut self,
+        publish: &Publish,
+        fragments: &Bytes,
+        outcome: Result<Appended, Refusal>,
+        context: &mut Context,
+    ) -> Result<(), Exception> {
+        match outcome {
+            Ok(appended) => {
+                self.return_unroutable(publish, fragments, &appended, context)?;
+                if let Some(confirms) = &mut self.session.confirms {
+                    confirms.answered += u64::from(publish.count);
+                }
+                Ok(())
+            }
+            Err(refusal) => {
+                self.send_confirms(context);
+                self.refuse(publish, &refusal, context)
+            }
+        }
+    }
+
+    fn refuse(
+        &mut self,
+        publish: &Publish,
+        refusal: &Refusal,
+        context: &mut Context,
+    ) -> Result<(), Exception> {
+        let exception = match (&mut self.session.confirms, refusal.reason) {
+            (_, Reason::TopicNotFound) => {
+                Resource::exchange(publish.topic.as_str(), &context.virtual_host).not_found()
+            }
+            (Some(confirms), _) => {
+                confirms.answered += u64::from(publish.count);
+                confirms.sent = confirms.answered;
+                let nack =
+                    BasicNack { delivery_tag: confirms.sent, multiple: publish.count > 1, requeue: false };
+                context.send(self.number, nack);
+                return Ok(());
+            }
+            // Without confirms, RabbitMQ drops a message for a full queue too.
+            (None, Reason::BacklogFull) => return Ok(()),
+            (None, _) => ReplyCode::PreconditionFailed.because(&refusal.message),
+        };
+
+        // An ack for later messages would also cover the refused ones.
+        self.session.confirms = None;
+        self.fail(exception.caused_by(BasicPublish::ID))
+    }
+
+    /// Acks all answered messages that are not yet confirmed.
+    pub(in crate::connection) fn send_confirms(&mut self, context: &mut Context) {
+        let Some(Confirms { answered, sent }) = &mut self.session.confirms else { return };
+
+        if answered > sent {
+            context.send(self.number, BasicAck { delivery_tag: *answered, multiple: *answered - *sent > 1 });
+            *sent = *answered;
+        }
+    }
+
+    /// Sends `basic.return` for each mandatory message that was stored nowhere.
+    pub(super) fn return_unroutable(
+        &self,
+        publish: &Publish,
+        fragments: &Bytes,
+        appended: &Appended,
+        context: &mut Context,
+    ) -> Result<(), Exception> {
+        if !publish.mandatory {
+            return Ok(());
+        }
+
+        for range in &appended.discarded {
+            let messages = block::bodies(fragments, publish.fragment_start, range.first, range.count)
+                .map_err(|error| ReplyCode::InternalError.because(error))?;
+
+            for stored in &messages {
+                let message = StoredMessage::parse(stored)?;
+                let method = BasicReturn {
+                    reply_code: NO_ROUTE,
+                    reply_text: b"NO_ROUTE",
+                    exchange: exchange_of_topic(publish.topic.as_str()),
+                    routing_key: message.routing_key(),
+                };
+                context.send_message(self.number, method, &message);
+            }
+        }
+        Ok(())
+    }
+}

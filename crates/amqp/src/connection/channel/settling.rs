@@ -1,0 +1,49 @@
+//! Acks, nacks, rejects and `basic.recover`.
+
+use super::unacked::TagRun;
+use super::{Channel, Context};
+use crate::exception::{Exception, ReplyCode};
+use quorate_machine::Verdict;
+
+impl Channel {
+    /// Settles one message, or with `multiple` all messages up to it. Tag 0 with `multiple` means all messages.
+    pub(super) fn settle(
+        &mut self,
+        tag: u64,
+        multiple: bool,
+        verdict: Verdict,
+        context: &mut Context,
+    ) -> Result<(), Exception> {
+        let settles_all = multiple && tag == 0;
+        if !settles_all && !self.session.unacked.contains(tag) {
+            return Err(ReplyCode::PreconditionFailed.because(format_args!("unknown delivery tag {tag}")));
+        }
+
+        let first = if multiple { 0 } else { tag };
+        let last = if settles_all { u64::MAX } else { tag };
+        while let Some(run) = self.session.unacked.remove_next(first, last) {
+            match &mut self.session.transaction {
+                Some(transaction) => transaction.settle(run, verdict),
+                None => self.submit_settlement(run, verdict, context),
+            }
+        }
+        Ok(())
+    }
+
+    /// Requeues all unacked messages. This is never part of a transaction.
+    pub(super) fn recover(&mut self, requeue: bool, context: &mut Context) -> Result<(), Exception> {
+        if !requeue {
+            return Err(ReplyCode::NotImplemented.because("requeue=false"));
+        }
+
+        while let Some(run) = self.session.unacked.remove_next(0, u64::MAX) {
+            self.submit_settlement(run, Verdict::Nack, context);
+        }
+        Ok(())
+    }
+
+    fn submit_settlement(&mut self, run: TagRun, verdict: Verdict, context: &mut Context) {
+        context.operations.settle(self.number, run.consumer, run.settlement(verdict));
+        self.session.consumers.record_settled(run.consumer, run.count, context);
+    }
+}

@@ -1,0 +1,139 @@
+//! Transactions. The publishes and settlements of one become one `Commit`, which the shard applies atomically.
+//!
+//! The shard refuses a commit if one of its messages is no longer leased to the channel. A worker that acks its input and
+//! publishes its results in one transaction therefore processes each message exactly once.
+
+use super::unacked::TagRun;
+use super::{Channel, Context};
+use crate::codec::method::{TxCommit, TxCommitOk, TxRollbackOk, TxSelectOk};
+use crate::connection::Settings;
+use crate::connection::batch::{Batch, Message, SubmittedBatch};
+use crate::connection::operations::append_settlement;
+use crate::exception::{Exception, ReplyCode};
+use quorate_machine::{Appended, CommitSettle, Verdict};
+use quorate_types::{ConsumerId, Reason, Refusal};
+use std::collections::BTreeMap;
+
+/// The publishes and settlements since the last commit or rollback.
+#[derive(Debug, Default)]
+pub(super) struct Transaction {
+    batch: Batch,
+    settled: Vec<(TagRun, Verdict)>,
+}
+
+impl Transaction {
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.batch.memory_bytes() + size_of_val(&self.settled[..])
+    }
+
+    pub(super) fn publish(
+        &mut self,
+        channel: u16,
+        message: &Message,
+        settings: &Settings,
+    ) -> Result<(), Exception> {
+        let messages_max = settings.limits.publish_messages_max;
+        let bytes_max = settings.transaction_bytes_max;
+
+        if self.batch.len() >= messages_max as usize || self.batch.bytes() + message.stored.len() > bytes_max
+        {
+            return Err(ReplyCode::PreconditionFailed.because(format_args!(
+                "a transaction can publish at most {messages_max} messages and {bytes_max} bytes: commit more often"
+            )));
+        }
+
+        self.batch.push(channel, message);
+        Ok(())
+    }
+
+    pub(super) fn settle(&mut self, run: TagRun, verdict: Verdict) {
+        self.settled.push((run, verdict));
+    }
+}
+
+impl Channel {
+    pub(super) fn select_transactions(&mut self, context: &mut Context) -> Result<(), Exception> {
+        if self.session.confirms.is_some() {
+            return Err(ReplyCode::PreconditionFailed.because("cannot switch from confirm to tx mode"));
+        }
+
+        self.session.transaction.get_or_insert_default();
+        context.send(self.number, TxSelectOk {});
+        Ok(())
+    }
+
+    pub(super) fn commit(&mut self, context: &mut Context) -> Result<(), Exception> {
+        let Transaction { batch, settled } = self.take_transaction()?;
+        let settles = self.group_by_consumer(&settled);
+
+        if settles.is_empty() && batch.is_empty() {
+            context.send(self.number, TxCommitOk {});
+        } else {
+            context.operations.commit(self.number, settles, batch);
+        }
+
+        for (run, _) in settled {
+            self.session.consumers.record_settled(run.consumer, run.count, context);
+        }
+        Ok(())
+    }
+
+    /// The settled messages become unacked again. They are not requeued.
+    pub(super) fn roll_back(&mut self, context: &mut Context) -> Result<(), Exception> {
+        for (run, _) in self.take_transaction()?.settled {
+            self.session.unacked.insert(run);
+        }
+
+        context.send(self.number, TxRollbackOk {});
+        Ok(())
+    }
+
+    pub(in crate::connection) fn committed(
+        &self,
+        batch: &SubmittedBatch,
+        appended: &[Appended],
+        context: &mut Context,
+    ) -> Result<(), Exception> {
+        for (publish, appended) in batch.publishes.iter().zip(appended) {
+            self.return_unroutable(publish, &batch.fragments, appended, context)?;
+        }
+
+        context.send(self.number, TxCommitOk {});
+        Ok(())
+    }
+
+    fn take_transaction(&mut self) -> Result<Transaction, Exception> {
+        let transaction = self.session.transaction.as_mut().map(std::mem::take);
+        transaction.ok_or_else(|| ReplyCode::PreconditionFailed.because("channel is not transactional"))
+    }
+
+    /// Leaves out the messages of deleted queues, which cannot be delivered again.
+    fn group_by_consumer(&mut self, settled: &[(TagRun, Verdict)]) -> Vec<CommitSettle> {
+        let mut settles: BTreeMap<ConsumerId, CommitSettle> = BTreeMap::new();
+
+        for (run, verdict) in settled {
+            let Some(consumer) = self.session.consumers.get_mut(run.consumer) else { continue };
+
+            let settle = settles.entry(run.consumer).or_insert_with(|| CommitSettle {
+                subscription: consumer.queue.clone(),
+                token: consumer.token,
+                epoch: 0,
+                settlements: Vec::new(),
+            });
+            append_settlement(&mut settle.settlements, run.settlement(*verdict));
+        }
+        settles.into_values().collect()
+    }
+}
+
+/// The exception for a commit that the shard has refused as a whole.
+pub(in crate::connection) fn commit_exception(refusal: &Refusal) -> Exception {
+    let code = if refusal.reason == Reason::TopicNotFound {
+        ReplyCode::NotFound
+    } else {
+        ReplyCode::PreconditionFailed
+    };
+
+    code.because(format_args!("the transaction was not committed: {}", refusal.message))
+        .caused_by(TxCommit::ID)
+}

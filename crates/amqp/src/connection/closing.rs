@@ -1,0 +1,127 @@
+//! The ways in which a connection ends.
+//!
+//! Whatever the reason, the frames that arrived before it are processed first, so a complete publish is stored even if the
+//! socket closes directly after it. Only [`Connection::abort`] skips this.
+
+use super::operations::Operations;
+use super::{Connection, State};
+use crate::codec::method::{ConnectionClose, ConnectionCloseOk};
+use crate::exception::{Exception, ReplyCode};
+use crate::request::Request;
+use std::time::Duration;
+
+/// How long the server waits for `connection.close-ok`.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why a connection accepts no more input.
+#[derive(Debug)]
+pub(super) enum Ending {
+    /// The client has sent `connection.close`.
+    ClientClosed,
+    /// The client has closed its socket.
+    InputEnded,
+    /// The server will send `connection.close`.
+    Failed(Exception),
+}
+
+impl Connection {
+    /// Reports that no more bytes can be read from the socket.
+    pub fn end_input(&mut self) {
+        match self.state {
+            State::Open | State::Finishing(_) => self.state = State::Finishing(Ending::InputEnded),
+            _ => self.close_socket(),
+        }
+        self.continue_closing();
+    }
+
+    /// Stops accepting input, sends the outstanding confirms and replies, and then sends `connection.close`.
+    pub fn drain(&mut self, exception: Exception) {
+        match self.state {
+            State::Handshake(_) => self.abort(exception),
+            State::Open => self.state = State::Finishing(Ending::Failed(exception)),
+            State::Finishing(_) | State::Releasing | State::AwaitingCloseOk | State::Closed => {}
+        }
+        self.continue_closing();
+    }
+
+    /// Sends `connection.close` at once. Unanswered publishes get no confirm, so the client must publish them again.
+    pub fn abort(&mut self, exception: Exception) {
+        if matches!(self.state, State::AwaitingCloseOk | State::Closed) {
+            return;
+        }
+
+        let close = ConnectionClose {
+            reply_code: exception.code as u16,
+            reply_text: exception.text.as_bytes(),
+            class_id: exception.method.class,
+            method_id: exception.method.method,
+        };
+        self.context.send(0, close);
+
+        self.release(State::AwaitingCloseOk);
+        self.timers.heartbeat = None;
+        self.timers.set_limit(Some(CLOSE_TIMEOUT));
+    }
+
+    /// Answers [`Request::Release`].
+    pub fn released(&mut self) {
+        if matches!(self.state, State::Releasing) {
+            self.context.send(0, ConnectionCloseOk {});
+            self.close_socket();
+        }
+    }
+
+    /// Closes the connection because of an exception in one of its frames or calls.
+    pub(super) fn fail(&mut self, exception: Exception) {
+        match self.state {
+            // Further operations would not be answered either.
+            _ if exception.code == ReplyCode::ConnectionForced => self.abort(exception),
+            // A deferred frame has failed. It was sent before the client's `connection.close`.
+            State::Finishing(Ending::ClientClosed) => {
+                self.state = State::Finishing(Ending::Failed(exception))
+            }
+            _ => self.drain(exception),
+        }
+    }
+
+    pub(super) fn close_socket(&mut self) {
+        self.release(State::Closed);
+        self.timers.heartbeat = None;
+        self.timers.set_limit(None);
+    }
+
+    /// Takes the last step of closing if all earlier frames are processed and answered.
+    pub(super) fn continue_closing(&mut self) {
+        let State::Finishing(ending) = &self.state else { return };
+
+        // Held publishes could wait for hours. Only a client that waits for `connection.close-ok` keeps them.
+        let keeps_deferred = !self.context.is_blocked() || matches!(ending, Ending::ClientClosed);
+        let mut channels = self.channels.values();
+        let is_busy =
+            channels.any(|channel| channel.has_call() || (keeps_deferred && channel.deferred_bytes() > 0));
+        if is_busy || !self.context.operations.are_answered() {
+            return;
+        }
+
+        match ending {
+            Ending::ClientClosed => self.release(State::Releasing),
+            Ending::InputEnded => self.close_socket(),
+            Ending::Failed(exception) => self.abort(exception.clone()),
+        }
+    }
+
+    /// Enters a state without channels. The first such state makes the last request.
+    fn release(&mut self, next: State) {
+        let previous = std::mem::replace(&mut self.state, next);
+        if matches!(previous, State::Releasing | State::AwaitingCloseOk | State::Closed) {
+            return;
+        }
+
+        self.channels.clear();
+        self.deferred_bytes = 0;
+        self.channel_bytes = 0;
+        // After an abort, an operation may be missing. Later publishes must not be stored without it.
+        self.context.operations = Operations::default();
+        self.context.request(Request::Release);
+    }
+}

@@ -1,0 +1,89 @@
+//! The state that the channels of a connection share.
+
+use super::Settings;
+use super::handshake::{ClientProperties, INITIAL_FRAME_MAX};
+use super::operations::Operations;
+use super::targets::Targets;
+use crate::codec::Method;
+use crate::codec::method::{ConnectionBlocked, ConnectionUnblocked};
+use crate::message::StoredMessage;
+use crate::request::Request;
+use quorate_types::Parts;
+use std::sync::Arc;
+
+/// The results of the handshake, and the two outputs of a connection: bytes for the client and requests for the node.
+pub(super) struct Context {
+    pub(super) settings: Arc<Settings>,
+    pub(super) client: ClientProperties,
+    pub(super) user: String,
+    pub(super) virtual_host: String,
+    pub(super) frame_max: usize,
+    pub(super) output: Parts,
+    pub(super) operations: Operations,
+    pub(super) targets: Targets,
+    /// The buffer of the last complete message, which the next message of the same socket read uses again.
+    pub(super) spare_buffer: Vec<u8>,
+    /// Why the node accepts no publishes. `None` if it accepts them.
+    blocked_reason: Option<String>,
+    /// Whether the client has received `connection.blocked`, and no `connection.unblocked` since.
+    has_reported_block: bool,
+}
+
+impl Context {
+    pub(super) fn new(settings: Arc<Settings>) -> Self {
+        Self {
+            settings,
+            client: ClientProperties::default(),
+            user: String::new(),
+            virtual_host: String::new(),
+            frame_max: INITIAL_FRAME_MAX,
+            output: Parts::default(),
+            operations: Operations::default(),
+            targets: Targets::default(),
+            spare_buffer: Vec::new(),
+            blocked_reason: None,
+            has_reported_block: false,
+        }
+    }
+
+    pub(super) fn send<'a>(&mut self, channel: u16, method: impl Into<Method<'a>>) {
+        method.into().encode(channel, self.output.inline());
+    }
+
+    /// Sends a method that carries a message.
+    pub(super) fn send_message<'a>(
+        &mut self,
+        channel: u16,
+        method: impl Into<Method<'a>>,
+        message: &StoredMessage<'_>,
+    ) {
+        self.send(channel, method);
+        message.write_content(channel, self.frame_max, &mut self.output);
+    }
+
+    pub(super) fn request(&mut self, request: Request) {
+        self.operations.request(request);
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.blocked_reason.is_some()
+    }
+
+    pub(super) fn set_blocked(&mut self, reason: Option<String>) {
+        self.blocked_reason = reason;
+
+        if !self.is_blocked() && std::mem::take(&mut self.has_reported_block) {
+            self.send(0, ConnectionUnblocked {});
+        }
+    }
+
+    /// Tells the client that its publish is held. As in RabbitMQ, a client that only consumes is never told.
+    pub(super) fn report_block(&mut self) {
+        let Some(reason) = &self.blocked_reason else { return };
+
+        if self.client.understands_blocked && !self.has_reported_block {
+            self.has_reported_block = true;
+            Method::from(ConnectionBlocked { reason: reason.as_bytes() }).encode(0, self.output.inline());
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Splits the input into frames, and passes each to the handshake, the connection or a channel.
+
+use super::channel::Channel;
+use super::closing::Ending;
+use super::handshake::Step;
+use super::{Connection, State};
+use crate::codec::method::ConnectionCloseOk;
+use crate::codec::{Frame, FrameKind, Method, MethodError};
+use crate::exception::{Exception, ReplyCode};
+
+impl Connection {
+    /// Processes bytes from the client. The input may end in the middle of a frame.
+    pub fn receive(&mut self, input: &[u8]) {
+        self.timers.record_received();
+
+        let mut unparsed = std::mem::take(&mut self.unparsed);
+        if unparsed.is_empty() {
+            self.unparsed = self.receive_frames(input).to_vec();
+        } else {
+            unparsed.extend_from_slice(input);
+            let rest = self.receive_frames(&unparsed);
+            self.unparsed = if rest.len() == unparsed.len() { unparsed } else { rest.to_vec() };
+        }
+
+        self.context.spare_buffer = Vec::new();
+        self.continue_closing();
+    }
+
+    /// Returns the rest of the input, which must be kept.
+    fn receive_frames<'a>(&mut self, mut input: &'a [u8]) -> &'a [u8] {
+        loop {
+            match self.state {
+                State::Handshake(Step::ProtocolHeader) => {
+                    let Some((header, rest)) = input.split_first_chunk() else { return input };
+                    self.receive_protocol_header(header);
+                    input = rest;
+                    continue;
+                }
+                State::Handshake(step) if step.waits_for_node() => return input,
+                State::Handshake(_) | State::Open | State::AwaitingCloseOk => {}
+                State::Finishing(_) | State::Releasing | State::Closed => return &[],
+            }
+
+            match Frame::decode(input, self.context.frame_max) {
+                Ok(None) => return input,
+                Ok(Some(frame)) => {
+                    input = &input[frame.encoded_len()..];
+                    if let Err(exception) = self.receive_frame(frame) {
+                        self.fail(exception);
+                    }
+                }
+                Err(error) => {
+                    self.fail(ReplyCode::FrameError.because(error));
+                    return &[];
+                }
+            }
+        }
+    }
+
+    fn receive_frame(&mut self, frame: Frame<'_>) -> Result<(), Exception> {
+        if matches!(self.state, State::AwaitingCloseOk) {
+            self.receive_while_closing(frame);
+            return Ok(());
+        }
+
+        match (frame.kind, frame.channel) {
+            (FrameKind::Heartbeat, 0) => Ok(()),
+            (FrameKind::Method, 0) => {
+                let method = decode_method(frame.payload)?;
+                self.receive_connection_method(method).map_err(|exception| exception.caused_by(method.id()))
+            }
+            (FrameKind::Heartbeat, _) | (_, 0) => Err(unexpected_frame(frame)),
+            (_, _) if self.is_open() => self.receive_channel_frame(frame),
+            (_, _) => Err(unexpected_frame(frame)),
+        }
+    }
+
+    fn receive_connection_method(&mut self, method: Method<'_>) -> Result<(), Exception> {
+        match (&self.state, method) {
+            (_, Method::ConnectionClose(_)) => {
+                self.state = State::Finishing(Ending::ClientClosed);
+                Ok(())
+            }
+            (&State::Handshake(step), _) => self.receive_handshake_method(step, method),
+            (_, Method::ConnectionUpdateSecret(_)) => Err(ReplyCode::NotImplemented
+                .because("this version of Quorate does not support connection.update-secret")),
+            _ => Err(ReplyCode::ChannelError.because("unexpected method in connection state running")),
+        }
+    }
+
+    fn receive_channel_frame(&mut self, frame: Frame<'_>) -> Result<(), Exception> {
+        if !self.channels.contains_key(&frame.channel) {
+            if self.channels.len() >= self.channel_max.into() {
+                return Err(ReplyCode::NotAllowed.because(format_args!(
+                    "number of channels opened ({}) has reached the negotiated channel_max ({})",
+                    self.channels.len(),
+                    self.channel_max
+                )));
+            }
+            self.channels.insert(frame.channel, Box::new(Channel::new(frame.channel)));
+        }
+
+        self.with_channel(frame.channel, |channel, context| channel.receive(frame, context));
+        Ok(())
+    }
+
+    /// Both sides may send `connection.close` at the same time. Each then answers the other (§2.2.9).
+    fn receive_while_closing(&mut self, frame: Frame<'_>) {
+        if frame.kind != FrameKind::Method || frame.channel != 0 {
+            return;
+        }
+
+        match Method::decode(frame.payload) {
+            Ok(Method::ConnectionClose(_)) => self.context.send(0, ConnectionCloseOk {}),
+            Ok(Method::ConnectionCloseOk(_)) => self.close_socket(),
+            _ => {}
+        }
+    }
+}
+
+pub(super) fn decode_method(payload: &[u8]) -> Result<Method<'_>, Exception> {
+    Method::decode(payload).map_err(|error| match error {
+        MethodError::Unknown(id) => ReplyCode::NotImplemented.because(error).caused_by(id),
+        MethodError::Malformed(id) => ReplyCode::FrameError.because(error).caused_by(id),
+    })
+}
+
+fn unexpected_frame(frame: Frame<'_>) -> Exception {
+    ReplyCode::UnexpectedFrame
+        .because(format_args!("type {}, on channel {}", frame.kind as u8, frame.channel))
+}

@@ -1,0 +1,215 @@
+//! Turns the publishes and settlements of all channels into few operations, and remembers the unanswered ones.
+//!
+//! Messages and settlements are collected until the node asks for the next request, or until any other request is made.
+//! Everything from one socket read therefore shares one publish operation, and one settle for each consumer.
+
+use super::batch::{Batch, EncodedBatch, Message, SubmittedBatch};
+use crate::request::Request;
+use bytes::Bytes;
+use quorate_machine::{Commit, CommitSettle, Settlement, ShardOp, Verdict};
+use quorate_types::{ConsumerId, Limits};
+use std::collections::{BTreeMap, VecDeque};
+
+/// A batch ends at this many messages or bytes, so that its first message is not delayed for long.
+const BATCH_MESSAGES_MAX: usize = 1_000;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// The most messages that one settle covers. The shard limits both the ranges and the leases of a settle.
+const SETTLED_MESSAGES_MAX: u64 = Settlement::PER_OP_MAX as u64;
+
+/// The memory that an unanswered operation holds in addition to its payloads, in bytes.
+const OPERATION_BYTES: usize = 512;
+
+/// The requests of a connection, and its operations that the shard has not answered.
+#[derive(Debug, Default)]
+pub(super) struct Operations {
+    batch: Batch,
+    settles: BTreeMap<ConsumerId, Settle>,
+    requests: VecDeque<Request>,
+    /// In the order of submission, each with its size in bytes.
+    unanswered: VecDeque<(Unanswered, usize)>,
+    unanswered_bytes: usize,
+    /// For each channel, the number of unanswered publishes, requeues and commits. Its next synchronous method waits for
+    /// them, so that it sees their effects and follows their errors. Plain acks have neither.
+    awaited: BTreeMap<u16, usize>,
+}
+
+/// The settlements of one consumer that are not yet submitted.
+#[derive(Debug, Default)]
+struct Settle {
+    settlements: Vec<Settlement>,
+    messages: u64,
+    /// The consumer's channel, if it must wait for the answer.
+    awaited_by: Option<u16>,
+}
+
+/// An operation that was submitted.
+#[derive(Debug)]
+pub(super) enum Unanswered {
+    Publish(SubmittedBatch),
+    Settle { awaited_by: Option<u16> },
+    Commit { channel: u16, batch: SubmittedBatch },
+}
+
+impl Unanswered {
+    /// The channels that wait for the answer. A channel can occur several times.
+    pub(super) fn awaited_by(&self) -> impl Iterator<Item = u16> {
+        let (publishes, channel) = match self {
+            Self::Publish(batch) => (&batch.publishes[..], None),
+            Self::Settle { awaited_by } => (&[][..], *awaited_by),
+            Self::Commit { channel, .. } => (&[][..], Some(*channel)),
+        };
+
+        publishes.iter().map(|publish| publish.channel).chain(channel)
+    }
+}
+
+impl Operations {
+    pub(super) fn publish(&mut self, channel: u16, message: &Message, limits: &Limits) {
+        let is_full = self.batch.len() >= BATCH_MESSAGES_MAX
+            || self.batch.bytes() + message.stored.len() > BATCH_BYTES_MAX
+            || self.batch.steps().saturating_add(message.target.steps_per_message) > limits.steps_max.into();
+        if is_full {
+            self.submit_batch();
+        }
+
+        self.batch.push(channel, message);
+    }
+
+    pub(super) fn settle(&mut self, channel: u16, consumer: ConsumerId, mut settlement: Settlement) {
+        loop {
+            let settle = self.settles.entry(consumer).or_default();
+            if settlement.verdict != Verdict::Ack {
+                settle.awaited_by = Some(channel);
+            }
+
+            let room = SETTLED_MESSAGES_MAX - settle.messages;
+            let count = settlement.last - settlement.first + 1;
+            if count <= room {
+                settle.messages += count;
+                return append_settlement(&mut settle.settlements, settlement);
+            }
+
+            if room > 0 {
+                append_settlement(
+                    &mut settle.settlements,
+                    Settlement { last: settlement.first + room - 1, ..settlement },
+                );
+                settlement.first += room;
+            }
+            self.flush();
+        }
+    }
+
+    pub(super) fn commit(&mut self, channel: u16, settles: Vec<CommitSettle>, batch: Batch) {
+        self.flush();
+
+        let EncodedBatch { publishes, fragments, submitted } = batch.encode();
+        let op = ShardOp::Commit(Box::new(Commit { settles, publishes, must_store: false }));
+        self.submit(op, fragments, Unanswered::Commit { channel, batch: submitted });
+    }
+
+    /// Queues a request behind everything that was collected before it.
+    pub(super) fn request(&mut self, request: Request) {
+        self.flush();
+        self.requests.push_back(request);
+    }
+
+    pub(super) fn next_request(&mut self) -> Option<Request> {
+        if self.requests.is_empty() {
+            self.flush();
+        }
+
+        let request = self.requests.pop_front();
+        release_if_empty(&mut self.requests);
+        request
+    }
+
+    /// Removes the oldest unanswered operation, because its answer has arrived.
+    pub(super) fn pop_answered(&mut self) -> Option<Unanswered> {
+        let (operation, bytes) = self.unanswered.pop_front()?;
+        self.unanswered_bytes -= bytes;
+        release_if_empty(&mut self.unanswered);
+
+        for channel in operation.awaited_by() {
+            let count = self.awaited.remove(&channel).unwrap_or(0);
+            debug_assert!(count > 0, "the operation was counted when it was submitted");
+            if count > 1 {
+                self.awaited.insert(channel, count - 1);
+            }
+        }
+        Some(operation)
+    }
+
+    /// Whether a synchronous method of the channel must wait. Submits what was collected, so that the wait ends.
+    pub(super) fn is_awaited_by(&mut self, channel: u16) -> bool {
+        self.flush();
+        self.awaited.contains_key(&channel)
+    }
+
+    /// Whether all operations are answered. Submits what was collected.
+    pub(super) fn are_answered(&mut self) -> bool {
+        self.flush();
+        self.unanswered.is_empty()
+    }
+
+    pub(super) fn unanswered_bytes(&self) -> usize {
+        self.unanswered_bytes
+    }
+
+    /// Publishes go first: a client that publishes a result and then acks its input must not lose both.
+    fn flush(&mut self) {
+        self.submit_batch();
+
+        while let Some((consumer, Settle { settlements, awaited_by, .. })) = self.settles.pop_first() {
+            self.submit(
+                ShardOp::Settle { consumer, settlements },
+                Bytes::new(),
+                Unanswered::Settle { awaited_by },
+            );
+        }
+    }
+
+    fn submit_batch(&mut self) {
+        if self.batch.is_empty() {
+            return;
+        }
+
+        let EncodedBatch { publishes, fragments, submitted } = std::mem::take(&mut self.batch).encode();
+        self.submit(ShardOp::Publish(publishes), fragments, Unanswered::Publish(submitted));
+    }
+
+    fn submit(&mut self, op: ShardOp, fragment: Bytes, operation: Unanswered) {
+        for channel in operation.awaited_by() {
+            *self.awaited.entry(channel).or_default() += 1;
+        }
+
+        let bytes = OPERATION_BYTES + fragment.len();
+        self.unanswered_bytes += bytes;
+        self.unanswered.push_back((operation, bytes));
+        self.requests.push_back(Request::Submit { op, fragment });
+    }
+}
+
+/// Appends a settlement, and merges it with the previous one if it continues that range.
+pub(super) fn append_settlement(settlements: &mut Vec<Settlement>, next: Settlement) {
+    match settlements.last_mut() {
+        Some(last)
+            if last.last + 1 == next.first
+                && last.attempt == next.attempt
+                && last.verdict == next.verdict =>
+        {
+            last.last = next.last;
+        }
+        _ => settlements.push(next),
+    }
+}
+
+/// Frees the memory of a burst, because the connection may now stay idle.
+fn release_if_empty<T>(queue: &mut VecDeque<T>) {
+    const IDLE_CAPACITY: usize = 4;
+
+    if queue.is_empty() {
+        queue.shrink_to(IDLE_CAPACITY);
+    }
+}

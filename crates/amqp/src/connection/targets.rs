@@ -1,0 +1,42 @@
+//! Remembers for a short time to which exchanges a connection may publish, so that most messages need no lookup.
+
+use crate::request::PublishTarget;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long a lookup is used. The shard still refuses a publish to an exchange that was deleted in this time.
+const LIFETIME: Duration = Duration::from_secs(1);
+
+/// Bounds the memory of a client that keeps naming other exchanges.
+const TARGETS_MAX: usize = 1_024;
+
+/// The recent results of [`crate::Call::PreparePublish`], by the name that the client uses.
+#[derive(Debug, Default)]
+pub(super) struct Targets {
+    by_name: BTreeMap<Box<[u8]>, PublishTarget>,
+    cleared_at: Duration,
+}
+
+impl Targets {
+    pub(super) fn get(&self, exchange: &[u8]) -> Option<&PublishTarget> {
+        self.by_name.get(exchange)
+    }
+
+    pub(super) fn insert(&mut self, exchange: Box<[u8]>, target: PublishTarget) {
+        if self.by_name.len() >= TARGETS_MAX {
+            self.clear();
+        }
+        self.by_name.insert(exchange, target);
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.by_name.clear();
+    }
+
+    pub(super) fn expire(&mut self, now: Duration) {
+        if now >= self.cleared_at + LIFETIME {
+            self.clear();
+            self.cleared_at = now;
+        }
+    }
+}

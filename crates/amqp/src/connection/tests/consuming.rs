@@ -1,0 +1,122 @@
+use super::harness::{Harness, consumer, deliveries};
+use crate::codec::method::{BasicAck, BasicCancel, BasicGet, BasicNack, BasicReject, ChannelClose};
+use crate::{Call, Pulled, Reply, Request};
+use quorate_machine::{Answer, Settlement, ShardOp, Verdict};
+use quorate_types::ConsumerId;
+
+fn range(first: u64, last: u64, verdict: Verdict) -> Settlement {
+    Settlement { first, last, attempt: 1, verdict }
+}
+
+/// A consumer that holds the positions from 100 on, with the tags from 1 on.
+fn holding(count: usize) -> (Harness, ConsumerId) {
+    let mut harness = Harness::open();
+    let id = harness.consume(false);
+
+    assert!(harness.connection.deliver(1, id, &deliveries(100, count)));
+    assert_eq!(harness.output().len(), 2 * count);
+    (harness, id)
+}
+
+#[test]
+fn settlements_of_one_read_are_merged_and_skip_settled_tags() {
+    let (mut harness, _) = holding(6);
+
+    harness.send(1, BasicAck { delivery_tag: 1, multiple: false });
+    harness.send(1, BasicAck { delivery_tag: 2, multiple: false });
+    harness.send(1, BasicReject { delivery_tag: 4, requeue: false });
+    harness.send(1, BasicNack { delivery_tag: 5, multiple: true, requeue: true });
+
+    let expected = [
+        range(100, 101, Verdict::Ack),
+        range(103, 103, Verdict::Reject),
+        range(102, 102, Verdict::Nack),
+        range(104, 104, Verdict::Nack),
+    ];
+    assert_eq!(harness.settlements(), expected);
+}
+
+#[test]
+fn large_settle_is_split_at_the_limit_of_the_shard() {
+    let (mut harness, _) = holding(25_000);
+
+    harness.send(1, BasicAck { delivery_tag: 0, multiple: true });
+
+    let expected = [(100, 10_099), (10_100, 20_099), (20_100, 25_099)].map(|(first, last)| ShardOp::Settle {
+        consumer: consumer(1).id,
+        settlements: vec![range(first, last, Verdict::Ack)],
+    });
+    assert_eq!(harness.operations(), expected);
+}
+
+#[test]
+fn no_ack_consumer_is_acked_by_the_server() {
+    let mut harness = Harness::open();
+    let id = harness.consume(true);
+
+    harness.connection.deliver(1, id, &deliveries(7, 2));
+
+    assert_eq!(harness.settlements(), [range(7, 8, Verdict::Ack)]);
+}
+
+#[test]
+fn cancelled_consumer_is_detached_after_its_last_settle() {
+    let (mut harness, id) = holding(1);
+
+    harness.send(1, BasicCancel { consumer_tag: b"c", no_wait: false });
+    assert_eq!(harness.requests(), [Request::Call { channel: 1, call: Call::Cancel(id) }]);
+    assert!(!harness.connection.deliver(1, id, &deliveries(101, 1)));
+    harness.connection.replied(1, Ok(Reply::Done));
+    assert_eq!(harness.output(), ["1 basic.cancel-ok"]);
+
+    harness.send(1, BasicAck { delivery_tag: 1, multiple: false });
+    let requests = harness.requests();
+    assert!(matches!(requests[..], [Request::Submit { .. }, Request::Detach(_)]), "{requests:?}");
+}
+
+#[test]
+fn acks_precede_the_detach_of_a_closing_channel() {
+    let (mut harness, id) = holding(2);
+
+    harness.send(1, BasicAck { delivery_tag: 1, multiple: false });
+    harness.send(1, ChannelClose::default());
+
+    let requests = harness.requests();
+    assert!(matches!(requests[0], Request::Submit { op: ShardOp::Settle { .. }, .. }));
+    assert_eq!(requests[1], Request::Call { channel: 1, call: Call::Detach(vec![id]) });
+    assert!(harness.output().is_empty());
+
+    harness.connection.replied(1, Ok(Reply::Done));
+    assert_eq!(harness.output(), ["1 channel.close-ok"]);
+}
+
+#[test]
+fn get_waits_for_an_earlier_requeue_and_keeps_its_consumer() {
+    let mut harness = Harness::open();
+    let get = BasicGet { queue: b"q", ..Default::default() };
+    harness.send(1, get);
+    harness.requests();
+    let pulled = Pulled { consumer: Some(consumer(5)), message: Some(deliveries(3, 1)), remaining: 0 };
+    harness.connection.replied(1, Ok(Reply::Pulled(pulled)));
+    assert_eq!(harness.output(), ["1 basic.get-ok 1", "1 body of 1"]);
+
+    harness.send(1, BasicReject { delivery_tag: 1, requeue: true });
+    harness.send(1, get);
+    assert_eq!(harness.settlements(), [range(3, 3, Verdict::Nack)]);
+
+    harness.connection.answered(Ok(Answer::Settled { results: Vec::new() }));
+    let [Request::Call { call: Call::Get { consumer: getter, .. }, .. }] = harness.requests()[..] else {
+        panic!("no get")
+    };
+    assert_eq!(getter, Some(consumer(5).id));
+}
+
+#[test]
+fn deleted_queue_cancels_its_consumer_and_its_tags_stay_valid() {
+    let (mut harness, id) = holding(1);
+
+    harness.connection.queue_deleted(1, id);
+    harness.send(1, BasicAck { delivery_tag: 1, multiple: false });
+
+    assert_eq!(harness.output(), ["1 basic.cancel"]);
+}

@@ -1,0 +1,74 @@
+use super::harness::{Harness, consumer, deliveries};
+use crate::codec::method::{BasicAck, TxCommit, TxRollback, TxSelect};
+use crate::{Call, Reply, Request};
+use quorate_machine::{Answer, Appended, Settlement, ShardOp, Verdict};
+use quorate_types::{LogId, Reason, Refusal};
+
+/// A transaction that has acked the message at position 9, and has published a result.
+fn processed_one_message() -> Harness {
+    let mut harness = Harness::open();
+    let id = harness.consume(false);
+    harness.send(1, TxSelect {});
+    harness.connection.deliver(1, id, &deliveries(9, 1));
+
+    harness.publish(1, "results", b"m");
+    harness.send(1, BasicAck { delivery_tag: 1, multiple: false });
+
+    assert_eq!(harness.operations(), []);
+    harness.output();
+    harness
+}
+
+#[test]
+fn ack_and_publish_are_one_commit() {
+    let mut harness = processed_one_message();
+
+    harness.send(1, TxCommit {});
+
+    let [ShardOp::Commit(commit)] = &harness.operations()[..] else { panic!("no commit") };
+    assert_eq!(commit.publishes.messages(), 1);
+    assert_eq!(commit.settles[0].token, consumer(1).token);
+    assert_eq!(
+        commit.settles[0].settlements,
+        [Settlement { first: 9, last: 9, attempt: 1, verdict: Verdict::Ack }]
+    );
+    assert!(harness.output().is_empty());
+
+    harness
+        .connection
+        .answered(Ok(Answer::Committed { appended: vec![Appended::default()], log_id: LogId::default() }));
+    assert_eq!(harness.output(), ["1 tx.commit-ok"]);
+}
+
+#[test]
+fn refused_commit_closes_the_channel_before_the_next_commit() {
+    let mut harness = processed_one_message();
+    harness.send(1, TxCommit {});
+    harness.publish(1, "results", b"m");
+    harness.send(1, TxCommit {});
+    assert_eq!(harness.operations().len(), 1);
+
+    harness.connection.answered(Err(Refusal::new(Reason::StaleLease, "the lease has ended")));
+
+    assert_eq!(harness.requests(), [Request::Call { channel: 1, call: Call::Detach(vec![consumer(1).id]) }]);
+    harness.connection.replied(1, Ok(Reply::Done));
+    let close =
+        "1 channel.close PRECONDITION_FAILED - the transaction was not committed: the lease has ended";
+    assert_eq!(harness.output(), [close]);
+}
+
+#[test]
+fn rollback_discards_publishes_and_makes_messages_unacked_again() {
+    let mut harness = processed_one_message();
+
+    harness.send(1, TxRollback {});
+    harness.send(1, TxCommit {});
+    assert_eq!(harness.output(), ["1 tx.rollback-ok", "1 tx.commit-ok"]);
+    assert_eq!(harness.operations(), []);
+
+    harness.send(1, BasicAck { delivery_tag: 1, multiple: false });
+    harness.send(1, TxCommit {});
+    let [ShardOp::Commit(commit)] = &harness.operations()[..] else { panic!("no commit") };
+    assert_eq!(commit.publishes.messages(), 0);
+    assert_eq!(commit.settles.len(), 1);
+}

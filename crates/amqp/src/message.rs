@@ -1,0 +1,224 @@
+//! The stored form of a message, which is an encoded `quorate.v1.Message` whichever protocol published it.
+//!
+//! The routing key is the `subject`, and the properties are kept as they arrived in `amqp_properties`. The time to live
+//! and the priority are repeated in their own fields, because a leader reads them there when it replays a topic.
+
+use crate::codec::{Properties, TableBuilder, Value, encode_content};
+use crate::exception::{Exception, ReplyCode};
+use bytes::{BufMut, Bytes, BytesMut};
+use prost::encoding::{WireType, encode_key, encode_varint};
+use quorate_machine::MessageOptions;
+use quorate_types::Parts;
+use quorate_wire::{MessageView, headers};
+
+/// The numbers of the fields of `quorate.v1.Message`.
+const SUBJECT: u32 = 1;
+const PAYLOAD: u32 = 4;
+const TTL_MS: u32 = 6;
+const PRIORITY: u32 = 9;
+const AMQP_PROPERTIES: u32 = 10;
+
+/// The longest `expiration` that RabbitMQ accepts: ten years.
+const EXPIRATION_MS_MAX: u64 = 315_360_000_000;
+
+/// The header in which an AMQP consumer finds the key of a message that was published over gRPC.
+const KEY_HEADER: &str = "x-key";
+
+/// The longest header name and message ID that AMQP can represent.
+const SHORT_STRING_BYTES_MAX: usize = 255;
+
+/// Appends the first field of a message. Returns the position of the routing key in `stored`.
+pub(crate) fn store_routing_key(routing_key: &str, stored: &mut Vec<u8>) -> usize {
+    put_length(SUBJECT, routing_key.len() as u64, stored);
+
+    let position = stored.len();
+    stored.put_slice(routing_key.as_bytes());
+    position
+}
+
+/// Appends the remaining fields. The message is complete when the caller has appended the body.
+pub(crate) fn store_header(
+    properties: &[u8],
+    options: &MessageOptions,
+    body_bytes: u64,
+    stored: &mut Vec<u8>,
+) {
+    put_length(AMQP_PROPERTIES, properties.len() as u64, stored);
+    stored.put_slice(properties);
+
+    put_number(TTL_MS, options.ttl_ms, stored);
+    put_number(PRIORITY, options.priority.into(), stored);
+    put_length(PAYLOAD, body_bytes, stored);
+}
+
+fn put_length(field: u32, length: u64, stored: &mut Vec<u8>) {
+    encode_key(field, WireType::LengthDelimited, stored);
+    encode_varint(length, stored);
+}
+
+fn put_number(field: u32, number: u64, stored: &mut Vec<u8>) {
+    if number != 0 {
+        encode_key(field, WireType::Varint, stored);
+        encode_varint(number, stored);
+    }
+}
+
+/// Checks the properties of a message that `user` publishes, and returns the options that they set.
+pub(crate) fn options_of(properties: &Properties<'_>, user: &str) -> Result<MessageOptions, Exception> {
+    if let Some(claimed) = properties.user_id.filter(|claimed| *claimed != user.as_bytes()) {
+        let claimed = String::from_utf8_lossy(claimed);
+        return Err(ReplyCode::PreconditionFailed.because(format_args!(
+            "user_id property set to '{claimed}' but authenticated user was '{user}'"
+        )));
+    }
+
+    let mut headers = properties.headers.unwrap_or_default().entries();
+    if headers.any(|header| matches!(header.name, b"CC" | b"BCC")) {
+        return Err(Exception::unsupported("the headers CC and BCC"));
+    }
+
+    Ok(MessageOptions {
+        ttl_ms: properties.expiration.map(parse_expiration).transpose()?.unwrap_or(0),
+        priority: properties.priority.unwrap_or(0),
+        ..MessageOptions::default()
+    })
+}
+
+fn parse_expiration(expiration: &[u8]) -> Result<u64, Exception> {
+    let text = String::from_utf8_lossy(expiration);
+
+    let problem = match text.parse::<i128>() {
+        // A time to live of 0 means none. With 1 ms, a waiting consumer receives the message, as in RabbitMQ.
+        Ok(0) => return Ok(1),
+        Ok(number) => match u64::try_from(number) {
+            Ok(ms) if ms <= EXPIRATION_MS_MAX => return Ok(ms),
+            _ if number < 0 => format!("{{value_negative,{number}}}"),
+            _ => format!("{{value_too_large,{number}}}"),
+        },
+        Err(_) => "no_integer".to_owned(),
+    };
+
+    Err(ReplyCode::PreconditionFailed.because(format_args!("invalid expiration '{text}': {problem}")))
+}
+
+/// A stored message that is about to be sent to a client.
+pub(crate) struct StoredMessage<'a> {
+    bytes: &'a Bytes,
+    view: MessageView<'a>,
+}
+
+impl<'a> StoredMessage<'a> {
+    /// Fails only if the node has a fault, because messages are validated before they are stored.
+    pub(crate) fn parse(bytes: &'a Bytes) -> Result<Self, Exception> {
+        let view = MessageView::parse(bytes).map_err(|error| ReplyCode::InternalError.because(error))?;
+        Ok(Self { bytes, view })
+    }
+
+    pub(crate) fn routing_key(&self) -> &'a [u8] {
+        self.view.subject.as_bytes()
+    }
+
+    /// Appends the content header and the body frames.
+    pub(crate) fn write_content(&self, channel: u16, frame_max: usize, output: &mut Parts) {
+        let body = self.bytes.slice_ref(self.view.payload);
+
+        if self.view.amqp_properties.is_empty() {
+            encode_content(channel, &self.build_properties(), &body, frame_max, output);
+        } else {
+            encode_content(channel, self.view.amqp_properties, &body, frame_max, output);
+        }
+    }
+
+    /// Encodes properties for a message that was published over gRPC. Leaves out a header or an ID that AMQP cannot
+    /// represent.
+    fn build_properties(&self) -> BytesMut {
+        let MessageView { key, message_id, header_count, ttl_ms, priority, .. } = self.view;
+
+        let mut table = TableBuilder::default();
+        for (name, value) in headers(self.bytes).filter(|(name, _)| name.len() <= SHORT_STRING_BYTES_MAX) {
+            table.push(name, Value::String(value));
+        }
+        if !key.is_empty() {
+            table.push(KEY_HEADER, Value::String(key));
+        }
+
+        let expiration = (ttl_ms > 0).then(|| ttl_ms.min(EXPIRATION_MS_MAX).to_string());
+        let has_message_id = (1..=SHORT_STRING_BYTES_MAX).contains(&message_id.len());
+        let properties = Properties {
+            headers: (header_count > 0 || !key.is_empty()).then(|| table.table()),
+            delivery_mode: Some(Properties::PERSISTENT),
+            priority: u8::try_from(priority).ok().filter(|priority| *priority > 0),
+            expiration: expiration.as_ref().map(String::as_bytes),
+            message_id: has_message_id.then_some(message_id.as_bytes()),
+            ..Properties::default()
+        };
+
+        let mut encoded = BytesMut::new();
+        properties.encode(&mut encoded);
+        encoded
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use prost::Message as _;
+    use quorate_wire::v1;
+
+    #[test]
+    fn stored_form_is_a_protobuf_message() {
+        let options = MessageOptions { ttl_ms: 300, priority: 200, ..MessageOptions::default() };
+        let mut stored = Vec::new();
+
+        let position = store_routing_key("a.b", &mut stored);
+        store_header(b"\x00\x00", &options, 4, &mut stored);
+        stored.extend_from_slice(b"body");
+
+        let expected = v1::Message {
+            subject: "a.b".to_owned(),
+            payload: Bytes::from_static(b"body"),
+            ttl_ms: 300,
+            priority: 200,
+            amqp_properties: Bytes::from_static(b"\x00\x00"),
+            ..v1::Message::default()
+        };
+        assert_eq!(v1::Message::decode(&stored[..]), Ok(expected));
+        assert_eq!(&stored[position..][..3], b"a.b");
+    }
+
+    #[test]
+    fn message_from_grpc_gets_properties_from_its_fields() {
+        let header = |name: String| v1::Header { name, value: Bytes::from_static(b"\xFF") };
+        let message = v1::Message {
+            key: Bytes::from_static(b"7"),
+            headers: vec![header("trace".to_owned()), header("n".repeat(256))],
+            message_id: "id".to_owned(),
+            ttl_ms: 500,
+            ..v1::Message::default()
+        };
+        let bytes = Bytes::from(message.encode_to_vec());
+
+        let encoded = StoredMessage::parse(&bytes).unwrap().build_properties();
+
+        let mut table = TableBuilder::default();
+        table.push("trace", Value::String(b"\xFF")).push("x-key", Value::String(b"7"));
+        let expected = Properties {
+            headers: Some(table.table()),
+            delivery_mode: Some(2),
+            expiration: Some(b"500"),
+            message_id: Some(b"id"),
+            ..Properties::default()
+        };
+        assert_eq!(Properties::decode(&encoded), Ok(expected));
+    }
+
+    #[test]
+    fn expiration_must_be_a_number_of_at_most_ten_years() {
+        assert_eq!(parse_expiration(b"0"), Ok(1));
+        assert_eq!(parse_expiration(b"315360000000"), Ok(EXPIRATION_MS_MAX));
+
+        for invalid in ["", "1.5", "-1", "315360000001"] {
+            assert!(parse_expiration(invalid.as_bytes()).is_err(), "{invalid:?}");
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! What a [`crate::Connection`] asks of the node, and what the node answers.
+
+use crate::topology::{Binding, ExchangeDeclaration, QueueDeclaration};
+use bytes::Bytes;
+use quorate_machine::{ConsumerToken, ShardOp};
+use quorate_types::{ConsumerId, SubscriptionName, TopicName};
+use std::fmt;
+
+/// Work for the node. The node must start requests in their order: a detach that overtakes an ack requeues the message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "the large variant is the most frequent one")]
+pub enum Request {
+    /// Check the credentials, then call [`crate::Connection::logged_in`].
+    Login(Credentials),
+    /// Open a virtual host, then call [`crate::Connection::opened`].
+    Open {
+        /// The name that the client sent.
+        virtual_host: String,
+        /// The client property `connection_name`.
+        connection_name: Option<String>,
+    },
+    /// Submit a publish, a settle or a commit. Pass the answers to [`crate::Connection::answered`] in the same order.
+    Submit {
+        /// The operation for the shard of the virtual host.
+        op: ShardOp,
+        /// The payloads of the operation.
+        fragment: Bytes,
+    },
+    /// Perform a call, then call [`crate::Connection::replied`]. A channel has at most one call at a time.
+    Call {
+        /// The channel that waits for the reply.
+        channel: u16,
+        /// What to do.
+        call: Call,
+    },
+    /// Detach a consumer that holds no more messages. Needs no answer.
+    Detach(ConsumerId),
+    /// Detach all consumers and delete the exclusive queues, then call [`crate::Connection::released`]. This is the last
+    /// request.
+    Release,
+}
+
+/// A user's name and password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Credentials {
+    /// The user's name.
+    pub user: String,
+    /// The password in plain text.
+    pub password: String,
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
+    }
+}
+
+/// A request for which a channel waits. The node checks the user's permissions. Unless a variant names another reply, it
+/// is [`Reply::Done`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Call {
+    /// Check that the client may publish to an exchange; `None` is the default exchange. Reply: [`Reply::Target`].
+    PreparePublish(Option<TopicName>),
+    /// Create an exchange, or compare the existing one.
+    DeclareExchange(ExchangeDeclaration),
+    /// Check that an exchange exists.
+    InspectExchange(TopicName),
+    /// Delete an exchange if it exists.
+    DeleteExchange {
+        /// The name of the exchange.
+        exchange: TopicName,
+        /// Fail if the exchange is the source of a binding.
+        if_unused: bool,
+    },
+    /// Create a queue, or compare the existing one. Reply: [`Reply::Queue`].
+    DeclareQueue(QueueDeclaration),
+    /// Check that a queue exists. Reply: [`Reply::Queue`].
+    InspectQueue(SubscriptionName),
+    /// Remove the ready messages of a queue. Reply: [`Reply::Removed`].
+    PurgeQueue(SubscriptionName),
+    /// Delete a queue if it exists. Reply: [`Reply::Removed`].
+    DeleteQueue {
+        /// The name of the queue.
+        queue: SubscriptionName,
+        /// Fail if the queue has consumers.
+        if_unused: bool,
+        /// Fail if the queue has ready messages.
+        if_empty: bool,
+    },
+    /// Add a binding.
+    Bind(Binding),
+    /// Remove a binding if it exists.
+    Unbind(Binding),
+    /// Attach a consumer, and pass its messages to [`crate::Connection::deliver`] after the reply. Reply:
+    /// [`Reply::Attached`].
+    Consume(ConsumeRequest),
+    /// Make a consumer passive, and release the messages that it has not received.
+    Cancel(ConsumerId),
+    /// Lease the first ready message of a queue to a passive consumer. Reply: [`Reply::Pulled`].
+    Get {
+        /// The name of the queue.
+        queue: SubscriptionName,
+        /// The passive consumer that the channel used before. The node attaches one if it is missing.
+        consumer: Option<ConsumerId>,
+    },
+    /// Detach consumers, which requeues their messages.
+    Detach(Vec<ConsumerId>),
+}
+
+/// The settings of a new consumer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumeRequest {
+    /// The queue to consume from.
+    pub queue: SubscriptionName,
+    /// The most unacked messages, at least 1.
+    pub credit: u32,
+    /// Consumers with a higher priority are served first.
+    pub priority: i32,
+    /// Whether this must be the queue's only consumer.
+    pub exclusive: bool,
+}
+
+/// The result of a successful [`Call`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reply {
+    /// The call has no result.
+    Done,
+    /// The exchange accepts the client's publishes.
+    Target(PublishTarget),
+    /// The queue exists.
+    Queue(QueueStatus),
+    /// Number of messages that were purged or deleted.
+    Removed(u64),
+    /// The consumer is attached.
+    Attached(AttachedConsumer),
+    /// The result of [`Call::Get`].
+    Pulled(Pulled),
+}
+
+/// How messages for one exchange must be grouped into operations.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PublishTarget {
+    /// The topic of the exchange.
+    pub topic: TopicName,
+    /// The most steps that routing one message can take (see [`quorate_types::Limits::steps_max`]).
+    pub steps_per_message: u64,
+    /// Whether a full queue can refuse a publish. Each message then needs its own publish, or its neighbours would be
+    /// refused with it.
+    pub may_be_refused: bool,
+}
+
+/// The numbers that `queue.declare-ok` reports.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueStatus {
+    /// Number of ready messages.
+    pub messages: u64,
+    /// Number of consumers.
+    pub consumers: u64,
+}
+
+/// A consumer that the shard has attached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AttachedConsumer {
+    /// Names the consumer in settles.
+    pub id: ConsumerId,
+    /// Names the consumer in commits.
+    pub token: ConsumerToken,
+}
+
+/// The result of [`Call::Get`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pulled {
+    /// The passive consumer to use for this queue from now on. `None` if none was needed, because the queue is empty.
+    pub consumer: Option<AttachedConsumer>,
+    /// One message that is leased to `consumer`, or `None` if the queue is empty.
+    pub message: Option<Deliveries>,
+    /// Number of ready messages that remain.
+    pub remaining: u64,
+}
+
+/// Consecutive messages that are leased to one consumer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Deliveries {
+    /// The position of the first message in its subscription.
+    pub first_position: u64,
+    /// The delivery attempt, from 1.
+    pub attempt: u32,
+    /// The topic to which the messages were published, before any forwarding.
+    pub topic: String,
+    /// Encoded `quorate.v1.Message`s.
+    pub messages: Vec<Bytes>,
+}

@@ -1,0 +1,21 @@
+//! Exchanges, queues and bindings, and how they map to a shard.
+//!
+//! A virtual host is a namespace with one shard, an exchange is a topic, and a queue is a subscription. The state machine
+//! knows no AMQP term, so the flags and arguments of a declaration are stored in annotations whose keys begin with
+//! `amqp.`. A topic or subscription without them, which was created over gRPC, counts as a durable topic exchange or a
+//! durable queue.
+
+mod arguments;
+mod binding;
+mod exchange;
+mod names;
+mod queue;
+mod resource;
+
+pub use arguments::Arguments;
+pub use binding::{Binding, Destination};
+pub use exchange::{ExchangeDeclaration, ExchangeKind};
+pub use names::{DEFAULT_EXCHANGE, is_reserved, namespace_of};
+pub(crate) use names::{exchange_of_topic, generate_name, parse_exchange_name, parse_queue_name};
+pub use queue::QueueDeclaration;
+pub use resource::Resource;

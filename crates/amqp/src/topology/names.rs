@@ -1,0 +1,57 @@
+//! The names of virtual hosts, exchanges and queues.
+
+use crate::exception::{Exception, ReplyCode};
+use quorate_types::{Entropy, NameError, SubscriptionName, TopicName};
+
+/// The topic of the default exchange, whose name in AMQP is empty.
+pub const DEFAULT_EXCHANGE: &str = "amq.default";
+
+/// Number of random characters in a generated name, as in RabbitMQ. They hold 132 bits.
+const RANDOM_CHARACTERS: usize = 22;
+
+/// The name of the namespace that a virtual host stands for.
+pub fn namespace_of(virtual_host: &str) -> &str {
+    if virtual_host == "/" { "default" } else { virtual_host }
+}
+
+/// Whether only the server may create a queue or an exchange with this name.
+pub fn is_reserved(name: &str) -> bool {
+    name.starts_with("amq.")
+}
+
+/// The exchange that a delivery names for a message that was published to `topic`.
+pub(crate) fn exchange_of_topic(topic: &str) -> &[u8] {
+    if topic == DEFAULT_EXCHANGE { b"" } else { topic.as_bytes() }
+}
+
+/// Returns `prefix` followed by random characters.
+pub(crate) fn generate_name(prefix: &str, entropy: &dyn Entropy) -> String {
+    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+
+    let bytes = std::iter::repeat_with(|| entropy.next_u64()).flat_map(u64::to_le_bytes);
+    let characters = bytes.map(|byte| char::from(ALPHABET[usize::from(byte) % ALPHABET.len()]));
+
+    prefix.chars().chain(characters.take(RANDOM_CHARACTERS)).collect()
+}
+
+pub(crate) fn parse_queue_name(name: &[u8]) -> Result<SubscriptionName, Exception> {
+    parse_name(name, SubscriptionName::parse)
+}
+
+/// Parses the name of an exchange that is declared, deleted or bound. The default exchange allows none of these.
+pub(crate) fn parse_exchange_name(name: &[u8]) -> Result<TopicName, Exception> {
+    if name.is_empty() {
+        return Err(ReplyCode::AccessRefused.because("operation not permitted on the default exchange"));
+    }
+
+    parse_name(name, TopicName::parse)
+}
+
+/// RabbitMQ removes line breaks from names.
+fn parse_name<N>(name: &[u8], parse: fn(&str) -> Result<N, NameError>) -> Result<N, Exception> {
+    let Ok(name) = std::str::from_utf8(name) else {
+        return Err(ReplyCode::PreconditionFailed.because("a name must be UTF-8 text"));
+    };
+
+    parse(&name.replace(['\r', '\n'], "")).map_err(|error| ReplyCode::PreconditionFailed.because(error))
+}

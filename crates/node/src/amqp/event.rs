@@ -1,0 +1,56 @@
+//! The results of the futures that a connection waits for, apart from its socket and its operations.
+
+use super::virtual_host::VirtualHost;
+use crate::auth::Caller;
+use crate::data::consumer::Consumer;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use quorate_amqp::{AttachedConsumer, Exception, Pulled, Reply};
+use quorate_types::{ConsumerId, Refusal};
+use std::sync::Arc;
+
+/// The futures of one connection. Only those that were woken are polled, so idle consumers cost no time.
+pub(super) type Events = FuturesUnordered<BoxFuture<'static, Event>>;
+
+/// Something that a connection must react to.
+pub(super) enum Event {
+    /// The caller, or `None` if the credentials are wrong.
+    LoggedIn(Result<Option<Caller>, Refusal>),
+    Opened(Result<Arc<VirtualHost>, Exception>),
+    /// The consumers are detached, and the exclusive queues are deleted.
+    Released,
+    Session(SessionEvent),
+}
+
+/// Something that happens to an open connection.
+pub(super) enum SessionEvent {
+    /// A call has ended.
+    Replied { channel: u16, result: Result<Reply, Exception> },
+    /// The call of a `basic.consume` has ended.
+    Attached { channel: u16, result: Result<Attachment, Exception> },
+    /// The call of a `basic.cancel` has made its consumer passive.
+    Cancelled { channel: u16, consumer: ConsumerId },
+    /// The call of a `basic.get` has ended, and returns the passive consumer that it has borrowed or attached.
+    Pulled { channel: u16, getter: Option<Attachment>, result: Result<Pulled, Exception> },
+    /// A consumer has messages, or was closed.
+    ConsumerReady { consumer: ConsumerId, result: Result<(), Refusal> },
+    /// A consumer was removed while the connection waited for its messages.
+    ConsumerRemoved,
+    /// Users or roles have changed.
+    AccessChanged,
+    /// The node has stopped serving clients.
+    Draining,
+    /// The node session of the connection has ended, or the shard has left this node.
+    NodeSessionEnded,
+}
+
+/// An attached consumer.
+pub(super) struct Attachment {
+    pub(super) consumer: Box<Consumer>,
+    pub(super) names: AttachedConsumer,
+}
+
+/// Adds a future to the events of an open connection.
+pub(super) fn wait_for(events: &Events, event: impl Future<Output = SessionEvent> + Send + 'static) {
+    events.push(Box::pin(async move { Event::Session(event.await) }));
+}

@@ -1,0 +1,19 @@
+//! Serves AMQP 0-9-1.
+//!
+//! [`quorate_amqp::Connection`] makes all decisions of the protocol. This folder gives it a socket and a clock (`task`),
+//! and performs its requests on the shard of its virtual host (`session`, `virtual_host` and `consumers`).
+//!
+//! A connection belongs to the node session in which it was opened. The forwarder sends its operations again after a
+//! change of leader, so the client notices only a pause. If the session ends, or the outcome of an operation stays
+//! unknown, the connection is closed with code 320. A failure never closes only a channel or cancels a consumer, because
+//! many applications recover only from a lost connection.
+
+mod consumers;
+mod event;
+mod server;
+mod session;
+mod socket;
+mod task;
+mod virtual_host;
+
+pub(crate) use server::AmqpServer;

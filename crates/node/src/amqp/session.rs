@@ -1,0 +1,233 @@
+//! What an open connection holds on the node: its operations in flight, its calls and its consumers.
+
+use super::consumers::Consumers;
+use super::event::{Events, SessionEvent, wait_for};
+use super::virtual_host::{VirtualHost, session_ended, unavailable};
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use quorate_amqp::{Call, Connection, Exception, Reply, ReplyCode};
+use quorate_machine::{RenderedReply, ShardOp, Verdict};
+use quorate_types::{ConsumerId, Reason, simulation};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+/// The answer to a submitted operation.
+type PendingAnswer = BoxFuture<'static, Result<RenderedReply, Exception>>;
+
+/// An open connection's use of its virtual host. Dropping it detaches the consumers and deletes the exclusive queues.
+pub(super) struct Session {
+    virtual_host: Arc<VirtualHost>,
+    consumers: Consumers,
+    /// The operation that waits for a quota, or for room in the forwarder.
+    submitting: Option<BoxFuture<'static, Result<PendingAnswer, Exception>>>,
+    /// In the order of submission.
+    answers: VecDeque<PendingAnswer>,
+}
+
+impl Session {
+    pub(super) fn new(virtual_host: Arc<VirtualHost>, events: &Events) -> Self {
+        wait_for(events, virtual_host.draining().map(|()| SessionEvent::Draining));
+        wait_for(events, virtual_host.node_session_ended().map(|()| SessionEvent::NodeSessionEnded));
+        // Users or roles may have changed since the login.
+        wait_for(events, async { SessionEvent::AccessChanged });
+
+        Self {
+            consumers: Consumers::new(Arc::clone(&virtual_host)),
+            virtual_host,
+            submitting: None,
+            answers: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn is_submitting(&self) -> bool {
+        self.submitting.is_some()
+    }
+
+    /// Begins to submit an operation. Call [`Self::poll_submit`] until it is ready, before any other request.
+    pub(super) fn submit(&mut self, op: ShardOp, fragment: Bytes) {
+        if let ShardOp::Settle { consumer, settlements } = &op
+            && settlements.iter().any(|settlement| settlement.verdict == Verdict::Ack)
+        {
+            self.consumers.record_ack(*consumer);
+        }
+
+        let virtual_host = Arc::clone(&self.virtual_host);
+        self.submitting = Some(Box::pin(async move { Ok(virtual_host.submit(op, fragment).await?.boxed()) }));
+    }
+
+    pub(super) fn poll_submit(&mut self, protocol: &mut Connection, context: &mut Context<'_>) -> Poll<()> {
+        let Some(submitting) = &mut self.submitting else { return Poll::Ready(()) };
+        let result = ready!(submitting.poll_unpin(context));
+        self.submitting = None;
+
+        match result {
+            Ok(answer) => self.answers.push_back(answer),
+            Err(exception) => protocol.abort(exception),
+        }
+        Poll::Ready(())
+    }
+
+    /// Passes on the answers that have arrived. Returns whether there were any.
+    pub(super) fn poll_answers(&mut self, protocol: &mut Connection, context: &mut Context<'_>) -> bool {
+        let mut has_progressed = false;
+
+        while let Some(Poll::Ready(result)) =
+            self.answers.front_mut().map(|answer| answer.poll_unpin(context))
+        {
+            self.answers.pop_front();
+            has_progressed = true;
+
+            match result {
+                Ok(reply) => protocol.answered(reply),
+                Err(exception) => protocol.abort(exception),
+            }
+        }
+        has_progressed
+    }
+
+    /// Blocks the connection while the shard accepts no publishes. The reasons are RabbitMQ's.
+    pub(super) fn check_pressure(&self, protocol: &mut Connection) {
+        let shortage = self.virtual_host.check_pressure().err();
+
+        if shortage.is_some() != protocol.is_blocked() {
+            let reason = shortage.map(|refusal| match refusal.reason {
+                Reason::DiskLow => "low on disk",
+                _ => "low on memory",
+            });
+            protocol.set_blocked(reason.map(str::to_owned));
+        }
+    }
+
+    pub(super) fn start_call(&mut self, channel: u16, call: Call, events: &Events) {
+        let host = Arc::clone(&self.virtual_host);
+
+        // Each future is boxed on its own. A single future for all calls would have the size of the largest.
+        let reply = match call {
+            Call::Consume(request) => return self.consumers.consume(channel, request, events),
+            Call::Cancel(consumer) => return self.consumers.cancel(channel, consumer, events),
+            Call::Get { queue, consumer } => return self.consumers.get(channel, queue, consumer, events),
+            Call::Detach(consumers) => self.consumers.detach(consumers).map(done).boxed(),
+
+            Call::PreparePublish(exchange) => {
+                async move { host.prepare_publish(exchange).await.map(Reply::Target) }.boxed()
+            }
+            Call::DeclareExchange(declaration) => {
+                async move { done(host.declare_exchange(&declaration).await) }.boxed()
+            }
+            Call::InspectExchange(exchange) => {
+                async move { done(host.inspect_exchange(&exchange).await) }.boxed()
+            }
+            Call::DeleteExchange { exchange, if_unused } => {
+                async move { done(host.delete_exchange(&exchange, if_unused).await) }.boxed()
+            }
+            Call::DeclareQueue(declaration) => {
+                async move { host.declare_queue(&declaration).await.map(Reply::Queue) }.boxed()
+            }
+            Call::InspectQueue(queue) => {
+                async move { host.inspect_queue(&queue).await.map(Reply::Queue) }.boxed()
+            }
+            Call::PurgeQueue(queue) => {
+                async move { host.purge_queue(&queue).await.map(Reply::Removed) }.boxed()
+            }
+            Call::DeleteQueue { queue, if_unused, if_empty } => {
+                async move { host.delete_queue(&queue, if_unused, if_empty).await.map(Reply::Removed) }
+                    .boxed()
+            }
+            Call::Bind(binding) => async move { done(host.bind(&binding).await) }.boxed(),
+            Call::Unbind(binding) => async move { done(host.unbind(&binding).await) }.boxed(),
+        };
+
+        wait_for(events, reply.map(move |result| SessionEvent::Replied { channel, result }));
+    }
+
+    /// Detaches a consumer without waiting for the answer.
+    pub(super) fn detach(&mut self, consumer: ConsumerId) {
+        self.consumers.remove(consumer);
+    }
+
+    pub(super) fn has_ready_consumer(&self) -> bool {
+        self.consumers.has_ready()
+    }
+
+    /// Passes up to about `bytes_max` bytes of messages to the protocol. Waits for the disk, but not for new messages.
+    pub(super) async fn deliver(&mut self, protocol: &mut Connection, bytes_max: usize, events: &mut Events) {
+        if let Err(refusal) = self.consumers.deliver(protocol, bytes_max, events).await {
+            protocol.abort(unavailable(&refusal));
+        }
+    }
+
+    pub(super) fn handle(&mut self, event: SessionEvent, protocol: &mut Connection, events: &Events) {
+        match event {
+            SessionEvent::Replied { channel, result } => protocol.replied(channel, result),
+            SessionEvent::Attached { channel, result } => {
+                let reply = result.map(|attachment| {
+                    Reply::Attached(self.consumers.add_active(channel, attachment, events))
+                });
+                protocol.replied(channel, reply);
+            }
+            SessionEvent::Cancelled { channel, consumer } => {
+                self.consumers.record_passive(consumer);
+                protocol.replied(channel, Ok(Reply::Done));
+            }
+            SessionEvent::Pulled { channel, getter, result } => {
+                if let Some(getter) = getter {
+                    self.consumers.add_passive(channel, getter, events);
+                }
+                protocol.replied(channel, result.map(Reply::Pulled));
+            }
+            SessionEvent::ConsumerReady { consumer, result: Ok(()) } => self.consumers.record_ready(consumer),
+            SessionEvent::ConsumerReady { consumer, result: Err(refusal) } => {
+                self.consumers.record_closed(consumer, &refusal, protocol);
+            }
+            SessionEvent::ConsumerRemoved => {}
+            SessionEvent::AccessChanged => self.check_access(protocol, events),
+            SessionEvent::Draining => protocol.drain(closed_because("the node is stopping or being drained")),
+            SessionEvent::NodeSessionEnded => {
+                simulation::reached("AMQP connection closed with its node's session");
+                protocol.abort(session_ended());
+            }
+        }
+    }
+
+    /// Detaches the consumers and deletes the exclusive queues. Both happen even if the returned future is dropped.
+    pub(super) fn release(mut self) -> impl Future<Output = ()> + Send + 'static {
+        let detached = self.consumers.detach_all();
+        let deleted = self.virtual_host.delete_exclusive_queues();
+
+        async move {
+            // The node repeats a detach that has failed, and the client gains nothing from an error.
+            detached.await.ok();
+            if let Some(task) = deleted {
+                task.await.ok();
+            }
+        }
+    }
+
+    fn check_access(&self, protocol: &mut Connection, events: &Events) {
+        // Wait first, so that no change falls between the check and the wait.
+        wait_for(events, self.virtual_host.access_changed().map(|()| SessionEvent::AccessChanged));
+
+        if self.virtual_host.check_access().is_err() {
+            return protocol.abort(closed_because("the user may no longer access the virtual host"));
+        }
+
+        protocol.permissions_changed();
+        self.consumers.check_permissions(protocol);
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.virtual_host.delete_exclusive_queues();
+    }
+}
+
+fn done(result: Result<(), Exception>) -> Result<Reply, Exception> {
+    result.map(|()| Reply::Done)
+}
+
+fn closed_because(reason: &str) -> Exception {
+    ReplyCode::ConnectionForced.because(reason)
+}

@@ -1,0 +1,305 @@
+//! The task of one AMQP connection: moves bytes between the socket and the protocol, and starts the protocol's requests.
+
+use super::AmqpServer;
+use super::event::{Event, Events};
+use super::session::Session;
+use super::socket::{READ_BYTES_MAX, Socket};
+use super::virtual_host::{Client, VirtualHost, unavailable};
+use crate::auth::Caller;
+use crate::net::{Admission, Charge};
+use futures::StreamExt;
+use quorate_amqp::{Connection, Credentials, Request};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::time::{Instant, Sleep, sleep_until};
+
+/// The most bytes of one read before the client has logged in. It bounds what the protocol buffers while it waits.
+const ANONYMOUS_READ_BYTES_MAX: usize = 4 << 10;
+
+/// Messages are read for consumers until this many bytes wait for the socket.
+const DELIVERY_BYTES_MAX: usize = 256 << 10;
+
+/// When this many bytes wait for the socket, no input is read and no request is started. Deliveries alone never reach it, so
+/// the acks and heartbeats of a slow consumer are still read.
+const OUTPUT_BYTES_MAX: usize = 4 << 20;
+
+/// A connection is dropped if its output stays above [`OUTPUT_BYTES_MAX`] and the client reads nothing for this long, as in
+/// RabbitMQ.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often a blocked connection checks whether the shortage of disk space or memory has ended.
+const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// One AMQP connection. Dropping it detaches its consumers and deletes its exclusive queues.
+pub(super) struct ConnectionTask {
+    server: Arc<AmqpServer>,
+    admission: Arc<Admission>,
+    socket: Socket,
+    protocol: Connection,
+    events: Events,
+    /// Set by the login.
+    caller: Option<Caller>,
+    /// Set while a virtual host is open.
+    session: Option<Session>,
+    /// Counts the buffers against the port's memory limit, from the login on.
+    memory: Charge,
+    started_at: Instant,
+    /// When the output was last below [`OUTPUT_BYTES_MAX`], or last became shorter.
+    output_moved_at: Instant,
+    timer: Pin<Box<Sleep>>,
+}
+
+impl ConnectionTask {
+    pub(super) fn new(
+        server: Arc<AmqpServer>,
+        io: quorate_wire::Connection,
+        admission: Arc<Admission>,
+    ) -> Self {
+        let now = Instant::now();
+
+        Self {
+            protocol: Connection::new(Arc::clone(&server.settings)),
+            memory: admission.charge(0),
+            server,
+            admission,
+            socket: Socket::new(io),
+            events: Events::new(),
+            caller: None,
+            session: None,
+            started_at: now,
+            output_moved_at: now,
+            timer: Box::pin(sleep_until(now)),
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        while !self.protocol.is_closed() {
+            poll_fn(|context| self.poll_round(context)).await;
+
+            if self.output_moved_at.elapsed() >= SEND_TIMEOUT {
+                return tracing::debug!(remote = %self.socket.info().remote, "closed an AMQP connection that reads nothing");
+            }
+
+            let room = self.delivery_room();
+            if let Some(session) =
+                self.session.as_mut().filter(|session| room > 0 && session.has_ready_consumer())
+            {
+                // Boxed, because the future is large and an idle connection does not need it.
+                Box::pin(session.deliver(&mut self.protocol, room, &mut self.events)).await;
+            }
+        }
+
+        self.events.clear();
+        self.session = None;
+        self.socket.queue(self.protocol.take_output());
+        self.socket.close().await;
+    }
+
+    /// Polls each source of work once, so that none can starve another. Ready if the next round may find more work.
+    fn poll_round(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let now = Instant::now();
+        if self.session.as_ref().is_some_and(Session::is_submitting) {
+            self.protocol.excuse_silence();
+        }
+        self.protocol.tick(now - self.started_at);
+
+        let mut has_progressed = self.poll_events(context);
+        if let Some(session) = &mut self.session {
+            has_progressed |= session.poll_answers(&mut self.protocol, context);
+            session.check_pressure(&mut self.protocol);
+        }
+        has_progressed |= self.poll_input(context);
+        has_progressed |= self.poll_requests(context);
+        has_progressed |= self.poll_output(context, now);
+
+        self.memory.set(self.protocol.buffered_bytes() + self.socket.output_bytes());
+        has_progressed |= self.poll_timer(context, now);
+
+        let can_deliver =
+            self.delivery_room() > 0 && self.session.as_ref().is_some_and(Session::has_ready_consumer);
+        if has_progressed || can_deliver || self.protocol.is_closed() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    }
+
+    fn poll_events(&mut self, context: &mut Context<'_>) -> bool {
+        let mut has_progressed = false;
+
+        while let Poll::Ready(Some(event)) = self.events.poll_next_unpin(context) {
+            self.handle(event);
+            has_progressed = true;
+        }
+        has_progressed
+    }
+
+    fn poll_input(&mut self, context: &mut Context<'_>) -> bool {
+        // A blocked connection may not read again for hours, so it would not notice that the client has left.
+        if self.socket.is_broken() && self.protocol.is_blocked() {
+            self.protocol.end_input();
+        }
+
+        let is_submitting = self.session.as_ref().is_some_and(Session::is_submitting);
+        if !self.protocol.wants_input() || is_submitting || self.is_output_full() {
+            return false;
+        }
+
+        let bytes_max =
+            if self.admission.is_established() { READ_BYTES_MAX } else { ANONYMOUS_READ_BYTES_MAX };
+        let protocol = &mut self.protocol;
+        let read = self.socket.poll_read(context, bytes_max, |input| match input {
+            [] => protocol.end_input(),
+            input => protocol.receive(input),
+        });
+        read.is_ready()
+    }
+
+    /// Starts requests in their order. While an operation waits for a quota or for room, no later request starts.
+    fn poll_requests(&mut self, context: &mut Context<'_>) -> bool {
+        let mut has_progressed = false;
+
+        loop {
+            if let Some(session) = self.session.as_mut().filter(|session| session.is_submitting()) {
+                if session.poll_submit(&mut self.protocol, context).is_pending() {
+                    break;
+                }
+                has_progressed = true;
+            }
+
+            let request = if self.is_output_full() { None } else { self.protocol.next_request() };
+            let Some(request) = request else { break };
+            self.start(request);
+            has_progressed = true;
+        }
+        has_progressed
+    }
+
+    fn poll_output(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
+        let was_full = self.is_output_full();
+        self.socket.queue(self.protocol.take_output());
+
+        let has_written = self.socket.poll_write(context).is_ready();
+        if has_written || !was_full {
+            self.output_moved_at = now;
+        }
+        has_written
+    }
+
+    /// The timer is only moved to an earlier time. A heartbeat's deadline moves later with each frame, and resetting the
+    /// timer each time would cost more than waking too early once.
+    fn poll_timer(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
+        let deadlines = [
+            self.protocol.next_deadline().map(|deadline| self.started_at + deadline),
+            self.protocol.is_blocked().then(|| now + BLOCKED_CHECK_INTERVAL),
+            self.is_output_full().then(|| self.output_moved_at + SEND_TIMEOUT),
+        ];
+        let Some(deadline) = deadlines.into_iter().flatten().min() else { return false };
+
+        if self.timer.deadline() <= now || deadline < self.timer.deadline() {
+            self.timer.as_mut().reset(deadline);
+        }
+        self.timer.as_mut().poll(context).is_ready()
+    }
+
+    fn is_output_full(&self) -> bool {
+        self.socket.output_bytes() >= OUTPUT_BYTES_MAX
+    }
+
+    /// Number of bytes that may be read for consumers now.
+    fn delivery_room(&self) -> usize {
+        if self.socket.is_broken() {
+            0
+        } else {
+            DELIVERY_BYTES_MAX.saturating_sub(self.socket.output_bytes())
+        }
+    }
+
+    fn start(&mut self, request: Request) {
+        match (request, &mut self.session) {
+            (Request::Login(credentials), _) => self.log_in(credentials),
+            (Request::Open { virtual_host, connection_name }, _) => {
+                self.open(virtual_host, connection_name.as_deref())
+            }
+            (Request::Release, _) => self.release(),
+            (Request::Submit { op, fragment }, Some(session)) => session.submit(op, fragment),
+            (Request::Call { channel, call }, Some(session)) => {
+                session.start_call(channel, call, &self.events)
+            }
+            (Request::Detach(consumer), Some(session)) => session.detach(consumer),
+            (request, None) => debug_assert!(false, "{request:?} needs an open virtual host"),
+        }
+    }
+
+    fn log_in(&mut self, credentials: Credentials) {
+        let server = Arc::clone(&self.server);
+        let connection = self.socket.info().clone();
+
+        self.events
+            .push(Box::pin(async move { Event::LoggedIn(server.log_in(&credentials, &connection).await) }));
+    }
+
+    fn open(&mut self, virtual_host: String, connection_name: Option<&str>) {
+        self.admission.details().set_amqp(&virtual_host, connection_name);
+
+        let gateway = match self.server.gateway() {
+            Ok(gateway) => gateway.clone(),
+            Err(refusal) => return self.protocol.opened(Err(unavailable(&refusal))),
+        };
+        let client = Client {
+            caller: self.caller.take().unwrap_or(Caller::ANONYMOUS),
+            admission: Arc::clone(&self.admission),
+            entropy: Arc::clone(&self.server.settings.entropy),
+        };
+
+        self.events.push(Box::pin(async move {
+            Event::Opened(VirtualHost::open(gateway, virtual_host, client).await)
+        }));
+    }
+
+    fn release(&mut self) {
+        // An unfinished call could create an exclusive queue after the others are deleted.
+        self.events.clear();
+
+        let released = self.session.take().map(Session::release);
+        self.events.push(Box::pin(async move {
+            if let Some(released) = released {
+                released.await;
+            }
+            Event::Released
+        }));
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::LoggedIn(Ok(Some(caller))) => self.establish(caller),
+            Event::LoggedIn(Ok(None)) => self.protocol.logged_in(false),
+            Event::LoggedIn(Err(refusal)) => self.protocol.abort(unavailable(&refusal)),
+            Event::Opened(Ok(virtual_host)) => {
+                let session = self.session.insert(Session::new(virtual_host, &self.events));
+                self.protocol.opened(Ok(()));
+                session.check_pressure(&mut self.protocol);
+            }
+            Event::Opened(Err(exception)) => self.protocol.opened(Err(exception)),
+            Event::Released => self.protocol.released(),
+            Event::Session(event) => {
+                if let Some(session) = &mut self.session {
+                    session.handle(event, &mut self.protocol, &self.events);
+                }
+            }
+        }
+    }
+
+    fn establish(&mut self, caller: Caller) {
+        if let Err(refusal) = self.admission.establish(caller.user()) {
+            return self.protocol.abort(unavailable(&refusal));
+        }
+
+        self.memory = self.admission.charge(0);
+        self.caller = Some(caller);
+        self.protocol.logged_in(true);
+    }
+}

@@ -1,0 +1,83 @@
+//! Adds and removes bindings.
+
+use super::permissions::Access;
+use super::{VirtualHost, refused};
+use quorate_amqp::topology::{Binding, Destination, ExchangeKind};
+use quorate_amqp::{Exception, ReplyCode};
+use quorate_machine::{ShardOp, Start};
+use quorate_types::{Filter, Reason, Refusal};
+
+impl VirtualHost {
+    pub(in crate::amqp) async fn bind(&self, binding: &Binding) -> Result<(), Exception> {
+        let filter = self.check_binding(binding).await?;
+        let source = binding.source.clone();
+
+        let op = match binding.destination.clone() {
+            Destination::Queue(subscription) => ShardOp::Bind {
+                topic: source,
+                subscription,
+                selectors: vec![filter.into()],
+                start: Start::Latest,
+                create_topic: false,
+            },
+            Destination::Exchange(to) => ShardOp::BindTopic { from: source, to, filters: vec![filter] },
+        };
+
+        self.call(op).await?.map(drop).map_err(|refusal| self.binding_exception(binding, &refusal))
+    }
+
+    /// As in RabbitMQ, it is no error if the binding or one of its ends is missing.
+    pub(in crate::amqp) async fn unbind(&self, binding: &Binding) -> Result<(), Exception> {
+        let filter = match self.check_binding(binding).await {
+            Err(exception) if exception.code == ReplyCode::NotFound => return Ok(()),
+            checked => checked?,
+        };
+        let source = binding.source.clone();
+
+        let op = match binding.destination.clone() {
+            Destination::Queue(subscription) => {
+                ShardOp::Unbind { topic: source, subscription, selector: filter.into() }
+            }
+            Destination::Exchange(to) => ShardOp::UnbindTopic { from: source, to, filter },
+        };
+
+        let Err(refusal) = self.call(op).await? else { return Ok(()) };
+        match refusal.reason {
+            Reason::BindingNotFound | Reason::TopicNotFound | Reason::SubscriptionNotFound => Ok(()),
+            _ => Err(refused(&refusal)),
+        }
+    }
+
+    /// Checks the permissions and both ends of a binding, and returns its filter.
+    async fn check_binding(&self, binding: &Binding) -> Result<Filter, Exception> {
+        let destination = match &binding.destination {
+            Destination::Queue(queue) => self.queue(queue),
+            Destination::Exchange(exchange) => self.exchange(exchange),
+        };
+        self.check_permission(Access::Write, destination)?;
+        self.check_permission(Access::Read, self.exchange(&binding.source))?;
+
+        let kind =
+            self.look_up(|shard| self.find_exchange(shard, &binding.source).map(ExchangeKind::of)).await?;
+        match &binding.destination {
+            Destination::Queue(queue) => self.check_usable(queue).await?,
+            Destination::Exchange(exchange) => {
+                self.look_up(|shard| self.find_exchange(shard, exchange).map(drop)).await?
+            }
+        }
+
+        kind.filter(&binding.key)
+    }
+
+    fn binding_exception(&self, binding: &Binding, refusal: &Refusal) -> Exception {
+        match (refusal.reason, &binding.destination) {
+            (Reason::TopicNotFound, Destination::Queue(_)) => self.exchange(&binding.source).not_found(),
+            // The refusal says which of the two exchanges was deleted since the check.
+            (Reason::TopicNotFound, Destination::Exchange(_)) => {
+                ReplyCode::NotFound.because(&refusal.message)
+            }
+            (_, Destination::Queue(queue)) => self.queue_exception(queue, refusal),
+            (_, Destination::Exchange(_)) => refused(refusal),
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Attaches consumers, and serves `basic.get`.
+
+use super::{VirtualHost, is_final, unavailable};
+use crate::amqp::event::Attachment;
+use crate::data::consumer::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
+use quorate_amqp::{AttachedConsumer, ConsumeRequest, Deliveries, Exception, Pulled, ReplyCode};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, Shard, ShardOp, SubscriptionKind};
+use quorate_types::{Reason, SubscriptionName};
+use std::sync::Arc;
+use tokio::time::timeout_at;
+
+impl VirtualHost {
+    pub(in crate::amqp) async fn consume(&self, request: ConsumeRequest) -> Result<Attachment, Exception> {
+        let ConsumeRequest { queue, credit, priority, exclusive } = request;
+        self.check_may_consume(&queue)?;
+        self.check_usable(&queue).await?;
+
+        let mode = if exclusive { ConsumerMode::Exclusive } else { ConsumerMode::Normal };
+        let attachment = self.attach(&queue, credit, priority, mode).await?;
+
+        // The connection checks its consumers when roles change, but did not know this one during the attach.
+        self.check_may_consume(&queue)?;
+        Ok(attachment)
+    }
+
+    /// Leases the first ready message of a queue to `getter`. Attaches a getter if there is none, or if its queue was
+    /// deleted and created again.
+    pub(in crate::amqp) async fn get(
+        &self,
+        queue: &SubscriptionName,
+        getter: &mut Option<Attachment>,
+    ) -> Result<Pulled, Exception> {
+        self.check_may_consume(queue)?;
+
+        // Workers poll empty queues all day. That must not write to the log.
+        let needs_pull = |shard: &Shard| self.needs_pull(shard, queue);
+        if self.read(needs_pull) != Ok(true) && !self.read_current(needs_pull).await? {
+            return Ok(Pulled::default());
+        }
+
+        loop {
+            let attachment = match getter {
+                Some(attachment) => attachment,
+                None => getter.insert(self.attach(queue, 1, 0, ConsumerMode::Passive).await?),
+            };
+            let consumer = Some(attachment.names);
+
+            match self.call(ShardOp::Pull { consumer: attachment.names.id }).await? {
+                Ok(Answer::Pulled { run: Some(_), remaining }) => {
+                    let message = self.read_pulled(&mut attachment.consumer).await?;
+                    return Ok(Pulled { consumer, message, remaining });
+                }
+                Ok(_) => return Ok(Pulled { consumer, ..Pulled::default() }),
+                Err(refusal) if refusal.reason == Reason::ConsumerNotFound => *getter = None,
+                Err(refusal) => return Err(self.queue_exception(queue, &refusal)),
+            }
+        }
+    }
+
+    /// A pull is needed if a message is ready, or to restart the queue's `x-expires`.
+    fn needs_pull(&self, shard: &Shard, queue: &SubscriptionName) -> Result<bool, Exception> {
+        let state = self.find_queue(shard, queue)?;
+
+        if state.config.kind == SubscriptionKind::Failover {
+            return Err(ReplyCode::ResourceLocked.because(format_args!(
+                "cannot obtain access to locked {}. basic.get operations are not supported by queues with single active \
+                 consumer",
+                self.queue(queue)
+            )));
+        }
+        Ok(state.ready > 0 || state.config.lifetime.expires_after.is_some())
+    }
+
+    /// Waits until the local replica has applied a pull, and reads its message. Returns `None` if the lease has already
+    /// ended, for example because the queue was deleted.
+    async fn read_pulled(&self, getter: &mut Consumer) -> Result<Option<Deliveries>, Exception> {
+        match timeout_at(self.gateway.deadline(), getter.ready()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(refusal)) if refusal.reason == Reason::SubscriptionNotFound => return Ok(None),
+            Ok(Err(refusal)) => return Err(unavailable(&refusal)),
+            Err(_) => {
+                return Err(ReplyCode::ConnectionForced.because("the node has fallen behind the leader"));
+            }
+        }
+
+        let runs = getter.read(ReadLimits { messages_max: 1, bytes_max: 1 }).await;
+        let Some(run) = runs.map_err(|refusal| unavailable(&refusal))?.pop() else { return Ok(None) };
+
+        getter.set_sent(run.granted_end());
+        Ok(Some(deliveries_of(run)))
+    }
+
+    async fn attach(
+        &self,
+        queue: &SubscriptionName,
+        credit: u32,
+        priority: i32,
+        mode: ConsumerMode,
+    ) -> Result<Attachment, Exception> {
+        let entropy = &self.client.entropy;
+        let token = (u128::from(entropy.next_u64()) << 64 | u128::from(entropy.next_u64())).to_le_bytes();
+
+        let identity = Some(ConsumerIdentity { token, epoch: 0 });
+        let request = AttachRequest { subscription: queue.clone(), credit, priority, identity, mode };
+
+        match Arc::clone(&self.consumer_scope).attach(request).await {
+            Ok(consumer) => Ok(Attachment {
+                names: AttachedConsumer { id: consumer.id(), token },
+                consumer: Box::new(consumer),
+            }),
+            Err(refusal) if !is_final(&refusal) => Err(unavailable(&refusal)),
+            Err(refusal) => Err(self.queue_exception(queue, &refusal)),
+        }
+    }
+}
+
+/// Converts messages that a consumer has read to the form that the protocol takes.
+pub(in crate::amqp) fn deliveries_of(run: DeliveryRun) -> Deliveries {
+    Deliveries {
+        first_position: run.first_position,
+        attempt: run.attempt,
+        topic: run.messages.published_topic().to_owned(),
+        messages: run.messages.run.messages,
+    }
+}
