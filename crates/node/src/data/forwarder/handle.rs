@@ -197,7 +197,7 @@ impl Forwarder {
         self.enqueue(operation, OnCallerGone::Discard)
     }
 
-    /// Like [`Self::submit`], but waits for room. This is for protocols whose clients cannot be told to send an
+    /// Like [`Self::submit`], but waits for room. This is for protocols that cannot ask a client to send an
     /// operation again. Operations keep their order if the caller awaits each call before the next.
     ///
     /// If the future is dropped before it completes, the operation is not queued.

@@ -28,7 +28,7 @@ impl PendingSettles {
         self.responses.is_empty()
     }
 
-    /// Whether the requests cover so many messages that no further request may be read.
+    /// Whether the requests have reached the limit on messages. No further request may then be read.
     pub(super) fn is_full(&self) -> bool {
         self.total_messages >= MESSAGES_MAX
     }
