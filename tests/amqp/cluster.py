@@ -48,6 +48,7 @@ class Cluster:
     def __enter__(self):
         self.password_file.touch(mode=0o600)
         self.password_file.write_text(self.password)
+        self._create_certificates()
 
         for node in self.nodes:
             node.start()
@@ -82,6 +83,16 @@ class Cluster:
             raise Failure(f"`quorate {words}` failed: {result.stderr}{result.stdout}")
         return result.stdout
 
+    def _create_certificates(self):
+        """Writes ca.crt, node.crt and their keys. Nodes with authentication need TLS on the peer port."""
+        request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
+        authority = f"{request} -subj /CN=ca -keyout ca.key -out ca.crt"
+        node = (f"{request} -subj /CN=node -keyout node.key -out node.crt -CA ca.crt -CAkey ca.key"
+                " -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1")
+
+        for command in (authority, node):
+            subprocess.run(command.split(), cwd=self.directory, capture_output=True, check=True)
+
     def _default_group(self):
         groups = json.loads(self.run("cluster status"))["groups"]
         return next(group for group in groups if group.get("namespace") == "default")
@@ -97,21 +108,25 @@ class Node:
 
     def start(self):
         """Starts the node. It exits by itself if this process dies."""
+        directory = self.cluster.directory
         peers = ",".join(f"{node.number}={node.addresses['peer']}" for node in self.cluster.nodes)
         command = [
             self.cluster.binary,
             "serve",
             f"--node={self.number}",
             f"--peers={peers}",
-            f"--data-dir={self.cluster.directory}/node-{self.number}",
+            f"--data-dir={directory}/node-{self.number}",
             *(f"--listen-{name}={address}" for name, address in self.addresses.items()),
             "--auth",
             f"--auth-admin-password-file={self.cluster.password_file}",
+            f"--tls-peer-ca={directory}/ca.crt",
+            f"--tls-peer-cert={directory}/node.crt",
+            f"--tls-peer-key={directory}/node.key",
             "--worker-threads=1",
             "--exit-with-parent",
         ]
 
-        with open(self.cluster.directory / f"node-{self.number}.log", "a") as log:
+        with open(directory / f"node-{self.number}.log", "a") as log:
             self._process = subprocess.Popen(command, env=ENVIRONMENT, stdin=subprocess.PIPE, stdout=log, stderr=log)
 
     def kill(self):
