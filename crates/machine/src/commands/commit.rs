@@ -15,7 +15,7 @@ use crate::op::publishes::Publishes;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{Commit, CommitSettle, ConsumerToken};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{BacklogProjection, ClaimedKeys, Context, Routing, Shard};
+use crate::shard::{BacklogProjection, ClaimedKeys, Context, RoutingPlan, Shard};
 use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ struct AdmittedPublish {
     /// Whether its message id was published before, or occurs earlier in this commit. A duplicate is not stored again.
     is_duplicate: bool,
     /// `None` for a topic that is created with this commit.
-    routing: Option<Routing>,
+    routing: Option<RoutingPlan>,
 }
 
 enum TargetTopic {

@@ -17,7 +17,7 @@ use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::{
     BacklogProjection, Block, ClaimedKeys, Context, MessageIdRecord, MessageRange, NumberedRuns, ReadyRun,
-    Route, Routing, Shard, Subscription, Topic, difference, union,
+    Route, RoutingPlan, Shard, Subscription, Topic, difference, union,
 };
 use quorate_types::{SubscriptionId, TopicId, simulation};
 use std::borrow::Cow;
@@ -79,7 +79,7 @@ impl Shard {
         &self,
         publish: &PublishView<'_>,
         ctx: &mut Context,
-    ) -> Result<Option<Routing>, OpError> {
+    ) -> Result<Option<RoutingPlan>, OpError> {
         let Some(id) = self.topic_names.get(publish.topic) else { return Ok(None) };
         let routing = ctx.with_steps_left(|steps_left| self.route_within(id, publish.runs, steps_left));
         routing.map(Some).ok_or_else(|| {
@@ -92,13 +92,13 @@ impl Shard {
     /// `routing` is `None` if the topic was created for this operation.
     pub(super) fn store(
         &mut self,
-        (id, routing): (TopicId, Option<Routing>),
+        (id, routing): (TopicId, Option<RoutingPlan>),
         publish: &PublishView<'_>,
         checked: ValidatedPublish,
         fragment: u32,
         ctx: &mut Context,
     ) -> Appended {
-        let routing = routing.unwrap_or_else(|| Routing::without_bindings(id, checked.count.into()));
+        let routing = routing.unwrap_or_else(|| RoutingPlan::without_bindings(id, checked.count.into()));
         let block = Block {
             has_timed_messages: checked.has_timing,
             ..Block::new(fragment, checked.count, publish.fragment_bytes, ctx)

@@ -64,7 +64,7 @@ impl Shard {
         self.subscriptions.insert(id, subscription);
         self.subscription_names.insert(name.clone(), id);
         self.annotations.set(Annotated::Subscription(id), annotations.clone(), ctx);
-        self.config_counts.add(config);
+        self.config_counts.add(id, config);
         ctx.touch_subscription(id);
         Ok(Answer::Created { is_new: true })
     }
@@ -282,8 +282,8 @@ impl Shard {
             }
             subscription.backlog_bytes = bytes;
         }
-        self.config_counts.remove(&subscription.config);
-        self.config_counts.add(&config);
+        self.config_counts.remove(id, &subscription.config);
+        self.config_counts.add(id, &config);
 
         let has_new_expiry = config.lifetime.expires_after != subscription.config.lifetime.expires_after;
         subscription.config = config;

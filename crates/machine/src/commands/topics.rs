@@ -82,7 +82,7 @@ impl Shard {
         let id = TopicId::new(self.last_topic_id);
         self.topics.insert(id, Topic::new(id, name.clone(), config.clone()));
         self.topic_names.insert(name.clone(), id);
-        self.alternate_users.add(id, config);
+        self.alternate_users.add(config.alternate_topic.as_ref(), id);
         ctx.touch_topic(id);
         id
     }
@@ -120,8 +120,8 @@ impl Shard {
     fn replace_topic_config(&mut self, id: TopicId, config: TopicConfig, ctx: &mut Context) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
 
-        self.alternate_users.remove(id, &topic.config);
-        self.alternate_users.add(id, &config);
+        self.alternate_users.remove(topic.config.alternate_topic.as_ref(), id);
+        self.alternate_users.add(config.alternate_topic.as_ref(), id);
         topic.message_ids.reconfigure(topic.config.message_id_window, config.message_id_window, ctx.now);
         topic.config = config;
         ctx.touch_topic(id);
@@ -191,11 +191,8 @@ impl Shard {
             return Ok(());
         }
 
-        // Only a refusal searches the subscriptions, to name one in its message.
-        if self.config_counts.is_dead_letter_topic(name)
-            && let Some(user) =
-                self.live_subscriptions().find(|s| s.config.dead_letter_topic.as_ref() == Some(name))
-        {
+        let mut subscriptions = self.config_counts.dead_letter_users.of(name);
+        if let Some(user) = subscriptions.find_map(|id| self.subscriptions.get(&id)) {
             let subscription = user.name.clone();
             return Err(OpError::UsedAsDeadLetterTopic { topic: name.clone(), subscription });
         }

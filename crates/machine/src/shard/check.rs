@@ -247,7 +247,7 @@ impl Shard {
             ));
         }
         let mut counts = ConfigCounts::default();
-        self.live_subscriptions().for_each(|subscription| counts.add(&subscription.config));
+        self.live_subscriptions().for_each(|subscription| counts.add(subscription.id, &subscription.config));
         if counts != self.config_counts {
             report(&format!(
                 "the subscriptions have {counts:?}, but the shard records {:?}",

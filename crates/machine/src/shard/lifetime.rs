@@ -179,7 +179,7 @@ impl Shard {
         self.subscription_names.remove(&subscription.name);
         self.annotations.remove(Annotated::Subscription(id), ctx);
         self.first_position = self.first_position.max(subscription.next_position);
-        self.config_counts.remove(&subscription.config);
+        self.config_counts.remove(id, &subscription.config);
         self.lifetimes.update(subscription);
 
         for mark in std::mem::take(&mut subscription.marks).into_values() {

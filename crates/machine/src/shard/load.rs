@@ -102,7 +102,7 @@ impl Shard {
                     let is_taken = self.topic_names.get(topic.name.as_str()).is_some();
                     refuse_if!(is_taken, LoadError::contradiction(key));
                     self.topic_names.insert(topic.name.clone(), id);
-                    self.alternate_users.add(id, &topic.config);
+                    self.alternate_users.add(topic.config.alternate_topic.as_ref(), id);
                 }
                 self.topics.insert(id, topic);
             }
@@ -258,7 +258,7 @@ impl Shard {
         }
         for subscription in self.subscriptions.values_mut() {
             if !subscription.deleting {
-                self.config_counts.add(&subscription.config);
+                self.config_counts.add(subscription.id, &subscription.config);
             }
             let key = RowKey::Subscription(subscription.id);
             refuse_if!(!subscription.counters.is_conserved(), LoadError::contradiction(key));

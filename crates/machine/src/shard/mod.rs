@@ -57,8 +57,9 @@ pub use routing::backfill::Scan;
 #[cfg(test)]
 pub(crate) use routing::copies::{Copies, SharedCopy};
 pub(crate) use routing::range_set::{MessageRange, NumberedRuns, are_ordered_within, difference, union};
-use routing::topic_graph::AlternateUsers;
-pub(crate) use routing::{Route, Routing, STEPS_PER_BINDING, STEPS_PER_LEASE, STEPS_PER_ROUTE, TopicRouting};
+pub(crate) use routing::{
+    Route, RoutingPlan, STEPS_PER_BINDING, STEPS_PER_LEASE, STEPS_PER_ROUTE, TopicRouting,
+};
 use subscription::ConfigCounts;
 pub use subscription::Pause;
 pub(crate) use subscription::Subscription;
@@ -83,6 +84,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use timers::TimerTask;
 use topic::names::TopicNames;
+use topic::users::TopicUsers;
 
 /// The state of a shard of a namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -114,7 +116,7 @@ pub struct Shard {
     /// Log entries that are worth compacting. Derived.
     compaction: CompactionIndex,
     /// The topics that use each alternate topic, which need not exist. Derived.
-    pub(crate) alternate_users: AlternateUsers,
+    pub(crate) alternate_users: TopicUsers<TopicId>,
     /// Subscriptions that had delayed messages at the end of the last entry. Derived.
     pub(crate) subscriptions_with_delays: BTreeSet<SubscriptionId>,
     /// Ended sessions whose consumers have not all been removed yet, because their leases are still being requeued.
@@ -122,7 +124,7 @@ pub struct Shard {
     ending_sessions: BTreeSet<SessionId>,
     /// Backfills that wait for the leader to scan message payloads. Derived.
     pending_scans: BTreeSet<(TopicId, SubscriptionId)>,
-    /// Number of subscriptions that can refuse publishes, that count bytes, and that use each dead-letter topic.
+    /// Number of subscriptions that can refuse publishes, that count bytes, and the users of each dead-letter topic.
     /// Derived.
     pub(crate) config_counts: ConfigCounts,
     /// The owners of subscriptions, and the times at which subscriptions are deleted. Derived.
@@ -151,7 +153,7 @@ impl Shard {
     }
 
     /// The subscriptions that are not deleted, in order of creation.
-    pub(crate) fn live_subscriptions(&self) -> impl Iterator<Item = &Subscription> {
+    fn live_subscriptions(&self) -> impl Iterator<Item = &Subscription> {
         self.subscriptions.values().filter(|subscription| !subscription.deleting)
     }
 

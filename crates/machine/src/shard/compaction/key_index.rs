@@ -11,7 +11,7 @@ use crate::op_error::{Limit, OpError};
 use crate::rows::RowKey;
 use crate::rows::topic::OFFSETS_PER_PAGE;
 use crate::shard::topic::{Block, Topic};
-use crate::shard::{Context, NumberedRuns, Routing, Shard, TopicRouting};
+use crate::shard::{Context, NumberedRuns, RoutingPlan, Shard, TopicRouting};
 use quorate_types::{Limits, Millis, TopicId, simulation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -260,7 +260,7 @@ impl Shard {
     pub(crate) fn check_key_limits(
         &self,
         runs: Runs<'_>,
-        routing: Option<&Routing>,
+        routing: Option<&RoutingPlan>,
         claimed: &mut ClaimedKeys,
         limits: &Limits,
     ) -> Result<(), OpError> {

@@ -11,7 +11,7 @@ use crate::op::publishes::PublishView;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op_error::OpError;
 use crate::shard::subscription::backlog::byte_share;
-use crate::shard::{Block, Context, RemovedRun, Routing, Shard, Subscription, TopicRouting};
+use crate::shard::{Block, Context, RemovedRun, RoutingPlan, Shard, Subscription, TopicRouting};
 use quorate_types::{ConsumerId, SubscriptionId, simulation};
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl Shard {
     /// of the earlier parts of the same operation.
     pub(crate) fn check_backlogs<'a>(
         &self,
-        publishes: impl IntoIterator<Item = (&'a PublishView<'a>, &'a Routing)>,
+        publishes: impl IntoIterator<Item = (&'a PublishView<'a>, &'a RoutingPlan)>,
         mut projection: BacklogProjection,
     ) -> Result<(), OpError> {
         if !self.has_rejecting_subscription() {
@@ -69,7 +69,7 @@ impl Shard {
 
     /// Refuses a publish that reaches a subscription whose dead letters are at their limit, if that subscription
     /// dead-letters expired or evicted messages. Those are retained even beyond the limit, so they could keep growing.
-    fn check_dead_letter_limits(&self, routing: &Routing) -> Result<(), OpError> {
+    fn check_dead_letter_limits(&self, routing: &RoutingPlan) -> Result<(), OpError> {
         let routes = routing.topics.iter().flat_map(|reached| &reached.routes);
         let full = routes
             .filter_map(|(id, _)| self.subscriptions.get(id))
@@ -156,7 +156,7 @@ impl Shard {
     fn project_block(
         &self,
         projection: &mut BacklogProjection,
-        routing: &Routing,
+        routing: &RoutingPlan,
         block: (u32, u32),
         dead_letters: Option<&Block>,
     ) {

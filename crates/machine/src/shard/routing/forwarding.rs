@@ -2,7 +2,7 @@
 //! that match no binding to its *alternate topic*. Only subjects decide this: a binding that also compares headers
 //! counts as a match if its filter matches.
 //!
-//! Forwarding happens in the same log entry that stores the messages. [`Routing`] says which topic receives which
+//! Forwarding happens in the same log entry that stores the messages. [`RoutingPlan`] says which topic receives which
 //! messages. A downstream topic gets a [`Block`] that refers to the original payloads, which are not copied.
 
 use super::range_set::{MessageRange, difference, intersection, starting_within, union};
@@ -12,7 +12,7 @@ use crate::op::publishes::{PublishView, RunView, Runs};
 use crate::op_error::OpError;
 use crate::shard::Block;
 use crate::shard::topic::Piece;
-use crate::shard::{Context, NumberedRuns, Route, Routing, Shard, Topic, TopicRouting};
+use crate::shard::{Context, NumberedRuns, Route, RoutingPlan, Shard, Topic, TopicRouting};
 use quorate_types::simulation;
 use quorate_types::{SubscriptionId, TopicName};
 
@@ -30,7 +30,7 @@ impl Shard {
         &mut self,
         runs: Runs<'_>,
         block: Block,
-        routing: &Routing,
+        routing: &RoutingPlan,
         ctx: &mut Context,
     ) -> Appended {
         let Some((first, others)) = routing.topics.split_first() else { return Appended::default() };
@@ -90,7 +90,7 @@ impl Shard {
     /// `dead_letters` is the block if the messages are dead letters.
     pub(crate) fn certainly_retained(
         &self,
-        routing: &Routing,
+        routing: &RoutingPlan,
         runs: Runs<'_>,
         dead_letters: Option<&Block>,
     ) -> Vec<MessageRange> {
@@ -121,7 +121,7 @@ impl Shard {
     pub(crate) fn check_stored(
         &self,
         publish: &PublishView<'_>,
-        routing: Option<&Routing>,
+        routing: Option<&RoutingPlan>,
     ) -> Result<(), OpError> {
         let retained = routing.map(|routing| self.certainly_retained(routing, publish.runs, None));
         let Some((index, subject)) = first_message_outside(publish, retained) else { return Ok(()) };
@@ -132,9 +132,9 @@ impl Shard {
     /// does not exist yet.
     pub(crate) fn check_routable(
         publish: &PublishView<'_>,
-        routing: Option<&Routing>,
+        routing: Option<&RoutingPlan>,
     ) -> Result<(), OpError> {
-        let routed = routing.map(Routing::routed);
+        let routed = routing.map(RoutingPlan::routed);
         let Some((index, subject)) = first_message_outside(publish, routed) else { return Ok(()) };
         simulation::reached("mandatory publish refused");
         Err(OpError::Unroutable { topic: publish.topic.to_owned(), index, subject })

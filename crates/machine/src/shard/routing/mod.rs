@@ -15,10 +15,10 @@ pub(super) mod copies;
 mod forwarding;
 pub(super) mod range_set;
 pub(super) mod subject_index;
-pub(super) mod topic_graph;
+mod topic_graph;
 
 use super::{Shard, Topic};
-use crate::config;
+use crate::config::Routing;
 use crate::op::publishes::{RunView, Runs};
 use copies::SharedRoute;
 use quorate_types::{SubscriptionId, TopicId, simulation};
@@ -61,7 +61,7 @@ pub(crate) struct TopicRouting {
 
 /// All topics that a publish reaches, in topological order, starting with its own.
 #[derive(Clone, Debug)]
-pub(crate) struct Routing {
+pub(crate) struct RoutingPlan {
     pub(crate) topics: Vec<TopicRouting>,
 }
 
@@ -97,7 +97,7 @@ impl TopicRouting {
     }
 }
 
-impl Routing {
+impl RoutingPlan {
     /// The routing of `count` messages to a topic without bindings.
     pub(crate) fn without_bindings(topic: TopicId, count: u64) -> Self {
         Self { topics: vec![TopicRouting::new(topic, vec![(0, count)], &[], Vec::new())] }
@@ -117,7 +117,7 @@ impl Shard {
         source: TopicId,
         runs: Runs<'_>,
         steps_left: &mut u64,
-    ) -> Option<Routing> {
+    ) -> Option<RoutingPlan> {
         take_steps(steps_left, 1)?;
         let all_messages = vec![(0, runs.counts().map(u64::from).sum())];
         let mut topics = Vec::with_capacity(1);
@@ -145,7 +145,7 @@ impl Shard {
             None => {}
         }
         self.count_storage_steps(&topics, runs, steps_left)?;
-        Some(Routing { topics })
+        Some(RoutingPlan { topics })
     }
 
     /// The most steps that one more message can add to a publish to this topic. A caller that combines messages into one
@@ -272,7 +272,7 @@ impl Shard {
 impl Topic {
     /// Whether the subject of a message names the subscription that receives it.
     pub(crate) fn routes_by_name(&self) -> bool {
-        self.config.routing == config::Routing::Name
+        self.config.routing == Routing::Name
     }
 
     /// See [`Shard::routing_steps_bound`].

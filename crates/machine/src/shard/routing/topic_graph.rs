@@ -17,35 +17,6 @@ const CHAIN_MAX: usize = 64;
 /// Cost in steps of following one edge in a check, which takes a few lookups by name.
 const STEPS_PER_EDGE: u64 = 5;
 
-/// For each name of an alternate topic, the topics that use it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct AlternateUsers(BTreeMap<TopicName, BTreeSet<TopicId>>);
-
-impl AlternateUsers {
-    /// Records the alternate topic in the settings of the topic `user`, if there is one.
-    pub(crate) fn add(&mut self, user: TopicId, config: &TopicConfig) {
-        if let Some(alternate) = &config.alternate_topic {
-            self.0.entry(alternate.clone()).or_default().insert(user);
-        }
-    }
-
-    /// Undoes [`Self::add`].
-    pub(crate) fn remove(&mut self, user: TopicId, config: &TopicConfig) {
-        let Some(alternate) = &config.alternate_topic else { return };
-        let Some(users) = self.0.get_mut(alternate) else { return };
-
-        users.remove(&user);
-        if users.is_empty() {
-            self.0.remove(alternate);
-        }
-    }
-
-    /// The topics that use this alternate topic, in order of creation.
-    pub(crate) fn of(&self, alternate: &TopicName) -> impl Iterator<Item = TopicId> + use<'_> {
-        self.0.get(alternate).into_iter().flatten().copied()
-    }
-}
-
 /// The direction in which a search follows the edges.
 #[derive(Clone, Copy)]
 enum Direction {

@@ -7,7 +7,7 @@ use quorate_types::{TopicId, TopicName};
 impl Shard {
     /// Names of the topics that are the dead-letter topic of a subscription, in ascending order.
     pub fn dead_letter_topic_names(&self) -> impl Iterator<Item = &TopicName> {
-        self.config_counts.dead_letter_topics.keys()
+        self.config_counts.dead_letter_users.topics()
     }
 
     /// Whether the subscription is where dead letters end up: it is bound to dead-letter topics only, has no dead-letter
@@ -15,11 +15,10 @@ impl Shard {
     ///
     /// The bindings alone are not enough, because in a retry loop the topic of the workers is a dead-letter topic too.
     pub(crate) fn holds_dead_letters(&self, subscription: &Subscription) -> bool {
-        let names = &self.config_counts.dead_letter_topics;
+        let users = &self.config_counts.dead_letter_users;
         let is_dead_letter_topic =
-            |id: &TopicId| self.topic_name(*id).is_some_and(|name| names.contains_key(name));
-        !names.is_empty()
-            && subscription.config.dead_letter_topic.is_none()
+            |id: &TopicId| self.topic_name(*id).is_some_and(|name| users.is_used(name));
+        subscription.config.dead_letter_topic.is_none()
             && !subscription.topics.is_empty()
             && subscription.topics.iter().all(is_dead_letter_topic)
             && self.is_empty_or_starts_with_dead_letter(subscription)
@@ -39,7 +38,7 @@ impl Shard {
     /// A topic whose oldest message is not a dead letter is skipped, because it also carries ordinary messages.
     pub fn unsubscribed_dead_letters(&self) -> u64 {
         let topics =
-            self.config_counts.dead_letter_topics.keys().filter_map(|name| self.find_topic(name.as_str()));
+            self.config_counts.dead_letter_users.topics().filter_map(|name| self.find_topic(name.as_str()));
         let starts_with_dead_letter =
             |topic: &Topic| topic.blocks.values().next().is_some_and(|block| block.death().is_some());
         let counted = topics.filter(|topic| topic.bindings.is_empty() && starts_with_dead_letter(topic));

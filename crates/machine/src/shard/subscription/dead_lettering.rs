@@ -9,7 +9,9 @@ use crate::message::options::MessageOptions;
 use crate::message::provenance::{Death, DeathReason};
 use crate::op::publishes::{RunView, Runs};
 use crate::shard::topic::Block;
-use crate::shard::{Context, DelayedRun, QueuedRun, ReadyRun, RemovedRun, Routing, STEPS_PER_ROUTE, Shard};
+use crate::shard::{
+    Context, DelayedRun, QueuedRun, ReadyRun, RemovedRun, RoutingPlan, STEPS_PER_ROUTE, Shard,
+};
 use quorate_types::simulation;
 use quorate_types::{Millis, Subject, SubscriptionId, TopicId};
 use std::time::Duration;
@@ -127,7 +129,7 @@ impl Shard {
         subject: &Subject,
         block: &Block,
         steps_left: &mut u64,
-    ) -> Option<Routing> {
+    ) -> Option<RoutingPlan> {
         let run = [dead_letter_run(subject, block)];
         let runs = Runs::Listed(&run);
         let routing = self.route_within(target, runs, steps_left)?;

@@ -23,6 +23,7 @@ use super::delivery::consumer::Consumer;
 use super::delivery::round_robin::{Rank, RoundRobin};
 use super::lifetime::Abandonment;
 use super::timers::first_due;
+use super::topic::users::TopicUsers;
 use crate::config::SubscriptionConfig;
 use crate::message::counters::MessageCounters;
 use crate::message::options::{KeyHash, Label};
@@ -33,7 +34,7 @@ use dead_letter_store::DeadLetters;
 use mark::Mark;
 use queue::RunIndexes;
 use quorate_types::{
-    ConsumerId, MarkName, Millis, SubscriptionId, SubscriptionName, TopicId, TopicName, UserName, simulation,
+    ConsumerId, MarkName, Millis, SubscriptionId, SubscriptionName, TopicId, UserName, simulation,
 };
 use run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 use serde::{Deserialize, Serialize};
@@ -273,22 +274,19 @@ pub(crate) struct ConfigCounts {
     pub(crate) rejecting: u32,
     /// Subscriptions that count backlog bytes.
     pub(crate) tracking_bytes: u32,
-    /// The dead-letter topics, each with the number of subscriptions that use it.
-    dead_letter_topics: BTreeMap<TopicName, u32>,
+    /// The subscriptions that use each dead-letter topic.
+    pub(crate) dead_letter_users: TopicUsers<SubscriptionId>,
 }
 
 impl ConfigCounts {
-    /// Whether a subscription uses this topic as its dead-letter topic.
-    pub(crate) fn is_dead_letter_topic(&self, topic: &TopicName) -> bool {
-        self.dead_letter_topics.contains_key(topic)
-    }
-
-    pub(crate) fn add(&mut self, config: &SubscriptionConfig) {
+    pub(crate) fn add(&mut self, id: SubscriptionId, config: &SubscriptionConfig) {
         self.change(config, 1);
+        self.dead_letter_users.add(config.dead_letter_topic.as_ref(), id);
     }
 
-    pub(crate) fn remove(&mut self, config: &SubscriptionConfig) {
+    pub(crate) fn remove(&mut self, id: SubscriptionId, config: &SubscriptionConfig) {
         self.change(config, -1);
+        self.dead_letter_users.remove(config.dead_letter_topic.as_ref(), id);
     }
 
     fn change(&mut self, config: &SubscriptionConfig, delta: i32) {
@@ -298,10 +296,5 @@ impl ConfigCounts {
         if config.backlog.tracks_bytes() {
             self.tracking_bytes = self.tracking_bytes.saturating_add_signed(delta);
         }
-        let Some(topic) = &config.dead_letter_topic else { return };
-        match self.dead_letter_topics.get(topic).unwrap_or(&0).saturating_add_signed(delta) {
-            0 => self.dead_letter_topics.remove(topic),
-            users => self.dead_letter_topics.insert(topic.clone(), users),
-        };
     }
 }

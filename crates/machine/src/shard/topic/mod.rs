@@ -14,6 +14,7 @@ pub(super) mod message_ids;
 pub(super) mod names;
 pub(super) mod origin;
 pub(super) mod timestamps;
+pub(super) mod users;
 
 use super::compaction::key_index::KeyIndex;
 use super::compaction::superseded::SupersededBlocks;
