@@ -25,7 +25,11 @@ impl Machine {
     ) -> Reply {
         match op {
             Op::Session(op) => self.execute_session_op(op, origin, ctx),
-            Op::Shard(op) => self.execute_shard_op(op, origin, fragment, ctx),
+            Op::Shard(op) => {
+                self.require_shard()?;
+                check_shard_origin(op, origin, &self.sessions)?;
+                self.execute_shard_op(op, origin, fragment, ctx)
+            }
             Op::System(op) => self.execute_system_op(op, origin, ctx),
             Op::Tick => self.tick(ctx),
             Op::RaiseVersion { to } => {
@@ -58,72 +62,99 @@ impl Machine {
         fragment: Option<u32>,
         ctx: &mut Context,
     ) -> Reply {
-        let GroupState::Shard(shard) = &mut self.state else { return Err(Invalid::NeedsShard.into()) };
-        check_shard_origin(op, origin, &self.sessions)?;
-
         match op {
             ShardOp::CreateTopic { topic, config, annotations } => {
-                shard.create_topic(topic, config, annotations, ctx)
+                self.require_shard()?.create_topic(topic, config, annotations, ctx)
             }
             ShardOp::ConfigureTopic { topic, settings, annotations, mode } => {
-                shard.configure_topic(topic, settings, annotations, *mode, ctx)
+                self.require_shard()?.configure_topic(topic, settings, annotations, *mode, ctx)
             }
-            ShardOp::DeleteTopic { topic, if_unused } => shard.delete_topic(topic, *if_unused, ctx),
+            ShardOp::DeleteTopic { topic, if_unused } => {
+                self.require_shard()?.delete_topic(topic, *if_unused, ctx)
+            }
 
             ShardOp::CreateSubscription { subscription, config, annotations, create_topic } => {
                 check_owner(subscription, config.lifetime, &self.sessions)?;
-                shard.create_subscription(subscription, config, annotations, *create_topic, ctx)
+                self.require_shard()?.create_subscription(
+                    subscription,
+                    config,
+                    annotations,
+                    *create_topic,
+                    ctx,
+                )
             }
             ShardOp::ConfigureSubscription { subscription, settings, annotations, mode } => {
-                shard.configure_subscription(subscription, settings, annotations, *mode, ctx)
+                self.require_shard()?.configure_subscription(subscription, settings, annotations, *mode, ctx)
             }
             ShardOp::DeleteSubscription { subscription, conditions } => {
-                shard.delete_subscription(subscription, *conditions, ctx)
+                self.require_shard()?.delete_subscription(subscription, *conditions, ctx)
             }
-            ShardOp::RenewSubscription { subscription } => shard.renew_subscription(subscription, ctx),
+            ShardOp::RenewSubscription { subscription } => {
+                self.require_shard()?.renew_subscription(subscription, ctx)
+            }
 
             ShardOp::Bind { topic, subscription, selectors, start, create_topic } => {
-                shard.bind((topic, subscription), selectors, *start, *create_topic, ctx)
+                self.require_shard()?.bind((topic, subscription), selectors, *start, *create_topic, ctx)
             }
             ShardOp::Unbind { topic, subscription, selector } => {
-                shard.unbind(topic, subscription, selector, ctx)
+                self.require_shard()?.unbind(topic, subscription, selector, ctx)
             }
-            ShardOp::BindTopic { from, to, filters } => shard.bind_topic(from, to, filters, ctx),
-            ShardOp::UnbindTopic { from, to, filter } => shard.unbind_topic(from, to, filter, ctx),
+            ShardOp::BindTopic { from, to, filters } => {
+                self.require_shard()?.bind_topic(from, to, filters, ctx)
+            }
+            ShardOp::UnbindTopic { from, to, filter } => {
+                self.require_shard()?.unbind_topic(from, to, filter, ctx)
+            }
 
-            ShardOp::Publish(publishes) => shard.publish(publishes, payloads(fragment)?, ctx),
-            ShardOp::Commit(commit) => shard.commit(commit, payloads(fragment)?, ctx),
-            ShardOp::Cancel { topic, offset } => shard.cancel(topic, *offset, ctx),
+            ShardOp::Publish(publishes) => self.require_shard()?.publish(publishes, payloads(fragment)?, ctx),
+            ShardOp::Commit(commit) => self.require_shard()?.commit(commit, payloads(fragment)?, ctx),
+            ShardOp::Cancel { topic, offset } => self.require_shard()?.cancel(topic, *offset, ctx),
 
             &ShardOp::Attach { consumer: id, ref subscription, credit, priority, identity, mode } => {
                 let node = node_of_consumer(id, origin, &self.sessions)?;
-                shard.attach(NewConsumer { id, node, credit, priority, identity, mode }, subscription, ctx)
+                self.require_shard()?.attach(
+                    NewConsumer { id, node, credit, priority, identity, mode },
+                    subscription,
+                    ctx,
+                )
             }
-            ShardOp::Detach { consumer, written } => shard.detach_consumer(*consumer, *written, ctx),
-            ShardOp::SetCredit { consumer, credit } => shard.set_credit(*consumer, *credit, ctx),
-            ShardOp::MakePassive { consumer } => shard.make_passive(*consumer, ctx),
-            ShardOp::Pull { consumer } => shard.pull(*consumer, ctx),
-            ShardOp::Settle { consumer, settlements } => shard.settle(*consumer, settlements, ctx),
+            ShardOp::Detach { consumer, written } => {
+                self.require_shard()?.detach_consumer(*consumer, *written, ctx)
+            }
+            ShardOp::SetCredit { consumer, credit } => {
+                self.require_shard()?.set_credit(*consumer, *credit, ctx)
+            }
+            ShardOp::MakePassive { consumer } => self.require_shard()?.make_passive(*consumer, ctx),
+            ShardOp::Pull { consumer } => self.require_shard()?.pull(*consumer, ctx),
+            ShardOp::Settle { consumer, settlements } => {
+                self.require_shard()?.settle(*consumer, settlements, ctx)
+            }
 
             ShardOp::SetPaused { subscription, paused, user } => {
-                shard.set_paused(subscription, *paused, user.as_ref(), ctx)
+                self.require_shard()?.set_paused(subscription, *paused, user.as_ref(), ctx)
             }
-            ShardOp::Purge { subscription, before } => shard.purge(subscription, *before, ctx),
-            ShardOp::Seek { subscription, to } => shard.seek(subscription, to, ctx),
-            ShardOp::Mark { subscription, mark } => shard.mark(subscription, mark, ctx),
-            ShardOp::DeleteMark { subscription, mark } => shard.delete_mark(subscription, mark, ctx),
+            ShardOp::Purge { subscription, before } => {
+                self.require_shard()?.purge(subscription, *before, ctx)
+            }
+            ShardOp::Seek { subscription, to } => self.require_shard()?.seek(subscription, to, ctx),
+            ShardOp::Mark { subscription, mark } => self.require_shard()?.mark(subscription, mark, ctx),
+            ShardOp::DeleteMark { subscription, mark } => {
+                self.require_shard()?.delete_mark(subscription, mark, ctx)
+            }
             ShardOp::ResolveDeadLetters { subscription, source, action, ranges } => {
-                shard.resolve_dead_letters(subscription, *source, *action, ranges, ctx)
+                self.require_shard()?.resolve_dead_letters(subscription, *source, *action, ranges, ctx)
             }
 
-            ShardOp::Backfill { topic, subscription, version, from, to, matches } => {
-                shard.backfill_matches((*topic, *subscription), *version, (*from, *to), matches, ctx)
+            ShardOp::Backfill { topic, subscription, version, from, to, matches } => self
+                .require_shard()?
+                .backfill_matches((*topic, *subscription), *version, (*from, *to), matches, ctx),
+            ShardOp::Compact { blocks } => self.require_shard()?.compact(blocks, payloads(fragment)?, ctx),
+            ShardOp::MergeBlocks { blocks } => {
+                self.require_shard()?.merge_blocks(blocks, payloads(fragment)?, ctx)
             }
-            ShardOp::Compact { blocks } => shard.compact(blocks, payloads(fragment)?, ctx),
-            ShardOp::MergeBlocks { blocks } => shard.merge_blocks(blocks, payloads(fragment)?, ctx),
 
-            ShardOp::CloseShard { revision } => shard.close(*revision, ctx),
-            ShardOp::OpenShard { revision, place } => shard.open(*revision, *place, ctx),
+            ShardOp::CloseShard { revision } => self.require_shard()?.close(*revision, ctx),
+            ShardOp::OpenShard { revision, place } => self.require_shard()?.open(*revision, *place, ctx),
             ShardOp::Restore(restore) => self.restore(restore, fragment, ctx),
         }
     }

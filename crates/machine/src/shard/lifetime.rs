@@ -170,8 +170,8 @@ impl Shard {
         }
     }
 
-    /// Frees the name of a subscription, removes its bindings, marks and annotations, and closes its consumers. Its messages are
-    /// removed within the budget of this log entry and of later ticks.
+    /// Frees the name of a subscription, removes its bindings, marks and annotations, and closes its consumers. Its
+    /// messages are removed within the budget of this log entry and of later ticks.
     pub(crate) fn start_subscription_deletion(&mut self, id: SubscriptionId, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
 
