@@ -5,7 +5,7 @@ use crate::harness::{Cluster, WAIT_TIMEOUT, run, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::{BacklogLimit, SubscriptionConfig, TopicConfig};
 use quorate_client::{ConsumerOptions, Message, PublisherOptions};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::timeout;
 
 /// Runs a `quorate` command. Returns its exit status and its JSON lines: the results on success, otherwise the error.
@@ -32,6 +32,7 @@ async fn command_output_matches_what_happens_to_messages() -> Result<()> {
     configure_keeps_other_settings_and_asks_before_it_deletes(&cluster).await?;
     subscription_is_configured_while_a_consumer_is_attached(&cluster).await?;
     unused_subscriptions_are_deleted(&cluster).await?;
+    annotations_are_stored_and_changed_one_by_one(&cluster).await?;
     restarted_worker_uses_up_no_attempts_of_prefetched_messages(&cluster).await?;
     cluster.finish().await
 }
@@ -277,6 +278,20 @@ async fn unused_subscriptions_are_deleted(cluster: &Cluster) -> Result<()> {
         Ok(())
     })
     .await
+}
+
+async fn annotations_are_stored_and_changed_one_by_one(cluster: &Cluster) -> Result<()> {
+    for kind in ["topic", "subscription"] {
+        succeed(cluster, &[kind, "create", "noted", "--annotation", "owner=shop", "--annotation", "tier=1"])
+            .await?;
+        succeed(cluster, &[kind, "create", "noted", "--annotation", "owner=other"]).await?;
+        succeed(cluster, &[kind, "configure", "noted", "--annotation", "tier=", "--annotation", "a.b=c"])
+            .await?;
+
+        let (_, described) = run_json(cluster, &[kind, "describe", "noted"]).await?;
+        assert_eq!(described[0]["annotations"], json!({ "a.b": "c", "owner": "shop" }), "{kind}");
+    }
+    Ok(())
 }
 
 async fn restarted_worker_uses_up_no_attempts_of_prefetched_messages(cluster: &Cluster) -> Result<()> {

@@ -86,11 +86,6 @@ fn files_have_at_most_600_lines() {
 }
 
 #[test]
-fn functions_have_at_most_70_lines() {
-    enforce_in_every_source(sizes::check_functions);
-}
-
-#[test]
 fn no_explicit_panics_outside_tests() {
     enforce_in_every_source(bans::no_explicit_panics);
 }

@@ -136,9 +136,10 @@ async fn await_confirms<P: Producer>(
     let sent = poll_fn(|context| sent.poll_recv(context));
     let await_confirm =
         |(send_time, confirm): (Instant, P::Confirm)| async move { confirm.await.map(|()| send_time) };
-    let confirmed = match shared.layout.topics.len() > 1 && !is_flood {
-        true => sent.map(await_confirm).buffer_unordered(usize::MAX).left_stream(),
-        false => sent.then(await_confirm).right_stream(),
+    let confirmed = if shared.layout.topics.len() > 1 && !is_flood {
+        sent.map(await_confirm).buffer_unordered(usize::MAX).left_stream()
+    } else {
+        sent.then(await_confirm).right_stream()
     };
     let mut confirmed = pin!(confirmed);
     // Bypass Tokio's cooperative budget. With thousands of pending confirms, receiving new ones would use up the budget

@@ -46,8 +46,8 @@ async fn work(client: &Client, worker: u32) -> anyhow::Result<()> {
 }
 
 fn process(delivery: &Delivery) -> Result<(), &'static str> {
-    match delivery.message.payload.ends_with(b"7") {
-        true if delivery.attempt == 1 => Err("jobs that end with 7 fail once"),
-        _ => Ok(()),
+    if delivery.message.payload.ends_with(b"7") && delivery.attempt == 1 {
+        return Err("jobs that end with 7 fail once");
     }
+    Ok(())
 }

@@ -69,10 +69,12 @@ impl KnownAddresses {
     where
         C: Future<Output = io::Result<S>>,
     {
-        let addresses = match self.fallback(address).is_empty() {
-            true => self.lookup(address, resolve).await?,
-            false if simulation::bug_enabled("connect by name only") => resolve.await?,
-            false => match timeout(RESOLVE_TIMEOUT, self.lookup(address, resolve)).await {
+        let addresses = if self.fallback(address).is_empty() {
+            self.lookup(address, resolve).await?
+        } else if simulation::bug_enabled("connect by name only") {
+            resolve.await?
+        } else {
+            match timeout(RESOLVE_TIMEOUT, self.lookup(address, resolve)).await {
                 Ok(Ok(addresses)) if !addresses.is_empty() => addresses,
                 _ => {
                     simulation::reached("connected to a cached address");
@@ -82,7 +84,7 @@ impl KnownAddresses {
                     );
                     self.fallback(address)
                 }
-            },
+            }
         };
         let mut last_error = io::Error::new(io::ErrorKind::NotFound, format!("{address} has no address"));
         for socket_addr in addresses {

@@ -44,10 +44,12 @@ pub(super) fn check_delivery(history: &mut History, arrival: &ObservedDelivery) 
     let topic = topic
         .ok_or_else(|| violation(format!("topic {} is not bound to the subscription", arrival.topic)))?;
     let is_forwarded = history.forwarding.contains_key(&topic);
-    let (origin, offset) = match history.dead_letter_topic == Some(topic) {
-        true => dead_letters::origin(history, arrival).map_err(violation)?,
-        false if is_forwarded => forwarding::origin(history, arrival).map_err(violation)?,
-        false => (topic, arrival.offset),
+    let (origin, offset) = if history.dead_letter_topic == Some(topic) {
+        dead_letters::origin(history, arrival).map_err(violation)?
+    } else if is_forwarded {
+        forwarding::origin(history, arrival).map_err(violation)?
+    } else {
+        (topic, arrival.offset)
     };
     let uid = identify(history, origin, &arrival.payload).map_err(violation)?;
     record_offset(history, origin, offset, uid)?;

@@ -325,6 +325,7 @@ fn seek_delivers_once_and_in_order_across_failover() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one scenario, whose steps depend on each other")]
 fn peek_and_trace_work_through_every_node() {
     const LARGE: usize = 300_000;
     let _core = one_core();

@@ -34,15 +34,12 @@ async fn seek(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
     for delivery in held.drain(..acked) {
         delivery.ack().await.ok()?;
     }
-    let (to, begin) = match rng.percent(50) {
-        true => {
-            client.mark_subscription(name, "m").await.ok()?;
-            (SeekTo::Mark("m".to_owned()), acked as u64)
-        }
-        false => {
-            let offset = rng.below(count);
-            (SeekTo::Offset(offset), offset)
-        }
+    let (to, begin) = if rng.percent(50) {
+        client.mark_subscription(name, "m").await.ok()?;
+        (SeekTo::Mark("m".to_owned()), acked as u64)
+    } else {
+        let offset = rng.below(count);
+        (SeekTo::Offset(offset), offset)
     };
     client.seek_subscription(name, to).await.ok()?;
     for delivery in held {

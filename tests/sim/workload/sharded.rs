@@ -149,9 +149,10 @@ async fn publish(shared: &Shared, layout: &ShardedNamespace, client: &Client, ho
         let can_send = waiting.len() < 16 && shared.phase.get() < Phase::Draining;
         if can_send {
             let key = rng.below(KEYS);
-            let (name, topic) = match rng.percent(25) {
-                true => (SINGLE_SHARD, layout.single_shard.1),
-                false => (SPREAD, ShardedNamespace::for_shard(&layout.spread, shard_of(layout, key))),
+            let (name, topic) = if rng.percent(25) {
+                (SINGLE_SHARD, layout.single_shard.1)
+            } else {
+                (SPREAD, ShardedNamespace::for_shard(&layout.spread, shard_of(layout, key)))
             };
             let uid = shared.oracle.borrow_mut().record_publish(sent(topic, number, key));
             let message = Message::new(payload(uid, 8)).key(key_text(key));

@@ -237,9 +237,10 @@ pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Fai
     let result = apply_to_selection(&args.selection, action, output).await?;
     let Some(RedriveResult { messages, is_full }) = result else { return Ok(()) };
     let amount = counted(messages, "dead letter");
-    let mut text = match args.to_origin {
-        false => format!("requeued {amount} in {name}"),
-        true => format!("returned {amount} from {name} to the original subscriptions"),
+    let mut text = if args.to_origin {
+        format!("returned {amount} from {name} to the original subscriptions")
+    } else {
+        format!("requeued {amount} in {name}")
     };
     if is_full {
         text += "; the rest did not fit because a backlog is full: retry after consumers have settled some messages";

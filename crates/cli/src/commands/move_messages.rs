@@ -126,9 +126,10 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
     output.result(text, &stats)?;
     let Some(refusal) = refusal else { return Ok(()) };
     let held_max = Limits::default().credit_max;
-    let stopped_early = match stats.held.keys().any(|shard| stats.held_count(*shard) >= held_max) {
-        true => format!(", and the command stopped because it can skip at most {held_max} per shard"),
-        false => String::new(),
+    let stopped_early = if stats.held.keys().any(|shard| stats.held_count(*shard) >= held_max) {
+        format!(", and the command stopped because it can skip at most {held_max} per shard")
+    } else {
+        String::new()
     };
     let text = format!(
         "{refused} messages stay in subscription {}{stopped_early}; last refusal: {}",

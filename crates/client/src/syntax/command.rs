@@ -52,9 +52,10 @@ impl Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let arguments = self.arguments.iter().map(|argument| quote(argument));
         let options = self.options.iter().cloned();
-        let words: Vec<String> = match self.arguments.iter().any(|argument| argument.starts_with('-')) {
-            true => options.chain(["--".to_owned()]).chain(arguments).collect(),
-            false => arguments.chain(options).collect(),
+        let words: Vec<String> = if self.arguments.iter().any(|argument| argument.starts_with('-')) {
+            options.chain(["--".to_owned()]).chain(arguments).collect()
+        } else {
+            arguments.chain(options).collect()
         };
         write!(f, "quorate {}", self.subcommand)?;
         words.iter().try_for_each(|word| write!(f, " {word}"))

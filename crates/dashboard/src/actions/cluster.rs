@@ -39,11 +39,10 @@ pub(super) async fn drain_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .iter()
         .find(|stats| stats.node == node)
         .map_or(0, |stats| stats.client_connections);
-    let consequence = match blocked_groups(status, node).is_empty() {
-        true => "Afterwards you can stop it. Publishing and consuming continue on the other nodes.",
-        false => {
-            "The cluster needs this node for a majority now, so the drain will be refused unless that changes."
-        }
+    let consequence = if blocked_groups(status, node).is_empty() {
+        "Afterwards you can stop it. Publishing and consuming continue on the other nodes."
+    } else {
+        "The cluster needs this node for a majority now, so the drain will be refused unless that changes."
     };
     Ok(dialog
         .asking(format!("Drain node {node}?"), consequence)

@@ -64,9 +64,10 @@ pub(super) async fn retry(visit: &Visit) -> Result<Done, Failure> {
     let (mut count, mut is_full) = (0, false);
     for (shard, ranges) in &selection.shards {
         let client = visit.client.on_shard(*shard);
-        let result = match selection.is_queued {
-            true => client.redrive_to_origin(name, ranges).await,
-            false => client.redrive(name, ranges).await,
+        let result = if selection.is_queued {
+            client.redrive_to_origin(name, ranges).await
+        } else {
+            client.redrive(name, ranges).await
         };
         let result = result.map_err(|error| Failure::after_progress(error, count))?;
         (count, is_full) = (count + result.messages, is_full || result.is_full);

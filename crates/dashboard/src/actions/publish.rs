@@ -70,9 +70,10 @@ pub(super) async fn publish(visit: &Visit) -> Result<Done, Failure> {
     let shards = visit.sample.status.groups.iter().filter(|group| group.namespace == visit.namespace);
     let shard =
         (0..).zip(shards).find(|(_, group)| group.id == receipt.group.get()).map_or(0, |(shard, _)| shard);
-    let next = match receipt.discarded == 0 && visit.may(Consume, topic) {
-        true => visit.link_to_message(topic, shard, receipt.offset),
-        false => visit.link_to("/topic", topic),
+    let next = if receipt.discarded == 0 && visit.may(Consume, topic) {
+        visit.link_to_message(topic, shard, receipt.offset)
+    } else {
+        visit.link_to("/topic", topic)
     };
     Ok(Done::new(next, text).with_command(&command))
 }

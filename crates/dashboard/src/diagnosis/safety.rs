@@ -83,14 +83,14 @@ impl Safety {
             0 => "too few replicas are running".to_owned(),
             _ => format!("{down} of {} nodes {} down", status.nodes.len(), down.choose("is", "are")),
         };
-        let (data, evidence) =
-            match status.nodes.iter().any(|node| node.data_lost || node.damaged_entries > 0) {
-                true => ("A node has lost data.", "Read the advice below before you change anything."),
-                false => (
-                    "Confirmed messages are safe on disk.",
-                    "The cluster continues when a majority of its nodes is back.",
-                ),
-            };
+        let (data, evidence) = if status.nodes.iter().any(|node| node.data_lost || node.damaged_entries > 0) {
+            ("A node has lost data.", "Read the advice below before you change anything.")
+        } else {
+            (
+                "Confirmed messages are safe on disk.",
+                "The cluster continues when a majority of its nodes is back.",
+            )
+        };
         let caveat = format!(
             "This is the view of node {}: if only its network has failed, the others may still work.",
             status.node

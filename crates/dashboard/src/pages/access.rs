@@ -43,20 +43,19 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         tokio::try_join!(visit.client.users(), visit.client.roles(), visit.client.quotas())?;
     let total = users.len() as u64;
     let admins = users.iter().filter(|user| is_admin(user)).count() as u64;
-    let verdict = match viewer.user.is_empty() {
-        true => Verdict::new(
+    let verdict = if viewer.user.is_empty() {
+        Verdict::new(
             question,
             "Everybody who can reach a node may do everything.",
             "Authentication is off. Users and roles apply when the nodes run with auth.enabled = true.",
-        ),
-        false => {
-            let answer = format!(
-                "{admins} of {} {} the role admin, which permits everything.",
-                total.counted("user"),
-                admins.choose("has", "have")
-            );
-            Verdict::new(question, answer, "The others may do only what their roles permit.")
-        }
+        )
+    } else {
+        let answer = format!(
+            "{admins} of {} {} the role admin, which permits everything.",
+            total.counted("user"),
+            admins.choose("has", "have")
+        );
+        Verdict::new(question, answer, "The others may do only what their roles permit.")
     };
     users.retain(|user| user.name.as_str() > visit.params.get("after"));
     let skipped = total - users.len() as u64;

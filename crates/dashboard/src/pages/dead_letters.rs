@@ -134,11 +134,10 @@ fn verdict(visit: &Visit, counts: &[(u64, &str)], subscriptions: u64) -> Verdict
         }
         _ => format!("{} failed.", listed.counted("message")),
     };
-    let evidence = match counts.iter().any(|(_, name)| visit.may(Configure, name)) {
-        true => {
-            "Repair the consumer first, then retry. A retried message goes only to the subscription where it failed."
-        }
-        false => "To retry or discard them, you need the permission configure.",
+    let evidence = if counts.iter().any(|(_, name)| visit.may(Configure, name)) {
+        "Repair the consumer first, then retry. A retried message goes only to the subscription where it failed."
+    } else {
+        "To retry or discard them, you need the permission configure."
     };
     Verdict::new(question, answer, evidence)
 }
@@ -256,9 +255,10 @@ impl Source<'_> {
 
     /// The section for all dead letters, if only some are listed. `next_pages` says where each shard's list continues.
     fn summary(&self, all: &Selection, next_pages: &[(u32, u64)]) -> Section {
-        let mut explanation = Sentence::from(match self.visit.may(Consume, self.name) {
-            true => "Only some of them are listed below.",
-            false => "To see them, you need the permission consume.",
+        let mut explanation = Sentence::from(if self.visit.may(Consume, self.name) {
+            "Only some of them are listed below."
+        } else {
+            "To see them, you need the permission consume."
         });
         for (shard, from) in next_pages {
             let url = self

@@ -138,17 +138,18 @@ fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
             let answer = format!("{} {} behind.", behind.counted("subscription"), behind.choose("is", "are"));
             return Verdict::new(question, answer, "The list starts with the one that is furthest behind.");
         }
-        return match is_empty {
-            true => Verdict::new(
+        return if is_empty {
+            Verdict::new(
                 question,
                 "There is no subscription yet.",
                 "A subscription keeps the messages of a topic until a consumer has processed them.",
-            ),
-            false => Verdict::new(
+            )
+        } else {
+            Verdict::new(
                 question,
                 "No subscription is behind.",
                 "Every ready or leased message is less than a minute old.",
-            ),
+            )
         };
     };
     let answer =

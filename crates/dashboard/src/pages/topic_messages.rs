@@ -53,9 +53,10 @@ impl Messages {
         let is_filtered = subject.is_some() || key.is_some();
         let part = shard_to_read(visit, topic);
         let message_bytes = (part.bytes / part.messages.max(1)).max(1);
-        let window = match is_filtered {
-            true => (SEARCH_BYTES_MAX / message_bytes).clamp(1, SEARCH_MESSAGES_MAX),
-            false => (LIST_BYTES_MAX / message_bytes).clamp(1, ROWS_MAX),
+        let window = if is_filtered {
+            (SEARCH_BYTES_MAX / message_bytes).clamp(1, SEARCH_MESSAGES_MAX)
+        } else {
+            (LIST_BYTES_MAX / message_bytes).clamp(1, ROWS_MAX)
         };
         let client = visit.client.on_shard(part.shard);
         let end = match (given("time"), given("offset")) {

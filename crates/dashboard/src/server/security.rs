@@ -26,9 +26,10 @@ const HEADERS: [(&str, &str); 5] = [
 /// The middleware in front of all routes.
 pub(super) async fn protect(request: Request, next: Next) -> Response {
     let is_tls = request.extensions().get::<WebConnection>().is_some_and(WebConnection::is_tls);
-    let mut response = match is_from_other_site(request.method(), request.headers(), is_tls) {
-        true => (StatusCode::FORBIDDEN, "The request comes from another web site.\n").into_response(),
-        false => next.run(request).await,
+    let mut response = if is_from_other_site(request.method(), request.headers(), is_tls) {
+        (StatusCode::FORBIDDEN, "The request comes from another web site.\n").into_response()
+    } else {
+        next.run(request).await
     };
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));

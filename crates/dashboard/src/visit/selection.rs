@@ -68,10 +68,12 @@ impl Selection {
     /// The number of dead letters that a subscription keeps, or that are queued in it.
     pub(crate) fn available(subscription: &v1::Subscription, is_queued: bool) -> u64 {
         let counters = subscription.counters.unwrap_or_default();
-        match is_queued {
-            false => counters.dead,
-            true if subscription.holds_dead_letters => counters.ready + counters.delayed,
-            true => 0,
+        if !is_queued {
+            counters.dead
+        } else if subscription.holds_dead_letters {
+            counters.ready + counters.delayed
+        } else {
+            0
         }
     }
 

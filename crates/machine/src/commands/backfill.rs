@@ -7,7 +7,7 @@
 use crate::op::Match;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, OpError};
-use crate::shard::{Context, Shard, are_ordered_within};
+use crate::shard::{Context, MessageRange, Shard, are_ordered_within};
 use quorate_types::{SubscriptionId, TopicId};
 
 impl Shard {
@@ -26,8 +26,8 @@ impl Shard {
             let (offset, version) = (scan.from, scan.version);
             return Err(OpError::StaleBackfill { subscription, topic, offset, version });
         }
-        let ranges = matches.iter().map(|found| (found.offset, found.count));
-        if to <= from || to > scan.to || !are_ordered_within(ranges, (from, to)) {
+        let ranges = matches.iter().map(|found| MessageRange { start: found.offset, count: found.count });
+        if to <= from || to > scan.to || !are_ordered_within(ranges, from..to) {
             return Err(Invalid::BackfillMatches { from, to, end: scan.to }.into());
         }
         let mut cursor = to;

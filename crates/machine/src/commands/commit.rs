@@ -78,7 +78,7 @@ impl Shard {
             // This also finds a message id that occurs twice in this commit.
             let original = self.original_result(publish.topic, checked, ctx).ok().flatten();
             appended.push(
-                original.unwrap_or_else(|| self.store((topic, routing), &publish, checked, fragment, ctx)),
+                original.unwrap_or_else(|| self.store(topic, routing, &publish, checked, fragment, ctx)),
             );
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
             fragment = fragment.saturating_add(publish.fragment_bytes);

@@ -91,11 +91,11 @@ impl Shard {
 }
 
 /// The size in bytes that a range of messages has in the copies. `copies` must be ordered by offset.
-fn bytes_in_copies(copies: &[RetainedRun], (begin, count): MessageRange) -> u64 {
-    let first = copies.partition_point(|copy| copy.offset <= begin).saturating_sub(1);
-    let end = begin + count;
+fn bytes_in_copies(copies: &[RetainedRun], messages: MessageRange) -> u64 {
+    let first = copies.partition_point(|copy| copy.offset <= messages.start).saturating_sub(1);
+    let end = messages.end();
     let part = |copy: &RetainedRun| {
-        let from = begin.max(copy.offset);
+        let from = messages.start.max(copy.offset);
         byte_share((copy.fragment_bytes, copy.count), from - copy.offset, end - from)
     };
     copies.iter().skip(first).take_while(|copy| copy.offset < end).map(part).sum()

@@ -29,5 +29,5 @@ mod topics;
 mod users;
 
 pub(crate) use consumers::NewConsumer;
-pub(crate) use publish::{discarded_ranges, keyed_ranges};
+
 pub use raise_version::UnsupportedVersion;

@@ -220,10 +220,14 @@ impl Topic {
     /// Messages that the current settings retain and `new_config` does not. Unsettled messages count too: they are
     /// deleted once settled.
     fn deleted_by(&self, new_config: &TopicConfig, now: Millis) -> Deletion {
-        let retained = |config: &TopicConfig, block: &Block| match self.retains(config, block, now) {
-            true => (block.count, u64::from(block.bytes)),
-            false if config.compacted => (block.newest_count, block.newest_bytes()),
-            false => (0, 0),
+        let retained = |config: &TopicConfig, block: &Block| {
+            if self.retains(config, block, now) {
+                (block.count, u64::from(block.bytes))
+            } else if config.compacted {
+                (block.newest_count, block.newest_bytes())
+            } else {
+                (0, 0)
+            }
         };
         let mut deletion = Deletion::default();
         for block in self.blocks.values() {

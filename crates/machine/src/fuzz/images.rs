@@ -53,9 +53,10 @@ fn fuzz_image() {
     let system = seeds::system().machine.image();
     assert!(shard.len() > 20 && system.len() > 8, "{} and {} rows", shard.len(), system.len());
     run!(|source, seen| {
-        match source.boolean() {
-            true => load(SHARD, shard.clone(), source, seen),
-            false => load(GroupId::SYSTEM, system.clone(), source, seen),
+        if source.boolean() {
+            load(SHARD, shard.clone(), source, seen)
+        } else {
+            load(GroupId::SYSTEM, system.clone(), source, seen)
         }
     });
 }

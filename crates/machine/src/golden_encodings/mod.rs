@@ -13,6 +13,7 @@
 //!
 //! Until 1.0 an existing format may be replaced. The same command then rewrites its line, and the baseline commit in
 //! `tests/upgrade/binaries.rs` must be changed to one that already has the new format.
+#![expect(clippy::too_many_lines, reason = "the examples are long lists")]
 
 mod administration;
 mod errors;

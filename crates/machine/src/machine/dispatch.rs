@@ -55,6 +55,7 @@ impl Machine {
         }
     }
 
+    #[expect(clippy::too_many_lines, reason = "a table with one arm for each operation")]
     fn execute_shard_op(
         &mut self,
         op: &ShardOp,

@@ -329,6 +329,7 @@ pub enum Entity {
 
 impl OpError {
     /// Returns the stable reason code that clients see.
+    #[expect(clippy::too_many_lines, reason = "a table with one arm for each reason")]
     pub fn reason(&self) -> Reason {
         match self {
             Self::Invalid(_) | Self::Restore(_) => Reason::InvalidArgument,

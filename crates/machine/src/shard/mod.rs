@@ -56,7 +56,7 @@ pub(crate) use routing::backfill::Backfill;
 pub use routing::backfill::Scan;
 #[cfg(test)]
 pub(crate) use routing::copies::{Copies, SharedCopy};
-pub(crate) use routing::range_set::{MessageRange, NumberedRuns, are_ordered_within, difference, union};
+pub(crate) use routing::range_set::{MessageRange, NumberedRuns, are_ordered_within, union};
 pub(crate) use routing::{
     Route, RoutingPlan, STEPS_PER_BINDING, STEPS_PER_LEASE, STEPS_PER_ROUTE, TopicRouting,
 };

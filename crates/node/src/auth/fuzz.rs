@@ -139,12 +139,11 @@ impl Entropy for FixedClockAndEntropy {
 fn fuzz_passed_caller() {
     run!(|source, seen| {
         let access = AccessControl::new(None, Arc::new(FixedClockAndEntropy), Arc::new(FixedClockAndEntropy));
-        let proof = match source.boolean() {
-            true => Proof::Certificate,
-            false => {
-                let roles = source.boolean().then(|| (0..source.below(3)).map(|_| source.text()).collect());
-                Proof::Token { until: source.number(), roles }
-            }
+        let proof = if source.boolean() {
+            Proof::Certificate
+        } else {
+            let roles = source.boolean().then(|| (0..source.below(3)).map(|_| source.text()).collect());
+            Proof::Token { until: source.number(), roles }
         };
         let remote = source.boolean().then(|| ([127, 0, 0, source.byte()], u16::from(source.byte())).into());
         let known = AuthenticatedUser { user: source.text(), remote, proof, access: access.clone() };

@@ -112,9 +112,10 @@ impl Identity {
         Self {
             version: VERSION,
             node,
-            incarnation: match simulation::bug_enabled("vote with an empty disk") {
-                true => Incarnation::new(node.get()),
-                false => Incarnation::new(entropy.next_u64()),
+            incarnation: if simulation::bug_enabled("vote with an empty disk") {
+                Incarnation::new(node.get())
+            } else {
+                Incarnation::new(entropy.next_u64())
             },
             boot: BootId::new(0),
             cluster: None,

@@ -47,9 +47,10 @@ impl LeaderTasks {
         if !short.is_any() {
             return;
         }
-        let keeps_leading = match short.slow {
-            true => simulation::bug_enabled("a slow leader keeps leading"),
-            false => simulation::bug_enabled("a leader short of disk or memory keeps leading"),
+        let keeps_leading = if short.slow {
+            simulation::bug_enabled("a slow leader keeps leading")
+        } else {
+            simulation::bug_enabled("a leader short of disk or memory keeps leading")
         };
         if keeps_leading {
             return;

@@ -57,9 +57,12 @@ async fn step(term: &LeaderTerm, is_tombstone_search: bool, last_examined: &mut 
     // The log's time does not advance while nothing is proposed, so use the wall clock as well.
     let wall = term.gateway.leader_clock().wall();
     let find_blocks = |m: &Machine| {
-        m.shard().map(|shard| match is_tombstone_search {
-            true => (shard.blocks_delaying_tombstones(STEP_ENTRIES_MAX, m.now().max(wall)), *last_examined),
-            false => shard.compactable_blocks(*last_examined, STEP_ENTRIES_MAX, m.now()),
+        m.shard().map(|shard| {
+            if is_tombstone_search {
+                (shard.blocks_delaying_tombstones(STEP_ENTRIES_MAX, m.now().max(wall)), *last_examined)
+            } else {
+                shard.compactable_blocks(*last_examined, STEP_ENTRIES_MAX, m.now())
+            }
         })
     };
     let (blocks, last) = term.group.read(find_blocks).unwrap_or_default();

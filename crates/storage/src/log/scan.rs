@@ -144,10 +144,12 @@ impl SegmentReader {
         let header = intact_header.or_else(|| flipped_bit::correct_header(self.segment, offset, &bytes));
         let Some(header) = header.filter(|header| self.fits(header, offset)) else { return Ok(None) };
         let body = self.get(offset + HEADER_LEN as u64, header.len as usize).await?;
-        let body = match header.matches_body(&body) {
-            true => Some(body.to_vec()),
-            false if intact_header.is_some() => flipped_bit::correct(&body, header.body_crc),
-            false => None,
+        let body = if header.matches_body(&body) {
+            Some(body.to_vec())
+        } else if intact_header.is_some() {
+            flipped_bit::correct(&body, header.body_crc)
+        } else {
+            None
         };
         let is_damaged = header.kind.has_entry();
         let body = body.map(|body| if is_damaged { Bytes::new() } else { body.into() });

@@ -198,9 +198,10 @@ impl Producer for JetStreamProducer {
 
     /// Publishes to the stream's only subject, which is the topic name. The subject argument is ignored.
     async fn send(&mut self, topic: &str, _: &str, payload: Bytes) -> Result<Confirm> {
-        let message = match self.use_message_ids {
-            true => PublishMessage::build().message_id(format!("{:x?}", payload.get(..ID_BYTES))),
-            false => PublishMessage::build(),
+        let message = if self.use_message_ids {
+            PublishMessage::build().message_id(format!("{:x?}", payload.get(..ID_BYTES)))
+        } else {
+            PublishMessage::build()
         };
         let ack = self.context.send_publish(topic.to_owned(), message.payload(payload)).await?.into_future();
         Ok(Confirm { ack, _context: Arc::clone(&self.context) })

@@ -154,11 +154,10 @@ impl Topic {
         mut byte_position: u32,
         ctx: &Context,
     ) -> Option<BTreeMap<u64, Block>> {
-        let ranges = runs.iter().map(|run| (run.offset, u64::from(run.count)));
+        let ranges = runs.iter().map(|run| MessageRange { start: run.offset, count: run.count.into() });
         let has_room =
             |run: &RetainedRun| fragment_bytes(run.count as usize, 0) <= run.fragment_bytes as usize;
-        if !are_ordered_within(ranges, (first, first + u64::from(block.count))) || !runs.iter().all(has_room)
-        {
+        if !are_ordered_within(ranges, first..first + u64::from(block.count)) || !runs.iter().all(has_room) {
             return None;
         }
         let mut parts = BTreeMap::new();
@@ -180,11 +179,11 @@ impl Topic {
             parts.insert(offset, part);
             byte_position = byte_position.saturating_add(bytes);
         }
-        for &(begin, count) in unsettled {
-            let from = *parts.range(..=begin).next_back()?.0;
-            for (&offset, part) in parts.range_mut(from..begin + count) {
+        for range in unsettled {
+            let from = *parts.range(..=range.start).next_back()?.0;
+            for (&offset, part) in parts.range_mut(from..range.end()) {
                 part.unsettled +=
-                    (begin + count).min(offset + u64::from(part.count)).saturating_sub(begin.max(offset));
+                    range.end().min(offset + u64::from(part.count)).saturating_sub(range.start.max(offset));
             }
         }
         parts.retain(|_, part| part.unsettled > 0 || part.newest_count > 0);
@@ -245,14 +244,14 @@ impl Shard {
             topic_state.blocks.get(&first).filter(|block| !topic_state.must_retain_all(first, block, now))?;
         let mut needed = self.unsettled_in((topic, first), &unsettled)?;
         // The size of the copies is not known yet. Requiring room for twice their share avoids most proposals that would fail.
-        self.backlogs_after_copy((topic, first), &unsettled, |(begin, count)| {
-            2 * block.byte_share(begin - first, count)
+        self.backlogs_after_copy((topic, first), &unsettled, |messages| {
+            2 * block.byte_share(messages.start - first, messages.count)
         })?;
         let newest = topic_state.key_index.range(first, first + u64::from(block.count));
-        needed.extend(newest.map(|(offset, _)| (offset, 1)));
+        needed.extend(newest.map(|(start, _)| MessageRange { start, count: 1 }));
         let needed = Some(union(needed)).filter(|needed| !needed.is_empty())?;
-        let slices = needed.iter().flat_map(|(offset, count)| self.locate(topic, *offset, *count)).collect();
-        let bytes = block.byte_share(0, needed.iter().map(|(_, count)| count).sum());
+        let slices = needed.iter().flat_map(|range| self.locate(topic, range.start, range.count)).collect();
+        let bytes = block.byte_share(0, needed.iter().map(|range| range.count).sum());
         Some(CompactableBlock { topic, first, index: block.index, unsettled, slices, bytes })
     }
 

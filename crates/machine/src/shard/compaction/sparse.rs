@@ -154,7 +154,7 @@ impl Shard {
         let unsettled: Vec<MessageRange> =
             runs.iter().filter_map(|run| self.overlap(id, block, run)).collect();
         let are_distinct = runs.is_sorted_by(|a, b| a < b);
-        (are_distinct && unsettled.iter().map(|(_, count)| count).sum::<u64>() == block.unsettled)
+        (are_distinct && unsettled.iter().map(|range| range.count).sum::<u64>() == block.unsettled)
             .then_some(unsettled)
     }
 
@@ -173,13 +173,13 @@ impl Shard {
         let mut backlogs = BTreeMap::new();
         for run in runs.iter().filter(|run| matches!(run.location, RunLocation::Queued(_))) {
             let subscription = self.subscriptions.get(&run.subscription).filter(|s| s.tracks_bytes());
-            let Some((subscription, (begin, count))) = subscription.zip(self.overlap(id, block, run)) else {
+            let Some((subscription, messages)) = subscription.zip(self.overlap(id, block, run)) else {
                 continue;
             };
             let bytes = backlogs.entry(subscription.id).or_insert(subscription.backlog_bytes);
             *bytes = bytes
-                .saturating_sub(block.byte_share(begin - id.1, count))
-                .saturating_add(copy_bytes((begin, count)));
+                .saturating_sub(block.byte_share(messages.start - id.1, messages.count))
+                .saturating_add(copy_bytes(messages));
         }
         let fits = |(id, bytes): (&SubscriptionId, &u64)| {
             let allowed = |s: &Subscription| s.config.backlog.bytes_max.max(Some(s.backlog_bytes));
@@ -192,8 +192,8 @@ impl Shard {
     fn overlap(&self, (topic, first): BlockId, block: &Block, run_ref: &RunRef) -> Option<MessageRange> {
         let (location, run) =
             self.subscriptions.get(&run_ref.subscription)?.located_runs(run_ref.location).next()?;
-        let (begin, end) =
-            (run.offset.max(first), (run.offset + run.count).min(first + u64::from(block.count)));
-        (location == run_ref.location && run.topic == topic && begin < end).then(|| (begin, end - begin))
+        let end = (run.offset + run.count).min(first + u64::from(block.count));
+        let overlap = MessageRange::between(run.offset.max(first), end);
+        overlap.filter(|_| location == run_ref.location && run.topic == topic)
     }
 }

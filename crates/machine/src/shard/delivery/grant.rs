@@ -10,14 +10,22 @@ use super::requeue::LeaseEndReason;
 use crate::op::applied::LeaseRun;
 use crate::rows::RowKey;
 use crate::shard::{Context, Lease, LeasePart, QueuedRun, Shard, Subscription};
-use quorate_types::simulation;
-use quorate_types::{ConsumerId, SubscriptionId};
+use quorate_types::{ConsumerId, Millis, SubscriptionId, simulation};
 use std::collections::BTreeMap;
+
+type Consumers = BTreeMap<ConsumerId, Consumer>;
 
 impl Shard {
     /// Leases ready messages within the entry's grant budget. If the budget runs out, a tick continues.
     pub(crate) fn grant(&mut self, id: SubscriptionId, ctx: &mut Context) {
-        self.grant_in_passes(id, ctx);
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+
+        if !subscription.config.kind.has_sticky_keys() {
+            grant_in_passes(subscription, &mut self.consumers, ctx);
+        } else if turns_in_next_pass(subscription, &self.consumers, ctx.now) > 0 {
+            self.grant_by_key(id, ctx);
+        }
+
         if ctx.grant_budget.is_exhausted()
             && let Some(subscription) = self.subscriptions.get_mut(&id)
             && subscription.counters.ready > 0
@@ -38,56 +46,6 @@ impl Shard {
         }
     }
 
-    /// Leases ready messages to consumers with credit, in order of position, or by priority first if the subscription
-    /// has priorities. Each round-robin pass divides the ready messages evenly, so that one consumer does not receive a
-    /// whole burst and none starves.
-    fn grant_in_passes(&mut self, id: SubscriptionId, ctx: &mut Context) {
-        // Found once, because no consumer becomes idle during a grant.
-        let mut idle = None;
-        while let Some(subscription) = self.subscriptions.get(&id) {
-            let turns = self.eligible_consumer_count(subscription).min(subscription.counters.ready);
-            if turns == 0 || subscription.grants_are_blocked(ctx.now) {
-                return;
-            }
-            if subscription.config.kind.has_sticky_keys() {
-                return self.grant_by_key(id, ctx);
-            }
-            let all_served = (0..turns).all(|turn| self.grant_share(id, turns - turn, ctx));
-            if !all_served && !self.grant_isolated(id, &mut idle, ctx) {
-                return;
-            }
-        }
-    }
-
-    /// Leases the first message of the queue to an idle consumer if it must be delivered alone. Returns whether it was leased.
-    ///
-    /// Without an idle consumer the whole queue waits. Otherwise busy consumers would be refilled and never become idle.
-    fn grant_isolated(
-        &mut self,
-        id: SubscriptionId,
-        idle: &mut Option<std::vec::IntoIter<ConsumerId>>,
-        ctx: &mut Context,
-    ) -> bool {
-        let Some(subscription) = self.subscriptions.get(&id) else { return false };
-        let front = subscription.front().filter(|front| subscription.must_isolate(*front));
-        let Some(front) = front else { return false };
-        let idle = idle.get_or_insert_with(|| self.idle_consumers(subscription).into_iter());
-        let Some(consumer_id) = idle.find(|consumer| self.is_idle(*consumer)) else { return false };
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
-        let Some(consumer) = self.consumers.get_mut(&consumer_id) else { return false };
-        lease_run(subscription, consumer, (front, 1), ctx) > 0
-    }
-
-    /// Consumers that hold no message and may be granted one, in round-robin order.
-    fn idle_consumers(&self, subscription: &Subscription) -> Vec<ConsumerId> {
-        let mut candidates = match subscription.config.kind.has_single_active_consumer() {
-            true => Vec::from_iter(grantable_active_consumer(subscription, &self.consumers)),
-            false => subscription.with_credit.priority_groups(subscription.last_served).concat(),
-        };
-        candidates.retain(|consumer| self.is_idle(*consumer));
-        candidates
-    }
-
     pub(crate) fn is_idle(&self, consumer: ConsumerId) -> bool {
         self.consumers.get(&consumer).is_some_and(|consumer| consumer.outstanding == 0)
     }
@@ -97,45 +55,13 @@ impl Shard {
         if subscription.config.kind.has_sticky_keys() {
             return self.can_grant_by_key(subscription);
         }
-        subscription.front().is_some_and(|front| match subscription.must_isolate(front) {
-            true => !self.idle_consumers(subscription).is_empty(),
-            false => self.eligible_consumer_count(subscription) > 0,
-        })
-    }
 
-    /// Number of consumers that take part in the next round-robin pass.
-    fn eligible_consumer_count(&self, subscription: &Subscription) -> u64 {
-        match subscription.config.kind.has_single_active_consumer() {
-            true => u64::from(grantable_active_consumer(subscription, &self.consumers).is_some()),
-            false => subscription.with_credit.top_priority_count() as u64,
+        let Some(front) = subscription.front() else { return false };
+        if subscription.must_isolate(front) {
+            !idle_consumers(subscription, &self.consumers).is_empty()
+        } else {
+            eligible_consumer_count(subscription, &self.consumers) > 0
         }
-    }
-
-    /// Grants the next consumer its even share of the ready messages. `turns` is the number of turns left in this pass.
-    /// Returns whether the pass can continue.
-    fn grant_share(&mut self, id: SubscriptionId, turns: u64, ctx: &mut Context) -> bool {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
-        let consumer_id = match subscription.config.kind.has_single_active_consumer() {
-            true => grantable_active_consumer(subscription, &self.consumers),
-            false => subscription.with_credit.next(subscription.last_served),
-        };
-        let Some(consumer) = consumer_id.and_then(|id| self.consumers.get(&id)) else { return false };
-        let (consumer_id, credit) = (consumer.id, consumer.available_credit());
-        let mut remaining = subscription.counters.ready.div_ceil(turns).min(credit);
-        while remaining > 0 {
-            let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
-            let Some(consumer) = self.consumers.get_mut(&consumer_id) else { return false };
-            let Some(front) = subscription.front() else { return false };
-            if subscription.must_isolate(front) {
-                return false;
-            }
-            let granted = lease_run(subscription, consumer, (front, remaining), ctx);
-            if granted == 0 {
-                return false;
-            }
-            remaining -= granted;
-        }
-        true
     }
 
     /// Leases one message to a passive consumer: the message that a consumer with credit would be granted next. Returns
@@ -166,6 +92,7 @@ impl Shard {
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
         ctx.touch(consumer.row_key());
         ctx.cancel_deliveries(id);
+
         let subscription = consumer.subscription;
         if let Some(state) = self.subscriptions.get_mut(&subscription) {
             state.remove_consumer(consumer, ctx.now);
@@ -175,15 +102,18 @@ impl Shard {
             }
             ctx.touch_subscription(subscription);
         }
+
         for position in std::mem::take(&mut consumer.lease_starts) {
             let state = self.subscriptions.get_mut(&subscription);
             let Some(part) = state.and_then(|state| state.take_lease(position, ctx)) else { continue };
             if simulation::bug_enabled("leases of a detached consumer are dropped") {
                 continue;
             }
+
             let sent_count = written.saturating_sub(part.lease.granted_before);
             self.requeue((subscription, position), &part.lease, sent_count, LeaseEndReason::Detached, ctx);
         }
+
         // Remove the consumer last, because `requeue` checks how many messages it held.
         self.consumers.remove(&id);
     }
@@ -200,6 +130,7 @@ impl Shard {
                 subscription.put_ready(position, lease.to_ready(lease.attempt), ctx);
             }
         }
+
         self.consumers.clear();
         self.ending_sessions.clear();
     }
@@ -215,6 +146,7 @@ impl Shard {
     ) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         let Some(part) = subscription.take_lease(position, ctx) else { return };
+
         self.requeue((id, position), &part.lease, part.lease.count, reason, ctx);
         self.restore_credit(id, &part);
     }
@@ -225,9 +157,11 @@ impl Shard {
     pub(crate) fn restore_credit(&mut self, subscription: SubscriptionId, part: &LeasePart) {
         let consumer = self.consumers.get_mut(&part.lease.consumer);
         let Some(consumer) = consumer.filter(|c| c.subscription == subscription) else { return };
+
         consumer.lease_starts.remove(&part.position);
         consumer.lease_starts.extend(part.remainder_start);
         consumer.outstanding = consumer.outstanding.saturating_sub(part.lease.count);
+
         if consumer.available_credit() > 0
             && let Some(subscription) = self.subscriptions.get_mut(&subscription)
             && subscription.consumers.contains(&consumer.id)
@@ -237,12 +171,98 @@ impl Shard {
     }
 }
 
+/// Leases ready messages to consumers with credit, in order of position, or by priority first if the subscription has
+/// priorities. Each round-robin pass divides the ready messages evenly, so that one consumer does not receive a whole
+/// burst and none starves.
+fn grant_in_passes(subscription: &mut Subscription, consumers: &mut Consumers, ctx: &mut Context) {
+    // Found once, because no consumer becomes idle during a grant.
+    let mut idle = None;
+
+    loop {
+        let turns = turns_in_next_pass(subscription, consumers, ctx.now);
+        if turns == 0 {
+            return;
+        }
+        if (0..turns).all(|turn| grant_share(subscription, consumers, turns - turn, ctx)) {
+            continue;
+        }
+
+        // The pass has stopped early. Granting can continue only if it stopped at a message that must be isolated.
+        let Some(front) = subscription.front().filter(|front| subscription.must_isolate(*front)) else {
+            return;
+        };
+        let idle = idle.get_or_insert_with(|| idle_consumers(subscription, consumers).into_iter());
+
+        // Without an idle consumer the whole queue waits. Otherwise busy consumers would be refilled and never become
+        // idle.
+        let still_idle = idle.find(|id| consumers.get(id).is_some_and(|consumer| consumer.outstanding == 0));
+        let Some(consumer) = still_idle.and_then(|id| consumers.get_mut(&id)) else { return };
+        if lease_run(subscription, consumer, front, 1, ctx) == 0 {
+            return;
+        }
+    }
+}
+
+/// Grants the next consumer its even share of the ready messages. `turns` is the number of turns left in this pass.
+/// Returns whether the pass can continue.
+fn grant_share(
+    subscription: &mut Subscription,
+    consumers: &mut Consumers,
+    turns: u64,
+    ctx: &mut Context,
+) -> bool {
+    let next = if subscription.config.kind.has_single_active_consumer() {
+        grantable_active_consumer(subscription, consumers)
+    } else {
+        subscription.with_credit.next(subscription.last_served)
+    };
+    let Some(consumer) = next.and_then(|id| consumers.get_mut(&id)) else { return false };
+
+    let mut remaining = subscription.counters.ready.div_ceil(turns).min(consumer.available_credit());
+    while remaining > 0 {
+        let Some(front) = subscription.front().filter(|front| !subscription.must_isolate(*front)) else {
+            return false;
+        };
+
+        let granted = lease_run(subscription, consumer, front, remaining, ctx);
+        if granted == 0 {
+            return false;
+        }
+        remaining -= granted;
+    }
+    true
+}
+
+/// Number of consumers that can be granted a message in the next round-robin pass.
+fn turns_in_next_pass(subscription: &Subscription, consumers: &Consumers, now: Millis) -> u64 {
+    let turns = eligible_consumer_count(subscription, consumers).min(subscription.counters.ready);
+    if turns == 0 || subscription.grants_are_blocked(now) { 0 } else { turns }
+}
+
+/// Number of consumers that take part in the next round-robin pass.
+fn eligible_consumer_count(subscription: &Subscription, consumers: &Consumers) -> u64 {
+    if subscription.config.kind.has_single_active_consumer() {
+        u64::from(grantable_active_consumer(subscription, consumers).is_some())
+    } else {
+        subscription.with_credit.top_priority_count() as u64
+    }
+}
+
+/// Consumers that hold no message and may be granted one, in round-robin order.
+fn idle_consumers(subscription: &Subscription, consumers: &Consumers) -> Vec<ConsumerId> {
+    let mut candidates = if subscription.config.kind.has_single_active_consumer() {
+        Vec::from_iter(grantable_active_consumer(subscription, consumers))
+    } else {
+        subscription.with_credit.priority_groups(subscription.last_served).concat()
+    };
+
+    candidates.retain(|id| consumers.get(id).is_some_and(|consumer| consumer.outstanding == 0));
+    candidates
+}
+
 /// The active consumer, if it has credit. `None` while a previously active consumer still holds messages: if those are
 /// requeued, they must be delivered first. The messages of passive consumers do not delay it.
-fn grantable_active_consumer(
-    subscription: &Subscription,
-    consumers: &BTreeMap<ConsumerId, Consumer>,
-) -> Option<ConsumerId> {
+fn grantable_active_consumer(subscription: &Subscription, consumers: &Consumers) -> Option<ConsumerId> {
     let consumer = consumers.get(&subscription.active_consumer()?)?;
     let passive_consumers = subscription.passive_consumers.iter().filter_map(|id| consumers.get(id));
     let held_passively: u64 = passive_consumers.map(|passive| passive.outstanding).sum();
@@ -257,7 +277,8 @@ fn grantable_active_consumer(
 pub(crate) fn lease_run(
     subscription: &mut Subscription,
     consumer: &mut Consumer,
-    (position, max): (u64, u64),
+    position: u64,
+    max: u64,
     ctx: &mut Context,
 ) -> u64 {
     if !ctx.grant_budget.spend() {
@@ -293,6 +314,7 @@ fn create_lease(
         granted_before: consumer.granted,
         label: run.label,
     };
+
     consumer.granted += run.count;
     consumer.outstanding += run.count;
     consumer.lease_starts.insert(position);

@@ -51,7 +51,7 @@ impl Shard {
         };
 
         max > 0
-            && lease_run(subscription, consumer, (position, max), ctx) > 0
+            && lease_run(subscription, consumer, position, max, ctx) > 0
             && consumer.available_credit() > 0
     }
 

@@ -49,9 +49,10 @@ impl Shard {
         let names =
             self.subscription_names.iter().filter_map(|(n, id)| Some((n, self.subscriptions.get(id)?)));
         let route = |(name, subscription): (&SubscriptionName, &Subscription)| {
-            let (occurrences, is_complete) = match has_unsettled {
-                true => self.find_occurrences(subscription, (topic, offset), &mut visits_left),
-                false => (Vec::new(), true),
+            let (occurrences, is_complete) = if has_unsettled {
+                self.find_occurrences(subscription, (topic, offset), &mut visits_left)
+            } else {
+                (Vec::new(), true)
             };
             let matching = outcomes.iter().filter(|outcomes| outcomes.subscription == subscription.id);
             let outcomes: Vec<FinishedRun> = matching.copied().collect();

@@ -11,7 +11,7 @@ use crate::op::publishes::PublishView;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op_error::OpError;
 use crate::shard::subscription::backlog::byte_share;
-use crate::shard::{Block, Context, RemovedRun, RoutingPlan, Shard, Subscription, TopicRouting};
+use crate::shard::{Block, Context, RemovedRun, Route, RoutingPlan, Shard, Subscription, TopicRouting};
 use quorate_types::{ConsumerId, SubscriptionId, simulation};
 use std::collections::BTreeMap;
 
@@ -72,7 +72,7 @@ impl Shard {
     fn check_dead_letter_limits(&self, routing: &RoutingPlan) -> Result<(), OpError> {
         let routes = routing.topics.iter().flat_map(|reached| &reached.routes);
         let full = routes
-            .filter_map(|(id, _)| self.subscriptions.get(id))
+            .filter_map(|route| self.subscriptions.get(&route.subscription))
             .find(|s| s.config.rejects_at_dead_letter_limit() && s.dead_letters_are_full());
         let Some(Subscription { name, .. }) = full else { return Ok(()) };
         Err(OpError::DeadLettersFull(name.clone()))
@@ -161,22 +161,24 @@ impl Shard {
         dead_letters: Option<&Block>,
     ) {
         for (index, TopicRouting { received, routes, .. }) in routing.topics.iter().enumerate() {
-            for (id, (start, count)) in routes.iter().filter(|(id, _)| !self.is_cycle(dead_letters, *id)) {
+            for Route { subscription: id, messages } in
+                routes.iter().filter(|route| !self.is_cycle(dead_letters, route.subscription))
+            {
                 let rejecting = self.subscriptions.get(id).filter(|s| s.config.backlog.rejects_publishes());
                 let Some(subscription) = rejecting else { continue };
                 let delta = projection.0.entry(*id).or_default();
-                delta.added.0 += count;
+                delta.added.0 += messages.count;
                 delta.is_published |= dead_letters.is_none();
                 if !subscription.tracks_bytes() {
                     continue;
                 }
-                let piece_count = received.partition_point(|(begin, _)| begin <= start);
+                let piece_count = received.partition_point(|piece| piece.start <= messages.start);
                 let Some(piece) = received[..piece_count].last() else { continue };
                 // In a downstream topic, each forwarded range is a separate block with its share of the bytes.
-                let bytes = byte_share(block, 0, piece.1);
+                let bytes = byte_share(block, 0, piece.count);
                 let to_u32 = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
-                let topic_block = if index == 0 { block } else { (to_u32(bytes), to_u32(piece.1)) };
-                delta.added.1 += byte_share(topic_block, start - piece.0, *count);
+                let topic_block = if index == 0 { block } else { (to_u32(bytes), to_u32(piece.count)) };
+                delta.added.1 += byte_share(topic_block, messages.start - piece.start, messages.count);
             }
         }
     }

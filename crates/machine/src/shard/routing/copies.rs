@@ -112,8 +112,8 @@ impl Shard {
 
         let mut paths: BTreeMap<SubscriptionId, Vec<usize>> = BTreeMap::new();
         for (index, reached) in topics.iter().enumerate() {
-            for routes in reached.routes.chunk_by(|a, b| a.0 == b.0) {
-                paths.entry(routes[0].0).or_default().push(index);
+            for (subscription, _) in Route::by_subscription(&reached.routes) {
+                paths.entry(subscription).or_default().push(index);
             }
         }
 
@@ -170,7 +170,7 @@ impl Shard {
         for (reached, here) in topics.iter().zip(&offsets) {
             let Some(topic) = self.topics.get_mut(&reached.topic) else { continue };
 
-            for &(subscription, messages) in &reached.second_copies {
+            for &Route { subscription, messages } in &reached.second_copies {
                 let Some(backfill) = topic.backfills.get_mut(&subscription) else { continue };
                 backfill.copies.add_received(here.of(messages));
                 ctx.touch(RowKey::Backfill(topic.id, subscription));
@@ -216,9 +216,9 @@ impl Shard {
         let mut next = self.topics.get(&reached.topic).map_or(0, |topic| topic.next_offset);
         let mut firsts = Vec::with_capacity(reached.received.len());
 
-        for (_, count) in &reached.received {
+        for range in &reached.received {
             firsts.push(next);
-            next += count;
+            next += range.count;
         }
         Offsets { received: &reached.received, firsts }
     }
@@ -234,10 +234,10 @@ struct Offsets<'a> {
 impl Offsets<'_> {
     /// `messages` must be within one received range, as every route is.
     fn of(&self, messages: MessageRange) -> Range<u64> {
-        let index = self.received.partition_point(|range| range.0 <= messages.0) - 1;
-        let first = self.firsts[index] + (messages.0 - self.received[index].0);
+        let index = self.received.partition_point(|range| range.start <= messages.start) - 1;
+        let first = self.firsts[index] + (messages.start - self.received[index].start);
 
-        first..first + messages.1
+        first..first + messages.count
     }
 }
 
@@ -253,7 +253,7 @@ impl TopicRouting {
         take_steps(steps_left, (routed.len() + received.len()) as u64)?;
 
         let second_copies = intersection(&routed, received);
-        self.second_copies.extend(second_copies.into_iter().map(|messages| (subscription, messages)));
+        self.second_copies.extend(second_copies.into_iter().map(|messages| Route { subscription, messages }));
         Some(difference(&routed, received))
     }
 
@@ -263,21 +263,20 @@ impl TopicRouting {
         }
 
         let mut remaining = Vec::new();
-        for routes in self.routes.chunk_by(|a, b| a.0 == b.0) {
-            let subscription = routes[0].0;
+        for (subscription, routes) in Route::by_subscription(&self.routes) {
             let second_copies = messages_for(&self.second_copies, subscription);
             let first_copies = difference(&messages_for(routes, subscription), &second_copies);
-            remaining.extend(first_copies.into_iter().map(|messages| (subscription, messages)));
+            remaining.extend(first_copies.into_iter().map(|messages| Route { subscription, messages }));
         }
         self.routes = remaining;
 
-        self.forwarded.extend(self.second_copies.iter().map(|(_, messages)| *messages));
+        self.forwarded.extend(self.second_copies.iter().map(|route| route.messages));
         self.forwarded = union(std::mem::take(&mut self.forwarded));
     }
 }
 
 /// The messages of the routes to one subscription. `routes` must be ordered by subscription.
 fn messages_for(routes: &[Route], subscription: SubscriptionId) -> Vec<MessageRange> {
-    let own = routes[routes.partition_point(|route| route.0 < subscription)..].iter();
-    own.take_while(|route| route.0 == subscription).map(|route| route.1).collect()
+    let own = routes[routes.partition_point(|route| route.subscription < subscription)..].iter();
+    own.take_while(|route| route.subscription == subscription).map(|route| route.messages).collect()
 }

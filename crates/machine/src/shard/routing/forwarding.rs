@@ -5,8 +5,8 @@
 //! Forwarding happens in the same log entry that stores the messages. [`RoutingPlan`] says which topic receives which
 //! messages. A downstream topic gets a [`Block`] that refers to the original payloads, which are not copied.
 
+use super::append::{discarded_ranges, keyed_ranges};
 use super::range_set::{MessageRange, difference, intersection, starting_within, union};
-use crate::commands::{discarded_ranges, keyed_ranges};
 use crate::op::applied::{Appended, Discarded};
 use crate::op::publishes::{PublishView, RunView, Runs};
 use crate::op_error::OpError;
@@ -36,13 +36,13 @@ impl Shard {
         let Some((first, others)) = routing.topics.split_first() else { return Appended::default() };
         let Some(state) = self.topics.get(&first.topic) else { return Appended::default() };
         if others.is_empty() {
-            return self.append_and_route(first.topic, runs, block, (&first.routes, &first.forwarded), ctx);
+            return self.append_and_route(first.topic, runs, block, &first.routes, &first.forwarded, ctx);
         }
         let (name, begin) = (state.name.clone(), state.next_offset);
         self.record_copies(&routing.topics, ctx);
         let appended =
-            self.append_and_route(first.topic, runs, block.clone(), (&first.routes, &first.forwarded), ctx);
-        let all_messages = (0, u64::from(appended.count));
+            self.append_and_route(first.topic, runs, block.clone(), &first.routes, &first.forwarded, ctx);
+        let all_messages = MessageRange::all(appended.count.into());
         let mut stored = not_discarded(all_messages, &appended.discarded);
         let runs = NumberedRuns::new(runs);
         for reached in others {
@@ -66,20 +66,30 @@ impl Shard {
         ctx: &mut Context,
     ) {
         let mut routes: Vec<Route> = routes.clone();
-        routes.sort_unstable_by_key(|(_, (start, _))| *start);
-        for &(start, count) in received {
-            let piece = Piece { first, block, begin: first + start, count, timestamp: block.timestamp };
+        routes.sort_unstable_by_key(|route| route.messages.start);
+
+        for &range in received {
+            let piece = Piece {
+                first,
+                block,
+                begin: first + range.start,
+                count: range.count,
+                timestamp: block.timestamp,
+            };
             let Some(reference) = piece.reference(from, None, ctx.now) else { continue };
-            let part: Vec<RunView<'_>> = runs.in_range((start, count)).map(|(_, run)| run).collect();
-            let routes = starting_within(&routes, |(_, (begin, _))| *begin, (start, count)).iter();
-            let mut routes: Vec<Route> = routes.map(|(id, (begin, n))| (*id, (begin - start, *n))).collect();
+
+            // The range becomes a block of its own, whose messages are numbered from 0.
+            let runs: Vec<RunView<'_>> = runs.in_range(range).map(|(_, run)| run).collect();
+            let routes = starting_within(&routes, |route| route.messages.start, range).iter();
+            let mut routes: Vec<Route> =
+                routes.map(|route| Route { messages: route.messages.relative_to(range), ..*route }).collect();
             routes.sort_unstable();
-            let forwarded_part = starting_within(forwarded, |(begin, _)| *begin, (start, count)).iter();
-            let forwarded_part: Vec<MessageRange> =
-                forwarded_part.map(|(begin, n)| (begin - start, *n)).collect();
-            let part = Runs::Listed(&part);
-            let appended = self.append_and_route(*topic, part, reference, (&routes, &forwarded_part), ctx);
-            retained.extend(not_discarded((start, count), &appended.discarded));
+            let forwarded = starting_within(forwarded, |part| part.start, range).iter();
+            let forwarded: Vec<MessageRange> = forwarded.map(|part| part.relative_to(range)).collect();
+
+            let appended =
+                self.append_and_route(*topic, Runs::Listed(&runs), reference, &routes, &forwarded, ctx);
+            retained.extend(not_discarded(range, &appended.discarded));
             ctx.spend_many(1);
         }
         simulation::reached("message forwarded to another topic");
@@ -102,8 +112,11 @@ impl Shard {
                 retained.extend_from_slice(received);
                 continue;
             }
-            let routes = reached.certain_routes().iter().filter(|(id, _)| !self.is_cycle(dead_letters, *id));
-            retained.extend(routes.map(|(_, range)| *range));
+            let routes = reached
+                .certain_routes()
+                .iter()
+                .filter(|route| !self.is_cycle(dead_letters, route.subscription));
+            retained.extend(routes.map(|route| route.messages));
             if topic.is_compacted() {
                 retained.extend(intersection(received, &union(keyed_ranges(runs))));
             }
@@ -142,9 +155,11 @@ impl Shard {
 }
 
 /// The messages of a range that were not discarded. `discarded` counts from the start of the range.
-fn not_discarded((start, count): MessageRange, discarded: &[Discarded]) -> Vec<MessageRange> {
-    let discarded = discarded.iter().map(|d| (start + u64::from(d.first), u64::from(d.count)));
-    difference(&[(start, count)], &discarded.collect::<Vec<MessageRange>>())
+fn not_discarded(range: MessageRange, discarded: &[Discarded]) -> Vec<MessageRange> {
+    let discarded = discarded
+        .iter()
+        .map(|part| MessageRange { start: range.start + u64::from(part.first), count: part.count.into() });
+    difference(&[range], &discarded.collect::<Vec<MessageRange>>())
 }
 
 /// The number and subject of the first message of a publish that is in none of the ranges.
@@ -152,7 +167,8 @@ fn first_message_outside(
     publish: &PublishView<'_>,
     ranges: Option<Vec<MessageRange>>,
 ) -> Option<(u64, String)> {
-    let (number, _) = *difference(&[(0, publish.count())], &ranges.unwrap_or_default()).first()?;
-    let run = NumberedRuns::new(publish.runs).in_range((number, 1)).next();
+    let number =
+        difference(&[MessageRange::all(publish.count())], &ranges.unwrap_or_default()).first()?.start;
+    let run = NumberedRuns::new(publish.runs).in_range(MessageRange { start: number, count: 1 }).next();
     Some((number, run.map_or("", |(_, run)| run.subject).to_owned()))
 }

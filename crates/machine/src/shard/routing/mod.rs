@@ -10,6 +10,7 @@
 //! The cost of routing is counted in *steps*, which are limited so that one publish cannot stall the state machine.
 
 pub(super) mod admission;
+mod append;
 pub(super) mod backfill;
 pub(super) mod copies;
 mod forwarding;
@@ -37,7 +38,11 @@ pub(crate) const STEPS_PER_LEASE: u64 = 10;
 pub(crate) const STEPS_PER_BINDING: u64 = 20;
 
 /// Consecutive messages of a publish that go to one subscription.
-pub(crate) type Route = (SubscriptionId, MessageRange);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Route {
+    pub(crate) subscription: SubscriptionId,
+    pub(crate) messages: MessageRange,
+}
 
 /// The routing of a publish in one topic that it reaches.
 #[derive(Clone, Debug)]
@@ -65,6 +70,13 @@ pub(crate) struct RoutingPlan {
     pub(crate) topics: Vec<TopicRouting>,
 }
 
+impl Route {
+    /// Splits routes that are ordered by subscription into the routes of each subscription.
+    pub(crate) fn by_subscription(routes: &[Self]) -> impl Iterator<Item = (SubscriptionId, &[Self])> {
+        routes.chunk_by(|a, b| a.subscription == b.subscription).map(|own| (own[0].subscription, own))
+    }
+}
+
 impl TopicRouting {
     /// `selected` must be sorted by target.
     fn new(
@@ -73,19 +85,23 @@ impl TopicRouting {
         selected: &[(Target, MessageRange)],
         forwarded: Vec<MessageRange>,
     ) -> Self {
-        let (mut routes, mut candidates) = (Vec::new(), Vec::new());
-        for &(target, range) in selected {
+        let mut routes = Vec::new();
+        let mut candidates = Vec::new();
+        for &(target, messages) in selected {
             match target {
-                Target::Subscription(id) => routes.push((id, range)),
-                Target::Candidate(id) => candidates.push((id, range)),
+                Target::Subscription(subscription) => routes.push(Route { subscription, messages }),
+                Target::Candidate(subscription) => candidates.push((subscription, messages)),
                 Target::Topic(_) => {}
             }
         }
 
         let mut certain = None;
         if !candidates.is_empty() {
-            candidates.extend_from_slice(&routes);
-            certain = Some(std::mem::replace(&mut routes, union_by_target(candidates)));
+            candidates.extend(routes.iter().map(|route| (route.subscription, route.messages)));
+            let all = union_by_target(candidates)
+                .into_iter()
+                .map(|(subscription, messages)| Route { subscription, messages });
+            certain = Some(std::mem::replace(&mut routes, all.collect()));
         }
 
         Self { topic, received, routes, certain, forwarded, second_copies: Vec::new(), shared: Vec::new() }
@@ -100,12 +116,12 @@ impl TopicRouting {
 impl RoutingPlan {
     /// The routing of `count` messages to a topic without bindings.
     pub(crate) fn without_bindings(topic: TopicId, count: u64) -> Self {
-        Self { topics: vec![TopicRouting::new(topic, vec![(0, count)], &[], Vec::new())] }
+        Self { topics: vec![TopicRouting::new(topic, vec![MessageRange::all(count)], &[], Vec::new())] }
     }
 
     /// All messages that go to at least one subscription, or may do so depending on their headers.
     pub(crate) fn routed(&self) -> Vec<MessageRange> {
-        union(self.topics.iter().flat_map(|reached| &reached.routes).map(|(_, range)| *range).collect())
+        union(self.topics.iter().flat_map(|reached| &reached.routes).map(|route| route.messages).collect())
     }
 }
 
@@ -119,7 +135,7 @@ impl Shard {
         steps_left: &mut u64,
     ) -> Option<RoutingPlan> {
         take_steps(steps_left, 1)?;
-        let all_messages = vec![(0, runs.counts().map(u64::from).sum())];
+        let all_messages = vec![MessageRange::all(runs.counts().map(u64::from).sum())];
         let mut topics = Vec::with_capacity(1);
         match self.topics.get(&source) {
             Some(state) if state.forwards() => {
@@ -211,11 +227,11 @@ impl Shard {
         let mut starts: Option<Vec<u64>> = None;
         for TopicRouting { received, routes, .. } in topics {
             let mut pieces = received.len() as u64;
-            for (id, (start, count)) in routes {
-                pieces += if !is_plain && (has_timing || needs_options(id)) {
+            for Route { subscription, messages } in routes {
+                pieces += if !is_plain && (has_timing || needs_options(subscription)) {
                     let starts = starts.get_or_insert_with(|| run_starts(runs));
                     let runs_up_to = |number: u64| starts.partition_point(|start| *start <= number);
-                    (runs_up_to(start + count - 1) - runs_up_to(*start) + 1) as u64
+                    (runs_up_to(messages.end() - 1) - runs_up_to(messages.start) + 1) as u64
                 } else {
                     1
                 };
@@ -249,12 +265,12 @@ impl Shard {
         let mut rest = received;
         for (subject, range) in by_subject(runs) {
             // A topic receives either all consecutive messages with one subject, or none of them.
-            while let [(start, count), ..] = rest
-                && start + count <= range.0
+            while let [next, ..] = rest
+                && next.end() <= range.start
             {
                 rest = &rest[1..];
             }
-            if rest.first().is_none_or(|(start, _)| *start > range.0) {
+            if rest.first().is_none_or(|next| next.start > range.start) {
                 continue;
             }
             matches.clear();
@@ -302,6 +318,6 @@ fn by_subject(runs: Runs<'_>) -> impl Iterator<Item = (&str, MessageRange)> {
             count += u64::from(next.count);
         }
         next_number += count;
-        Some((subject, (start, count)))
+        Some((subject, MessageRange { start, count }))
     })
 }

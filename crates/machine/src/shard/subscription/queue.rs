@@ -193,9 +193,10 @@ impl Subscription {
     /// Position of the first ready run, by priority and then by position. `None` if no message is ready, or if a run in
     /// `backing_off` holds it back.
     pub(crate) fn front(&self) -> Option<u64> {
-        let front = match self.config.has_priorities() {
-            true => *self.indexes.by_priority.first()?,
-            false => (Reverse(0), *self.ready.keys().next()?),
+        let front = if self.config.has_priorities() {
+            *self.indexes.by_priority.first()?
+        } else {
+            (Reverse(0), *self.ready.keys().next()?)
         };
         self.indexes.backing_off.first().is_none_or(|waiting| front < *waiting).then_some(front.1)
     }

@@ -507,9 +507,10 @@ pub(crate) fn check_credit(credit: u32) -> Result<(), Reason> {
 
 fn check_delays<'a>(mut settlements: impl Iterator<Item = &'a Settlement>) -> Result<(), Reason> {
     let too_long = |ms: u32| u128::from(ms) > Backoff::DELAY_MAX.as_millis();
-    match settlements.any(|s| matches!(s.verdict, Verdict::NackAfter { delay_ms } if too_long(delay_ms))) {
-        true => Err(Reason::InvalidArgument),
-        false => Ok(()),
+    if settlements.any(|s| matches!(s.verdict, Verdict::NackAfter { delay_ms } if too_long(delay_ms))) {
+        Err(Reason::InvalidArgument)
+    } else {
+        Ok(())
     }
 }
 

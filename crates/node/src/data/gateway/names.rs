@@ -194,9 +194,10 @@ impl Gateway {
         let replica = self.caught_up_replica(GroupId::SYSTEM, self.deadline()).await?;
         find_namespace(&replica, &name).ok_or_else(|| {
             // Even `default` does not exist until the cluster has formed.
-            match replica.read(|machine| machine.system().is_some_and(|system| !system.nodes().is_empty())) {
-                true => OpError::NamespaceNotFound(name).into(),
-                false => Refusal::new(Reason::NotReady, "the cluster is forming"),
+            if replica.read(|machine| machine.system().is_some_and(|system| !system.nodes().is_empty())) {
+                OpError::NamespaceNotFound(name).into()
+            } else {
+                Refusal::new(Reason::NotReady, "the cluster is forming")
             }
         })
     }

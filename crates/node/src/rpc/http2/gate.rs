@@ -117,10 +117,13 @@ impl AsyncRead for Gate {
                     gate.exhausted.cancel();
                     return Poll::Pending;
                 }
-                State::ReadingHead(HEAD_BYTES) => match gate.pay_for_frame() {
-                    true => State::PassingHead(0),
-                    false => State::Exhausted,
-                },
+                State::ReadingHead(HEAD_BYTES) => {
+                    if gate.pay_for_frame() {
+                        State::PassingHead(0)
+                    } else {
+                        State::Exhausted
+                    }
+                }
                 State::ReadingHead(received) => {
                     let mut head = ReadBuf::new(&mut gate.head[received..]);
                     ready!(Pin::new(&mut gate.connection).poll_read(cx, &mut head))?;

@@ -133,9 +133,10 @@ impl ShardSelector {
         if first == shard {
             return Ok(());
         }
-        let (reason, what) = match self.is_commit {
-            true => (Reason::CrossShard, "a commit must stay within one shard"),
-            false => (Reason::WrongShard, "each request must go to a single shard"),
+        let (reason, what) = if self.is_commit {
+            (Reason::CrossShard, "a commit must stay within one shard")
+        } else {
+            (Reason::WrongShard, "each request must go to a single shard")
         };
         let text = format!(
             "{what}, but this one has messages for shard {first} and for shard {shard} (topic {topic}); nothing was published"

@@ -287,11 +287,14 @@ pub(super) fn trace(driver: &Driver, name: &TopicName, offset: u64, subject: &st
     history.record(&driver.finished);
     let topic = shard.topic(name).unwrap().id;
     let line = |route: &TraceRoute| {
-        let unsettled = match route.occurrences.is_empty() {
-            true if route.awaits_backfill => "awaits backfill".to_owned(),
-            true if route.outcomes.is_empty() => "settled, or never routed".to_owned(),
-            true => String::new(),
-            false => join(route.occurrences.iter().map(peeked), " and "),
+        let unsettled = if !route.occurrences.is_empty() {
+            join(route.occurrences.iter().map(peeked), " and ")
+        } else if route.awaits_backfill {
+            "awaits backfill".to_owned()
+        } else if route.outcomes.is_empty() {
+            "settled, or never routed".to_owned()
+        } else {
+            String::new()
         };
         let outcomes = join(route.outcomes.iter().map(|e| outcome(shard, e)), ", ");
         let outcomes =

@@ -21,9 +21,12 @@ pub(crate) fn answer(replica: &Group, query: &ListQuery) -> Result<ListResponse,
     let mut response = ListResponse::default();
     match query.kind() {
         Kind::Summaries => {
-            let summaries = read(replica, |shard| match query.names.is_empty() {
-                true => shard.subscription_summaries(),
-                false => names().filter_map(|name| shard.subscription_summary(name)).collect(),
+            let summaries = read(replica, |shard| {
+                if query.names.is_empty() {
+                    shard.subscription_summaries()
+                } else {
+                    names().filter_map(|name| shard.subscription_summary(name)).collect()
+                }
             });
             response.summaries =
                 summaries.iter().filter(|s| matches(s.name.as_str())).map(summary_to_proto).collect();

@@ -1,0 +1,249 @@
+//! Appends a block to one topic, and adds its messages to the subscriptions that the routing has chosen.
+
+use super::Route;
+use super::range_set::{MessageRange, NumberedRuns, difference, union};
+use crate::message::options::{Label, MessageOptions};
+use crate::op::applied::{Appended, Discarded};
+use crate::op::publishes::{RunView, Runs};
+use crate::rows::RowKey;
+use crate::shard::{Block, Context, ReadyRun, Shard, Subscription, Topic};
+use quorate_types::{Millis, TopicId, simulation};
+use std::borrow::Cow;
+use std::time::Duration;
+
+/// Consecutive messages that a subscription can store as one run.
+struct LabelledRange {
+    messages: MessageRange,
+    label: Label,
+    /// The earliest delivery time.
+    due: Millis,
+}
+
+impl Shard {
+    /// Appends a block to one topic and routes its messages to subscriptions.
+    ///
+    /// `routes` says which messages go to which subscription. `forwarded` lists the messages that the caller stores in
+    /// other topics.
+    pub(super) fn append_and_route(
+        &mut self,
+        id: TopicId,
+        runs: Runs<'_>,
+        mut block: Block,
+        routes: &[Route],
+        forwarded: &[MessageRange],
+        ctx: &mut Context,
+    ) -> Appended {
+        let matched = self.without_cycles(routes, &block);
+        let Some(topic) = self.topics.get_mut(&id) else { return Appended::default() };
+        let routes = topic.without_backfills(&matched);
+
+        let tracks_bytes = |route: &Route| {
+            self.subscriptions.get(&route.subscription).is_some_and(Subscription::tracks_bytes)
+        };
+        block.byte_accounted = self.config_counts.tracking_bytes > 0 && routes.iter().any(tracks_bytes);
+        block.unsettled = routes.iter().map(|route| route.messages.count).sum();
+
+        let first_offset = topic.next_offset;
+        let count = block.count;
+        topic.next_offset += u64::from(count);
+        ctx.touch(RowKey::Topic(id));
+
+        let had_settled_blocks = !topic.settled_blocks.is_empty();
+        let entry = block.index;
+        let is_needed = block.unsettled > 0 || topic.retains_settled();
+        if is_needed && topic.append(first_offset, block, &mut ctx.dirty) {
+            *self.blocks_per_entry.entry(entry).or_default() += 1;
+            if entry != ctx.id.index {
+                ctx.entries_with_new_blocks.insert(entry);
+            }
+        }
+        topic.index_keys(first_offset, runs, ctx);
+
+        // Retention needs to run only if the topic has, or had, retained settled messages.
+        if had_settled_blocks || !topic.settled_blocks.is_empty() {
+            ctx.changed_topics.insert(id);
+        }
+
+        let discarded = topic.unstored_ranges(runs, count, &matched);
+        if !discarded.is_empty() {
+            topic.unrouted += difference(&discarded, forwarded).iter().map(|range| range.count).sum::<u64>();
+        }
+
+        let ttl = topic.config.ttl;
+        if !topic.backfills.is_empty() {
+            self.wake_backfills(id, first_offset);
+        }
+        self.route_to_subscriptions(id, first_offset, &routes, runs, ttl, ctx);
+
+        let routed = u32::try_from(Route::by_subscription(&routes).count()).unwrap_or(u32::MAX);
+        Appended { first_offset, count, routed, duplicate_of: None, discarded: discarded_ranges(&discarded) }
+    }
+
+    /// Leaves out the routes that would send dead letters round in a cycle.
+    fn without_cycles<'a>(&self, routes: &'a [Route], block: &Block) -> Cow<'a, [Route]> {
+        if !block.is_dead_letter() {
+            return Cow::Borrowed(routes);
+        }
+        routes.iter().filter(|route| !self.is_cycle(Some(block), route.subscription)).copied().collect()
+    }
+
+    /// Adds newly stored messages, which start at `first_offset`, to the subscriptions that they are routed to. `ttl` is
+    /// the time to live of the topic.
+    fn route_to_subscriptions(
+        &mut self,
+        topic: TopicId,
+        first_offset: u64,
+        routes: &[Route],
+        runs: Runs<'_>,
+        ttl: Option<Duration>,
+        ctx: &mut Context,
+    ) {
+        if routes.is_empty()
+            || (first_offset % 50 == 49 && simulation::bug_enabled("one publish in fifty is not routed"))
+        {
+            return;
+        }
+
+        let has_timing = runs.into_iter().any(|run| run.options.has_timing());
+        let default_label = MessageOptions::default().label(ctx.now, ttl);
+        let ready_run = |messages: MessageRange, label| ReadyRun {
+            topic,
+            offset: first_offset + messages.start,
+            count: messages.count,
+            attempts: 0,
+            label,
+        };
+
+        // Most publishes need neither of these, so they are computed on first use.
+        let mut has_options = None;
+        let mut numbered_runs = None;
+
+        for (id, routes) in Route::by_subscription(routes) {
+            let Some(subscription) = self.subscriptions.get_mut(&id) else { continue };
+            let labels_differ = has_timing
+                || (subscription.config.routes_by_options()
+                    && *has_options
+                        .get_or_insert_with(|| runs.into_iter().any(|run| !run.options.is_default())));
+
+            for &Route { messages, .. } in routes {
+                if subscription.tracks_bytes() {
+                    subscription.add_backlog_bytes(
+                        self.topics.get(&topic),
+                        (first_offset + messages.start, messages.count),
+                    );
+                }
+
+                if labels_differ {
+                    let runs = numbered_runs.get_or_insert_with(|| NumberedRuns::new(runs));
+                    for part in split_by_label(runs, messages, subscription, ttl, ctx.now) {
+                        subscription.enqueue(ready_run(part.messages, part.label), part.due, ctx);
+                    }
+                } else {
+                    subscription.enqueue(ready_run(messages, default_label), ctx.now, ctx);
+                }
+            }
+        }
+    }
+}
+
+impl Topic {
+    /// Leaves out the routes to subscriptions that have a backfill. They receive the messages when their cursor reaches
+    /// them.
+    fn without_backfills<'a>(&self, routes: &'a [Route]) -> Cow<'a, [Route]> {
+        if self.backfills.is_empty() {
+            return Cow::Borrowed(routes);
+        }
+        routes.iter().filter(|route| !self.backfills.contains_key(&route.subscription)).copied().collect()
+    }
+
+    /// The messages of a new block that the topic does not store: neither its retention, a key nor a route needs them.
+    fn unstored_ranges(&self, runs: Runs<'_>, count: u32, routes: &[Route]) -> Vec<MessageRange> {
+        if self.has_retention() {
+            return Vec::new();
+        }
+
+        let keyed = if self.is_compacted() { keyed_ranges(runs) } else { Vec::new() };
+        uncovered_ranges(routes, &keyed, count)
+    }
+}
+
+/// Splits messages into the longest parts that have the same label and delivery time in the subscription.
+fn split_by_label(
+    runs: &NumberedRuns<'_>,
+    messages: MessageRange,
+    subscription: &Subscription,
+    ttl: Option<Duration>,
+    now: Millis,
+) -> Vec<LabelledRange> {
+    let mut parts: Vec<LabelledRange> = Vec::new();
+
+    for (start, RunView { count, options, .. }) in runs.in_range(messages) {
+        let count = u64::from(count);
+        let label = subscription.relevant_label(options.label(now, ttl));
+        let due = options.delivery_time(now);
+
+        match parts.last_mut() {
+            Some(last) if last.label == label && last.due == due => last.messages.count += count,
+            _ => parts.push(LabelledRange { messages: MessageRange { start, count }, label, due }),
+        }
+    }
+    parts
+}
+
+/// The ranges of messages that have a key.
+pub(super) fn keyed_ranges(runs: Runs<'_>) -> Vec<MessageRange> {
+    let mut keyed = Vec::new();
+    let mut start = 0;
+
+    for run in runs {
+        let messages = MessageRange { start, count: run.count.into() };
+        if run.options.key.is_some() {
+            keyed.push(messages);
+        }
+        start = messages.end();
+    }
+    keyed
+}
+
+/// The ranges of the `count` messages that are in neither `routes` nor `keyed`.
+fn uncovered_ranges(routes: &[Route], keyed: &[MessageRange], count: u32) -> Vec<MessageRange> {
+    let all = MessageRange::all(count.into());
+    if routes.iter().any(|route| route.messages == all) {
+        return Vec::new();
+    }
+
+    let covered = routes.iter().map(|route| route.messages).chain(keyed.iter().copied());
+    difference(&[all], &union(covered.collect()))
+}
+
+/// Converts ranges of messages to the form in which an answer reports them as discarded.
+pub(super) fn discarded_ranges(ranges: &[MessageRange]) -> Vec<Discarded> {
+    // The message count of a publish fits in a `u32`.
+    let to_u32 = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
+    ranges.iter().map(|range| Discarded { first: to_u32(range.start), count: to_u32(range.count) }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_types::SubscriptionId;
+
+    fn range(start: u64, count: u64) -> MessageRange {
+        MessageRange { start, count }
+    }
+
+    fn route(subscription: u64, messages: MessageRange) -> Route {
+        Route { subscription: SubscriptionId::new(subscription), messages }
+    }
+
+    #[test]
+    fn overlapping_routes_cover_a_message_once() {
+        let routes = [route(1, range(0, 3)), route(1, range(5, 2)), route(2, range(2, 4))];
+
+        assert_eq!(uncovered_ranges(&routes, &[], 10), [range(7, 3)]);
+        assert_eq!(uncovered_ranges(&routes, &[range(8, 1)], 10), [range(7, 1), range(9, 1)]);
+        assert_eq!(uncovered_ranges(&[route(1, range(0, 10))], &[range(2, 1)], 10), []);
+        assert_eq!(uncovered_ranges(&[], &[range(2, 1)], 3), [range(0, 2)]);
+        assert_eq!(uncovered_ranges(&[], &[], 10), [range(0, 10)]);
+    }
+}
