@@ -3,13 +3,13 @@
 //! The routing key is the `subject`, and the properties are kept as they arrived in `amqp_properties`. The time to live
 //! and the priority are repeated in their own fields, because a leader reads them there when it replays a topic.
 
-use crate::codec::{Properties, TableBuilder, Value, encode_content};
+use crate::codec::{Properties, TableBuilder, Value};
 use crate::exception::{Exception, ReplyCode};
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use quorate_machine::MessageOptions;
-use quorate_types::Parts;
 use quorate_wire::{MessageView, headers};
+use std::fmt::Write;
 
 /// The numbers of the fields of `quorate.v1.Message`.
 const SUBJECT: u32 = 1;
@@ -118,44 +118,54 @@ impl<'a> StoredMessage<'a> {
         self.view.subject.as_bytes()
     }
 
-    /// Appends the content header and the body frames.
-    pub(crate) fn write_content(&self, channel: u16, frame_max: usize, output: &mut Parts) {
-        let body = self.bytes.slice_ref(self.view.payload);
-
-        if self.view.amqp_properties.is_empty() {
-            encode_content(channel, &self.build_properties(), &body, frame_max, output);
-        } else {
-            encode_content(channel, self.view.amqp_properties, &body, frame_max, output);
-        }
+    pub(crate) fn body(&self) -> Bytes {
+        self.bytes.slice_ref(self.view.payload)
     }
 
-    /// Encodes properties for a message that was published over gRPC. Leaves out a header or an ID that AMQP cannot
-    /// represent.
-    fn build_properties(&self) -> BytesMut {
-        let MessageView { key, message_id, header_count, ttl_ms, priority, .. } = self.view;
+    /// The encoded properties. Those of a message that was published over gRPC are built in `builder`.
+    pub(crate) fn properties<'b>(&'b self, builder: &'b mut PropertiesBuilder) -> &'b [u8] {
+        if self.view.amqp_properties.is_empty() { builder.build(self) } else { self.view.amqp_properties }
+    }
+}
 
-        let mut table = TableBuilder::default();
-        for (name, value) in headers(self.bytes).filter(|(name, _)| name.len() <= SHORT_STRING_BYTES_MAX) {
-            table.push(name, Value::String(value));
+/// Encodes properties for messages that were published over gRPC. Consecutive messages reuse its memory.
+#[derive(Debug, Default)]
+pub(crate) struct PropertiesBuilder {
+    headers: TableBuilder,
+    expiration: String,
+    encoded: BytesMut,
+}
+
+impl PropertiesBuilder {
+    /// Leaves out a header or an ID that AMQP cannot represent.
+    fn build(&mut self, message: &StoredMessage<'_>) -> &[u8] {
+        let MessageView { key, message_id, header_count, ttl_ms, priority, .. } = message.view;
+
+        self.headers.clear();
+        for (name, value) in headers(message.bytes).filter(|(name, _)| name.len() <= SHORT_STRING_BYTES_MAX) {
+            self.headers.push(name, Value::String(value));
         }
         if !key.is_empty() {
-            table.push(KEY_HEADER, Value::String(key));
+            self.headers.push(KEY_HEADER, Value::String(key));
         }
 
-        let expiration = (ttl_ms > 0).then(|| ttl_ms.min(EXPIRATION_MS_MAX).to_string());
+        self.expiration.clear();
+        let has_expiration =
+            ttl_ms > 0 && write!(self.expiration, "{}", ttl_ms.min(EXPIRATION_MS_MAX)).is_ok();
         let has_message_id = (1..=SHORT_STRING_BYTES_MAX).contains(&message_id.len());
+
         let properties = Properties {
-            headers: (header_count > 0 || !key.is_empty()).then(|| table.table()),
+            headers: (header_count > 0 || !key.is_empty()).then(|| self.headers.table()),
             delivery_mode: Some(Properties::PERSISTENT),
             priority: u8::try_from(priority).ok().filter(|priority| *priority > 0),
-            expiration: expiration.as_ref().map(String::as_bytes),
+            expiration: has_expiration.then_some(self.expiration.as_bytes()),
             message_id: has_message_id.then_some(message_id.as_bytes()),
             ..Properties::default()
         };
 
-        let mut encoded = BytesMut::new();
-        properties.encode(&mut encoded);
-        encoded
+        self.encoded.clear();
+        properties.encode(&mut self.encoded);
+        &self.encoded
     }
 }
 
@@ -198,7 +208,8 @@ mod tests {
         };
         let bytes = Bytes::from(message.encode_to_vec());
 
-        let encoded = StoredMessage::parse(&bytes).unwrap().build_properties();
+        let encoded =
+            StoredMessage::parse(&bytes).unwrap().properties(&mut PropertiesBuilder::default()).to_vec();
 
         let mut table = TableBuilder::default();
         table.push("trace", Value::String(b"\xFF")).push("x-key", Value::String(b"7"));

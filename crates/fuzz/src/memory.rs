@@ -9,10 +9,13 @@ thread_local! {
     /// Bytes that this thread has allocated: the current amount, and the peak since the last measurement began.
     /// Signed, because a thread can free memory that another thread allocated.
     static ALLOCATED: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
+    /// Number of times that this thread has allocated memory or enlarged an allocation.
+    static ALLOCATIONS: Cell<usize> = const { Cell::new(0) };
 }
 
 fn count(bytes: isize) {
-    // The thread-local may already be destroyed while a thread exits.
+    // The thread-locals may already be destroyed while a thread exits.
+    let _ = ALLOCATIONS.try_with(|allocations| allocations.set(allocations.get() + usize::from(bytes > 0)));
     let _ = ALLOCATED.try_with(|counters| {
         let (current, peak) = counters.get();
         let current = current.saturating_add(bytes);
@@ -65,6 +68,13 @@ pub fn peak_bytes<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let result = work();
     let (_, peak) = ALLOCATED.get();
     (result, usize::try_from(peak.saturating_sub(baseline)).unwrap_or_default())
+}
+
+/// Runs `work` and returns how often it allocated memory or enlarged an allocation on this thread.
+pub fn count_allocations(work: impl FnOnce()) -> usize {
+    let before = ALLOCATIONS.get();
+    work();
+    ALLOCATIONS.get() - before
 }
 
 #[cfg(test)]

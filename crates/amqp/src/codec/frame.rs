@@ -103,16 +103,6 @@ impl<'a> Frame<'a> {
         Ok(Some(Self { kind, channel: u16::from_be_bytes([channel_high, channel_low]), payload }))
     }
 
-    /// For the start of an incomplete frame: the number of bytes that complete its header, or else the frame.
-    pub fn missing_bytes(start: &[u8]) -> usize {
-        match start.first_chunk::<{ Frame::HEADER_BYTES }>() {
-            Some([_, _, _, length @ ..]) => {
-                (Self::OVERHEAD_BYTES + u32::from_be_bytes(*length) as usize).saturating_sub(start.len())
-            }
-            None => Self::HEADER_BYTES - start.len(),
-        }
-    }
-
     /// Length of the whole frame in bytes.
     pub fn encoded_len(&self) -> usize {
         Self::OVERHEAD_BYTES + self.payload.len()
@@ -170,8 +160,6 @@ mod tests {
         for length in 0..BODY.len() {
             assert_eq!(Frame::decode(&BODY[..length], 4096), Ok(None));
         }
-        assert_eq!(Frame::missing_bytes(&BODY[..3]), 4);
-        assert_eq!(Frame::missing_bytes(&BODY[..8]), 2);
 
         let frame = Frame::decode(BODY, 4096).unwrap().unwrap();
         assert_eq!(frame, Frame { kind: FrameKind::Body, channel: 5, payload: b"hi" });

@@ -202,6 +202,11 @@ impl TableBuilder {
         self
     }
 
+    /// Removes all entries, and keeps the memory.
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+
     /// The table with the entries so far.
     pub fn table(&self) -> Table<'_> {
         Table(&self.0)

@@ -6,7 +6,7 @@ use super::channel::commit_exception;
 use super::operations::Unanswered;
 use crate::exception::ReplyCode;
 use quorate_machine::{Answer, Appended, RenderedReply};
-use quorate_types::Refusal;
+use quorate_types::{Reason, Refusal};
 
 impl Connection {
     /// Answers the oldest unanswered [`crate::Request::Submit`]. A refusal must be final. If the outcome of the operation
@@ -31,8 +31,13 @@ impl Connection {
             (Unanswered::Commit { channel, .. }, Err(refusal)) => {
                 self.close_channel(*channel, commit_exception(&refusal));
             }
-            // A settle is refused only if the queue was deleted, and its messages with it.
-            (Unanswered::Settle { .. }, _) => {}
+            (Unanswered::Settle { .. }, Ok(_)) => {}
+            // The queue was deleted, and its messages with it.
+            (Unanswered::Settle { .. }, Err(Refusal { reason: Reason::ConsumerNotFound, .. })) => {}
+            // The client believes that the messages are settled, so they would stay leased as long as it is connected.
+            (Unanswered::Settle { .. }, Err(refusal)) => {
+                self.abort(ReplyCode::InternalError.because(refusal))
+            }
             (_, Ok(answer)) => {
                 self.abort(ReplyCode::InternalError.because(format_args!("unexpected answer {answer:?}")))
             }

@@ -4,9 +4,9 @@ use super::Settings;
 use super::handshake::{ClientProperties, INITIAL_FRAME_MAX};
 use super::operations::Operations;
 use super::targets::Targets;
-use crate::codec::Method;
 use crate::codec::method::{ConnectionBlocked, ConnectionUnblocked};
-use crate::message::StoredMessage;
+use crate::codec::{Method, encode_content};
+use crate::message::{PropertiesBuilder, StoredMessage};
 use crate::request::Request;
 use quorate_types::Parts;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ pub(super) struct Context {
     pub(super) targets: Targets,
     /// The buffer of the last complete message, which the next message of the same socket read uses again.
     pub(super) spare_buffer: Vec<u8>,
+    properties_builder: PropertiesBuilder,
     /// Why the node accepts no publishes. `None` if it accepts them.
     blocked_reason: Option<String>,
     /// Whether the client has received `connection.blocked`, and no `connection.unblocked` since.
@@ -41,6 +42,7 @@ impl Context {
             operations: Operations::default(),
             targets: Targets::default(),
             spare_buffer: Vec::new(),
+            properties_builder: PropertiesBuilder::default(),
             blocked_reason: None,
             has_reported_block: false,
         }
@@ -58,7 +60,15 @@ impl Context {
         message: &StoredMessage<'_>,
     ) {
         self.send(channel, method);
-        message.write_content(channel, self.frame_max, &mut self.output);
+
+        let properties = message.properties(&mut self.properties_builder);
+        encode_content(channel, properties, &message.body(), self.frame_max, &mut self.output);
+    }
+
+    /// Removes the bytes for the client, and frees the memory that was used to build them.
+    pub(super) fn take_output(&mut self) -> Parts {
+        self.properties_builder = PropertiesBuilder::default();
+        std::mem::take(&mut self.output)
     }
 
     pub(super) fn request(&mut self, request: Request) {

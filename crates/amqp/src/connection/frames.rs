@@ -89,6 +89,15 @@ impl Connection {
     }
 
     fn receive_channel_frame(&mut self, frame: Frame<'_>) -> Result<(), Exception> {
+        // A new frame cannot end a channel's wait, so the first deferred frame is not decoded again.
+        if let Some(channel) =
+            self.channels.get_mut(&frame.channel).filter(|channel| channel.deferred_bytes() > 0)
+        {
+            channel.defer(frame);
+            self.deferred_bytes += frame.encoded_len();
+            return Ok(());
+        }
+
         if !self.channels.contains_key(&frame.channel) {
             if self.channels.len() >= self.channel_max.into() {
                 return Err(ReplyCode::NotAllowed.because(format_args!(

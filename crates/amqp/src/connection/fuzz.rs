@@ -130,7 +130,10 @@ impl Node {
         let log_id = LogId::default();
 
         let reply = match op {
-            _ if source.one_in(16) => {
+            ShardOp::Settle { .. } if source.one_in(16) => {
+                Err(Refusal::new(Reason::ConsumerNotFound, "deleted"))
+            }
+            ShardOp::Publish(_) | ShardOp::Commit(_) if source.one_in(16) => {
                 let reason = if source.boolean() { Reason::BacklogFull } else { Reason::TopicNotFound };
                 Err(Refusal::new(reason, "refused"))
             }

@@ -172,7 +172,7 @@ impl Connection {
         if !self.context.output.is_empty() {
             self.timers.record_sent();
         }
-        std::mem::take(&mut self.context.output)
+        self.context.take_output()
     }
 
     /// Answers a [`Request::Call`].

@@ -158,6 +158,8 @@ impl Consumers {
 
         if refusal.reason == Reason::SubscriptionNotFound {
             protocol.queue_deleted(slot.channel, id);
+        } else if slot.attachment.consumer.gateway().is_draining() {
+            protocol.drain(unavailable(refusal));
         } else {
             protocol.abort(unavailable(refusal));
         }

@@ -114,11 +114,18 @@ impl Channel {
             + transaction.as_ref().map_or(0, Transaction::memory_bytes)
     }
 
+    /// Processes or defers a frame. The channel must have no deferred frames.
     pub(super) fn receive(&mut self, frame: Frame<'_>, context: &mut Context) -> Result<(), Exception> {
-        if !self.deferred.is_empty() || self.process(frame, context)? == Progress::Deferred {
-            frame.encode(&mut self.deferred);
+        debug_assert!(self.deferred.is_empty(), "frames are processed in order");
+
+        if self.process(frame, context)? == Progress::Deferred {
+            self.defer(frame);
         }
         Ok(())
+    }
+
+    pub(super) fn defer(&mut self, frame: Frame<'_>) {
+        frame.encode(&mut self.deferred);
     }
 
     /// Handles the result of an event, and then processes deferred frames until the channel must wait again.

@@ -1,6 +1,7 @@
-use super::harness::{Harness, consumer, deliveries};
+use super::harness::{Harness, consumer, deliveries, encode};
 use crate::codec::method::{BasicAck, BasicCancel, BasicGet, BasicNack, BasicReject, ChannelClose};
 use crate::{Call, Pulled, Reply, Request};
+use quorate_fuzz::count_allocations;
 use quorate_machine::{Answer, Settlement, ShardOp, Verdict};
 use quorate_types::ConsumerId;
 
@@ -34,6 +35,23 @@ fn settlements_of_one_read_are_merged_and_skip_settled_tags() {
         range(104, 104, Verdict::Nack),
     ];
     assert_eq!(harness.settlements(), expected);
+}
+
+#[test]
+fn delivering_and_acking_do_not_allocate_for_each_message() {
+    let mut harness = Harness::open();
+    let id = harness.consume(false);
+    let messages = deliveries(0, 1_000);
+    let acks = (1..=1_000).flat_map(|delivery_tag| encode(1, BasicAck { delivery_tag, multiple: false }));
+    let acks = Vec::from_iter(acks);
+
+    let allocations = count_allocations(|| {
+        harness.connection.deliver(1, id, &messages);
+        harness.connection.receive(&acks);
+    });
+
+    assert_eq!(harness.settlements(), [range(0, 999, Verdict::Ack)]);
+    assert!(allocations < 100, "{allocations} allocations for 1,000 messages");
 }
 
 #[test]

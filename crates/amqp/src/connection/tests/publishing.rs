@@ -1,7 +1,7 @@
 use super::harness::{Harness, NO_PROPERTIES, encode_publish, target};
 use crate::codec::method::{BasicPublish, BasicQos, ChannelOpen, ConfirmSelect};
 use crate::{PublishTarget, Reply, ReplyCode, Request};
-use quorate_fuzz::peak_bytes;
+use quorate_fuzz::{count_allocations, peak_bytes};
 use quorate_machine::{Appended, Discarded, ShardOp, block};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::MessageView;
@@ -63,6 +63,24 @@ fn message_is_stored_unchanged_however_its_bytes_are_split() {
     assert_eq!(view.amqp_properties, properties);
     assert_eq!(view.payload, body);
     assert_eq!(harness.connection.buffered_bytes(), 0);
+}
+
+#[test]
+fn publishing_does_not_allocate_for_each_message() {
+    let mut harness = Harness::open();
+    prepare(&mut harness, target(None));
+    harness.requests();
+    let frames = [b"a", b"b"].map(|routing_key| {
+        encode_publish(1, BasicPublish { routing_key, ..Default::default() }, NO_PROPERTIES, &[0; 100])
+    });
+    let input = frames.concat().repeat(500);
+
+    let allocations = count_allocations(|| {
+        harness.connection.receive(&input);
+        assert!(harness.connection.next_request().is_some());
+    });
+
+    assert!(allocations < 100, "{allocations} allocations for 1,000 messages");
 }
 
 #[test]
