@@ -10,7 +10,7 @@ use crate::exception::{Exception, ReplyCode};
 use crate::request::Request;
 use std::time::Duration;
 
-/// How long the server waits for `connection.close-ok`.
+/// How long the server waits for `connection.close-ok`, or for the client to close its socket.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a connection accepts no more input.
@@ -39,14 +39,14 @@ impl Connection {
         match self.state {
             State::Handshake(_) => self.abort(exception),
             State::Open => self.state = State::Finishing(Ending::Failed(exception)),
-            State::Finishing(_) | State::Releasing | State::AwaitingCloseOk | State::Closed => {}
+            State::Finishing(_) | State::Releasing | State::Closing | State::Closed => {}
         }
         self.continue_closing();
     }
 
     /// Sends `connection.close` at once. Unanswered publishes get no confirm, so the client must publish them again.
     pub fn abort(&mut self, exception: Exception) {
-        if matches!(self.state, State::AwaitingCloseOk | State::Closed) {
+        if matches!(self.state, State::Closing | State::Closed) {
             return;
         }
 
@@ -58,16 +58,14 @@ impl Connection {
         };
         self.context.send(0, close);
 
-        self.release(State::AwaitingCloseOk);
-        self.timers.heartbeat = None;
-        self.timers.set_limit(Some(CLOSE_TIMEOUT));
+        self.wait_for_client();
     }
 
     /// Answers [`Request::Release`].
     pub fn released(&mut self) {
         if matches!(self.state, State::Releasing) {
             self.context.send(0, ConnectionCloseOk {});
-            self.close_socket();
+            self.wait_for_client();
         }
     }
 
@@ -82,6 +80,12 @@ impl Connection {
             }
             _ => self.drain(exception),
         }
+    }
+
+    fn wait_for_client(&mut self) {
+        self.release(State::Closing);
+        self.timers.heartbeat = None;
+        self.timers.set_limit(Some(CLOSE_TIMEOUT));
     }
 
     pub(super) fn close_socket(&mut self) {
@@ -113,7 +117,7 @@ impl Connection {
     /// Enters a state without channels. The first such state makes the last request.
     fn release(&mut self, next: State) {
         let previous = std::mem::replace(&mut self.state, next);
-        if matches!(previous, State::Releasing | State::AwaitingCloseOk | State::Closed) {
+        if matches!(previous, State::Releasing | State::Closing | State::Closed) {
             return;
         }
 

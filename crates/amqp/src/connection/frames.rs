@@ -37,7 +37,7 @@ impl Connection {
                     continue;
                 }
                 State::Handshake(step) if step.waits_for_node() => return input,
-                State::Handshake(_) | State::Open | State::AwaitingCloseOk => {}
+                State::Handshake(_) | State::Open | State::Closing => {}
                 State::Finishing(_) | State::Releasing | State::Closed => return &[],
             }
 
@@ -58,7 +58,7 @@ impl Connection {
     }
 
     fn receive_frame(&mut self, frame: Frame<'_>) -> Result<(), Exception> {
-        if matches!(self.state, State::AwaitingCloseOk) {
+        if matches!(self.state, State::Closing) {
             self.receive_while_closing(frame);
             return Ok(());
         }

@@ -71,9 +71,9 @@ enum State {
     Finishing(Ending),
     /// The client has sent `connection.close`. It gets its answer when the node has released the consumers and queues.
     Releasing,
-    /// The server has sent `connection.close`. Other input is discarded, because closing a socket with unread input resets
-    /// it, and the client might never see the error.
-    AwaitingCloseOk,
+    /// The server has sent `connection.close` or `connection.close-ok`, and waits for the client to answer or to close the
+    /// socket. Other input is discarded. If the server closed first, clients would report an error or miss the real one.
+    Closing,
     Closed,
 }
 
@@ -141,7 +141,7 @@ impl Connection {
                 self.deferred_bytes < DEFERRED_BYTES_MAX
                     && self.context.operations.unanswered_bytes() < self.context.settings.unanswered_bytes_max
             }
-            State::AwaitingCloseOk => true,
+            State::Closing => true,
             State::Finishing(_) | State::Releasing | State::Closed => false,
         }
     }

@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::{AbortHandle, abortable, join_all};
 use quorate_amqp::{AttachedConsumer, Connection, ConsumeRequest, Exception};
 use quorate_machine::ShardOp;
-use quorate_types::{ConsumerId, Reason, Refusal, SubscriptionName};
+use quorate_types::{ConsumerId, Refusal, SubscriptionName};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -156,7 +156,7 @@ impl Consumers {
     pub(super) fn record_closed(&mut self, id: ConsumerId, refusal: &Refusal, protocol: &mut Connection) {
         let Some(slot) = self.slots.remove(&id) else { return };
 
-        if refusal.reason == Reason::SubscriptionNotFound {
+        if self.virtual_host.is_queue_deletion(refusal) {
             protocol.queue_deleted(slot.channel, id);
         } else if slot.attachment.consumer.gateway().is_draining() {
             protocol.drain(unavailable(refusal));

@@ -32,6 +32,12 @@ fn close_ok_follows_the_publishes_and_the_release() {
 
     harness.connection.released();
     assert_eq!(harness.output(), ["0 connection.close-ok"]);
+    assert!(
+        !harness.connection.is_closed(),
+        "Go clients report an error if the server closes the socket first"
+    );
+
+    harness.connection.end_input();
     assert!(harness.connection.is_closed());
 }
 

@@ -4,8 +4,8 @@ use super::{VirtualHost, is_final, unavailable};
 use crate::amqp::event::Attachment;
 use crate::data::consumer::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
 use quorate_amqp::{AttachedConsumer, ConsumeRequest, Deliveries, Exception, Pulled, ReplyCode};
-use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, Shard, ShardOp, SubscriptionKind};
-use quorate_types::{Reason, SubscriptionName};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, Machine, Shard, ShardOp, SubscriptionKind};
+use quorate_types::{Reason, Refusal, SubscriptionName};
 use std::sync::Arc;
 use tokio::time::timeout_at;
 
@@ -57,6 +57,17 @@ impl VirtualHost {
         }
     }
 
+    /// Whether a consumer was closed because its queue was deleted. A node that has missed the deletion, for example in a
+    /// snapshot, only finds the consumer gone. The other cause of that is the end of the node's session.
+    pub(in crate::amqp) fn is_queue_deletion(&self, refusal: &Refusal) -> bool {
+        if !matches!(refusal.reason, Reason::SubscriptionNotFound | Reason::ConsumerNotFound) {
+            return false;
+        }
+
+        let sessions = self.local_group.group.read(Machine::node_sessions);
+        sessions.iter().any(|open| open.session == self.connection.session)
+    }
+
     /// A pull is needed if a message is ready, or to restart the queue's `x-expires`.
     fn needs_pull(&self, shard: &Shard, queue: &SubscriptionName) -> Result<bool, Exception> {
         let state = self.find_queue(shard, queue)?;
@@ -76,7 +87,7 @@ impl VirtualHost {
     async fn read_pulled(&self, getter: &mut Consumer) -> Result<Option<Deliveries>, Exception> {
         match timeout_at(self.gateway.deadline(), getter.ready()).await {
             Ok(Ok(())) => {}
-            Ok(Err(refusal)) if refusal.reason == Reason::SubscriptionNotFound => return Ok(None),
+            Ok(Err(refusal)) if self.is_queue_deletion(&refusal) => return Ok(None),
             Ok(Err(refusal)) => return Err(unavailable(&refusal)),
             Err(_) => {
                 return Err(ReplyCode::ConnectionForced.because("the node has fallen behind the leader"));
