@@ -183,7 +183,7 @@ fn grant_in_passes(subscription: &mut Subscription, consumers: &mut Consumers, c
         if turns == 0 {
             return;
         }
-        if (0..turns).all(|turn| grant_share(subscription, consumers, turns - turn, ctx)) {
+        if grant_pass(subscription, consumers, turns, ctx) {
             continue;
         }
 
@@ -201,6 +201,34 @@ fn grant_in_passes(subscription: &mut Subscription, consumers: &mut Consumers, c
             return;
         }
     }
+}
+
+/// Gives `turns` consumers one turn each. Returns whether all of them had their turn.
+fn grant_pass(
+    subscription: &mut Subscription,
+    consumers: &mut Consumers,
+    turns: u64,
+    ctx: &mut Context,
+) -> bool {
+    // If the messages cannot be divided evenly, the first consumers of the pass receive one more.
+    let larger_shares = subscription.counters.ready % turns;
+    let mut last_with_larger_share = None;
+
+    for turn in 0..turns {
+        if !grant_share(subscription, consumers, turns - turn, ctx) {
+            return false;
+        }
+        if turn + 1 == larger_shares {
+            last_with_larger_share = subscription.last_served;
+        }
+    }
+
+    // The next burst starts after these consumers. Otherwise they would receive the larger share every time.
+    if subscription.counters.ready == 0 && last_with_larger_share.is_some() {
+        subscription.last_served = last_with_larger_share;
+        ctx.touch(RowKey::Subscription(subscription.id));
+    }
+    true
 }
 
 /// Grants the next consumer its even share of the ready messages. `turns` is the number of turns left in this pass.
