@@ -14,6 +14,7 @@
 )]
 
 mod access;
+mod amqp;
 mod attacks;
 mod backup;
 mod commands;

@@ -85,6 +85,11 @@ async fn dial(known: KnownAddresses, uri: http::Uri) -> io::Result<TracedStream>
     Ok(TracedStream(connect(&known, authority.as_str()).await?))
 }
 
+/// Opens a plain TCP connection to a simulated host.
+pub(crate) async fn open(host: &str, port: u16) -> io::Result<TracedStream> {
+    Ok(TracedStream(TcpStream::connect((turmoil::lookup(host), port)).await?))
+}
+
 impl Listen for SimNet {
     fn bind<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         Box::pin(async move {
@@ -103,7 +108,7 @@ impl Listen for SimNet {
 }
 
 /// A socket that adds everything written to it to the trace hash.
-struct TracedStream(TcpStream);
+pub(crate) struct TracedStream(TcpStream);
 
 impl AsyncRead for TracedStream {
     fn poll_read(

@@ -13,6 +13,8 @@ use std::time::Duration;
 pub(crate) const NODES: u64 = 3;
 /// The client port of every node.
 pub(crate) const CLIENT_PORT: u16 = 7411;
+/// The AMQP port of every node.
+pub(crate) const AMQP_PORT: u16 = 5672;
 const PEER_PORT: u16 = 7421;
 
 /// The configuration, faults and workload of one run.
@@ -75,6 +77,8 @@ pub(crate) struct Workload {
     pub(crate) message_id_retries: bool,
     /// Number of shards of a second namespace, or 0 if there is only `default`.
     pub(crate) shards: u32,
+    /// AMQP clients run next to the gRPC clients.
+    pub(crate) amqp: bool,
 }
 
 impl Plan {
@@ -85,7 +89,11 @@ impl Plan {
         let form_before_faults = rng.percent(80);
         let latency_max = rng.ms(2, 20);
         let config = choose_config(&mut rng);
-        let workload = Workload { shards: choose_shards(seed), ..choose_workload(&mut rng) };
+        let workload = Workload {
+            shards: choose_shards(seed),
+            amqp: Rng::new(seed, "amqp").percent(50),
+            ..choose_workload(&mut rng)
+        };
         let (shortage, dns_outage) = (choose_shortage(seed), Rng::new(seed, "names").percent(25));
         Self {
             seed,
@@ -163,7 +171,7 @@ fn choose_config(rng: &mut Rng) -> Config {
             peer: format!("0.0.0.0:{PEER_PORT}"),
             http: None,
             dashboard: None,
-            amqp: None,
+            amqp: Some(format!("0.0.0.0:{AMQP_PORT}")),
         },
         // The simulated network has no untrusted hosts.
         insecure: true,
@@ -227,6 +235,7 @@ fn choose_workload(rng: &mut Rng) -> Workload {
         message_id_retries: rng.percent(50),
         compacted_topic: rng.percent(50),
         shards: 0,
+        amqp: false,
     }
 }
 

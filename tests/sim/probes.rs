@@ -5,7 +5,18 @@ use std::collections::BTreeMap;
 
 /// Names of the probes that must be reached.
 pub const PROBES: &[&str] = &[
+    "AMQP commit without a reply",
+    "AMQP connection closed with 320",
     "AMQP connection closed with its node's session",
+    "AMQP consumer cancelled with unacked messages",
+    "AMQP message fetched",
+    "AMQP message redelivered",
+    "AMQP message returned",
+    "AMQP messages published again",
+    "AMQP publish nacked",
+    "AMQP temporary queue delivered",
+    "AMQP transaction committed",
+    "AMQP transaction rolled back",
     "attached consumer taken over",
     "backfill scan completed",
     "block compacted",

@@ -1,4 +1,6 @@
 //! Invariant: a message is stored only once, no matter how often its publish was retried.
+//!
+//! A message that an AMQP client publishes again after a lost connection is a new message in the history.
 
 use super::Violation;
 use super::history::{History, MessageUid};

@@ -1,7 +1,7 @@
 //! The end of a run: detects when the cluster is idle, and runs the checks that need an idle cluster.
 //!
-//! The cluster is *idle* when all nodes are ready, every publish has an outcome, all subscriptions are drained, and all
-//! replicas have applied the same entries.
+//! The cluster is *idle* when all nodes are ready, every publish has an outcome, all subscriptions are drained, no
+//! temporary queue is left, and all replicas have applied the same entries.
 
 use super::dead_letters::{self, MessageSet};
 use super::{Oracle, backlog, conservation, forwarding, lost, order, replicas};
@@ -30,7 +30,12 @@ pub(crate) fn pending_work(cluster: &Cluster, oracle: &Oracle) -> Option<String>
             return Some(format!("{node}: {subscription} is not drained: {counters:?}"));
         }
     }
-    replicas::check_converged(&replicas_by_node(cluster)).err()
+    let queues = read_default_shard(cluster, |shard| oracle.queues.pending_work(shard));
+    queues
+        .into_iter()
+        .flatten()
+        .next()
+        .or_else(|| replicas::check_converged(&replicas_by_node(cluster)).err())
 }
 
 /// Checks the invariants that must hold in an idle cluster.
@@ -43,6 +48,9 @@ pub(crate) fn check(cluster: &Cluster, oracle: &mut Oracle) {
     oracle.check(replicas::check_same_rows(&replicas_by_node(cluster)));
     oracle.check(order::check_final(&oracle.history));
     oracle.check(forwarding::check_final(&oracle.history));
+    for result in read_default_shard(cluster, |shard| oracle.queues.check_final(&oracle.history, shard)) {
+        oracle.check(result);
+    }
     let letters = dead_or_evicted_messages(cluster, oracle);
     oracle.check(lost::check_final(&oracle.history, &letters));
     for (name, node, counters) in subscription_counters(cluster, oracle) {
@@ -56,6 +64,12 @@ pub(crate) fn check(cluster: &Cluster, oracle: &mut Oracle) {
             }
         }
     }
+}
+
+/// Calls `read` for each replica of the shard of the namespace `default`, the only one that is not sharded.
+fn read_default_shard<T>(cluster: &Cluster, read: impl Fn(&Shard) -> T) -> Vec<T> {
+    let groups = replicas_by_node(cluster).into_iter().flat_map(|(_, groups)| groups);
+    groups.filter_map(|group| group.read(|machine| matching_shard(machine, None).map(&read))).collect()
 }
 
 /// Number of messages ever stored in a topic, according to one node.

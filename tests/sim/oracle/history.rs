@@ -32,6 +32,8 @@ pub(crate) struct SentMessage {
 pub(crate) enum Outcome {
     /// Confirmed at this offset.
     Confirmed { offset: u64 },
+    /// Confirmed over AMQP, which reports no offset.
+    ConfirmedWithoutOffset,
     /// The message is not stored and never will be.
     Failed,
     /// The message may or may not be stored.
@@ -47,6 +49,12 @@ pub(crate) struct Message {
     pub(crate) outcome: Option<Outcome>,
     /// The offset reported by a receipt, a reader or a consumer.
     pub(crate) offset: Option<u64>,
+}
+
+impl Message {
+    pub(super) fn is_confirmed(&self) -> bool {
+        matches!(self.outcome, Some(Outcome::Confirmed { .. } | Outcome::ConfirmedWithoutOffset))
+    }
 }
 
 /// How a delivery was settled.
@@ -203,8 +211,7 @@ impl History {
     }
 
     pub(crate) fn confirmed_count(&self) -> usize {
-        let confirmed = |m: &&Message| matches!(m.outcome, Some(Outcome::Confirmed { .. }));
-        self.messages.values().filter(confirmed).count()
+        self.messages.values().filter(|message| message.is_confirmed()).count()
     }
 
     /// Highest confirmed offset of each key of a topic.

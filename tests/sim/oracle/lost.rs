@@ -10,45 +10,49 @@
 
 use super::Violation;
 use super::dead_letters::MessageSet;
-use super::history::{History, Outcome};
+use super::history::{History, Message, Subscription};
 use std::collections::BTreeSet;
 
 pub(super) fn check_final(history: &History, exempt: &MessageSet) -> Result<(), Violation> {
-    for (number, subscription) in &history.subscriptions {
+    for subscription in history.subscriptions.values() {
         let Some(bound) = subscription.bound_at.filter(|_| !subscription.deleted) else { continue };
         let delivered: BTreeSet<(u64, u64)> = subscription.delivered.values().copied().collect();
+
         for (uid, message) in &history.messages {
-            let Some(Outcome::Confirmed { offset }) = message.outcome else { continue };
             let sent = &message.sent;
-            let in_time = sent.at > bound.max(subscription.purged_until);
-            let topic = history.topics.get(&sent.topic).cloned().unwrap_or_default();
-            for destination in
-                history.forwarding.keys().copied().filter(|to| history.is_forwarded_to(sent, *to))
-            {
-                let location =
-                    history.forwarded.get(&(destination, *uid)).map(|offset| (destination, *offset));
-                let was_delivered = location.is_some_and(|location| delivered.contains(&location));
-                if in_time
-                    && subscription.selects_message(destination, &sent.subject, sent.marked)
-                    && !was_delivered
-                {
-                    let detail = format!(
-                        "message {} was confirmed at offset {offset} of topic {topic} but never delivered to subscription {} via topic {destination}",
-                        uid.0, subscription.name
-                    );
-                    return Err(Violation::new("lost", detail));
-                }
+            if !message.is_confirmed() || sent.at <= bound.max(subscription.purged_until) {
+                continue;
             }
-            let expected = in_time && subscription.selects_message(sent.topic, &sent.subject, sent.marked);
-            let is_exempt = || exempt.contains(&(subscription.name.clone(), topic, offset));
-            if expected && !delivered.contains(&(sent.topic, offset)) && !is_exempt() {
+
+            let mut destinations = history.forwarding.keys().copied().filter(|to| {
+                history.is_forwarded_to(sent, *to)
+                    && subscription.selects_message(*to, &sent.subject, sent.marked)
+            });
+            let missing_copy = destinations.find(|to| {
+                history.forwarded.get(&(*to, *uid)).is_none_or(|offset| !delivered.contains(&(*to, *offset)))
+            });
+
+            let is_original_missing = subscription.selects_message(sent.topic, &sent.subject, sent.marked)
+                && message.offset.is_none_or(|offset| !delivered.contains(&(sent.topic, offset)))
+                && !is_exempt(history, exempt, subscription, message);
+
+            if let Some(via) = missing_copy.or(is_original_missing.then_some(sent.topic)) {
                 let detail = format!(
-                    "message {} was confirmed at offset {offset} of topic {} but never delivered to subscription {number} ({})",
-                    uid.0, sent.topic, subscription.name
+                    "message {} was confirmed in topic {} (offset {:?}) but never delivered to subscription {} via topic {via}",
+                    uid.0, sent.topic, message.offset, subscription.name
                 );
                 return Err(Violation::new("lost", detail));
             }
         }
     }
     Ok(())
+}
+
+/// Whether the message was evicted from the subscription, or is among its dead letters.
+fn is_exempt(history: &History, exempt: &MessageSet, subscription: &Subscription, message: &Message) -> bool {
+    // An AMQP confirm has no offset. If no gRPC client has seen the message either, it cannot be looked up.
+    let Some(offset) = message.offset else { return subscription.evicts || subscription.limits_attempts };
+
+    let topic = history.topics.get(&message.sent.topic).cloned().unwrap_or_default();
+    exempt.contains(&(subscription.name.clone(), topic, offset))
 }

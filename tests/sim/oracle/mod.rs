@@ -17,6 +17,7 @@ mod history;
 mod leases;
 mod lost;
 mod order;
+mod queues;
 mod raft;
 mod replicas;
 mod replies;
@@ -24,9 +25,11 @@ mod replies;
 pub(crate) use history::{
     History, MessageUid, ObservedDelivery, Outcome, SentMessage, Verdict, payload, uid_of,
 };
+pub(crate) use queues::{ChannelHistory, Queue, Source};
 
 use crate::determinism;
 use crate::trace;
+use quorate_amqp::client::Delivery;
 use quorate_types::simulation::{self, Fact};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -59,6 +62,7 @@ pub(crate) struct Oracle {
     raft: raft::RaftChecker,
     pub(crate) expiry: expiry::ExpiryChecker,
     pub(crate) replies: replies::ReplyChecker,
+    pub(crate) queues: queues::QueueChecker,
     violation: Option<Violation>,
 }
 
@@ -150,6 +154,25 @@ impl Oracle {
             .and_then(|()| content::check_delivery(history, arrival))
             .and_then(|()| leases::check_delivery(history, arrival))
             .and_then(|()| acked::check_delivery(history, arrival));
+        self.check(result);
+    }
+
+    /// Records and checks a delivery to an AMQP client.
+    pub(crate) fn record_queue_delivery(
+        &mut self,
+        queue: Queue,
+        channel: &mut ChannelHistory,
+        delivery: &Delivery,
+    ) {
+        trace::detail(format_args!(
+            "{} delivers {:?} with tag {}, redelivered: {}",
+            queue.name,
+            uid_of(&delivery.message.body),
+            delivery.tag,
+            delivery.redelivered
+        ));
+
+        let result = self.queues.check_delivery(&self.history, queue, channel, delivery);
         self.check(result);
     }
 

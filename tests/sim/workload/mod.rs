@@ -1,8 +1,9 @@
 //! The workload: publishers, consumers, readers and an administrator.
 //!
-//! They run on two client hosts, use the public client library, and report what they observe to the oracle.
+//! They run on two client hosts, use the public client library or AMQP, and report what they observe to the oracle.
 
 mod admin;
+mod amqp;
 mod compacted;
 mod consumer;
 mod pauser;
@@ -204,6 +205,9 @@ async fn run_host(shared: Rc<Shared>, host_index: u64) -> turmoil::Result {
     // Spawn no task unless it is needed: an extra task would shift the IDs of all later tasks and change the run.
     if shared.workload.shards > 0 {
         tokio::task::spawn_local(sharded::run(Rc::clone(&shared), host_index));
+    }
+    if shared.workload.amqp {
+        tokio::task::spawn_local(amqp::run(Rc::clone(&shared), host_index));
     }
     consumer::run(shared, host_index).await
 }
