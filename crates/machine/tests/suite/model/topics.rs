@@ -221,18 +221,22 @@ impl Model {
         if routable { Ok(()) } else { Err(Reason::Unroutable) }
     }
 
-    /// All topics, each after the topics that forward to it, and otherwise in order of creation.
-    fn routing_order(&self) -> Vec<&'static str> {
-        let mut remaining: Vec<&'static str> = self.topics.keys().copied().collect();
-        remaining.sort_unstable_by_key(|topic| self.topics[topic].0);
-
-        let mut order = Vec::new();
-        while !remaining.is_empty() {
-            let is_free = |topic: &&str| !remaining.iter().any(|other| self.reaches(other, topic));
-            let next = remaining.iter().position(is_free).unwrap();
-            order.push(remaining.remove(next));
+    /// Appends the topics that follow `topic` and then `topic` itself, unless they are listed already. Reversed, the list
+    /// has each topic after the topics that forward to it, and older branches before newer ones.
+    fn list_downstream(&self, topic: &'static str, list: &mut Vec<&'static str>) {
+        if list.contains(&topic) {
+            return;
         }
-        order
+
+        let bound = self.topic_bindings.iter().filter(|(from, ..)| *from == topic).map(|(_, to, _)| *to);
+        let mut next: Vec<&'static str> = bound.chain(self.alternates.get(topic).copied()).collect();
+        next.retain(|to| self.topics.contains_key(to));
+        next.sort_unstable_by_key(|to| self.topics[to].0);
+
+        for to in next.into_iter().rev() {
+            self.list_downstream(to, list);
+        }
+        list.push(topic);
     }
 
     /// Appends a publish to every topic that it reaches. Messages at even offsets get the test header.
@@ -278,7 +282,10 @@ impl Model {
             }
         }
 
-        let order = self.routing_order();
+        let mut order = Vec::new();
+        self.list_downstream(name, &mut order);
+        order.reverse();
+
         for (number, message) in messages.iter().enumerate() {
             let location = |topic: &'static str| {
                 let earlier =
