@@ -37,7 +37,7 @@ fn backoff(config: &SubscriptionConfig, attempt: u32) -> u64 {
         Backoff::Fixed { delay } => ms(delay),
         Backoff::Linear { step, max } => (ms(step) * u64::from(attempt)).min(ms(max)),
         Backoff::Exponential { first, max } => {
-            (1..attempt).fold(ms(first), |delay, _| delay * 2).min(ms(max))
+            ms(first).saturating_mul(2u64.saturating_pow(attempt.saturating_sub(1))).min(ms(max))
         }
     }
 }
