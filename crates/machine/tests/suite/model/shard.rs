@@ -214,12 +214,11 @@ impl Model {
 
     fn bind(&mut self, topic: &str, name: &str, selector: &Selector, start: Start) -> Result<Answer, Reason> {
         let binding = self.binding(topic, selector);
-        self.subscription_mut(name)?;
-        let (topic, filter) = binding?;
         if self.subscription_mut(name)?.config.dead_letter_topic.as_ref().is_some_and(|t| t.as_str() == topic)
         {
             return Err(Reason::InvalidArgument);
         }
+        let (topic, filter) = binding?;
         if self.routes_by_name.contains(topic) {
             return Err(Reason::InvalidArgument);
         }
