@@ -122,7 +122,7 @@ impl<'a> StoredMessage<'a> {
         self.bytes.slice_ref(self.view.payload)
     }
 
-    /// The encoded properties. Those of a message that was published over gRPC are built in `builder`.
+    /// The encoded properties. For a message that was published over gRPC, they are built in `builder`.
     pub(crate) fn properties<'b>(&'b self, builder: &'b mut PropertiesBuilder) -> &'b [u8] {
         if self.view.amqp_properties.is_empty() { builder.build(self) } else { self.view.amqp_properties }
     }

@@ -1,4 +1,4 @@
-//! What a [`crate::Connection`] asks of the node, and what the node answers.
+//! The requests of a [`crate::Connection`], and the node's replies.
 
 use crate::topology::{Binding, ExchangeDeclaration, QueueDeclaration};
 use bytes::Bytes;
@@ -30,7 +30,7 @@ pub enum Request {
     Call {
         /// The channel that waits for the reply.
         channel: u16,
-        /// What to do.
+        /// The call to perform.
         call: Call,
     },
     /// Detach a consumer that holds no more messages. Needs no answer.

@@ -15,7 +15,7 @@ const END_MARKER: u8 = 0xCE;
 /// A frame that borrows its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// What the payload contains.
+    /// The type of the payload.
     pub kind: FrameKind,
     /// The channel number. Channel 0 is the connection itself.
     pub channel: u16,

@@ -1,4 +1,4 @@
-//! Fuzz targets for the decoders. None of them may panic or allocate.
+//! Fuzz targets for the decoders. A decoder must not panic or allocate.
 
 use super::method::{BasicConsume, BasicPublish, ConnectionStartOk, QueueDeclare};
 use super::{Frame, LongString, Method, Properties, TableBuilder, Value};

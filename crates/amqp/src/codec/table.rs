@@ -1,6 +1,6 @@
 //! Field tables, which hold arguments and message headers (§4.2.5.5).
 //!
-//! The type tags are RabbitMQ's, which differ from those of the specification
+//! The type tags are RabbitMQ's. The specification has other tags
 //! (<https://www.rabbitmq.com/amqp-0-9-1-errata>).
 
 use super::field::{Field, LongString, Malformed, Reader, Writer};

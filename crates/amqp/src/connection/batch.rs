@@ -40,7 +40,7 @@ struct BatchedMessage {
     options: MessageOptions,
 }
 
-/// What a channel must know about a publish to confirm or return its messages.
+/// The facts about a publish that a channel needs to confirm or return its messages.
 #[derive(Debug)]
 pub(super) struct Publish {
     pub(super) channel: u16,

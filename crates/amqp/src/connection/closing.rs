@@ -1,6 +1,6 @@
 //! The ways in which a connection ends.
 //!
-//! Whatever the reason, the frames that arrived before it are processed first, so a complete publish is stored even if the
+//! The frames that arrived before the end are always processed first, so a complete publish is stored even if the
 //! socket closes directly after it. Only [`Connection::abort`] skips this.
 
 use super::operations::Operations;

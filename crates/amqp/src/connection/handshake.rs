@@ -93,7 +93,7 @@ impl Mechanism {
     }
 }
 
-/// What a client has said about itself in `connection.start-ok`.
+/// The client's name and capabilities, from `connection.start-ok`.
 #[derive(Debug, Default)]
 pub(super) struct ClientProperties {
     connection_name: Option<String>,

@@ -28,7 +28,7 @@ impl Arguments {
         Self(parsed.unwrap_or_default())
     }
 
-    /// The annotation that stores the arguments, unless there are none.
+    /// The annotation that stores the arguments, or `None` without arguments.
     pub(super) fn annotation(&self) -> Option<(String, String)> {
         (!self.0.is_empty()).then(|| (ARGUMENTS_KEY.to_owned(), Json::Object(self.0.clone()).to_string()))
     }
@@ -37,7 +37,7 @@ impl Arguments {
         self.0.get(name)
     }
 
-    /// Checks that the named arguments equal those of the existing resource.
+    /// Checks that the named arguments are the same in the existing resource.
     pub(super) fn check_equal(
         &self,
         current: &Self,

@@ -20,7 +20,7 @@ impl Annotations {
     /// Maximum of [`Self::bytes`] for one topic or subscription. The map is one row, and rows should stay this small.
     pub const BYTES_MAX: u64 = 64 << 10;
 
-    /// What each annotation counts in addition to its text, so that the limits also bound the memory of tiny ones.
+    /// The bytes that each annotation counts in addition to its text, so that the limits also bound the memory of tiny ones.
     pub const OVERHEAD_BYTES: u64 = 64;
 
     /// Creates an empty map.

@@ -11,7 +11,7 @@ pub enum DeadLetterSource {
     Queued,
 }
 
-/// What happens to dead letters.
+/// An action on dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeadLetterAction {
     /// Moves each message to the end of the queue of the subscription that gave up on it, with an attempt count of 0

@@ -269,7 +269,7 @@ pub enum ShardOp {
         subscription: SubscriptionName,
         /// Where in that subscription the dead letters are.
         source: DeadLetterSource,
-        /// What happens to the dead letters.
+        /// The action on the dead letters.
         action: DeadLetterAction,
         /// The numbers or positions of the dead letters, in ascending order.
         ranges: Vec<DeadLetterRange>,

@@ -1,6 +1,6 @@
 //! The attached consumers of one AMQP connection, and the reading of their messages.
 
-use super::event::{Attachment, Events, SessionEvent, wait_for};
+use super::event::{Attachment, Events, OpenEvent, wait_for};
 use super::virtual_host::{VirtualHost, deliveries_of, unavailable};
 use crate::data::consumer::ReadLimits;
 use futures::FutureExt;
@@ -30,7 +30,7 @@ struct Slot {
     wait: Option<Wait>,
 }
 
-/// What happens to the messages that are granted to a consumer.
+/// The handling of the messages that are granted to a consumer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     /// They are sent to the client.
@@ -59,7 +59,7 @@ impl Consumers {
         let virtual_host = Arc::clone(&self.virtual_host);
 
         wait_for(events, async move {
-            SessionEvent::Attached { channel, result: virtual_host.consume(request).await }
+            OpenEvent::Attached { channel, result: virtual_host.consume(request).await }
         });
     }
 
@@ -72,8 +72,8 @@ impl Consumers {
         wait_for(events, async move {
             match virtual_host.call(ShardOp::MakePassive { consumer }).await {
                 // The shard refuses only if the queue was deleted, which has the same result.
-                Ok(_) => SessionEvent::Cancelled { channel, consumer },
-                Err(exception) => SessionEvent::Replied { channel, result: Err(exception) },
+                Ok(_) => OpenEvent::Cancelled { channel, consumer },
+                Err(exception) => OpenEvent::Replied { channel, result: Err(exception) },
             }
         });
     }
@@ -91,7 +91,7 @@ impl Consumers {
 
         wait_for(events, async move {
             let result = virtual_host.get(&queue, &mut getter).await;
-            SessionEvent::Pulled { channel, getter, result }
+            OpenEvent::Pulled { channel, getter, result }
         });
     }
 
@@ -226,10 +226,9 @@ impl Slot {
         self.wait = Some(Wait(handle));
 
         wait_for(events, async move {
-            granted.await.map_or(SessionEvent::ConsumerRemoved, |result| SessionEvent::ConsumerReady {
-                consumer,
-                result,
-            })
+            granted
+                .await
+                .map_or(OpenEvent::ConsumerRemoved, |result| OpenEvent::ConsumerReady { consumer, result })
         });
     }
 

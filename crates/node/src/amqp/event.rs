@@ -9,7 +9,7 @@ use quorate_amqp::{AttachedConsumer, Exception, Pulled, Reply};
 use quorate_types::{ConsumerId, Refusal};
 use std::sync::Arc;
 
-/// The futures of one connection. Only those that were woken are polled, so idle consumers cost no time.
+/// The futures of one connection. A future is polled only after it was woken, so idle consumers cost no time.
 pub(super) type Events = FuturesUnordered<BoxFuture<'static, Event>>;
 
 /// Something that a connection must react to.
@@ -19,11 +19,11 @@ pub(super) enum Event {
     Opened(Result<Arc<VirtualHost>, Exception>),
     /// The consumers are detached, and the exclusive queues are deleted.
     Released,
-    Session(SessionEvent),
+    Open(OpenEvent),
 }
 
 /// Something that happens to an open connection.
-pub(super) enum SessionEvent {
+pub(super) enum OpenEvent {
     /// A call has ended.
     Replied { channel: u16, result: Result<Reply, Exception> },
     /// The call of a `basic.consume` has ended.
@@ -51,6 +51,6 @@ pub(super) struct Attachment {
 }
 
 /// Adds a future to the events of an open connection.
-pub(super) fn wait_for(events: &Events, event: impl Future<Output = SessionEvent> + Send + 'static) {
-    events.push(Box::pin(async move { Event::Session(event.await) }));
+pub(super) fn wait_for(events: &Events, event: impl Future<Output = OpenEvent> + Send + 'static) {
+    events.push(Box::pin(async move { Event::Open(event.await) }));
 }

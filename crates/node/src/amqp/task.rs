@@ -2,7 +2,7 @@
 
 use super::AmqpServer;
 use super::event::{Event, Events};
-use super::session::Session;
+use super::open_connection::OpenConnection;
 use super::socket::{READ_BYTES_MAX, Socket};
 use super::virtual_host::{Client, VirtualHost, unavailable};
 use crate::auth::Caller;
@@ -43,7 +43,7 @@ pub(super) struct ConnectionTask {
     /// Set by the login.
     caller: Option<Caller>,
     /// Set while a virtual host is open.
-    session: Option<Session>,
+    open: Option<OpenConnection>,
     /// Counts the buffers against the port's memory limit, from the login on.
     memory: Charge,
     started_at: Instant,
@@ -68,7 +68,7 @@ impl ConnectionTask {
             socket: Socket::new(io),
             events: Events::new(),
             caller: None,
-            session: None,
+            open: None,
             started_at: now,
             output_moved_at: now,
             timer: Box::pin(sleep_until(now)),
@@ -84,16 +84,14 @@ impl ConnectionTask {
             }
 
             let room = self.delivery_room();
-            if let Some(session) =
-                self.session.as_mut().filter(|session| room > 0 && session.has_ready_consumer())
-            {
+            if let Some(open) = self.open.as_mut().filter(|open| room > 0 && open.has_ready_consumer()) {
                 // Boxed, because the future is large and an idle connection does not need it.
-                Box::pin(session.deliver(&mut self.protocol, room, &mut self.events)).await;
+                Box::pin(open.deliver(&mut self.protocol, room, &mut self.events)).await;
             }
         }
 
         self.events.clear();
-        self.session = None;
+        self.open = None;
         self.socket.queue(self.protocol.take_output());
         self.socket.close().await;
     }
@@ -101,15 +99,15 @@ impl ConnectionTask {
     /// Polls each source of work once, so that none can starve another. Ready if the next round may find more work.
     fn poll_round(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let now = Instant::now();
-        if self.session.as_ref().is_some_and(Session::is_submitting) {
+        if self.open.as_ref().is_some_and(OpenConnection::is_submitting) {
             self.protocol.excuse_silence();
         }
         self.protocol.tick(now - self.started_at);
 
         let mut has_progressed = self.poll_events(context);
-        if let Some(session) = &mut self.session {
-            has_progressed |= session.poll_answers(&mut self.protocol, context);
-            session.check_pressure(&mut self.protocol);
+        if let Some(open) = &mut self.open {
+            has_progressed |= open.poll_answers(&mut self.protocol, context);
+            open.check_pressure(&mut self.protocol);
         }
         has_progressed |= self.poll_input(context);
         has_progressed |= self.poll_requests(context);
@@ -119,7 +117,7 @@ impl ConnectionTask {
         has_progressed |= self.poll_timer(context, now);
 
         let can_deliver =
-            self.delivery_room() > 0 && self.session.as_ref().is_some_and(Session::has_ready_consumer);
+            self.delivery_room() > 0 && self.open.as_ref().is_some_and(OpenConnection::has_ready_consumer);
         if has_progressed || can_deliver || self.protocol.is_closed() {
             Poll::Ready(())
         } else {
@@ -143,7 +141,7 @@ impl ConnectionTask {
             self.protocol.end_input();
         }
 
-        let is_submitting = self.session.as_ref().is_some_and(Session::is_submitting);
+        let is_submitting = self.open.as_ref().is_some_and(OpenConnection::is_submitting);
         if !self.protocol.wants_input() || is_submitting || self.is_output_full() {
             return false;
         }
@@ -163,8 +161,8 @@ impl ConnectionTask {
         let mut has_progressed = false;
 
         loop {
-            if let Some(session) = self.session.as_mut().filter(|session| session.is_submitting()) {
-                if session.poll_submit(&mut self.protocol, context).is_pending() {
+            if let Some(open) = self.open.as_mut().filter(|open| open.is_submitting()) {
+                if open.poll_submit(&mut self.protocol, context).is_pending() {
                     break;
                 }
                 has_progressed = true;
@@ -219,17 +217,15 @@ impl ConnectionTask {
     }
 
     fn start(&mut self, request: Request) {
-        match (request, &mut self.session) {
+        match (request, &mut self.open) {
             (Request::Login(credentials), _) => self.log_in(credentials),
             (Request::Open { virtual_host, connection_name }, _) => {
-                self.open(virtual_host, connection_name.as_deref())
+                self.open_virtual_host(virtual_host, connection_name.as_deref())
             }
             (Request::Release, _) => self.release(),
-            (Request::Submit { op, fragment }, Some(session)) => session.submit(op, fragment),
-            (Request::Call { channel, call }, Some(session)) => {
-                session.start_call(channel, call, &self.events)
-            }
-            (Request::Detach(consumer), Some(session)) => session.detach(consumer),
+            (Request::Submit { op, fragment }, Some(open)) => open.submit(op, fragment),
+            (Request::Call { channel, call }, Some(open)) => open.start_call(channel, call, &self.events),
+            (Request::Detach(consumer), Some(open)) => open.detach(consumer),
             (request, None) => debug_assert!(false, "{request:?} needs an open virtual host"),
         }
     }
@@ -242,7 +238,7 @@ impl ConnectionTask {
             .push(Box::pin(async move { Event::LoggedIn(server.log_in(&credentials, &connection).await) }));
     }
 
-    fn open(&mut self, virtual_host: String, connection_name: Option<&str>) {
+    fn open_virtual_host(&mut self, virtual_host: String, connection_name: Option<&str>) {
         self.admission.details().set_amqp(&virtual_host, connection_name);
 
         let gateway = match self.server.gateway() {
@@ -264,7 +260,7 @@ impl ConnectionTask {
         // An unfinished call could create an exclusive queue after the others are deleted.
         self.events.clear();
 
-        let released = self.session.take().map(Session::release);
+        let released = self.open.take().map(OpenConnection::release);
         self.events.push(Box::pin(async move {
             if let Some(released) = released {
                 released.await;
@@ -279,15 +275,15 @@ impl ConnectionTask {
             Event::LoggedIn(Ok(None)) => self.protocol.logged_in(false),
             Event::LoggedIn(Err(refusal)) => self.protocol.abort(unavailable(&refusal)),
             Event::Opened(Ok(virtual_host)) => {
-                let session = self.session.insert(Session::new(virtual_host, &self.events));
+                let open = self.open.insert(OpenConnection::new(virtual_host, &self.events));
                 self.protocol.opened(Ok(()));
-                session.check_pressure(&mut self.protocol);
+                open.check_pressure(&mut self.protocol);
             }
             Event::Opened(Err(exception)) => self.protocol.opened(Err(exception)),
             Event::Released => self.protocol.released(),
-            Event::Session(event) => {
-                if let Some(session) = &mut self.session {
-                    session.handle(event, &mut self.protocol, &self.events);
+            Event::Open(event) => {
+                if let Some(open) = &mut self.open {
+                    open.handle(event, &mut self.protocol, &self.events);
                 }
             }
         }

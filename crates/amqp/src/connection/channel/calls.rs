@@ -27,7 +27,7 @@ impl PendingCall {
     }
 }
 
-/// What a channel does when its call has succeeded.
+/// A channel's next step when its call has succeeded.
 #[derive(Debug)]
 pub(super) enum Continuation {
     Nothing,
@@ -99,7 +99,7 @@ impl Channel {
                     consumer_count: to_count(consumers),
                 };
                 self.answer(declare_ok, no_wait, context);
-                self.session.last_declared_queue = Some(queue);
+                self.open.last_declared_queue = Some(queue);
             }
             (Continuation::PurgeQueue, Reply::Removed(messages)) => {
                 self.answer(QueuePurgeOk { message_count: to_count(messages) }, no_wait, context);
@@ -109,7 +109,7 @@ impl Channel {
             }
             (Continuation::Consume { queue, tag, no_ack }, Reply::Attached(consumer)) => {
                 self.answer(BasicConsumeOk { consumer_tag: &tag }, no_wait, context);
-                self.session.consumers.add_active(consumer, queue, tag, no_ack);
+                self.open.consumers.add_active(consumer, queue, tag, no_ack);
             }
             (Continuation::Cancel { tag }, Reply::Done) => {
                 self.answer(BasicCancelOk { consumer_tag: &tag }, no_wait, context);

@@ -31,14 +31,14 @@ impl Channel {
         }
 
         // As in RabbitMQ, a limit for each consumer replaces the limit for the channel.
-        self.session.has_global_prefetch = qos.global && qos.prefetch_count > 0;
-        if self.session.has_global_prefetch && self.session.consumers.has_active() {
+        self.open.has_global_prefetch = qos.global && qos.prefetch_count > 0;
+        if self.open.has_global_prefetch && self.open.consumers.has_active() {
             return Err(
                 ReplyCode::NotImplemented.because("this version of Quorate does not support global qos")
             );
         }
         if !qos.global {
-            self.session.prefetch = qos.prefetch_count;
+            self.open.prefetch = qos.prefetch_count;
         }
 
         context.send(self.number, BasicQosOk {});
@@ -53,11 +53,11 @@ impl Channel {
         let queue = self.queue_name(method.queue)?;
         let resource = Resource::queue(queue.as_str(), &context.virtual_host);
 
-        if self.session.consumers.with_tag(method.consumer_tag).is_some() {
+        if self.open.consumers.with_tag(method.consumer_tag).is_some() {
             let tag = String::from_utf8_lossy(method.consumer_tag);
             return Err(ReplyCode::NotAllowed.because(format_args!("attempt to reuse consumer tag '{tag}'")));
         }
-        if self.session.has_global_prefetch {
+        if self.open.has_global_prefetch {
             return Err(
                 ReplyCode::NotImplemented.because(format_args!("{resource} does not support global qos"))
             );
@@ -68,8 +68,8 @@ impl Channel {
         let priority = parse_arguments(method.arguments, resource)?;
 
         let credit_max = context.settings.limits.credit_max;
-        let is_unlimited = method.no_ack || self.session.prefetch == 0;
-        let credit = if is_unlimited { credit_max } else { credit_max.min(self.session.prefetch.into()) };
+        let is_unlimited = method.no_ack || self.open.prefetch == 0;
+        let credit = if is_unlimited { credit_max } else { credit_max.min(self.open.prefetch.into()) };
         let tag = match method.consumer_tag {
             b"" => generate_name("amq.ctag-", &*context.settings.entropy).into_bytes().into(),
             tag => tag.into(),
@@ -88,7 +88,7 @@ impl Channel {
     }
 
     pub(super) fn cancel(&mut self, method: &BasicCancel<'_>, context: &mut Context) {
-        let consumers = &mut self.session.consumers;
+        let consumers = &mut self.open.consumers;
         let Some(id) = consumers.with_tag(method.consumer_tag) else {
             return self.answer(BasicCancelOk { consumer_tag: method.consumer_tag }, method.no_wait, context);
         };
@@ -108,7 +108,7 @@ impl Channel {
 
     /// Forgets a consumer that the shard has detached. The client may still settle its messages, without an effect.
     pub(in crate::connection) fn queue_deleted(&mut self, id: ConsumerId, context: &mut Context) {
-        if let Some(Consumer { role: Role::Active { tag, .. }, .. }) = self.session.consumers.remove(id)
+        if let Some(Consumer { role: Role::Active { tag, .. }, .. }) = self.open.consumers.remove(id)
             && context.client.understands_cancel
         {
             context.send(self.number, BasicCancel { consumer_tag: &tag, no_wait: true });
@@ -123,12 +123,12 @@ impl Channel {
         context: &mut Context,
     ) -> Result<bool, Exception> {
         let (Phase::Open, Some(Consumer { role: Role::Active { tag, no_ack }, .. })) =
-            (&self.phase, self.session.consumers.get_mut(id))
+            (&self.phase, self.open.consumers.get_mut(id))
         else {
             return Ok(false);
         };
 
-        let first_tag = self.session.unacked.next_tags(deliveries.messages.len() as u64);
+        let first_tag = self.open.unacked.next_tags(deliveries.messages.len() as u64);
         for (delivery_tag, stored) in (first_tag..).zip(&deliveries.messages) {
             let message = StoredMessage::parse(stored)?;
             let method = BasicDeliver {
@@ -148,7 +148,7 @@ impl Channel {
 
     pub(super) fn get(&mut self, method: &BasicGet<'_>, context: &mut Context) -> Result<(), Exception> {
         let queue = self.queue_name(method.queue)?;
-        let call = Call::Get { queue: queue.clone(), consumer: self.session.consumers.getter(&queue) };
+        let call = Call::Get { queue: queue.clone(), consumer: self.open.consumers.getter(&queue) };
 
         self.start_call(
             call,
@@ -166,7 +166,7 @@ impl Channel {
         context: &mut Context,
     ) -> Result<(), Exception> {
         if let Some(getter) = pulled.consumer {
-            self.session.consumers.set_getter(getter, queue, context);
+            self.open.consumers.set_getter(getter, queue, context);
         }
 
         let stored = pulled.message.as_ref().and_then(|deliveries| deliveries.messages.first());
@@ -178,7 +178,7 @@ impl Channel {
 
         let message = StoredMessage::parse(stored)?;
         let method = BasicGetOk {
-            delivery_tag: self.session.unacked.next_tags(1),
+            delivery_tag: self.open.unacked.next_tags(1),
             redelivered: deliveries.attempt > 1,
             exchange: exchange_of_topic(&deliveries.topic),
             routing_key: message.routing_key(),
@@ -207,9 +207,9 @@ impl Channel {
 
         if no_ack {
             context.operations.settle(self.number, id, run.settlement(Verdict::Ack));
-        } else if let Some(consumer) = self.session.consumers.get_mut(id) {
+        } else if let Some(consumer) = self.open.consumers.get_mut(id) {
             consumer.unsettled += count;
-            self.session.unacked.insert(run);
+            self.open.unacked.insert(run);
         }
     }
 }

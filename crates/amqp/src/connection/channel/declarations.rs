@@ -161,7 +161,7 @@ impl Channel {
             return parse_queue_name(name);
         }
 
-        let last_declared = self.session.last_declared_queue.clone();
+        let last_declared = self.open.last_declared_queue.clone();
         last_declared.ok_or_else(|| ReplyCode::NotFound.because("no previously declared queue"))
     }
 

@@ -41,7 +41,7 @@ pub(super) struct Channel {
     /// Complete, encoded frames that wait to be processed.
     deferred: BytesMut,
     call: Option<PendingCall>,
-    session: Session,
+    open: OpenState,
 }
 
 #[derive(Debug)]
@@ -57,7 +57,7 @@ enum Phase {
 
 /// The state that begins with `channel.open`.
 #[derive(Debug, Default)]
-struct Session {
+struct OpenState {
     /// The message whose frames are arriving.
     content: Option<Content>,
     /// Set by `confirm.select`.
@@ -90,7 +90,7 @@ impl Channel {
             phase: Phase::Closed,
             deferred: BytesMut::new(),
             call: None,
-            session: Session::default(),
+            open: OpenState::default(),
         }
     }
 
@@ -109,7 +109,7 @@ impl Channel {
 
     /// The memory of the incomplete message and of the open transaction, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
-        let Session { content, transaction, .. } = &self.session;
+        let OpenState { content, transaction, .. } = &self.open;
         content.as_ref().map_or(0, Content::memory_bytes)
             + transaction.as_ref().map_or(0, Transaction::memory_bytes)
     }
@@ -179,7 +179,7 @@ impl Channel {
             return;
         }
 
-        if !self.session.consumers.is_empty() {
+        if !self.open.consumers.is_empty() {
             return self.detach_consumers(Continuation::Nothing, context);
         }
 
@@ -192,13 +192,13 @@ impl Channel {
         context.send(self.number, close);
 
         self.phase = Phase::AwaitingCloseOk;
-        self.session = Session::default();
+        self.open = OpenState::default();
     }
 
     /// Handles the client's `channel.close`. The answer follows the detach, so that the client finds its unacked messages
     /// in the queue again.
     fn close(&mut self, context: &mut Context) {
-        if self.session.consumers.is_empty() {
+        if self.open.consumers.is_empty() {
             self.finish_closing(context);
         } else {
             self.detach_consumers(Continuation::Close, context);
@@ -209,11 +209,11 @@ impl Channel {
         context.send(self.number, ChannelCloseOk {});
 
         self.phase = Phase::Closed;
-        self.session = Session::default();
+        self.open = OpenState::default();
     }
 
     fn detach_consumers(&mut self, continuation: Continuation, context: &mut Context) {
-        let consumers = std::mem::take(&mut self.session.consumers).into_ids();
+        let consumers = std::mem::take(&mut self.open.consumers).into_ids();
         self.start_call(Call::Detach(consumers), PendingCall::new(ChannelClose::ID, continuation), context);
     }
 
@@ -223,14 +223,14 @@ impl Channel {
         }
 
         match self.phase {
-            Phase::Open if self.session.content.is_some() => self.receive_content(frame, context)?,
+            Phase::Open if self.open.content.is_some() => self.receive_content(frame, context)?,
             Phase::Open => {
                 let method = expect_method(frame)?;
                 return self
                     .process_method(method, context)
                     .map_err(|exception| exception.caused_by(method.id()));
             }
-            Phase::Closed => self.open(expect_method(frame)?, context)?,
+            Phase::Closed => self.receive_open(expect_method(frame)?, context)?,
             Phase::Failed(_) => return Ok(Progress::Deferred),
             Phase::AwaitingCloseOk => match expect_method(frame) {
                 // Both sides may send `channel.close` at the same time. Each then answers the other.
@@ -242,7 +242,7 @@ impl Channel {
         Ok(Progress::Done)
     }
 
-    fn open(&mut self, method: Method<'_>, context: &mut Context) -> Result<(), Exception> {
+    fn receive_open(&mut self, method: Method<'_>, context: &mut Context) -> Result<(), Exception> {
         let Method::ChannelOpen(_) = method else {
             return Err(ReplyCode::ChannelError.because("expected 'channel.open'").caused_by(method.id()));
         };

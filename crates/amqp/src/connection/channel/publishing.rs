@@ -132,7 +132,7 @@ impl Channel {
             subject: start..start + subject_bytes,
             options: MessageOptions::default(),
         };
-        self.session.content = Some(Content { message, missing_bytes: None });
+        self.open.content = Some(Content { message, missing_bytes: None });
         Ok(Progress::Done)
     }
 
@@ -150,7 +150,7 @@ impl Channel {
         frame: Frame<'_>,
         context: &mut Context,
     ) -> Result<(), Exception> {
-        let Some(content) = &mut self.session.content else { return Ok(()) };
+        let Some(content) = &mut self.open.content else { return Ok(()) };
 
         let received = match content.missing_bytes {
             None => content.receive_header(frame, context),
@@ -163,10 +163,10 @@ impl Channel {
     }
 
     fn publish_if_complete(&mut self, context: &mut Context) -> Result<(), Exception> {
-        let complete = self.session.content.take_if(|content| content.missing_bytes == Some(0));
+        let complete = self.open.content.take_if(|content| content.missing_bytes == Some(0));
         let Some(Content { message, .. }) = complete else { return Ok(()) };
 
-        match &mut self.session.transaction {
+        match &mut self.open.transaction {
             Some(transaction) => transaction.publish(self.number, &message, &context.settings)?,
             None => context.operations.publish(self.number, &message, &context.settings.limits),
         }
@@ -180,12 +180,12 @@ impl Channel {
         method: ConfirmSelect,
         context: &mut Context,
     ) -> Result<(), Exception> {
-        if self.session.transaction.is_some() {
+        if self.open.transaction.is_some() {
             return Err(ReplyCode::PreconditionFailed.because("cannot switch from tx to confirm mode"));
         }
 
         // This method has waited for the earlier publishes, so every later answer is for a numbered message.
-        self.session.confirms.get_or_insert_default();
+        self.open.confirms.get_or_insert_default();
         self.answer(ConfirmSelectOk {}, method.no_wait, context);
         Ok(())
     }
@@ -204,7 +204,7 @@ impl Channel {
         match outcome {
             Ok(appended) => {
                 self.return_unroutable(publish, fragments, &appended, context)?;
-                if let Some(confirms) = &mut self.session.confirms {
+                if let Some(confirms) = &mut self.open.confirms {
                     confirms.answered += u64::from(publish.count);
                 }
                 Ok(())
@@ -222,7 +222,7 @@ impl Channel {
         refusal: &Refusal,
         context: &mut Context,
     ) -> Result<(), Exception> {
-        let exception = match (&mut self.session.confirms, refusal.reason) {
+        let exception = match (&mut self.open.confirms, refusal.reason) {
             (_, Reason::TopicNotFound) => {
                 Resource::exchange(publish.topic.as_str(), &context.virtual_host).not_found()
             }
@@ -240,13 +240,13 @@ impl Channel {
         };
 
         // An ack for later messages would also cover the refused ones.
-        self.session.confirms = None;
+        self.open.confirms = None;
         self.fail(exception.caused_by(BasicPublish::ID))
     }
 
     /// Acks all answered messages that are not yet confirmed.
     pub(in crate::connection) fn send_confirms(&mut self, context: &mut Context) {
-        let Some(Confirms { answered, sent }) = &mut self.session.confirms else { return };
+        let Some(Confirms { answered, sent }) = &mut self.open.confirms else { return };
 
         if answered > sent {
             context.send(self.number, BasicAck { delivery_tag: *answered, multiple: *answered - *sent > 1 });

@@ -15,14 +15,14 @@ impl Channel {
         context: &mut Context,
     ) -> Result<(), Exception> {
         let settles_all = multiple && tag == 0;
-        if !settles_all && !self.session.unacked.contains(tag) {
+        if !settles_all && !self.open.unacked.contains(tag) {
             return Err(ReplyCode::PreconditionFailed.because(format_args!("unknown delivery tag {tag}")));
         }
 
         let first = if multiple { 0 } else { tag };
         let last = if settles_all { u64::MAX } else { tag };
-        while let Some(run) = self.session.unacked.remove_next(first, last) {
-            match &mut self.session.transaction {
+        while let Some(run) = self.open.unacked.remove_next(first, last) {
+            match &mut self.open.transaction {
                 Some(transaction) => transaction.settle(run, verdict),
                 None => self.submit_settlement(run, verdict, context),
             }
@@ -36,7 +36,7 @@ impl Channel {
             return Err(ReplyCode::NotImplemented.because("requeue=false"));
         }
 
-        while let Some(run) = self.session.unacked.remove_next(0, u64::MAX) {
+        while let Some(run) = self.open.unacked.remove_next(0, u64::MAX) {
             self.submit_settlement(run, Verdict::Nack, context);
         }
         Ok(())
@@ -44,6 +44,6 @@ impl Channel {
 
     fn submit_settlement(&mut self, run: TagRun, verdict: Verdict, context: &mut Context) {
         context.operations.settle(self.number, run.consumer, run.settlement(verdict));
-        self.session.consumers.record_settled(run.consumer, run.count, context);
+        self.open.consumers.record_settled(run.consumer, run.count, context);
     }
 }

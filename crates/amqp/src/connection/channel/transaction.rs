@@ -53,11 +53,11 @@ impl Transaction {
 
 impl Channel {
     pub(super) fn select_transactions(&mut self, context: &mut Context) -> Result<(), Exception> {
-        if self.session.confirms.is_some() {
+        if self.open.confirms.is_some() {
             return Err(ReplyCode::PreconditionFailed.because("cannot switch from confirm to tx mode"));
         }
 
-        self.session.transaction.get_or_insert_default();
+        self.open.transaction.get_or_insert_default();
         context.send(self.number, TxSelectOk {});
         Ok(())
     }
@@ -73,7 +73,7 @@ impl Channel {
         }
 
         for (run, _) in settled {
-            self.session.consumers.record_settled(run.consumer, run.count, context);
+            self.open.consumers.record_settled(run.consumer, run.count, context);
         }
         Ok(())
     }
@@ -81,7 +81,7 @@ impl Channel {
     /// The settled messages become unacked again. They are not requeued.
     pub(super) fn roll_back(&mut self, context: &mut Context) -> Result<(), Exception> {
         for (run, _) in self.take_transaction()?.settled {
-            self.session.unacked.insert(run);
+            self.open.unacked.insert(run);
         }
 
         context.send(self.number, TxRollbackOk {});
@@ -103,7 +103,7 @@ impl Channel {
     }
 
     fn take_transaction(&mut self) -> Result<Transaction, Exception> {
-        let transaction = self.session.transaction.as_mut().map(std::mem::take);
+        let transaction = self.open.transaction.as_mut().map(std::mem::take);
         transaction.ok_or_else(|| ReplyCode::PreconditionFailed.because("channel is not transactional"))
     }
 
@@ -112,7 +112,7 @@ impl Channel {
         let mut settles: BTreeMap<ConsumerId, CommitSettle> = BTreeMap::new();
 
         for (run, verdict) in settled {
-            let Some(consumer) = self.session.consumers.get_mut(run.consumer) else { continue };
+            let Some(consumer) = self.open.consumers.get_mut(run.consumer) else { continue };
 
             let settle = settles.entry(run.consumer).or_insert_with(|| CommitSettle {
                 subscription: consumer.queue.clone(),

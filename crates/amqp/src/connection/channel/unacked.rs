@@ -71,7 +71,7 @@ impl Unacked {
         self.runs.range(..=tag).next_back().is_some_and(|(_, run)| tag < run.end_tag())
     }
 
-    /// Removes the first unsettled messages whose tags are within `first..=last`. Returns `None` if there are none.
+    /// Removes the first unsettled messages whose tags are within `first..=last`. Returns `None` if all are settled.
     pub(super) fn remove_next(&mut self, first: u64, last: u64) -> Option<TagRun> {
         self.split_at(first);
 

@@ -193,7 +193,7 @@ fn synchronous_method_waits_only_for_the_publishes_of_its_channel() {
 fn blocked_connection_holds_publishes_and_serves_other_channels() {
     let mut harness = Harness::open();
     harness.connection.set_blocked(Some("low on disk".to_owned()));
-    assert!(harness.output().is_empty(), "only a publisher is told");
+    assert!(harness.output().is_empty(), "only a publisher is notified");
 
     harness.publish(1, "q", b"m");
     harness.publish(1, "q", b"m");

@@ -23,7 +23,7 @@ impl VirtualHost {
         Ok(attachment)
     }
 
-    /// Leases the first ready message of a queue to `getter`. Attaches a getter if there is none, or if its queue was
+    /// Leases the first ready message of a queue to `getter`. Attaches a getter if it is missing, or if its queue was
     /// deleted and created again.
     pub(in crate::amqp) async fn get(
         &self,

@@ -81,7 +81,7 @@ impl VirtualHost {
         pruned.await
     }
 
-    /// Starts a task that deletes the exclusive queues. Returns `None` if there are none, or if the process is ending.
+    /// Starts a task that deletes the exclusive queues. Returns `None` without such queues, or if the process is ending.
     pub(in crate::amqp) fn delete_exclusive_queues(self: &Arc<Self>) -> Option<JoinHandle<()>> {
         let names = std::mem::take(&mut self.created_queues.lock().exclusive);
         if names.is_empty() {

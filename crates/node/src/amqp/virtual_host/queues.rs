@@ -7,7 +7,7 @@ use quorate_amqp::{Exception, QueueStatus, ReplyCode};
 use quorate_machine::{Answer, DeleteConditions, RenderedReply, Shard, ShardOp, SubscriptionState};
 use quorate_types::{Reason, Refusal, SubscriptionName};
 
-/// What a declaration learns about an existing queue.
+/// The facts about an existing queue that a declaration needs.
 struct ExistingQueue {
     status: QueueStatus,
     /// Whether the queue has `x-expires`, which every declaration restarts.

@@ -1,7 +1,7 @@
-//! What an open connection holds on the node: its operations in flight, its calls and its consumers.
+//! The state of an open connection on the node: its operations in flight, its calls and its consumers.
 
 use super::consumers::Consumers;
-use super::event::{Events, SessionEvent, wait_for};
+use super::event::{Events, OpenEvent, wait_for};
 use super::virtual_host::{VirtualHost, session_ended, unavailable};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -17,7 +17,7 @@ use std::task::{Context, Poll, ready};
 type PendingAnswer = BoxFuture<'static, Result<RenderedReply, Exception>>;
 
 /// An open connection's use of its virtual host. Dropping it detaches the consumers and deletes the exclusive queues.
-pub(super) struct Session {
+pub(super) struct OpenConnection {
     virtual_host: Arc<VirtualHost>,
     consumers: Consumers,
     /// The operation that waits for a quota, or for room in the forwarder.
@@ -26,12 +26,12 @@ pub(super) struct Session {
     answers: VecDeque<PendingAnswer>,
 }
 
-impl Session {
+impl OpenConnection {
     pub(super) fn new(virtual_host: Arc<VirtualHost>, events: &Events) -> Self {
-        wait_for(events, virtual_host.draining().map(|()| SessionEvent::Draining));
-        wait_for(events, virtual_host.node_session_ended().map(|()| SessionEvent::NodeSessionEnded));
+        wait_for(events, virtual_host.draining().map(|()| OpenEvent::Draining));
+        wait_for(events, virtual_host.node_session_ended().map(|()| OpenEvent::NodeSessionEnded));
         // Users or roles may have changed since the login.
-        wait_for(events, async { SessionEvent::AccessChanged });
+        wait_for(events, async { OpenEvent::AccessChanged });
 
         Self {
             consumers: Consumers::new(Arc::clone(&virtual_host)),
@@ -139,7 +139,7 @@ impl Session {
             Call::Unbind(binding) => async move { done(host.unbind(&binding).await) }.boxed(),
         };
 
-        wait_for(events, reply.map(move |result| SessionEvent::Replied { channel, result }));
+        wait_for(events, reply.map(move |result| OpenEvent::Replied { channel, result }));
     }
 
     /// Detaches a consumer without waiting for the answer.
@@ -158,33 +158,33 @@ impl Session {
         }
     }
 
-    pub(super) fn handle(&mut self, event: SessionEvent, protocol: &mut Connection, events: &Events) {
+    pub(super) fn handle(&mut self, event: OpenEvent, protocol: &mut Connection, events: &Events) {
         match event {
-            SessionEvent::Replied { channel, result } => protocol.replied(channel, result),
-            SessionEvent::Attached { channel, result } => {
+            OpenEvent::Replied { channel, result } => protocol.replied(channel, result),
+            OpenEvent::Attached { channel, result } => {
                 let reply = result.map(|attachment| {
                     Reply::Attached(self.consumers.add_active(channel, attachment, events))
                 });
                 protocol.replied(channel, reply);
             }
-            SessionEvent::Cancelled { channel, consumer } => {
+            OpenEvent::Cancelled { channel, consumer } => {
                 self.consumers.record_passive(consumer);
                 protocol.replied(channel, Ok(Reply::Done));
             }
-            SessionEvent::Pulled { channel, getter, result } => {
+            OpenEvent::Pulled { channel, getter, result } => {
                 if let Some(getter) = getter {
                     self.consumers.add_passive(channel, getter, events);
                 }
                 protocol.replied(channel, result.map(Reply::Pulled));
             }
-            SessionEvent::ConsumerReady { consumer, result: Ok(()) } => self.consumers.record_ready(consumer),
-            SessionEvent::ConsumerReady { consumer, result: Err(refusal) } => {
+            OpenEvent::ConsumerReady { consumer, result: Ok(()) } => self.consumers.record_ready(consumer),
+            OpenEvent::ConsumerReady { consumer, result: Err(refusal) } => {
                 self.consumers.record_closed(consumer, &refusal, protocol);
             }
-            SessionEvent::ConsumerRemoved => {}
-            SessionEvent::AccessChanged => self.check_access(protocol, events),
-            SessionEvent::Draining => protocol.drain(closed_because("the node is stopping or being drained")),
-            SessionEvent::NodeSessionEnded => {
+            OpenEvent::ConsumerRemoved => {}
+            OpenEvent::AccessChanged => self.check_access(protocol, events),
+            OpenEvent::Draining => protocol.drain(closed_because("the node is stopping or being drained")),
+            OpenEvent::NodeSessionEnded => {
                 simulation::reached("AMQP connection closed with its node's session");
                 protocol.abort(session_ended());
             }
@@ -207,7 +207,7 @@ impl Session {
 
     fn check_access(&self, protocol: &mut Connection, events: &Events) {
         // Wait first, so that no change falls between the check and the wait.
-        wait_for(events, self.virtual_host.access_changed().map(|()| SessionEvent::AccessChanged));
+        wait_for(events, self.virtual_host.access_changed().map(|()| OpenEvent::AccessChanged));
 
         if self.virtual_host.check_access().is_err() {
             return protocol.abort(closed_because("the user may no longer access the virtual host"));
@@ -218,7 +218,7 @@ impl Session {
     }
 }
 
-impl Drop for Session {
+impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.virtual_host.delete_exclusive_queues();
     }
