@@ -2,7 +2,14 @@
 //!
 //! The types that contain user messages are hand-written: see [`crate::raw_messages`].
 
-#![allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all, reason = "generated")]
+#![allow(
+    missing_docs,
+    unreachable_pub,
+    unused_qualifications,
+    clippy::all,
+    clippy::pedantic,
+    reason = "generated"
+)]
 
 pub use crate::raw_messages::{PublishRequest, Run, TopicMessages};
 pub use prost_types::FieldMask;

@@ -36,10 +36,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     line("dead letters", dead_letters_text(&config, &subscription.dead_letters.unwrap_or_default()));
     line("expired", if config.dead_letter_expired { "dead letters" } else { "dropped" }.to_owned());
     line("backlog", backlog::format_limit(config.backlog.as_ref(), subscription.backlog_bytes));
-    line(
-        "priorities",
-        if config.priority_max > 0 { format!("0 to {}", config.priority_max) } else { "no".to_owned() },
-    );
+    line("priorities", priorities_text(&config));
     for annotation in format_annotations(&config.annotations) {
         line("annotation", annotation);
     }
@@ -83,6 +80,10 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         description.consumers.iter().map(|c| clients.add_fields(c, consumer_document(c))).collect();
     document["bindings"] = bindings_document(&description.bindings);
     output.result(lines.join("\n"), &document)
+}
+
+fn priorities_text(config: &v1::SubscriptionConfig) -> String {
+    if config.priority_max > 0 { format!("0 to {}", config.priority_max) } else { "no".to_owned() }
 }
 
 /// Describes who paused a subscription, and when.
