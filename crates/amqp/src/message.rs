@@ -27,6 +27,12 @@ const KEY_HEADER: &str = "x-key";
 /// The longest header name and message ID that AMQP can represent.
 const SHORT_STRING_BYTES_MAX: usize = 255;
 
+/// The length of a header's name, its type tag, and the length of its value.
+const HEADER_OVERHEAD_BYTES: usize = 6;
+
+/// Room in a content header frame for its fixed fields, and for the built properties other than the headers.
+const OTHER_PROPERTIES_BYTES: usize = 320;
+
 /// Appends the first field of a message. Returns the position of the routing key in `stored`.
 pub(crate) fn store_routing_key(routing_key: &str, stored: &mut Vec<u8>) -> usize {
     put_length(SUBJECT, routing_key.len() as u64, stored);
@@ -123,8 +129,12 @@ impl<'a> StoredMessage<'a> {
     }
 
     /// The encoded properties. For a message that was published over gRPC, they are built in `builder`.
-    pub(crate) fn properties<'b>(&'b self, builder: &'b mut PropertiesBuilder) -> &'b [u8] {
-        if self.view.amqp_properties.is_empty() { builder.build(self) } else { self.view.amqp_properties }
+    pub(crate) fn properties<'b>(&'b self, builder: &'b mut PropertiesBuilder, frame_max: usize) -> &'b [u8] {
+        if self.view.amqp_properties.is_empty() {
+            builder.build(self, frame_max)
+        } else {
+            self.view.amqp_properties
+        }
     }
 }
 
@@ -137,16 +147,21 @@ pub(crate) struct PropertiesBuilder {
 }
 
 impl PropertiesBuilder {
-    /// Leaves out a header or an ID that AMQP cannot represent.
-    fn build(&mut self, message: &StoredMessage<'_>) -> &[u8] {
+    /// Leaves out a header or an ID that AMQP cannot represent. Properties cannot span frames, and a client drops its
+    /// connection after an oversized frame, so it would never get past the message.
+    fn build(&mut self, message: &StoredMessage<'_>, frame_max: usize) -> &[u8] {
         let MessageView { key, message_id, header_count, ttl_ms, priority, .. } = message.view;
+        let key_header = (!key.is_empty()).then_some((KEY_HEADER, key));
 
         self.headers.clear();
-        for (name, value) in headers(message.bytes).filter(|(name, _)| name.len() <= SHORT_STRING_BYTES_MAX) {
-            self.headers.push(name, Value::String(value));
-        }
-        if !key.is_empty() {
-            self.headers.push(KEY_HEADER, Value::String(key));
+        let mut room = frame_max - OTHER_PROPERTIES_BYTES;
+        for (name, value) in headers(message.bytes).chain(key_header) {
+            let bytes = HEADER_OVERHEAD_BYTES + name.len() + value.len();
+
+            if name.len() <= SHORT_STRING_BYTES_MAX && bytes <= room {
+                self.headers.push(name, Value::String(value));
+                room -= bytes;
+            }
         }
 
         self.expiration.clear();
@@ -199,17 +214,20 @@ mod tests {
     #[test]
     fn message_from_grpc_gets_properties_from_its_fields() {
         let header = |name: String| v1::Header { name, value: Bytes::from_static(b"\xFF") };
+        let too_large = v1::Header { name: "large".to_owned(), value: vec![0; 4_096].into() };
         let message = v1::Message {
             key: Bytes::from_static(b"7"),
-            headers: vec![header("trace".to_owned()), header("n".repeat(256))],
+            headers: vec![too_large, header("trace".to_owned()), header("n".repeat(256))],
             message_id: "id".to_owned(),
             ttl_ms: 500,
             ..v1::Message::default()
         };
         let bytes = Bytes::from(message.encode_to_vec());
 
-        let encoded =
-            StoredMessage::parse(&bytes).unwrap().properties(&mut PropertiesBuilder::default()).to_vec();
+        let encoded = StoredMessage::parse(&bytes)
+            .unwrap()
+            .properties(&mut PropertiesBuilder::default(), 4_096)
+            .to_vec();
 
         let mut table = TableBuilder::default();
         table.push("trace", Value::String(b"\xFF")).push("x-key", Value::String(b"7"));

@@ -165,6 +165,8 @@ pub struct AttachedConsumer {
     pub id: ConsumerId,
     /// Names the consumer in commits.
     pub token: ConsumerToken,
+    /// Whether the queue takes unacked messages back after a time. Only gRPC can give a queue this setting.
+    pub has_lease_timeout: bool,
 }
 
 /// The result of [`Call::Get`].

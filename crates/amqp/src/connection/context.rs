@@ -61,7 +61,7 @@ impl Context {
     ) {
         self.send(channel, method);
 
-        let properties = message.properties(&mut self.properties_builder);
+        let properties = message.properties(&mut self.properties_builder, self.frame_max);
         encode_content(channel, properties, &message.body(), self.frame_max, &mut self.output);
     }
 

@@ -14,12 +14,17 @@ use std::sync::Arc;
 /// The most messages that one consumer gets before the next consumer of the connection has its turn.
 const TURN_MESSAGES_MAX: u64 = 1_000;
 
+/// The most calls of `basic.get` that a connection runs at a time. Each can read a message of the largest size, whether or not
+/// the client reads its socket.
+const GETS_MAX: usize = 16;
+
 /// The consumers of all channels. Removing one detaches it.
 pub(super) struct Consumers {
     virtual_host: Arc<VirtualHost>,
     slots: BTreeMap<ConsumerId, Slot>,
     /// The consumers that have granted messages, in the order of their turns. Some may have been removed since.
     ready: VecDeque<ConsumerId>,
+    running_gets: usize,
 }
 
 struct Slot {
@@ -52,7 +57,7 @@ impl Drop for Wait {
 
 impl Consumers {
     pub(super) fn new(virtual_host: Arc<VirtualHost>) -> Self {
-        Self { virtual_host, slots: BTreeMap::new(), ready: VecDeque::new() }
+        Self { virtual_host, slots: BTreeMap::new(), ready: VecDeque::new(), running_gets: 0 }
     }
 
     pub(super) fn consume(&self, channel: u16, request: ConsumeRequest, events: &Events) {
@@ -88,6 +93,7 @@ impl Consumers {
     ) {
         let virtual_host = Arc::clone(&self.virtual_host);
         let mut getter = getter.and_then(|id| self.remove(id));
+        self.running_gets += 1;
 
         wait_for(events, async move {
             let result = virtual_host.get(&queue, &mut getter).await;
@@ -131,8 +137,17 @@ impl Consumers {
         names
     }
 
-    pub(super) fn add_passive(&mut self, channel: u16, attachment: Attachment, events: &Events) {
-        self.add(Slot { channel, attachment, mode: Mode::Passive, wait: None }, events);
+    pub(super) fn may_start_get(&self) -> bool {
+        self.running_gets < GETS_MAX
+    }
+
+    /// Takes back the passive consumer of a `basic.get` that has ended.
+    pub(super) fn finish_get(&mut self, channel: u16, getter: Option<Attachment>, events: &Events) {
+        self.running_gets -= 1;
+
+        if let Some(attachment) = getter {
+            self.add(Slot { channel, attachment, mode: Mode::Passive, wait: None }, events);
+        }
     }
 
     fn add(&mut self, mut slot: Slot, events: &Events) {

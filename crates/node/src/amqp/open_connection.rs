@@ -100,6 +100,11 @@ impl OpenConnection {
         }
     }
 
+    /// Whether the next request, which may be a call, can start now.
+    pub(super) fn may_start_call(&self) -> bool {
+        self.consumers.may_start_get()
+    }
+
     pub(super) fn start_call(&mut self, channel: u16, call: Call, events: &Events) {
         let host = Arc::clone(&self.virtual_host);
 
@@ -172,9 +177,7 @@ impl OpenConnection {
                 protocol.replied(channel, Ok(Reply::Done));
             }
             OpenEvent::Pulled { channel, getter, result } => {
-                if let Some(getter) = getter {
-                    self.consumers.add_passive(channel, getter, events);
-                }
+                self.consumers.finish_get(channel, getter, events);
                 protocol.replied(channel, result.map(Reply::Pulled));
             }
             OpenEvent::ConsumerReady { consumer, result: Ok(()) } => self.consumers.record_ready(consumer),

@@ -168,7 +168,9 @@ impl ConnectionTask {
                 has_progressed = true;
             }
 
-            let request = if self.is_output_full() { None } else { self.protocol.next_request() };
+            let has_room =
+                !self.is_output_full() && self.open.as_ref().is_none_or(OpenConnection::may_start_call);
+            let request = if has_room { self.protocol.next_request() } else { None };
             let Some(request) = request else { break };
             self.start(request);
             has_progressed = true;

@@ -25,6 +25,7 @@ pub(super) struct Consumer {
     pub(super) queue: SubscriptionName,
     pub(super) token: ConsumerToken,
     pub(super) role: Role,
+    has_lease_timeout: bool,
     /// Number of delivered messages whose settlement is not yet submitted.
     pub(super) unsettled: u64,
 }
@@ -87,7 +88,7 @@ impl Consumers {
         match self.getter(&queue) {
             Some(id) if id == attached.id => return,
             // The node replaces a getter only if its queue was deleted.
-            Some(id) => drop(self.remove(id)),
+            Some(id) => self.record_queue_deleted(id, context),
             None => {}
         }
 
@@ -106,6 +107,19 @@ impl Consumers {
     pub(super) fn retire(&mut self, id: ConsumerId) {
         if let Some(consumer) = self.remove(id) {
             self.by_id.insert(id, Consumer { role: Role::Retired, ..consumer });
+        }
+    }
+
+    /// Forgets a consumer, so that a transaction can still settle its messages and publish their results, as in RabbitMQ.
+    ///
+    /// After a lease timeout, another consumer may have processed the messages. Such a consumer is only retired, so the shard
+    /// refuses the commit.
+    pub(super) fn record_queue_deleted(&mut self, id: ConsumerId, context: &mut Context) {
+        if self.by_id.get(&id).is_some_and(|consumer| consumer.has_lease_timeout) {
+            self.retire(id);
+            self.record_settled(id, 0, context);
+        } else {
+            self.remove(id);
         }
     }
 
@@ -132,6 +146,8 @@ impl Consumers {
     }
 
     fn add(&mut self, attached: AttachedConsumer, queue: SubscriptionName, role: Role) {
-        self.by_id.insert(attached.id, Consumer { queue, token: attached.token, role, unsettled: 0 });
+        let AttachedConsumer { id, token, has_lease_timeout } = attached;
+
+        self.by_id.insert(id, Consumer { queue, token, role, has_lease_timeout, unsettled: 0 });
     }
 }

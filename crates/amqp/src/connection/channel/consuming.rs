@@ -106,13 +106,15 @@ impl Channel {
         self.start_call(call, pending.with_no_wait(method.no_wait), context);
     }
 
-    /// Forgets a consumer that the shard has detached. The client may still settle its messages, without an effect.
+    /// Cancels a consumer that the shard has detached. The client may still settle its messages, without an effect.
     pub(in crate::connection) fn queue_deleted(&mut self, id: ConsumerId, context: &mut Context) {
-        if let Some(Consumer { role: Role::Active { tag, .. }, .. }) = self.open.consumers.remove(id)
+        if let Some(Consumer { role: Role::Active { tag, .. }, .. }) = self.open.consumers.get_mut(id)
             && context.client.understands_cancel
         {
-            context.send(self.number, BasicCancel { consumer_tag: &tag, no_wait: true });
+            context.send(self.number, BasicCancel { consumer_tag: tag, no_wait: true });
         }
+
+        self.open.consumers.record_queue_deleted(id, context);
     }
 
     /// Returns whether the messages were sent.

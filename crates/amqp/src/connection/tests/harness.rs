@@ -201,6 +201,7 @@ pub(crate) fn consumer(number: u64) -> AttachedConsumer {
     AttachedConsumer {
         id: ConsumerId { session: SessionId::NONE, number },
         token: u128::from(number).to_le_bytes(),
+        has_lease_timeout: false,
     }
 }
 

@@ -1,6 +1,6 @@
 use super::harness::{Harness, consumer, deliveries};
-use crate::codec::method::{BasicAck, TxCommit, TxRollback, TxSelect};
-use crate::{Call, Reply, Request};
+use crate::codec::method::{BasicAck, BasicConsume, TxCommit, TxRollback, TxSelect};
+use crate::{AttachedConsumer, Call, Reply, Request};
 use quorate_machine::{Answer, Appended, Settlement, ShardOp, Verdict};
 use quorate_types::{LogId, Reason, Refusal};
 
@@ -71,4 +71,28 @@ fn rollback_discards_publishes_and_makes_messages_unacked_again() {
     let [ShardOp::Commit(commit)] = &harness.operations()[..] else { panic!("no commit") };
     assert_eq!(commit.publishes.messages(), 0);
     assert_eq!(commit.settles.len(), 1);
+}
+
+#[test]
+fn commit_names_the_messages_of_a_deleted_queue_only_if_their_leases_can_time_out() {
+    for has_lease_timeout in [false, true] {
+        let mut harness = Harness::open();
+        let attached = AttachedConsumer { has_lease_timeout, ..consumer(1) };
+        harness.send(1, TxSelect {});
+        harness.send(1, BasicConsume { queue: b"q", ..Default::default() });
+        harness.requests();
+        harness.connection.replied(1, Ok(Reply::Attached(attached)));
+        harness.connection.deliver(1, attached.id, &deliveries(9, 1));
+        harness.publish(1, "results", b"m");
+        harness.operations();
+
+        harness.connection.queue_deleted(1, attached.id);
+        harness.send(1, BasicAck { delivery_tag: 1, multiple: false });
+        harness.send(1, TxCommit {});
+
+        let Request::Submit { op: ShardOp::Commit(commit), .. } = &harness.requests()[0] else {
+            panic!("no commit")
+        };
+        assert_eq!(commit.settles.len(), usize::from(has_lease_timeout));
+    }
 }

@@ -111,12 +111,18 @@ impl VirtualHost {
         let entropy = &self.client.entropy;
         let token = (u128::from(entropy.next_u64()) << 64 | u128::from(entropy.next_u64())).to_le_bytes();
 
+        let has_lease_timeout = self.read(|shard| {
+            Ok(shard
+                .subscription_state(queue.as_str())
+                .is_some_and(|state| state.config.lease_timeout.is_some()))
+        })?;
+
         let identity = Some(ConsumerIdentity { token, epoch: 0 });
         let request = AttachRequest { subscription: queue.clone(), credit, priority, identity, mode };
 
         match Arc::clone(&self.consumer_scope).attach(request).await {
             Ok(consumer) => Ok(Attachment {
-                names: AttachedConsumer { id: consumer.id(), token },
+                names: AttachedConsumer { id: consumer.id(), token, has_lease_timeout },
                 consumer: Box::new(consumer),
             }),
             Err(refusal) if !is_final(&refusal) => Err(unavailable(&refusal)),

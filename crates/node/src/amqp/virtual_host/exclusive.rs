@@ -24,6 +24,9 @@ const DELETIONS_MAX: usize = 64;
 /// How long to wait before checking an owner again, or before repeating a deletion.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
+/// How long a restarted node may send heartbeats before it has replaced its former session.
+const RESTART_GRACE: Duration = Duration::from_secs(1);
+
 /// The names of the queues that a connection has created.
 #[derive(Default)]
 pub(super) struct CreatedQueues {
@@ -121,10 +124,15 @@ impl VirtualHost {
         let started_at = Instant::now();
 
         // The timeout of the session starts again if the dead node was the leader.
-        while started_at.elapsed() < 2 * liveness.session_timeout()
+        let mut deadline = started_at + 2 * liveness.session_timeout();
+
+        while Instant::now() < deadline
             && let Some(node) = self.node_of_foreign_owner(name)
-            && liveness.last_heartbeat_at(node).is_none_or(|heard_at| heard_at <= started_at)
         {
+            if let Some(heard_at) = liveness.last_heartbeat_at(node).filter(|heard_at| *heard_at > started_at)
+            {
+                deadline = deadline.min(heard_at + RESTART_GRACE);
+            }
             sleep(RETRY_INTERVAL).await;
         }
     }
