@@ -11,7 +11,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("sled", &["storage"]),
     // The simulator supplies its own network.
     ("tonic", &["wire", "node", "client", "consensus", "tests"]),
-    ("prost", &["wire", "node", "client", "consensus"]),
+    ("prost", &["wire", "amqp", "node", "client", "consensus"]),
     ("rustls", &["wire"]),
     ("tokio-rustls", &["wire"]),
     ("argon2", &["node"]),

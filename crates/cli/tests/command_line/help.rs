@@ -20,7 +20,7 @@ fn common_options_are_described_in_one_place() {
     for text in ["--profile", "--insecure", "QUORATE_NODES", "QUORATE_OUTPUT", "Exit status"] {
         assert!(options.contains(text), "{text} is not in:\n{options}");
     }
-    let help = stdout(&quorate(&["topic", "delete", "--help"], &[]));
+    let help = stdout(&quorate(&["subscription", "delete", "--help"], &[]));
     let (own, common) = help.split_once("Common options").unwrap();
     assert!(own.contains("--yes") && !own.contains("--nodes") && !own.contains("--output"), "{help}");
     assert!(common.contains("--nodes") && common.lines().count() <= 3, "{help}");

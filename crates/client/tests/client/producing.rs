@@ -123,7 +123,7 @@ async fn locally_refused_request_uses_no_sequence_number() {
     assert_eq!(producer.publish("t", []).await.map_err(reason), Err(Reason::InvalidArgument));
     let three = ["a", "b", "c"].map(message);
     assert_eq!(producer.publish("t", three).await.map_err(reason), Err(Reason::InvalidArgument));
-    assert_eq!(producer.publish("t t", [message("a")]).await.map_err(reason), Err(Reason::InvalidArgument));
+    assert_eq!(producer.publish("t\n", [message("a")]).await.map_err(reason), Err(Reason::InvalidArgument));
     let receipt = timeout(TIMEOUT, producer.publish_at(1, "t", ["a", "b"].map(message))).await.unwrap();
     assert_eq!(receipt.unwrap().offset, 0, "the reserved window capacity was released");
 }

@@ -90,7 +90,10 @@ async fn huge_names_are_neither_cached_nor_quoted() {
     let name = "\n".repeat(1 << 20);
     let refusal = caller.with_cache().check(Permission::Publish, "", &name).unwrap_err();
     assert_eq!(refusal.reason, Reason::InvalidArgument);
-    assert!(Requirement::OnName(Permission::Publish, &name, &name).to_string().len() < 500);
+    assert!(
+        Requirement::OnName(Permission::Publish, &name, &name).to_string().len()
+            < 2 * quorate_types::NAME_BYTES_MAX + 100
+    );
 }
 
 #[tokio::test]

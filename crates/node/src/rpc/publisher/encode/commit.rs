@@ -113,11 +113,11 @@ mod tests {
         assert_eq!(reason(vec![settle("s", 15, &[1])], &[("a", 1)]), Reason::InvalidArgument);
         assert_eq!(reason(vec![settle("s", 0, &[1])], &[]), Reason::InvalidArgument);
         assert_eq!(reason(vec![settle("s", 16, &[])], &[("a", 1)]), Reason::InvalidArgument);
-        assert_eq!(reason(vec![settle("no name", 16, &[1])], &[("a", 1)]), Reason::InvalidArgument);
+        assert_eq!(reason(vec![settle("no\nname", 16, &[1])], &[("a", 1)]), Reason::InvalidArgument);
         let many = |count| settle("s", 16, &vec![1; count]);
         assert_eq!(reason(vec![many(5_000), many(5_001)], &[]), Reason::LimitReached);
         let good = || vec![settle("s", 16, &[1])];
-        assert_eq!(reason(good(), &[("a", 1), ("no name", 1)]), Reason::InvalidArgument);
+        assert_eq!(reason(good(), &[("a", 1), ("no\nname", 1)]), Reason::InvalidArgument);
         assert_eq!(reason(good(), &[("a", 1), ("b", 1 << 20)]), Reason::MessageTooLarge);
     }
 }

@@ -93,7 +93,7 @@ fn each_topic_is_refused_on_its_own_and_accepted_fragments_are_concatenated() {
     let large = encoded("a", 1 << 20);
     let request = v1::PublishRequest {
         extra_topics: vec![
-            more(b"no topic", vec![a.clone()]),
+            more(b"no\ntopic", vec![a.clone()]),
             more(b"stock", vec![a.clone(), b.clone()]),
             more(b"stock", vec![a.clone(), large]),
             more(b"\xff", vec![a.clone()]),
