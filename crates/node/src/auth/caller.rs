@@ -2,6 +2,7 @@
 
 use super::access::AccessControl;
 use futures::future::BoxFuture;
+use quorate_amqp::topology::DEFAULT_EXCHANGE;
 use quorate_machine::Grant;
 use quorate_types::{NAME_BYTES_MAX, Permission, Reason, Refusal};
 use serde::{Deserialize, Serialize};
@@ -30,10 +31,25 @@ pub(crate) enum Requirement<'a> {
     Global(Permission),
 }
 
+impl Requirement<'_> {
+    /// The topic of AMQP's default exchange holds the messages of all queues. Reading or changing it therefore needs the
+    /// permission for all names. Patterns that were written for RabbitMQ often include `amq.default` by accident.
+    pub(super) fn widened(self) -> Self {
+        match self {
+            Self::OnName(
+                permission @ (Permission::Consume | Permission::Configure),
+                namespace,
+                DEFAULT_EXCHANGE,
+            ) => Self::OnAllNames(permission, namespace),
+            other => other,
+        }
+    }
+}
+
 impl fmt::Display for Requirement<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ns = |namespace| quoted(super::view::namespace_or_default(namespace));
-        match *self {
+        match self.widened() {
             Self::OnName(permission, namespace, name) => {
                 write!(f, "{permission} for {} in namespace {}", quoted(name), ns(namespace))
             }

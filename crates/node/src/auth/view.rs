@@ -48,6 +48,8 @@ impl AccessView {
 
     /// Returns whether one of `roles` has a grant that meets the requirement. The built-in admin role meets all.
     pub(super) fn permits(&self, roles: &[String], required: Requirement<'_>) -> bool {
+        let required = required.widened();
+
         roles.iter().any(|role| {
             let grants = || self.roles.get(role).into_iter().flatten();
             role == RoleName::ADMIN || grants().any(|grant| required.is_met_by(grant))
@@ -203,6 +205,19 @@ mod tests {
         assert!(may(Requirement::OnAllNames(Consume, "shop")));
         assert!(!may(Requirement::OnName(Configure, "shop", "orders")));
         assert!(!may(Requirement::OnSomeName(Configure, "shop")));
+    }
+
+    #[test]
+    fn default_exchange_is_read_and_changed_only_with_the_permission_for_all_names() {
+        use Permission::{Configure, Consume, Publish};
+        let may = |names, permission| {
+            let view = AccessView::with_user("clerk", None, vec![grant(permission, None, names)]);
+            view.permits(&["clerk".to_owned()], Requirement::OnName(permission, "shop", "amq.default"))
+        };
+
+        assert!(may("amq.#", Publish));
+        assert!(!may("amq.#", Consume) && may("#", Consume));
+        assert!(!may("amq.#", Configure) && may("#", Configure));
     }
 
     #[test]
