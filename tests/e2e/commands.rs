@@ -3,7 +3,7 @@
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, run, wait_until};
 use anyhow::{Context, Result, ensure};
-use quorate_client::v1::{BacklogLimit, SubscriptionConfig, TopicConfig};
+use quorate_client::v1::{BacklogLimit, Routing, SubscriptionConfig, TopicConfig};
 use quorate_client::{ConsumerOptions, Message, PublisherOptions};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -224,13 +224,14 @@ async fn configure_keeps_other_settings_and_asks_before_it_deletes(cluster: &Clu
     succeed(cluster, &["topic", "configure", "prices", "--ttl", "5m"]).await?;
     let (code, json) = run_json(cluster, &["topic", "configure", "prices", "--compact=false"]).await?;
     assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("WOULD_DELETE_MESSAGES")));
-    let both = TopicConfig { compacted: true, ttl_ms: Some(300_000), ..Default::default() };
+    let plain = TopicConfig { routing: Routing::Filters.into(), ..Default::default() };
+    let both = TopicConfig { compacted: true, ttl_ms: Some(300_000), ..plain.clone() };
     assert_eq!((topic().await?.config, topic().await?.messages), (Some(both), 1));
     let (_, json) =
         run_json(cluster, &["topic", "configure", "prices", "--compact=false", "--ttl", "none", "--yes"])
             .await?;
     assert_eq!(json[0]["deleted"]["messages"], 1);
-    assert_eq!((topic().await?.config, topic().await?.messages), (Some(TopicConfig::default()), 0));
+    assert_eq!((topic().await?.config, topic().await?.messages), (Some(plain), 0));
     Ok(())
 }
 

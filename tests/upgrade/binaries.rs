@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "3d8c8d2208c5e2eeb4307ea56dcaaadc8c19d639";
+pub(crate) const OLDER_COMMIT: &str = "c36e6895b54b5dfd8767e387a8057cbe9acfe1e9";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]

@@ -67,7 +67,7 @@ fn fuzz_cluster_id() {
 #[test]
 fn fuzz_selector() {
     run!(|source, stats| {
-        let words = ["a", "b", "*", "#", "", "a*"];
+        let words = ["a", "b", "*", "#", "", "a*", "\n"];
         let joined = |source: &mut Source<'_>| {
             let words: Vec<&str> =
                 (0..source.below(9)).filter_map(|_| source.choose(&words).copied()).collect();

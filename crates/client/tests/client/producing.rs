@@ -6,7 +6,7 @@ use quorate_client::{
     Client, ClientOptions, Commit, Message, ProducerOptions, PublishError, Reason, Refusal,
 };
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -106,6 +106,15 @@ async fn timed_out_request_is_still_sent() {
     }
     timeout(TIMEOUT, producer.flush()).await.unwrap();
     assert_eq!(fake.state().stored, ["a", "b", "c"].map(str::as_bytes));
+
+    // On the first stream, a retry would wait behind the lost responses and time out too.
+    let reconnected = async {
+        while fake.state().streams < 2 {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(TIMEOUT, reconnected).await.unwrap();
+
     let first = producer.publish_at(1, "t", [message("a")]).await.unwrap();
     assert_eq!(first.offset, 0, "a retry returns the original receipt");
 }
