@@ -56,6 +56,7 @@ impl Drop for Registration {
         match self.stage {
             Stage::Unattached => self.delivery.forget(self.number),
             Stage::Submitted => self.delivery.record_abandoned_attach(self.number),
+            Stage::Attached(_) if self.delivery.is_removed(self.number) => self.delivery.forget(self.number),
             // If the detach fails, the next reconciliation sends it again.
             Stage::Attached(consumer) => drop(self.delivery.record_disconnect(consumer, self.sent)),
             Stage::Detached => {}
@@ -66,8 +67,11 @@ impl Drop for Registration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data::delivery::test_support::{Fixture, consumer};
-    use quorate_machine::{Op, ShardOp};
+    use crate::data::delivery::test_support::{Fixture, ME, consumer};
+    use quorate_consensus::GroupEvent;
+    use quorate_machine::{Effect, Op, OpError, ShardOp};
+    use quorate_types::LogId;
+    use std::future::poll_fn;
     use tokio::time::Instant;
 
     #[tokio::test(start_paused = true)]
@@ -81,6 +85,27 @@ mod tests {
 
         let request = fixture.link.request().await;
         assert_eq!(request.envelope.op, Op::Shard(ShardOp::Detach { consumer: consumer(1), written: 17 }));
+        assert_eq!(fixture.delivery.connected_count(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn consumer_that_the_shard_has_removed_is_not_detached() {
+        let mut fixture = Fixture::new().await;
+        let (mut removed, channel) = Registration::new(Arc::clone(&fixture.delivery), 1);
+        removed.record_attached(consumer(1));
+        let (mut attached, _channel) = Registration::new(Arc::clone(&fixture.delivery), 2);
+        attached.record_attached(consumer(2));
+
+        let refusal = OpError::ConsumerReplaced(consumer(3));
+        let effects = vec![Effect::CloseConsumer { node: ME, consumer: consumer(1), refusal }];
+        fixture.delivery.handle_event(GroupEvent::Effects { at: LogId::default(), effects });
+        poll_fn(|context| channel.poll_runs(context)).await.unwrap_err();
+
+        drop(removed);
+        drop(attached);
+
+        let request = fixture.link.request().await;
+        assert_eq!(request.envelope.op, Op::Shard(ShardOp::Detach { consumer: consumer(2), written: 0 }));
         assert_eq!(fixture.delivery.connected_count(), 0);
     }
 

@@ -24,6 +24,8 @@ struct Entry {
     /// True once the local replica has listed the consumer. If it is missing after that, it was removed; before that,
     /// the replica may just be lagging.
     seen_in_state: bool,
+    /// The state machine has removed the consumer by itself, for example with its subscription.
+    is_removed: bool,
     /// Set when the connection has ended: the number of messages that were written to it.
     written_at_disconnect: Option<u64>,
 }
@@ -48,6 +50,7 @@ impl ConsumerRegistry {
             channel: Arc::clone(&channel),
             granted_count: 0,
             seen_in_state: false,
+            is_removed: false,
             written_at_disconnect: None,
         };
 
@@ -79,7 +82,7 @@ impl ConsumerRegistry {
         drop(entry.channel.take_runs());
     }
 
-    /// Removes a consumer whose attach was refused, and which the state therefore never listed.
+    /// Removes a consumer that the state does not list, because its attach was refused or it was removed.
     pub(super) fn forget(&mut self, number: u64) {
         if self.entries.remove(&number).is_some_and(|entry| entry.written_at_disconnect.is_none()) {
             self.connected_count -= 1;
@@ -116,8 +119,14 @@ impl ConsumerRegistry {
         let is_current_session = self.session == Some(consumer.session);
         if let Some(entry) = self.entries.get_mut(&consumer.number).filter(|_| is_current_session) {
             entry.seen_in_state = true;
+            entry.is_removed = true;
             entry.channel.close(refusal);
         }
+    }
+
+    /// Whether [`Self::close`] was called for the consumer.
+    pub(super) fn is_removed(&self, number: u64) -> bool {
+        self.entries.get(&number).is_some_and(|entry| entry.is_removed)
     }
 
     /// Closes all consumers.

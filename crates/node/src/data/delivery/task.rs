@@ -83,9 +83,14 @@ impl Delivery {
         registry.record_attach(consumer);
     }
 
-    /// Removes a consumer whose attach was not submitted, or was refused with a final error.
+    /// Removes a consumer that needs no detach: its attach was not submitted or was refused, or it was removed.
     pub(crate) fn forget(&self, number: u64) {
         self.registry.lock().forget(number);
+    }
+
+    /// Whether the state machine has removed a consumer, which then needs no detach.
+    pub(crate) fn is_removed(&self, number: u64) -> bool {
+        self.registry.lock().is_removed(number)
     }
 
     /// Detaches a consumer whose connection ended after `written` messages. The answer may be ignored: if the detach
