@@ -41,7 +41,7 @@ mod tests {
         assert_eq!(parse_seek_target("latest"), Ok(SeekTo::Latest));
         assert_eq!(parse_seek_target("earliest"), Ok(SeekTo::Earliest));
         assert_eq!(parse_seek_target("offset:17"), Ok(SeekTo::Offset(17)));
-        assert_eq!(parse_seek_target("time:1500"), Ok(SeekTo::Time(Millis::new(1_500))));
+        assert_eq!(parse_seek_target("time:1500000000000"), Ok(SeekTo::Time(Millis::new(1_500_000_000_000))));
         assert_eq!(parse_seek_target("mark:before-release"), Ok(SeekTo::Mark("before-release".to_owned())));
         assert!(parse_seek_target("mark").is_err());
     }
@@ -51,7 +51,7 @@ mod tests {
         assert_eq!(parse_start("latest"), Ok(Start::Latest));
         assert_eq!(parse_start("earliest"), Ok(Start::Earliest));
         assert_eq!(parse_start("offset:17"), Ok(Start::Offset(17)));
-        assert_eq!(parse_start("time:1500"), Ok(Start::Time(Millis::new(1_500))));
+        assert_eq!(parse_start("time:1500000000000"), Ok(Start::Time(Millis::new(1_500_000_000_000))));
         assert_eq!(parse_start("time:1970-01-01T00:00:02Z"), Ok(Start::Time(Millis::new(2_000))));
         for wrong in ["", "first", "offset", "offset:-1", "time:yesterday", "earliest:1"] {
             assert!(parse_start(wrong).is_err(), "{wrong}");

@@ -1,7 +1,14 @@
 //! Parses and formats durations such as `1h 30m`, and parses points in time.
 
 use quorate_types::Millis;
-use std::time::{Duration, UNIX_EPOCH};
+use std::ops::Range;
+use std::time::Duration;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// The numbers that are accepted as milliseconds since 1970: the years 2001 to 2286. A current time in seconds or in
+/// microseconds is outside this range.
+const PLAUSIBLE_MS: Range<u64> = 1_000_000_000_000..10_000_000_000_000;
 
 /// Each unit with its length in nanoseconds. Days are the largest unit, because months and years vary in length.
 const UNITS: [(&str, u128); 7] = [
@@ -46,14 +53,25 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a time in RFC 3339, or in milliseconds since 1970.
+///
+/// # Errors
+/// If the time has no offset from UTC or is before 1970, or if the number cannot be a time in this era.
 pub fn parse_time(text: &str) -> Result<Millis, String> {
     if let Ok(ms) = text.parse() {
+        if !PLAUSIBLE_MS.contains(&ms) {
+            return Err(format!("{ms} is not a recent time in milliseconds since 1970, which has 13 digits"));
+        }
         return Ok(Millis::new(ms));
     }
-    let time = humantime::parse_rfc3339_weak(text)
-        .map_err(|_| format!("{text:?} is neither RFC 3339 (2026-01-31T12:00:00Z) nor milliseconds"))?;
-    let since = time.duration_since(UNIX_EPOCH).map_err(|_| format!("{text:?} is before 1970"))?;
-    Ok(Millis::new(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)))
+
+    let time = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| {
+        format!(
+            "{text:?} is not a time with a zone, such as 2026-01-31T12:00:00Z or 2026-01-31T14:00:00+02:00"
+        )
+    })?;
+
+    let ms = time.unix_timestamp_nanos().div_euclid(1_000_000);
+    u64::try_from(ms).map(Millis::new).map_err(|_| format!("{text:?} is before 1970"))
 }
 
 #[cfg(test)]
@@ -79,9 +97,25 @@ mod tests {
     }
 
     #[test]
-    fn time_is_parsed_from_rfc_3339_or_milliseconds() {
-        assert_eq!(parse_time("1000"), Ok(Millis::new(1000)));
-        assert_eq!(parse_time("1970-01-01T00:00:01Z"), Ok(Millis::new(1000)));
-        assert!(parse_time("yesterday").is_err());
+    fn time_is_the_same_in_every_zone() {
+        for text in [
+            "1769860800000",
+            "2026-01-31T12:00:00Z",
+            "2026-01-31 12:00:00Z",
+            "2026-01-31T14:00:00+02:00",
+            "2026-01-31T14:00:00.000+02:00",
+            "2026-01-31T04:00:00.000999-08:00",
+        ] {
+            assert_eq!(parse_time(text), Ok(Millis::new(1_769_860_800_000)), "{text}");
+        }
+    }
+
+    #[test]
+    fn time_without_a_zone_or_in_another_unit_is_refused() {
+        for text in
+            ["yesterday", "2026-01-31T12:00:00", "1769860800", "1769860800000000", "1969-12-31T23:59:59Z"]
+        {
+            assert!(parse_time(text).is_err(), "{text}");
+        }
     }
 }

@@ -61,7 +61,11 @@ impl Messages {
         let client = visit.client.on_shard(part.shard);
         let end = match (given("time"), given("offset")) {
             (Some(time), _) => {
-                let from = ReadFrom::Time(syntax::parse_time(time.trim()).map_err(Failure::invalid)?);
+                // The dashboard shows times in UTC, so a time without a zone means UTC.
+                let time = time.trim();
+                let parsed = syntax::parse_time(&format!("{time}Z")).or_else(|_| syntax::parse_time(time));
+                let from = ReadFrom::Time(parsed.map_err(Failure::invalid)?);
+
                 let mut later =
                     client.read(&topic.name, ReadOptions { from, limit: Some(1), ..Default::default() });
                 later.next().await.transpose()?.map(|first_later| first_later.offset)
