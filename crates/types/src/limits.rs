@@ -35,6 +35,9 @@ pub struct Limits {
     pub consumers_max: u32,
     /// Maximum unsettled messages of one consumer. Default 65,535, the largest prefetch of AMQP.
     pub credit_max: u32,
+    /// A replay pauses while its subscription has this many ready runs. Default 100,000. A run is one message, or
+    /// consecutive messages with the same key and options, and takes up to 600 bytes of memory.
+    pub replay_runs_max: u32,
     /// Maximum open sessions in a shard, including those of producers and nodes. Default 100,000.
     pub sessions_max: u32,
     /// Maximum open sessions of one user, or of one address if clients do not authenticate. Default 10,000.
@@ -85,6 +88,7 @@ impl Default for Limits {
             keys_max: 1_000_000,
             consumers_max: 10_000,
             credit_max: 65_535,
+            replay_runs_max: 100_000,
             sessions_max: 100_000,
             sessions_per_owner_max: 10_000,
             producers_max: 10_000,

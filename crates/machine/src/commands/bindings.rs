@@ -9,7 +9,7 @@ use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Binding, Context, STEPS_PER_BINDING, Shard, Topic};
+use crate::shard::{Binding, Context, RemovedBinding, STEPS_PER_BINDING, Shard, Topic};
 use quorate_types::{Filter, Selector, SubscriptionId, SubscriptionName, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,8 +67,7 @@ impl Shard {
         Ok(Answer::Done)
     }
 
-    /// Removes a binding. Messages that were already routed stay in the subscription. Stored messages that a backfill
-    /// has not reached yet are not routed by this binding.
+    /// Removes a binding. The subscription still receives all matching messages that were published before.
     pub(crate) fn unbind(
         &mut self,
         topic: &TopicName,
@@ -84,39 +83,50 @@ impl Shard {
             topic: topic.clone(),
             selector: Box::new(selector.clone()),
         })?;
-        ctx.touch(RowKey::Binding(topic_id, id, binding.number));
-        let (Some(topic), Some(state)) = (self.topics.get_mut(&topic_id), self.subscriptions.get_mut(&id))
-        else {
-            return Ok(Answer::Done);
-        };
-        state.binding_count = state.binding_count.saturating_sub(1);
-        if !topic.bindings.contains_key(&id) {
-            state.topics.remove(&topic_id);
-            self.end_backfill((topic_id, id), ctx);
-        } else {
-            self.update_backfill((topic_id, id), ctx);
-        }
 
+        self.end_bindings(topic_id, id, [(selector.clone(), binding)], ctx);
         self.delete_topic_if_unused(topic_id, ctx);
         Ok(Answer::Done)
     }
 
-    /// Removes all bindings from a topic to a subscription.
-    pub(crate) fn unbind_all(&mut self, topic: TopicId, subscription: SubscriptionId, ctx: &mut Context) {
-        let Some(state) = self.topics.get_mut(&topic) else { return };
+    /// Removes all bindings from a topic to a subscription. Returns whether there were any.
+    pub(crate) fn unbind_all(
+        &mut self,
+        topic: TopicId,
+        subscription: SubscriptionId,
+        ctx: &mut Context,
+    ) -> bool {
+        let removed = self.topics.get_mut(&topic).map(|state| state.unbind_all(subscription));
+        let Some(removed) = removed.filter(|removed| !removed.is_empty()) else { return false };
 
-        let removed = state.unbind_all(subscription);
-        for binding in removed.values() {
-            ctx.touch(RowKey::Binding(topic, subscription, binding.number));
-        }
         ctx.count_steps(removed.len() as u64 * STEPS_PER_BINDING);
+        self.end_bindings(topic, subscription, removed, ctx);
+        true
+    }
 
-        if let Some(state) = self.subscriptions.get_mut(&subscription) {
-            let count = u32::try_from(removed.len()).unwrap_or(u32::MAX);
-            state.topics.remove(&topic);
-            state.binding_count = state.binding_count.saturating_sub(count);
+    /// Ends bindings that were just taken from their topic. A binding that the backfill still needs is kept.
+    fn end_bindings(
+        &mut self,
+        topic_id: TopicId,
+        id: SubscriptionId,
+        bindings: impl IntoIterator<Item = (Selector, Binding)>,
+        ctx: &mut Context,
+    ) {
+        let Some(topic) = self.topics.get_mut(&topic_id) else { return };
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        let cursor = topic.backfills.get(&id).map_or(topic.next_offset, |backfill| backfill.cursor);
+
+        for (selector, Binding { number, from }) in bindings {
+            let offsets = from.max(cursor)..topic.next_offset;
+            if offsets.is_empty() {
+                subscription.binding_count = subscription.binding_count.saturating_sub(1);
+            } else {
+                topic.removed_bindings.insert((id, number), RemovedBinding { selector, offsets });
+            }
+            ctx.touch(RowKey::Binding(topic_id, id, number));
         }
-        self.end_backfill((topic, subscription), ctx);
+
+        self.update_backfill((topic_id, id), ctx);
     }
 
     /// Binds a topic to another topic, so that new matching messages are forwarded.

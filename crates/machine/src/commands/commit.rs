@@ -172,13 +172,14 @@ impl Shard {
         (publishes, admitted): (&Publishes, &[AdmittedPublish]),
         ctx: &mut Context,
     ) -> Result<(), OpError> {
-        if self.config_counts.rejecting == 0 {
-            return Ok(());
+        let mut projection = BacklogProjection::default();
+        let mut steps_left = ctx.steps_left();
+        if self.config_counts.rejecting > 0 {
+            for &PendingSettlement { consumer, settlement, .. } in pending {
+                self.project_settlement(consumer, settlement, &mut projection, &mut steps_left, ctx);
+            }
         }
-        let (mut projection, mut steps_left) = (BacklogProjection::default(), ctx.steps_left());
-        for &PendingSettlement { consumer, settlement, .. } in pending {
-            self.project_settlement(consumer, settlement, &mut projection, &mut steps_left, ctx);
-        }
+
         let to_store: Vec<_> = publishes.iter().zip(admitted).filter(|(_, a)| !a.is_duplicate).collect();
         let routed =
             to_store.iter().filter_map(|(publish, admitted)| Some((publish, admitted.routing.as_ref()?)));

@@ -28,6 +28,11 @@ impl Shard {
             subscription.leases_revoked = !simulation::bug_enabled("a seek does not revoke leases");
         }
         ctx.touch_subscription(id);
+
+        // This also ends the backfills that only removed bindings still needed.
+        for topic in subscription.topics.clone() {
+            self.end_backfill((topic, id), ctx);
+        }
         for (topic, start) in starts {
             self.restart_backfill((topic, id), start, ctx);
         }

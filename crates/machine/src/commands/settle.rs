@@ -151,7 +151,7 @@ impl Shard {
                 simulation::reached("message released");
                 self.requeue(location, &lease, 0, LeaseEndReason::Detached, ctx);
             }
-            Verdict::Reject => self.dead_letter_or_drop(location, &lease, DeathReason::Rejected, ctx),
+            Verdict::Reject => self.dead_letter_or_drop(subscription_id, &lease, DeathReason::Rejected, ctx),
             // The consumer keeps the messages, so it gets no credit back.
             Verdict::Extend => return self.extend_lease(subscription_id, &part, ctx),
         }

@@ -132,8 +132,8 @@ impl Shard {
 
     /// Deletes a topic with its bindings and its retained messages, and frees its name.
     ///
-    /// Messages that were already routed stay in their subscriptions. With `if_unused`, a topic that has bindings to
-    /// subscriptions or to other topics is refused.
+    /// Messages that were already routed stay in their subscriptions, and backfills still route the others. With
+    /// `if_unused`, a topic that has bindings to subscriptions or to other topics is refused.
     pub(crate) fn delete_topic(&mut self, name: &TopicName, if_unused: bool, ctx: &mut Context) -> Reply {
         let id = self.topic_id(name.as_str())?;
         let has_bindings = self.topics.get(&id).is_some_and(Topic::has_bindings);

@@ -57,14 +57,6 @@ impl Backoff {
         }
     }
 
-    /// The longest delay after any attempt.
-    pub(crate) fn longest_delay(self) -> Duration {
-        match self {
-            Self::None => Duration::ZERO,
-            Self::Fixed { delay: max } | Self::Linear { max, .. } | Self::Exponential { max, .. } => max,
-        }
-    }
-
     /// Checks that the delays are valid.
     pub(crate) fn check(self) -> Result<(), InvalidSetting> {
         let (first, max) = match self {

@@ -7,7 +7,7 @@ pub(crate) mod lifetime;
 pub(crate) mod settings;
 
 use crate::op_error::{InvalidSetting, refuse_if};
-use backlog::{BacklogLimit, WhenFull};
+use backlog::BacklogLimit;
 use backoff::Backoff;
 use lifetime::Lifetime;
 use quorate_types::{Millis, TopicName};
@@ -91,7 +91,7 @@ pub struct SubscriptionConfig {
     /// The delay before a message is redelivered after a lease timeout, or a nack without its own delay.
     pub backoff: Backoff,
     /// The topic that receives dead letters: messages that were rejected or have used up their attempts, and if so
-    /// configured, those that expired or overflowed the backlog.
+    /// configured, messages that expired or overflowed the backlog.
     ///
     /// A dead letter stays in the subscription if this is `None`, if the topic is not certain to store it, or if
     /// routing it would exceed the operation's work limit. The topic is looked up by name, and a dead letter also stays
@@ -182,13 +182,6 @@ pub enum SubscriptionKind {
 }
 
 impl SubscriptionConfig {
-    /// Whether publishes are refused while the dead letters are at their limit. Expired and overflowing messages cannot
-    /// return to the queue, so only refusing new messages bounds the dead letters without dropping any.
-    pub(crate) fn rejects_at_dead_letter_limit(&self) -> bool {
-        let is_automatic = self.dead_letter_expired || self.backlog.when_full == WhenFull::DeadLetterOldest;
-        is_automatic && self.dead_letters.messages_max > 0
-    }
-
     /// Whether `attempt` is the last delivery attempt that a message is allowed.
     pub(crate) fn is_last_attempt(&self, attempt: u32) -> bool {
         self.max_attempts.is_some_and(|max| attempt >= max)

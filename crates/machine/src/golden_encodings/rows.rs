@@ -160,7 +160,7 @@ fn topic_rows() -> Vec<Example> {
     all.extend(Example::row((key, ""), times, bytes, rows::topic::decode_timestamps));
     let (key, since) = (RowKey::Superseded(TOPIC, 70_000), 1 << 40);
     all.extend(Example::row((key, ""), since, encode_row(&since), rows::topic::decode_superseding_offset));
-    let binding: rows::topic::BindingRow = (selector(), 1 << 40);
+    let binding = rows::topic::BindingRow { selector: selector(), from: 1 << 40, until: Some(1 << 41) };
     all.extend(Example::plain_row((RowKey::Binding(TOPIC, SUBSCRIPTION, 7), ""), binding));
     let filter = Filter::parse("orders.*.packed").unwrap();
     let key = RowKey::TopicBinding(TOPIC, TopicId::new(5), 7);
@@ -169,7 +169,7 @@ fn topic_rows() -> Vec<Example> {
         received: [(1 << 41, (1 << 41) + 3)].into(),
         shared: [((1 << 42, TopicId::new(5)), SharedCopy { count: 2, other_offset: 300 })].into(),
     };
-    let catch_up = Backfill { cursor: 1 << 40, version: 7, copies };
+    let catch_up = Backfill { cursor: 1 << 40, version: 7, ready_runs_max: Some(300), copies };
     all.extend(Example::plain_row((RowKey::Backfill(TOPIC, SUBSCRIPTION), ""), catch_up));
     let mut ids = MessageIds::with_numbers((70_000, 70_000));
     ids.push(MessageIdRecord {

@@ -18,9 +18,16 @@ pub(crate) const OFFSETS_PER_PAGE: u64 = 1_024;
 /// removed from the first, so a checkpoint writes few rows.
 pub(crate) const IDS_PER_PAGE: u64 = 512;
 
-/// The selector of a binding, and the first offset that it applies to. Each binding is a row, because a subscription
-/// may have ten thousand, each with a 255-byte filter and sixteen headers.
-pub(crate) type BindingRow = (Selector, u64);
+/// The row of a binding. Each binding has its own, because a subscription may have ten thousand, each with a 255-byte
+/// filter and sixteen headers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BindingRow {
+    pub(crate) selector: Selector,
+    /// The first offset that the binding selects.
+    pub(crate) from: u64,
+    /// For a removed binding, the first offset that it no longer selects.
+    pub(crate) until: Option<u64>,
+}
 
 /// A page of a compacted topic's key index: the messages in a fixed range of offsets that are the newest of their key.
 /// The offsets are relative to the start of the page.
@@ -133,7 +140,7 @@ mod tests {
         let headers = HeaderMatch::new(MatchRule::Any, pairs).unwrap();
         for headers in [None, Some(headers)] {
             let selector = Selector { filter: filter.clone(), headers };
-            let row: BindingRow = (selector, 1 << 40);
+            let row = BindingRow { selector, from: 1 << 40, until: Some(1 << 41) };
             assert_eq!(decode_row(&encode_row(&row)), Ok(row));
         }
     }
@@ -142,11 +149,16 @@ mod tests {
     fn invalid_selector_is_refused() {
         let decode = |bytes: &[u8]| decode_row::<BindingRow>(bytes);
         let none: Option<u8> = None;
-        assert!(decode(&encode_row(&("a\n", FilterKind::Pattern, none, 0u64))).is_err());
-        assert!(decode(&encode_row(&("a.*", FilterKind::Pattern, none, 0u64))).is_ok());
+        assert!(decode(&encode_row(&("a\n", FilterKind::Pattern, none, 0u64, none))).is_err());
+        assert!(decode(&encode_row(&("a.*", FilterKind::Pattern, none, 0u64, none))).is_ok());
         let pairs = |count: usize| vec![("k", vec![1u8]); count];
-        assert!(decode(&encode_row(&(Filter::match_all(), Some((MatchRule::All, pairs(0))), 0u64))).is_err());
-        assert!(decode(&encode_row(&(Filter::match_all(), Some((MatchRule::All, pairs(1))), 0u64))).is_ok());
+        assert!(
+            decode(&encode_row(&(Filter::match_all(), Some((MatchRule::All, pairs(0))), 0u64, none)))
+                .is_err()
+        );
+        assert!(
+            decode(&encode_row(&(Filter::match_all(), Some((MatchRule::All, pairs(1))), 0u64, none))).is_ok()
+        );
     }
 
     #[test]

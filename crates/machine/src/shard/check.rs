@@ -200,7 +200,7 @@ impl Shard {
                 ));
             }
         }
-        if topic.is_deleted && topic.blocks.is_empty() && topic.message_ids.is_empty() {
+        if topic.can_be_removed() {
             report("it was deleted and is empty, but was not removed");
         }
         if topic.is_deleted && (topic.has_bindings() || !topic.sources.is_empty()) {
@@ -210,9 +210,14 @@ impl Shard {
             report(&format!("the backfill cursor of subscription {id} is missing"));
         }
         for (id, backfill) in &topic.backfills {
-            let is_bound = topic.bindings.contains_key(id) && self.subscriptions.contains_key(id);
-            if !is_bound || backfill.cursor > topic.next_offset {
+            let is_linked = self.subscriptions.get(id).is_some_and(|s| s.topics.contains(&topic.id));
+            if !is_linked || backfill.cursor > topic.next_offset {
                 report(&format!("the backfill cursor of subscription {id} is invalid"));
+            }
+        }
+        for ((id, number), binding) in &topic.removed_bindings {
+            if topic.backfills.get(id).is_none_or(|backfill| backfill.cursor >= binding.offsets.end) {
+                report(&format!("no backfill needs the removed binding {number}"));
             }
         }
         if !key_index_is_consistent(topic) {

@@ -186,8 +186,11 @@ impl Shard {
             ctx.touch(RowKey::Mark(id, mark.number));
         }
         for topic in subscription.topics.clone() {
-            self.unbind_all(topic, id, ctx);
-            self.delete_topic_if_unused(topic, ctx);
+            // Without the backfill, no binding is kept for it.
+            self.end_backfill((topic, id), ctx);
+            if self.unbind_all(topic, id, ctx) {
+                self.delete_topic_if_unused(topic, ctx);
+            }
         }
 
         self.remove_all_consumers(id, ctx);

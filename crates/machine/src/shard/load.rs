@@ -3,12 +3,11 @@
 //! or numbers.
 
 use super::timers::TimerTask;
-use super::{Annotated, Binding, Block, Closing, Consumer, Mark, QueuedRun, ReadyRun, Shard};
+use super::{Annotated, Block, Closing, Consumer, Mark, QueuedRun, ReadyRun, Shard};
 use crate::codec::encode_row;
 use crate::config::TopicConfig;
 use crate::op_error::refuse_if;
 use crate::rows::subscription::{DeadLetterPage, MarkRow, MessagePage, NUMBERS_PER_PAGE, POSITIONS_PER_PAGE};
-use crate::rows::topic::BindingRow;
 use crate::rows::{self, LoadError, RowKey};
 use quorate_types::{SessionId, SubscriptionId, TopicId};
 use std::collections::BTreeSet;
@@ -20,10 +19,7 @@ impl Shard {
         let subscription = |id| self.subscriptions.get(&id);
         match key {
             RowKey::Topic(id) => topic(id).map(rows::topic::encode),
-            RowKey::Binding(t, s, number) => {
-                let entry = topic(t)?.bindings.get(&s)?.iter().find(|(_, binding)| binding.number == number);
-                entry.map(|(selector, binding)| encode_row(&(selector, binding.from)))
-            }
+            RowKey::Binding(t, s, number) => topic(t)?.binding_row(s, number).as_ref().map(encode_row),
             RowKey::TopicBinding(from, to, number) => {
                 let entry = topic(from)?.topic_bindings.get(&to)?.iter().find(|(_, n)| **n == number);
                 entry.map(|(filter, _)| encode_row(filter))
@@ -63,6 +59,9 @@ impl Shard {
             keys.insert(RowKey::Topic(topic.id));
             let bindings = topic.bindings.iter().flat_map(|(s, f)| f.values().map(move |b| (s, b)));
             keys.extend(bindings.map(|(s, binding)| RowKey::Binding(topic.id, *s, binding.number)));
+            keys.extend(
+                topic.removed_bindings.keys().map(|(s, number)| RowKey::Binding(topic.id, *s, *number)),
+            );
             let topic_bindings =
                 topic.topic_bindings.iter().flat_map(|(to, f)| f.values().map(move |number| (*to, *number)));
             keys.extend(topic_bindings.map(|(to, number)| RowKey::TopicBinding(topic.id, to, number)));
@@ -107,10 +106,9 @@ impl Shard {
                 self.topics.insert(id, topic);
             }
             RowKey::Binding(topic, subscription, number) => {
-                let (selector, from): BindingRow = rows::decode(key, bytes)?;
-                let topic =
-                    self.topics.get_mut(&topic).filter(|topic| !topic.is_deleted).ok_or_else(dangling)?;
-                topic.bind(subscription, selector, Binding { number, from });
+                let row = rows::decode(key, bytes)?;
+                let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
+                refuse_if!(!topic.load_binding(subscription, number, row), LoadError::contradiction(key));
             }
             RowKey::TopicBinding(from, to, number) => {
                 let filter = rows::decode(key, bytes)?;
@@ -137,7 +135,6 @@ impl Shard {
             RowKey::Backfill(topic, subscription) => {
                 let backfill = rows::decode(key, bytes)?;
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
-                refuse_if!(!topic.bindings.contains_key(&subscription), dangling());
                 topic.backfills.insert(subscription, backfill);
             }
             RowKey::Mark(id, number) => {
@@ -282,7 +279,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Records in each subscription which topics are bound to it, and by how many bindings.
+    /// Records in each subscription which topics route messages to it, and by how many bindings.
     fn link_bindings(&mut self) -> Result<(), LoadError> {
         for topic in self.topics.values() {
             if let Some(id) = topic.missing_cursor() {
@@ -293,6 +290,19 @@ impl Shard {
                 let subscription = self.subscriptions.get_mut(id).ok_or_else(dangling)?;
                 subscription.topics.insert(topic.id);
                 subscription.binding_count += u32::try_from(filters.len()).unwrap_or(u32::MAX);
+            }
+
+            for id in topic.backfills.keys() {
+                let dangling = || LoadError::dangling(RowKey::Backfill(topic.id, *id));
+                let subscription =
+                    self.subscriptions.get_mut(id).filter(|s| !s.deleting).ok_or_else(dangling)?;
+                subscription.topics.insert(topic.id);
+            }
+
+            for ((id, number), binding) in &topic.removed_bindings {
+                let is_needed = topic.backfills.get(id).is_some_and(|b| b.cursor < binding.offsets.end);
+                let dangling = || LoadError::dangling(RowKey::Binding(topic.id, *id, *number));
+                self.subscriptions.get_mut(id).filter(|_| is_needed).ok_or_else(dangling)?.binding_count += 1;
             }
         }
         Ok(())

@@ -74,7 +74,7 @@ pub(crate) use topic::message_ids::{MessageIdRecord, MessageIds};
 #[cfg(test)]
 pub(crate) use topic::origin::Origin;
 pub(crate) use topic::timestamps::Timestamps;
-pub(crate) use topic::{Binding, Block, Topic};
+pub(crate) use topic::{Binding, Block, RemovedBinding, Topic};
 
 use crate::backup::RestoreProgress;
 use crate::op::applied::Effect;
@@ -119,11 +119,15 @@ pub struct Shard {
     pub(crate) alternate_users: TopicUsers<TopicId>,
     /// Subscriptions that had delayed messages at the end of the last entry. Derived.
     pub(crate) subscriptions_with_delays: BTreeSet<SubscriptionId>,
+    /// Subscriptions whose dead letters were at their limit at the end of the last entry. Derived.
+    at_dead_letter_limit: BTreeSet<SubscriptionId>,
     /// Ended sessions whose consumers have not all been removed yet, because their leases are still being requeued.
     /// Derived.
     ending_sessions: BTreeSet<SessionId>,
     /// Backfills that wait for the leader to scan message payloads. Derived.
     pending_scans: BTreeSet<(TopicId, SubscriptionId)>,
+    /// Backfills that pause while their subscription has enough ready messages. Derived.
+    replays: BTreeSet<(SubscriptionId, TopicId)>,
     /// Number of subscriptions that can refuse publishes, that count bytes, and the users of each dead-letter topic.
     /// Derived.
     pub(crate) config_counts: ConfigCounts,

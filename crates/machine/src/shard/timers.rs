@@ -82,7 +82,8 @@ impl Shard {
         }
     }
 
-    /// Computes when a task is next due and updates the timer queue. For a backfill, also updates `pending_scans`.
+    /// Computes when a task is next due and updates the timer queue. For a backfill, also updates `pending_scans` and
+    /// `replays`.
     pub(super) fn schedule(&mut self, task: TimerTask) {
         let subscription = |id| self.subscriptions.get(&id);
         let topic = |id| self.topics.get(&id);
@@ -106,7 +107,11 @@ impl Shard {
             }
             TimerTask::Backfill(topic, subscription) => {
                 let (needs_tick, needs_scan) = self.pending_backfill_work((topic, subscription));
+                let is_replay =
+                    self.backfill((topic, subscription)).is_some_and(|b| b.ready_runs_max.is_some());
+
                 set_member(&mut self.pending_scans, (topic, subscription), needs_scan);
+                set_member(&mut self.replays, (subscription, topic), is_replay);
                 IMMEDIATELY.filter(|_| needs_tick)
             }
         };
@@ -118,8 +123,17 @@ impl Shard {
         self.schedule(TimerTask::Timeouts(id));
         self.schedule(TimerTask::Evict(id));
 
+        // A replay pauses and resumes with the number of ready runs.
+        let replays = self.replays.range((id, TopicId::new(0))..=(id, TopicId::new(u64::MAX)));
+        for (_, topic) in replays.copied().collect::<Vec<_>>() {
+            self.schedule(TimerTask::Backfill(topic, id));
+        }
+
         let has_delays = self.subscriptions.get(&id).is_some_and(|s| !s.delayed.is_empty());
         set_member(&mut self.subscriptions_with_delays, id, has_delays);
+
+        let is_full = self.subscriptions.get(&id).is_some_and(|s| !s.deleting && s.dead_letters_are_full());
+        set_member(&mut self.at_dead_letter_limit, id, is_full);
     }
 
     pub(super) fn schedule_topic(&mut self, id: TopicId) {
@@ -225,8 +239,7 @@ impl Shard {
     pub(super) fn prune(&mut self, id: TopicId, ctx: &mut Context) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         topic.prune(ctx);
-        let is_empty = topic.blocks.is_empty() && topic.message_ids.is_empty();
-        if topic.is_deleted && is_empty {
+        if topic.can_be_removed() {
             self.topics.remove(&id);
             ctx.touch_topic(id);
         }

@@ -158,7 +158,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Subscription {{ $labels.subscription }} of {{ $labels.job }} has reached its dead-letter limit"
-          description: "Failed messages are requeued and redelivered instead of being dead-lettered."
+          description: "Publishes that reach the subscription are refused."
 
       - alert: QuorateSubscriptionBehind
         expr: |

@@ -978,7 +978,7 @@ spec:
             severity: warning
           annotations:
             summary: Subscription {{ $labels.subscription }} of {{ $labels.job }} has reached its dead-letter limit
-            description: Failed messages are requeued and redelivered instead of being dead-lettered.
+            description: Publishes that reach the subscription are refused.
         - alert: QuorateSubscriptionBehind
           expr: |
             time() - min by (namespace, exported_namespace, job, group, subscription) (quorate_subscription_oldest_due_timestamp_seconds) > 60

@@ -49,9 +49,18 @@ pub(super) async fn run(
     }
     spinner.finish_and_clear();
     let unsettled = unsettled(&counters_of(&current));
-    let text =
+    let paused = current.backfills.iter().filter(|backfill| backfill.paused);
+    let unrouted: u64 = paused.map(|backfill| backfill.next_offset.saturating_sub(backfill.offset)).sum();
+
+    let mut text =
         format!("moved subscription {name}: removed {purged} unsettled messages, and it now has {unsettled}");
-    output.result(text, &json!({ "subscription": name, "purged": purged, "unsettled": unsettled }))
+    if unrouted > 0 {
+        text += &format!("; up to {unrouted} more follow as consumers take these");
+    }
+
+    let document =
+        json!({ "subscription": name, "purged": purged, "unsettled": unsettled, "not_yet_routed": unrouted });
+    output.result(text, &document)
 }
 
 /// The state in which a seek is complete.
@@ -64,12 +73,13 @@ struct Goal {
 }
 
 impl Goal {
-    /// The number of messages that still have to be removed or routed.
+    /// The number of messages that still have to be removed or routed. A paused backfill waits for consumers, so its
+    /// messages do not count.
     fn remaining(&self, current: &v1::DescribeSubscriptionResponse) -> u64 {
         let counters = counters_of(current);
         let to_remove =
             self.routed_before.saturating_sub(counters.routed.saturating_sub(unsettled(&counters)));
-        let to_route = current.backfills.iter().filter_map(|cursor| {
+        let to_route = current.backfills.iter().filter(|cursor| !cursor.paused).filter_map(|cursor| {
             let mut ends = self.backfill_ends.iter();
             let end = ends.find(|end| end.topic == cursor.topic && end.shard == cursor.shard)?;
             Some(end.next_offset.saturating_sub(cursor.offset))

@@ -57,8 +57,9 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         if is_sharded { format!("{name} on shard {shard}") } else { name.to_owned() }
     };
     // A backfill routes retained messages after a bind or seek. A mark is a saved position.
-    for v1::Backfill { topic, shard, offset, next_offset, .. } in &description.backfills {
-        line("catching up", format!("{} from {offset} to {next_offset}", on_shard(topic, *shard)));
+    for v1::Backfill { topic, shard, offset, next_offset, paused } in &description.backfills {
+        let state = if *paused { ", as consumers take the ready messages" } else { "" };
+        line("catching up", format!("{} from {offset} to {next_offset}{state}", on_shard(topic, *shard)));
     }
     for mark in &description.marks {
         let offsets = mark.topics.iter().map(|t| format!("{} {}", on_shard(&t.topic, t.shard), t.offset));
@@ -123,7 +124,7 @@ fn dead_letters_text(config: &v1::SubscriptionConfig, dead_letters: &v1::DeadLet
         text += &format!("; the oldest expires at {}", time::format_millis(expires_ms));
     }
     if dead_letters.full {
-        text += "; FULL: failed messages are requeued";
+        text += "; FULL: publishes are refused";
     }
     text
 }
@@ -139,7 +140,8 @@ fn shard_text(shard: &v1::SubscriptionShard) -> String {
 }
 
 fn backfill_document(backfill: &v1::Backfill) -> Value {
-    json!({ "topic": backfill.topic, "shard": backfill.shard, "offset": backfill.offset, "next_offset": backfill.next_offset })
+    let v1::Backfill { topic, shard, offset, next_offset, paused } = backfill;
+    json!({ "topic": topic, "shard": shard, "offset": offset, "next_offset": next_offset, "paused": paused })
 }
 
 fn mark_document(mark: &v1::Mark) -> Value {

@@ -84,7 +84,7 @@ impl Shard {
         ctx.touch_subscription(id);
         if sent_count > 0 && is_last {
             simulation::reached("last attempt failed");
-            self.dead_letter_or_drop((id, position), &failed, DeathReason::MaxAttempts, ctx);
+            self.dead_letter_or_drop(id, &failed, DeathReason::MaxAttempts, ctx);
         }
     }
 

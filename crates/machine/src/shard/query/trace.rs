@@ -5,7 +5,6 @@ use super::peek::PeekedRun;
 use crate::message::finished::FinishedRun;
 use crate::shard::{Block, Shard, Subscription};
 use quorate_types::{Selector, SubscriptionName, TopicId};
-use std::collections::BTreeMap;
 
 /// The most runs (ranges of messages in one state) that one trace visits across all subscriptions, to bound its cost.
 const RUNS_MAX: u32 = 100_000;
@@ -56,14 +55,16 @@ impl Shard {
             };
             let matching = outcomes.iter().filter(|outcomes| outcomes.subscription == subscription.id);
             let outcomes: Vec<FinishedRun> = matching.copied().collect();
-            let bindings = topic_state.bindings.get(&subscription.id);
-            if bindings.is_none() && occurrences.is_empty() && outcomes.is_empty() && is_complete {
+            let backfill = topic_state.backfills.get(&subscription.id);
+            let is_bound = topic_state.bindings.contains_key(&subscription.id) || backfill.is_some();
+            if !is_bound && occurrences.is_empty() && outcomes.is_empty() && is_complete {
                 return None;
             }
-            let bound = bindings.into_iter().flat_map(BTreeMap::iter);
+
             let selects = |s: &Selector| block.is_some() && s.matches(subject, headers.iter().copied());
-            let selectors = bound.filter(|(selector, b)| b.from <= offset && selects(selector));
-            let backfill = topic_state.backfills.get(&subscription.id);
+            let selections = topic_state.selections(subscription.id);
+            let selectors =
+                selections.filter(|(selector, offsets)| offsets.contains(&offset) && selects(selector));
             Some(TraceRoute {
                 subscription: name.clone(),
                 selectors: selectors.map(|(selector, _)| selector.clone()).collect(),

@@ -80,6 +80,8 @@ pub struct BackfillView {
     pub offset: u64,
     /// The offset at which the backfill ends if no more messages are published.
     pub next_offset: u64,
+    /// The subscription has enough ready messages, so the backfill waits until consumers have taken some.
+    pub is_paused: bool,
 }
 
 /// A point-in-time view of a subscription.
@@ -368,12 +370,18 @@ impl Shard {
 
     fn view_subscription(&self, subscription: &Subscription) -> SubscriptionView {
         let topics = self.bound_topics(subscription);
-        let backfills = topics.iter().filter_map(|topic| {
+        let backfills = subscription.topics.iter().filter_map(|id| {
+            let topic = self.topics.get(id)?;
             // A backfill that selects by headers never ends, so report it only while it is behind.
             let backfill =
                 topic.backfills.get(&subscription.id).filter(|at| at.cursor < topic.next_offset)?;
-            let (topic, next_offset) = (topic.name.clone(), topic.next_offset);
-            Some(BackfillView { topic, offset: backfill.cursor, next_offset })
+
+            Some(BackfillView {
+                topic: topic.name.clone(),
+                offset: backfill.cursor,
+                next_offset: topic.next_offset,
+                is_paused: backfill.is_paused(subscription),
+            })
         });
         SubscriptionView {
             id: subscription.id,

@@ -1,5 +1,5 @@
 //! Admission control: refuses a publish if it would exceed the backlog limit of a subscription that rejects publishes
-//! when full, or if it reaches a subscription whose automatic dead letters are at their limit.
+//! when full, or if it reaches a subscription whose dead letters are at their limit.
 //!
 //! The check runs before anything is stored and covers every topic to which the publish is forwarded. A *commit* is an
 //! operation that settles and publishes atomically. Its acks, rejects and nacks of a last attempt free up room first,
@@ -25,34 +25,33 @@ pub(crate) struct BacklogProjection(BTreeMap<SubscriptionId, BacklogDelta>);
 struct BacklogDelta {
     added: (u64, u64),
     removed: (u64, u64),
-    /// Messages that stay in the subscription as dead letters.
-    dead_lettered: (u64, u64),
     /// Some of the added messages are published. Dead letters alone never cause a refusal.
     is_published: bool,
 }
 
 impl Shard {
-    /// Whether any subscription refuses publishes when its backlog or its dead letters are at their limit. A publish is
-    /// refused as a whole, so independent messages then need a publish each.
+    /// Whether any subscription refuses publishes when its backlog is full, or has dead letters at their limit. A
+    /// publish is refused as a whole, so independent messages then need a publish each.
     pub fn has_rejecting_subscription(&self) -> bool {
-        self.config_counts.rejecting > 0
+        self.config_counts.rejecting > 0 || !self.at_dead_letter_limit.is_empty()
     }
 
-    /// Refuses all of the publishes if they would exceed a subscription's backlog limit. `projection` holds the effects
-    /// of the earlier parts of the same operation.
+    /// Refuses all of the publishes if they would exceed a subscription's backlog limit, or reach a subscription whose
+    /// dead letters are at their limit. `projection` holds the effects of the earlier parts of the same operation.
     pub(crate) fn check_backlogs<'a>(
         &self,
         publishes: impl IntoIterator<Item = (&'a PublishView<'a>, &'a RoutingPlan)>,
         mut projection: BacklogProjection,
     ) -> Result<(), OpError> {
-        if !self.has_rejecting_subscription() {
-            return Ok(());
-        }
         for (publish, routing) in publishes {
             self.check_dead_letter_limits(routing)?;
-            let count = u32::try_from(publish.count()).unwrap_or(u32::MAX);
-            self.project_block(&mut projection, routing, (publish.fragment_bytes, count), None);
+
+            if self.config_counts.rejecting > 0 {
+                let count = u32::try_from(publish.count()).unwrap_or(u32::MAX);
+                self.project_block(&mut projection, routing, (publish.fragment_bytes, count), None);
+            }
         }
+
         for (id, BacklogDelta { added, removed, is_published, .. }) in projection.0 {
             let Some(subscription) = self.subscriptions.get(&id).filter(|_| is_published) else { continue };
             let messages = subscription.backlog().saturating_sub(removed.0).saturating_add(added.0);
@@ -67,13 +66,13 @@ impl Shard {
         Ok(())
     }
 
-    /// Refuses a publish that reaches a subscription whose dead letters are at their limit, if that subscription
-    /// dead-letters expired or evicted messages. Those are retained even beyond the limit, so they could keep growing.
+    /// Refuses a publish that reaches a subscription whose dead letters are at their limit. Dead letters are retained
+    /// even beyond the limit, so only this keeps them from growing.
     fn check_dead_letter_limits(&self, routing: &RoutingPlan) -> Result<(), OpError> {
         let routes = routing.topics.iter().flat_map(|reached| &reached.routes);
         let full = routes
             .filter_map(|route| self.subscriptions.get(&route.subscription))
-            .find(|s| s.config.rejects_at_dead_letter_limit() && s.dead_letters_are_full());
+            .find(|s| s.dead_letters_are_full());
         let Some(Subscription { name, .. }) = full else { return Ok(()) };
         Err(OpError::DeadLettersFull(name.clone()))
     }
@@ -103,24 +102,24 @@ impl Shard {
             let mut fail =
                 |reason| self.project_dead_letters(id, &removed, reason, projection, steps_left, ctx);
             let is_last = subscription.config.is_last_attempt(lease.attempt);
-            let count = match settlement.verdict {
-                Verdict::Ack => removed.count,
+            match settlement.verdict {
+                Verdict::Ack => {}
                 Verdict::Reject => fail(DeathReason::Rejected),
                 Verdict::Nack | Verdict::NackAfter { .. } if is_last => fail(DeathReason::MaxAttempts),
                 Verdict::Nack | Verdict::NackAfter { .. } | Verdict::Extend | Verdict::Release => continue,
-            };
+            }
+
             if subscription.config.backlog.rejects_publishes() {
                 let delta = projection.0.entry(id).or_default();
-                delta.removed.0 += count;
+                delta.removed.0 += removed.count;
                 if subscription.tracks_bytes() {
-                    delta.removed.1 += self.message_bytes(removed.topic, removed.offset, count);
+                    delta.removed.1 += self.message_bytes(removed.topic, removed.offset, removed.count);
                 }
             }
         }
     }
 
-    /// Projects the dead-lettering of failed messages and returns how many leave the queue. The others are requeued,
-    /// because the subscription's dead letters are at their limit.
+    /// Projects what failed messages add to the subscriptions of their dead-letter topic.
     fn project_dead_letters(
         &self,
         id: SubscriptionId,
@@ -129,26 +128,14 @@ impl Shard {
         projection: &mut BacklogProjection,
         steps_left: &mut u64,
         ctx: &Context,
-    ) -> u64 {
-        let Some(subscription) = self.subscriptions.get(&id) else { return 0 };
-        let mut stored = 0;
-        if let Some(target) = self.dead_letter_topic(id) {
-            for (subject, block) in self.dead_letter_blocks(id, removed, reason, ctx.now) {
-                if let Some(routing) = self.route_dead_letters(target, &subject, &block, steps_left) {
-                    stored += u64::from(block.count);
-                    self.project_block(projection, &routing, (block.bytes, block.count), Some(&block));
-                }
+    ) {
+        let Some(target) = self.dead_letter_topic(id) else { return };
+
+        for (subject, block) in self.dead_letter_blocks(id, removed, reason, ctx.now) {
+            if let Some(routing) = self.route_dead_letters(target, &subject, &block, steps_left) {
+                self.project_block(projection, &routing, (block.bytes, block.count), Some(&block));
             }
         }
-        if !subscription.retains_dead_letters() || stored == removed.count {
-            return removed.count;
-        }
-        let bytes = |count| self.message_bytes(removed.topic, removed.offset, count);
-        let delta = projection.0.entry(id).or_default();
-        let rest = removed.count - stored;
-        let retained = subscription.room_for_dead_letters((rest, bytes(rest)), delta.dead_lettered);
-        delta.dead_lettered = (delta.dead_lettered.0 + retained, delta.dead_lettered.1 + bytes(retained));
-        stored + retained
     }
 
     /// Projects what storing a block adds to each subscription. `block` is its size in bytes and messages.

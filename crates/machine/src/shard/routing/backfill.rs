@@ -14,6 +14,9 @@
 //! Unless another selector matches every message, the backfill then never ends: the cursor waits at the end of the
 //! topic, and the leader is notified of each new publish. The subscription's other selectors use the same cursor, to
 //! preserve order.
+//!
+//! A backfill that starts in the past is a *replay* until it reaches the end of the topic. The state machine keeps every
+//! routed message in memory, so a replay pauses while the subscription has enough ready messages.
 
 use super::copies::{Copies, LeadingPart};
 use crate::message::options::MessageOptions;
@@ -22,7 +25,7 @@ use crate::shard::context::Context;
 use crate::shard::sets::wrapping_after;
 use crate::shard::timers::TimerTask;
 use crate::shard::topic::Piece;
-use crate::shard::{ReadyRun, Shard, Topic};
+use crate::shard::{ReadyRun, Shard, Subscription, Topic};
 use quorate_types::{Selector, SubscriptionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -37,8 +40,21 @@ pub(crate) struct Backfill {
     pub(crate) cursor: u64,
     /// Changes whenever the selectors (the conditions of the bindings) change, which invalidates scans in flight.
     pub(crate) version: u64,
+    /// Set during a replay, which pauses while the subscription has this many ready runs.
+    pub(crate) ready_runs_max: Option<u32>,
     /// Messages after the cursor that the subscription receives, or may receive, through another topic.
     pub(crate) copies: Copies,
+}
+
+impl Backfill {
+    fn at(cursor: u64) -> Self {
+        Self { cursor, version: 0, ready_runs_max: None, copies: Copies::default() }
+    }
+
+    /// Whether this is a replay that waits for the subscription's consumers.
+    pub(crate) fn is_paused(&self, subscription: &Subscription) -> bool {
+        self.ready_runs_max.is_some_and(|max| subscription.ready.len() >= max as usize)
+    }
 }
 
 /// A range of a topic whose payloads the leader must scan to advance a backfill.
@@ -64,7 +80,7 @@ enum BackfillStep {
     End,
     /// No message below this offset is both retained and selected.
     Gap(u64),
-    /// All messages in this range of offsets, from the cursor to the end of the topic, are selected.
+    /// All messages in this range of offsets, which starts at the cursor, are selected.
     All(u64, u64),
     /// The leader must scan the payloads up to this offset.
     NeedsPayloadScan(u64),
@@ -94,22 +110,35 @@ impl Topic {
 }
 
 impl Shard {
-    /// The next step of a backfill, or `None` if it does not exist or waits for new messages.
-    fn next_backfill_step(&self, (topic, subscription): BackfillId) -> Option<BackfillStep> {
-        // Set if the subscription depends on message options, such as key or priority.
-        let needs_options = self.subscriptions.get(&subscription)?.config.routes_by_options();
-        let topic = self.topics.get(&topic)?;
-        let cursor = topic.backfills.get(&subscription)?.cursor;
-        let bindings = topic.bindings.get(&subscription)?;
+    pub(crate) fn backfill(&self, (topic, subscription): BackfillId) -> Option<&Backfill> {
+        self.topics.get(&topic)?.backfills.get(&subscription)
+    }
+
+    /// The next step of a backfill, or `None` if it does not exist, is paused or waits for new messages.
+    fn next_backfill_step(&self, pair: BackfillId) -> Option<BackfillStep> {
+        let backfill = self.backfill(pair)?;
+        let cursor = backfill.cursor;
+        let topic = self.topics.get(&pair.0)?;
+        let subscription = self.subscriptions.get(&pair.1)?;
+
         let Some((first, block)) = topic.blocks_in(cursor, topic.next_offset).next() else {
-            let is_parked = cursor == topic.next_offset && topic.selects_by_headers(subscription);
+            let is_parked = cursor == topic.next_offset && topic.selects_by_headers(subscription.id);
             return (!is_parked).then_some(BackfillStep::End);
         };
-        // Stop where the next selector starts: it does not apply to earlier messages.
-        let next_start = bindings.values().map(|b| b.from).filter(|from| *from > cursor).min();
-        let end = next_start.unwrap_or(topic.next_offset).min(topic.next_offset);
-        let mut active =
-            bindings.iter().filter(|(_, b)| b.from <= cursor).map(|(selector, _)| selector).peekable();
+        if backfill.is_paused(subscription) {
+            return None;
+        }
+
+        // Stop where the next binding starts or ends.
+        let selections = topic.selections(subscription.id);
+        let bounds = selections.clone().flat_map(|(_, offsets)| [offsets.start, offsets.end]);
+        let end = bounds.filter(|bound| *bound > cursor).fold(topic.next_offset, u64::min);
+
+        let active = selections.filter(|(_, offsets)| offsets.contains(&cursor));
+        let mut active = active.map(|(selector, _)| selector).peekable();
+        // Set if the subscription depends on message options, such as key or priority.
+        let needs_options = subscription.config.routes_by_options();
+
         Some(if first > cursor {
             BackfillStep::Gap(first.min(end))
         } else if active.peek().is_none() {
@@ -119,7 +148,7 @@ impl Shard {
         } else if block.has_timed_messages {
             BackfillStep::NeedsPayloadScan(end.min(first + u64::from(block.count)))
         } else {
-            BackfillStep::All(cursor, topic.next_offset)
+            BackfillStep::All(cursor, end)
         })
     }
 
@@ -141,40 +170,52 @@ impl Shard {
         let Some(BackfillStep::NeedsPayloadScan(to)) = self.next_backfill_step((topic, subscription)) else {
             return None;
         };
-        let bindings = state.bindings.get(&subscription)?.iter();
-        let active = bindings.filter(|(_, b)| b.from <= from);
+
+        let active = state.selections(subscription).filter(|(_, offsets)| offsets.contains(&from));
         let selectors = active.map(|(selector, _)| selector.clone()).collect();
         Some(Scan { topic, subscription, version, from, to, selectors })
     }
 
-    /// Starts a backfill for selectors that were bound from offset `from`. If one is already running, only invalidates
-    /// its scans in flight. Starts none if `from` is at the end of the topic, unless the subscription selects by
-    /// headers.
+    /// Starts a backfill for selectors that were bound from offset `from`. If one is already running, invalidates its
+    /// scans in flight. Starts none if `from` is at the end of the topic, unless the subscription selects by headers.
     pub(crate) fn start_backfill(&mut self, pair: BackfillId, from: u64, ctx: &mut Context) {
         let (topic, subscription) = pair;
         let Some(state) = self.topics.get_mut(&topic) else { return };
-        let version = self.last_binding;
-        let never_ends = state.selects_by_headers(subscription);
-        match state.backfills.get_mut(&subscription) {
-            Some(backfill) => backfill.version = version,
-            None if from >= state.next_offset && !never_ends => return,
-            None => {
-                let cursor = from.min(state.next_offset);
-                state.backfills.insert(subscription, Backfill { cursor, version, copies: Copies::default() });
-                if let Some(subscription) = self.subscriptions.get_mut(&subscription) {
-                    subscription.last_rewind_position = subscription.next_position;
-                    ctx.touch(RowKey::Subscription(subscription.id));
-                }
+
+        let end = state.next_offset;
+        let previous_cursor = state.backfills.get(&subscription).map(|backfill| backfill.cursor);
+        if previous_cursor.is_none() && from >= end && !state.selects_by_headers(subscription) {
+            return;
+        }
+
+        let backfill = state.backfills.entry(subscription).or_insert_with(|| Backfill::at(end));
+        backfill.version = self.last_binding;
+        if from < backfill.cursor {
+            let passed = std::mem::replace(&mut backfill.cursor, from);
+            backfill.ready_runs_max = Some(ctx.limits.replay_runs_max);
+
+            // Removed bindings must not route again what they have routed already.
+            for (number, binding) in state.removed_bindings_mut(subscription) {
+                binding.offsets.start = binding.offsets.start.max(passed);
+                ctx.touch(RowKey::Binding(topic, subscription, number));
             }
         }
+
+        if previous_cursor.is_none_or(|cursor| from < cursor)
+            && let Some(subscription) = self.subscriptions.get_mut(&subscription)
+        {
+            subscription.last_rewind_position = subscription.next_position;
+            ctx.touch(RowKey::Subscription(subscription.id));
+        }
+
         ctx.touch(RowKey::Backfill(topic, subscription));
         // The cursor keeps blocks from being removed, so the topic's retention timer must be rescheduled.
         ctx.changed_topics.insert(topic);
         self.resume_backfill(pair, ctx);
     }
 
-    /// Restarts the backfill after a seek to `from`. All bindings select from that offset on, including bindings that
-    /// started later.
+    /// Starts the backfill of a seek to `from`, which has ended the previous one. All bindings select from that offset
+    /// on, including bindings that started later.
     pub(crate) fn restart_backfill(&mut self, pair: BackfillId, from: u64, ctx: &mut Context) {
         let (topic, subscription) = pair;
         let Some(state) = self.topics.get_mut(&topic) else { return };
@@ -185,17 +226,18 @@ impl Shard {
             ctx.touch(RowKey::Binding(topic, subscription, binding.number));
         }
         self.last_binding += 1;
-        self.end_backfill(pair, ctx);
         self.start_backfill(pair, from, ctx);
     }
 
-    /// Updates the backfill after one selector was unbound while others remain.
+    /// Updates the backfill after selectors were unbound.
     pub(crate) fn update_backfill(&mut self, pair: BackfillId, ctx: &mut Context) {
         let needs_backfill =
             |topic: &Topic| topic.backfills.contains_key(&pair.1) || topic.selects_by_headers(pair.1);
         if self.topics.get(&pair.0).is_some_and(needs_backfill) {
             self.last_binding += 1;
             self.start_backfill(pair, u64::MAX, ctx);
+        } else {
+            self.unlink_if_unbound(pair);
         }
     }
 
@@ -236,12 +278,38 @@ impl Shard {
 
     pub(crate) fn move_backfill_cursor(&mut self, pair: BackfillId, to: u64, ctx: &mut Context) {
         let (topic, subscription) = pair;
-        if let Some(backfill) = self.topics.get_mut(&topic).and_then(|t| t.backfills.get_mut(&subscription)) {
-            backfill.cursor = to;
-            backfill.copies.forget_before(to);
-            ctx.touch(RowKey::Backfill(topic, subscription));
-            // Blocks below the cursor can now be pruned.
-            ctx.changed_topics.insert(topic);
+        let Some(state) = self.topics.get_mut(&topic) else { return };
+        let Some(backfill) = state.backfills.get_mut(&subscription) else { return };
+
+        backfill.cursor = to;
+        backfill.copies.forget_before(to);
+        if to == state.next_offset {
+            backfill.ready_runs_max = None;
+        }
+        self.forget_removed_bindings(pair, to, ctx);
+
+        ctx.touch(RowKey::Backfill(topic, subscription));
+        // Blocks below the cursor can now be pruned.
+        ctx.changed_topics.insert(topic);
+    }
+
+    /// Forgets the removed bindings that select nothing from `offset` on.
+    fn forget_removed_bindings(&mut self, (topic, id): BackfillId, offset: u64, ctx: &mut Context) {
+        let Some(state) = self.topics.get_mut(&topic) else { return };
+        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+
+        for number in state.forget_removed_bindings(id, offset) {
+            subscription.binding_count = subscription.binding_count.saturating_sub(1);
+            ctx.touch(RowKey::Binding(topic, id, number));
+        }
+    }
+
+    /// Removes a topic without a backfill from the subscription's list, unless they are still bound.
+    fn unlink_if_unbound(&mut self, (topic, id): BackfillId) {
+        let is_bound = self.topics.get(&topic).is_some_and(|state| state.bindings.contains_key(&id));
+
+        if !is_bound && let Some(subscription) = self.subscriptions.get_mut(&id) {
+            subscription.topics.remove(&topic);
         }
     }
 
@@ -265,6 +333,9 @@ impl Shard {
     pub(crate) fn end_backfill(&mut self, pair: BackfillId, ctx: &mut Context) {
         let Some(topic) = self.topics.get_mut(&pair.0) else { return };
         if topic.backfills.remove(&pair.1).is_some() {
+            self.forget_removed_bindings(pair, u64::MAX, ctx);
+            self.unlink_if_unbound(pair);
+
             ctx.touch(RowKey::Backfill(pair.0, pair.1));
             ctx.changed_topics.insert(pair.0);
             self.schedule(TimerTask::Backfill(pair.0, pair.1));

@@ -99,10 +99,10 @@ impl Shard {
             } else if should_dead_letter && !was_evicted_before && (!is_repeat || ctx.overflow_budget.spend())
             {
                 simulation::reached("oldest message dead-lettered");
-                self.dead_letter_or_drop((id, position), removed, DeathReason::BacklogFull, ctx);
+                self.dead_letter_or_drop(id, removed, DeathReason::BacklogFull, ctx);
             } else if should_dead_letter {
                 // Bypass the dead-letter topic, which could overflow further subscriptions.
-                self.dead_letter_in_place((id, position), &removed, DeathReason::BacklogFull, ctx);
+                self.dead_letter_in_place(id, &removed, DeathReason::BacklogFull, ctx);
             } else {
                 simulation::reached("oldest message dropped");
                 self.finish_messages(id, removed, Outcome::Dropped { reason: DeathReason::BacklogFull }, ctx);

@@ -136,7 +136,7 @@ pub struct DeadLettersView {
     pub bytes: u64,
     /// Log time at which the oldest dead letter expires.
     pub next_expiry: Option<Millis>,
-    /// The dead letters are at their limit, so further failed messages are requeued.
+    /// The dead letters are at their limit, so the subscription refuses publishes.
     pub is_full: bool,
 }
 
@@ -145,7 +145,7 @@ impl Subscription {
         DeadLettersView {
             bytes: self.dead_letters.bytes,
             next_expiry: self.dead_letters.next_expiry(&self.config.dead_letters),
-            is_full: self.retains_dead_letters() && self.dead_letters_are_full(),
+            is_full: self.dead_letters_are_full(),
         }
     }
 
@@ -154,24 +154,13 @@ impl Subscription {
         self.config.dead_letters.messages_max > 0
     }
 
-    /// Whether the dead letters have reached their message or byte limit.
+    /// Whether the subscription retains dead letters, and they have reached their message or byte limit.
     pub(crate) fn dead_letters_are_full(&self) -> bool {
         let limits = &self.config.dead_letters;
-        self.counters.dead >= limits.messages_max || self.dead_letters.bytes >= limits.bytes_max
-    }
+        let is_at_limit =
+            self.counters.dead >= limits.messages_max || self.dead_letters.bytes >= limits.bytes_max;
 
-    /// How many of `count` messages, with `bytes` in total, fit within the dead-letter limits. `reserved` are messages
-    /// and bytes that will be added first. The last message may exceed the byte limit, so that
-    /// [`Self::dead_letters_are_full`] is exact.
-    pub(crate) fn room_for_dead_letters(&self, (count, bytes): (u64, u64), reserved: (u64, u64)) -> u64 {
-        let limits = &self.config.dead_letters;
-        let messages = count.min(limits.messages_max.saturating_sub(self.counters.dead + reserved.0));
-        let bytes_left = limits.bytes_max.saturating_sub(self.dead_letters.bytes + reserved.1);
-        if bytes_left >= bytes {
-            return if bytes_left > 0 { messages } else { 0 };
-        }
-        let fitting = (u128::from(bytes_left) * u128::from(count)).div_ceil(u128::from(bytes));
-        messages.min(u64::try_from(fitting).unwrap_or(u64::MAX))
+        is_at_limit && self.retains_dead_letters()
     }
 
     fn push_dead_letters(&mut self, mut dead_run: DeadRun, ctx: &mut Context) {
@@ -216,7 +205,7 @@ impl Subscription {
 impl Shard {
     /// Names of up to `max` subscriptions whose dead letters are at their limit.
     pub fn subscriptions_at_dead_letter_limit(&self, max: usize) -> Vec<&SubscriptionName> {
-        let full = self.subscriptions.values().filter(|s| !s.deleting && s.view_dead_letters().is_full);
+        let full = self.at_dead_letter_limit.iter().filter_map(|id| self.subscriptions.get(id));
         full.map(|subscription| &subscription.name).take(max).collect()
     }
 

@@ -1,33 +1,26 @@
 //! Dead-lettering: moves failed, expired or evicted messages to the subscription's dead-letter topic, or retains them
 //! in the subscription. The dead-letter topic refers to the original payloads; nothing is copied.
 //!
-//! A *block* is a topic's record of where consecutive messages are stored in the log. A *position* is the number of a message
-//! in its subscription.
+//! A *block* is a topic's record of where consecutive messages are stored in the log.
 
 use crate::message::finished::Outcome;
 use crate::message::options::MessageOptions;
 use crate::message::provenance::{Death, DeathReason};
 use crate::op::publishes::{RunView, Runs};
 use crate::shard::topic::Block;
-use crate::shard::{
-    Context, DelayedRun, QueuedRun, ReadyRun, RemovedRun, RoutingPlan, STEPS_PER_ROUTE, Shard,
-};
+use crate::shard::{Context, RemovedRun, RoutingPlan, STEPS_PER_ROUTE, Shard};
 use quorate_types::simulation;
 use quorate_types::{Millis, Subject, SubscriptionId, TopicId};
-use std::time::Duration;
-
-/// Minimum delay for a failed message that cannot be dead-lettered, so that it does not fail again immediately.
-const RETRY_DELAY_MIN: Duration = Duration::from_secs(60);
 
 impl Shard {
-    /// Dead-letters or drops messages that were removed from the queue at `position`.
+    /// Dead-letters or drops messages that were removed from the queue.
     ///
     /// Expired messages are dropped unless `dead_letter_expired` is set. The messages go to the dead-letter topic if
     /// there is one, it is certain to store them, and the operation has enough of its work limit (its *steps*) left to
     /// route them. Otherwise [`Self::dead_letter_in_place`] handles them.
     pub(crate) fn dead_letter_or_drop(
         &mut self,
-        (id, position): (SubscriptionId, u64),
+        id: SubscriptionId,
         removed: impl Into<RemovedRun>,
         reason: DeathReason,
         ctx: &mut Context,
@@ -38,12 +31,11 @@ impl Shard {
             return self.finish_messages(id, removed, Outcome::Expired, ctx);
         }
         let Some(target) = self.dead_letter_topic(id) else {
-            return self.dead_letter_in_place((id, position), &removed, reason, ctx);
+            return self.dead_letter_in_place(id, &removed, reason, ctx);
         };
         let mut handled = 0;
         for (subject, block) in self.dead_letter_blocks(id, &removed, reason, ctx.now) {
             let part = removed.part(handled, u64::from(block.count));
-            let start = (id, position + handled);
             handled += part.count;
 
             let steps_before = ctx.steps_left();
@@ -54,7 +46,7 @@ impl Shard {
             ctx.spend_many(u32::try_from(routes).unwrap_or(u32::MAX));
             let Some(routing) = routing else {
                 simulation::reached("dead-letter topic stores nothing");
-                self.dead_letter_in_place(start, &part, reason, ctx);
+                self.dead_letter_in_place(id, &part, reason, ctx);
                 continue;
             };
             let offset = self.topics.get(&target).map_or(0, |topic| topic.next_offset);
@@ -69,50 +61,24 @@ impl Shard {
 
     /// Retains messages in their subscription as dead letters, or drops them if it retains none.
     ///
-    /// At the limit, failed messages are requeued. Expired and evicted messages cannot be requeued, so they exceed the
-    /// limit; the subscription then refuses publishes.
+    /// The messages are retained even beyond the limit, because a message that returned to the queue would break the
+    /// order of its key. The subscription then refuses publishes.
     pub(crate) fn dead_letter_in_place(
         &mut self,
-        (id, position): (SubscriptionId, u64),
+        id: SubscriptionId,
         removed: &RemovedRun,
         reason: DeathReason,
         ctx: &mut Context,
     ) {
         let Some(subscription) = self.subscriptions.get(&id) else { return };
-        if !subscription.retains_dead_letters() {
-            let outcome =
-                if reason == DeathReason::Expired { Outcome::Expired } else { Outcome::Dropped { reason } };
-            return self.finish_messages(id, *removed, outcome, ctx);
-        }
-        let retained = match reason {
-            DeathReason::Expired | DeathReason::BacklogFull => removed.count,
-            DeathReason::Rejected | DeathReason::MaxAttempts => {
-                let bytes = self.message_bytes(removed.topic, removed.offset, removed.count);
-                subscription.room_for_dead_letters((removed.count, bytes), (0, 0))
-            }
-        };
-        if retained > 0 {
-            self.retain_dead_letters(id, &removed.part(0, retained), reason, ctx);
-        }
-        if retained < removed.count {
-            simulation::reached("no room for a dead letter");
-            let rest = removed.part(retained, removed.count - retained);
-            self.retry_later((id, position + retained), rest, ctx);
-        }
-    }
 
-    /// Requeues failed messages at their positions, to be redelivered after the longest backoff, or after
-    /// [`RETRY_DELAY_MIN`] if that is longer.
-    fn retry_later(&mut self, (id, position): (SubscriptionId, u64), removed: RemovedRun, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-        if subscription.config.kind.has_sticky_keys() {
-            subscription.indexes.keys.record_requeue(removed.label.key, position);
+        if subscription.retains_dead_letters() {
+            self.retain_dead_letters(id, removed, reason, ctx);
+        } else if reason == DeathReason::Expired {
+            self.finish_messages(id, *removed, Outcome::Expired, ctx);
+        } else {
+            self.finish_messages(id, *removed, Outcome::Dropped { reason }, ctx);
         }
-        subscription.counters.redelivered += removed.count;
-        let due = ctx.now.after(subscription.config.backoff.longest_delay().max(RETRY_DELAY_MIN));
-        let run = ReadyRun { label: removed.label, ..removed.to_ready() };
-        subscription.put(position, QueuedRun::Delayed(DelayedRun { run, due }), ctx);
-        ctx.touch_subscription(id);
     }
 
     /// The subscription's dead-letter topic, if it has one and that topic exists.

@@ -29,7 +29,7 @@ impl Shard {
             if purged_count > 0 {
                 self.finish_messages(id, &run, Outcome::Purged, ctx);
             } else {
-                self.dead_letter_or_drop((id, position), &run, DeathReason::Expired, ctx);
+                self.dead_letter_or_drop(id, &run, DeathReason::Expired, ctx);
             }
         }
     }

@@ -56,7 +56,8 @@ impl Subscription {
 impl Shard {
     /// The topics that are bound to a subscription, ordered by ID.
     pub(crate) fn bound_topics(&self, subscription: &Subscription) -> Vec<&Topic> {
-        subscription.topics.iter().filter_map(|id| self.topics.get(id)).collect()
+        let topics = subscription.topics.iter().filter_map(|id| self.topics.get(id));
+        topics.filter(|topic| topic.bindings.contains_key(&subscription.id)).collect()
     }
 
     /// For each bound topic, the oldest offset that the subscription has not settled or not received yet. If the budget

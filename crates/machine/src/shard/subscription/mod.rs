@@ -112,10 +112,10 @@ pub(crate) struct Subscription {
     /// Each mark is stored in a row of its own.
     #[serde(skip)]
     pub(crate) marks: BTreeMap<MarkName, Mark>,
-    /// Topics that are bound to the subscription. Derived.
+    /// Topics that are bound to the subscription, or that it has a backfill from. Derived.
     #[serde(skip)]
     pub(crate) topics: BTreeSet<TopicId>,
-    /// Total number of bindings from all topics. Derived.
+    /// Total number of bindings from all topics, including removed ones that a backfill still needs. Derived.
     #[serde(skip)]
     pub(crate) binding_count: u32,
 }
@@ -270,7 +270,7 @@ impl Subscription {
 /// subscriptions. Deleted subscriptions do not count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ConfigCounts {
-    /// Subscriptions that can cause a publish to be refused.
+    /// Subscriptions that refuse publishes when their backlog is full.
     pub(crate) rejecting: u32,
     /// Subscriptions that count backlog bytes.
     pub(crate) tracking_bytes: u32,
@@ -290,7 +290,7 @@ impl ConfigCounts {
     }
 
     fn change(&mut self, config: &SubscriptionConfig, delta: i32) {
-        if config.backlog.rejects_publishes() || config.rejects_at_dead_letter_limit() {
+        if config.backlog.rejects_publishes() {
             self.rejecting = self.rejecting.saturating_add_signed(delta);
         }
         if config.backlog.tracks_bytes() {

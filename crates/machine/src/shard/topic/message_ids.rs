@@ -39,7 +39,9 @@ impl MessageIdRecord {
 pub(crate) struct MessageIds {
     /// Oldest first, with consecutive numbers.
     records: VecDeque<MessageIdRecord>,
-    /// Number of the next ID. The oldest record has the number `next_number - records.len()`.
+    /// Number of the oldest record, or `next_number` if there is no record.
+    first_number: u64,
+    /// Number of the next ID. While pages are being loaded, the records do not reach it yet.
     next_number: u64,
     /// IDs with lower numbers no longer match, regardless of the window.
     valid_from: u64,
@@ -50,7 +52,7 @@ pub(crate) struct MessageIds {
 impl MessageIds {
     /// Creates an empty set with the counters that [`Self::numbers`] returned.
     pub(crate) fn with_numbers((next_number, valid_from): (u64, u64)) -> Self {
-        Self { next_number, valid_from, ..Self::default() }
+        Self { first_number: next_number, next_number, valid_from, ..Self::default() }
     }
 
     /// The number of the next ID, and the lowest number that is still valid.
@@ -66,12 +68,8 @@ impl MessageIds {
         self.records.len() as u64
     }
 
-    fn first_number(&self) -> u64 {
-        self.next_number.saturating_sub(self.count())
-    }
-
     fn get(&self, number: u64) -> Option<&MessageIdRecord> {
-        self.records.get(usize::try_from(number.checked_sub(self.first_number())?).ok()?)
+        self.records.get(usize::try_from(number.checked_sub(self.first_number)?).ok()?)
     }
 
     /// Returns the record for this ID if the message was stored within the window.
@@ -83,7 +81,7 @@ impl MessageIds {
     /// Number of the oldest ID within the window.
     fn window_start(&self, window: Duration, now: Millis) -> u64 {
         let expired = self.records.partition_point(|record| record.stored_at.after(window) <= now);
-        self.valid_from.max(self.first_number() + expired as u64)
+        self.valid_from.max(self.first_number + expired as u64)
     }
 
     /// Counts the IDs within the window.
@@ -101,8 +99,10 @@ impl MessageIds {
 
     /// Removes the oldest record and returns its page number.
     fn pop(&mut self) -> Option<u64> {
-        let number = self.first_number();
+        let number = self.first_number;
         let record = self.records.pop_front()?;
+        self.first_number += 1;
+
         if self.by_id.get(&record.id) == Some(&number) {
             self.by_id.remove(&record.id);
         }
@@ -131,19 +131,19 @@ impl MessageIds {
     /// When the oldest record can be removed; 0 means immediately.
     pub(crate) fn next_expiry(&self, window: Option<Duration>) -> Option<Millis> {
         let oldest = self.records.front()?;
-        let is_valid = self.first_number() >= self.valid_from;
+        let is_valid = self.first_number >= self.valid_from;
         Some(window.filter(|_| is_valid).map_or(Millis::new(0), |window| oldest.stored_at.after(window)))
     }
 
     /// Numbers of the pages that contain records.
     pub(crate) fn pages(&self) -> impl Iterator<Item = u64> + use<> {
-        let pages = self.first_number() / IDS_PER_PAGE..self.next_number.div_ceil(IDS_PER_PAGE);
+        let pages = self.first_number / IDS_PER_PAGE..self.next_number.div_ceil(IDS_PER_PAGE);
         pages.take(if self.is_empty() { 0 } else { usize::MAX })
     }
 
     /// Returns the number of the first record in `begin..end`, and all records in that range.
     pub(crate) fn range(&self, begin: u64, end: u64) -> (u64, Vec<MessageIdRecord>) {
-        let first = begin.max(self.first_number());
+        let first = begin.max(self.first_number);
         (first, (first..end.min(self.next_number)).map_while(|number| self.get(number).copied()).collect())
     }
 
@@ -153,9 +153,13 @@ impl MessageIds {
         let last = first.checked_add(ids.len() as u64).and_then(|end| end.checked_sub(1));
         let in_page = |number: u64| number / IDS_PER_PAGE == page;
         // This page must start where the loaded records end.
-        let is_contiguous = self.newest_number().is_none_or(|newest| newest.checked_add(1) == Some(first));
-        if !in_page(first) || !last.is_some_and(in_page) || !is_contiguous {
+        let is_contiguous = self.is_empty() || self.end_number() == first;
+        if ids.is_empty() || !in_page(first) || !last.is_some_and(in_page) || !is_contiguous {
             return false;
+        }
+
+        if self.is_empty() {
+            self.first_number = first;
         }
         for (number, record) in (first..).zip(ids) {
             if self.records.back().is_some_and(|newest| newest.stored_at > record.stored_at) {
@@ -169,19 +173,18 @@ impl MessageIds {
 
     /// Whether the loaded records reach up to the most recently assigned number.
     pub(crate) fn is_complete(&self) -> bool {
-        self.valid_from <= self.next_number
-            && self.newest_number().is_none_or(|newest| newest.checked_add(1) == Some(self.next_number))
+        self.valid_from <= self.next_number && self.end_number() == self.next_number
     }
 
-    /// Number of the newest record. `by_id` has it, because no record with the same ID has a higher number.
-    fn newest_number(&self) -> Option<u64> {
-        self.records.back().and_then(|record| self.by_id.get(&record.id)).copied()
+    /// The number that follows the newest record.
+    fn end_number(&self) -> u64 {
+        self.first_number + self.count()
     }
 
     /// Whether the records are complete and ordered by time, and `by_id` matches them.
     pub(crate) fn is_consistent(&self) -> bool {
         let by_id: BTreeMap<KeyHash, u64> =
-            self.records.iter().map(|k| k.id).zip(self.first_number()..).collect();
+            self.records.iter().map(|k| k.id).zip(self.first_number..).collect();
         self.is_complete() && by_id == self.by_id && self.records.iter().map(|k| k.stored_at).is_sorted()
     }
 }

@@ -29,6 +29,7 @@ use origin::Origin;
 use quorate_types::{Filter, Millis, Selector, SubscriptionId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use timestamps::Timestamps;
 
 /// The most blocks that one search for the newest messages visits, to bound its cost.
@@ -132,6 +133,15 @@ pub(crate) struct Binding {
     pub(crate) from: u64,
 }
 
+/// A binding that was removed before the subscription's backfill had passed its last message. It is kept until then, so
+/// that a message reaches every subscription that matched it when it was published.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RemovedBinding {
+    pub(crate) selector: Selector,
+    /// The offsets that the binding selects.
+    pub(crate) offsets: Range<u64>,
+}
+
 /// A topic: its settings, its bindings and its retained blocks.
 ///
 /// The fields that every publish reads come first and are adjacent in memory. This reduces cache misses when a
@@ -153,7 +163,7 @@ pub(crate) struct Topic {
     pub(crate) backfills: BTreeMap<SubscriptionId, Backfill>,
     pub(crate) config: TopicConfig,
     /// The topic was deleted. It has no bindings and the default settings, and cannot be found by its name. It remains
-    /// until the subscriptions have settled its messages.
+    /// until the subscriptions have received and settled its messages.
     pub(crate) is_deleted: bool,
     /// First offsets of blocks that only retention or a backfill still needs: they have no unsettled message and no
     /// newest message of a key. Derived.
@@ -176,6 +186,8 @@ pub(crate) struct Topic {
     pub(crate) message_ids: MessageIds,
     /// Topics that have a binding to this one. Derived.
     pub(crate) sources: BTreeSet<TopicId>,
+    /// By subscription and binding number.
+    pub(crate) removed_bindings: BTreeMap<(SubscriptionId, u64), RemovedBinding>,
     pub(crate) id: TopicId,
     pub(crate) name: TopicName,
 }
@@ -196,6 +208,7 @@ impl Topic {
             backfills: BTreeMap::new(),
             message_ids: MessageIds::default(),
             sources: BTreeSet::new(),
+            removed_bindings: BTreeMap::new(),
             blocks: BTreeMap::new(),
             key_index: KeyIndex::default(),
             superseded: SupersededBlocks::default(),
@@ -213,6 +226,11 @@ impl Topic {
     /// Whether the topic has a binding to a subscription or to another topic.
     pub(crate) fn has_bindings(&self) -> bool {
         !self.bindings.is_empty() || !self.topic_bindings.is_empty()
+    }
+
+    /// Whether the topic was deleted, and none of its state is still needed.
+    pub(crate) fn can_be_removed(&self) -> bool {
+        self.is_deleted && self.blocks.is_empty() && self.message_ids.is_empty() && self.backfills.is_empty()
     }
 
     /// Whether the topic retains messages that all subscriptions have settled.

@@ -13,6 +13,7 @@ mod merge_blocks;
 mod message_ids;
 mod namespaces;
 mod quotas;
+mod replays;
 mod restore;
 mod rules;
 mod scenarios;

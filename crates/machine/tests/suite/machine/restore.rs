@@ -4,10 +4,12 @@
 //! A shard is restored in numbered steps. A token identifies the restore that a step belongs to.
 
 use crate::common::{self, Driver, SHARD, Step};
+use crate::properties::backup::backup_and_restore;
 use bytes::Bytes;
 use quorate_machine::{
-    Answer, EncodedRow, Envelope, KeyHash, NamespaceRestore, Op, Origin, Reply, Restore, RestoreError,
-    RestoreStep, RestoreToken, SessionOp, ShardBackup, ShardOp, SystemOp,
+    Answer, EncodedRow, Envelope, KeyHash, MessageOptions, NamespaceRestore, Op, Origin, Reply, Restore,
+    RestoreError, RestoreStep, RestoreToken, SessionOp, ShardBackup, ShardOp, SubscriptionConfig,
+    SubscriptionKind, SystemOp, TopicConfig, Verdict,
 };
 use quorate_types::{NamespaceId, NamespaceName, ProducerName, Reason, ShardPlace};
 use std::time::Duration;
@@ -49,7 +51,7 @@ fn restoring_shard_accepts_only_its_restore_steps_in_order() {
     let mut target = Driver::new(SHARD);
     let session = target.hello(1, 1);
     step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
-    let create = common::create_topic("other", quorate_machine::TopicConfig::default());
+    let create = common::create_topic("other", TopicConfig::default());
     assert_eq!(reason(target.run(session, create).0), Reason::NamespaceRestoring);
     assert_eq!(reason(target.run_leader(ShardOp::CloseShard { revision: 9 }).0), Reason::NamespaceRestoring);
     assert_eq!(reason(step(&mut target, OTHER, 1, RestoreStep::End)), Reason::InvalidArgument);
@@ -65,6 +67,46 @@ fn restoring_shard_accepts_only_its_restore_steps_in_order() {
     let taken = step(&mut target, TOKEN, 1, RestoreStep::Rows(backup.rows)).unwrap();
     assert!(matches!(taken, Answer::Restored { next: 2, .. }));
     target.check();
+}
+
+#[test]
+fn state_with_several_pages_of_each_kind_is_restored() {
+    // The largest pages cover 1,024 messages.
+    const MESSAGES: u64 = 2_100;
+
+    let (mut driver, session) = Driver::shard();
+    let message_id_window = Some(Duration::from_secs(3_600));
+    let topic = TopicConfig { message_id_window, compacted: true, ..TopicConfig::default() };
+    let subscription = SubscriptionConfig { kind: SubscriptionKind::KeyShared, ..common::without_backoff() };
+    driver.run_ok(session, common::create_topic("t", topic));
+    driver.run_ok(session, common::create_subscription("s", subscription));
+    driver.run_ok(session, common::bind("t", "s", "#"));
+
+    let open = SessionOp::OpenProducer {
+        producer: ProducerName::parse("p").unwrap(),
+        instance: None,
+        timeout: Duration::from_secs(3_600),
+        owner: KeyHash::NONE,
+    };
+    driver.run_leader(open).0.unwrap();
+    let producer = driver.machine.last_session();
+
+    let mut publishes = Vec::new();
+    for number in 0..MESSAGES {
+        let hash = KeyHash::of(&number.to_le_bytes());
+        let options = MessageOptions { key: hash, message_id: hash, ..MessageOptions::default() };
+        publishes.push(driver.publish_with_step(producer, "t", &[("a", 1, options)]));
+    }
+    driver.apply(&publishes);
+
+    let (consumer, _) = driver.attach(session, 1, "s", 1_000);
+    assert_eq!(driver.settle(consumer, 0, 999, 1, Verdict::Reject).0.settled, 1_000);
+
+    let (restored, _) = backup_and_restore(&driver, 1_000, 10_000);
+    let topic = restored.topic_view("t");
+    let counters = restored.subscription("s").counters;
+    assert_eq!([topic.message_ids, topic.keys], [MESSAGES; 2]);
+    assert_eq!([counters.dead, counters.ready], [1_000, MESSAGES - 1_000]);
 }
 
 #[test]

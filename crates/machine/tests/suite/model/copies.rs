@@ -26,16 +26,19 @@ impl Copies {
         self.skipped.extend(pairs.map(|(_, other)| *other));
     }
 
-    /// Forgets the copies in a topic before it is replayed.
-    pub(crate) fn start_replay(&mut self, topic: &str) {
-        self.skipped.retain(|location| location.topic != topic);
-        self.alternatives.retain(|(first, _)| first.topic != topic);
+    /// Forgets the copies in a topic below offset `end`, before they are replayed.
+    pub(crate) fn start_replay(&mut self, topic: &str, end: u64) {
+        let is_replayed = |location: &Location| location.topic == topic && location.offset < end;
+
+        self.skipped.retain(|location| !is_replayed(location));
+        self.alternatives.retain(|(first, _)| !is_replayed(first));
     }
 
-    /// Forgets a deleted topic, whose name can be used again.
-    pub(crate) fn forget_topic(&mut self, topic: &str) {
-        self.start_replay(topic);
-        self.alternatives.retain(|(_, other)| other.topic != topic);
+    pub(crate) fn rename_topic(&mut self, old: &'static str, new: &'static str) {
+        let renamed = |at: Location| if at.topic == old { Location { topic: new, ..at } } else { at };
+
+        self.skipped = self.skipped.iter().copied().map(renamed).collect();
+        self.alternatives = self.alternatives.iter().map(|(a, b)| (renamed(*a), renamed(*b))).collect();
     }
 }
 

@@ -3,15 +3,11 @@
 use crate::common;
 use crate::model::backlog::MESSAGE_BYTES;
 use crate::model::pair::{SUBSCRIPTIONS, TOPICS};
-use crate::model::requeue::longest_backoff;
 use crate::model::shard::{Model, static_name};
 use crate::model::subscription::{Message, MessageState, ModelSubscription};
-use quorate_machine::{Answer, DeadLetterRange, DeathReason, PublishView, SubscriptionKind, WhenFull};
+use quorate_machine::{Answer, DeadLetterRange, DeathReason, PublishView};
 use quorate_types::Reason;
 use std::collections::BTreeSet;
-
-/// The minimum delay of a failed message that is requeued because the dead letters are at their limit.
-const RETRY_DELAY_MIN_MS: u64 = 60_000;
 
 impl ModelSubscription {
     fn has_room_for_dead_letter(&self) -> bool {
@@ -57,8 +53,7 @@ impl Model {
         reached.iter().any(|topic| self.retained.contains(topic) || selected(topic) || compacted(topic))
     }
 
-    /// Keeps a message in its subscription as a dead letter. At the limit, a failed message is requeued with a delay
-    /// instead. A subscription that keeps no dead letters drops the message.
+    /// Keeps a message in its subscription as a dead letter. A subscription that keeps none drops the message.
     pub(crate) fn dead_letter_in_place(
         &mut self,
         queue: &'static str,
@@ -66,20 +61,10 @@ impl Model {
         attempts: u32,
         reason: DeathReason,
     ) {
-        let state = self.subscriptions.get_mut(queue).unwrap();
-        let failed = matches!(reason, DeathReason::Rejected | DeathReason::MaxAttempts);
-        let keeps = state.config.dead_letters.messages_max > 0;
-        if state.has_room_for_dead_letter() || (keeps && !failed) {
+        if self.subscriptions[queue].config.dead_letters.messages_max > 0 {
             return self.retain_dead_letter(queue, position, attempts, reason);
         }
-        if keeps {
-            let keyed = state.config.kind == SubscriptionKind::KeyShared;
-            let due = self.now + longest_backoff(&state.config).max(RETRY_DELAY_MIN_MS);
-            if keyed && state.messages[position].options.key.is_some() {
-                self.requeued.push((queue, position));
-            }
-            return self.set_state(queue, position, MessageState::Delayed { attempts, due });
-        }
+
         let place =
             if reason == DeathReason::Expired { MessageState::Expired } else { MessageState::Dropped };
         self.set_state(queue, position, place);
@@ -102,13 +87,10 @@ impl Model {
         );
     }
 
-    /// Refuses a publish for a subscription that dead-letters expired or evicted messages and has no room for them.
+    /// Refuses a publish for a subscription that has no room for dead letters.
     pub(crate) fn check_dead_letter_limits(&self, publish: &PublishView<'_>) -> Result<(), Reason> {
         let refuses = |queue: &&ModelSubscription| {
-            let config = &queue.config;
-            (config.dead_letter_expired || config.backlog.when_full == WhenFull::DeadLetterOldest)
-                && config.dead_letters.messages_max > 0
-                && !queue.has_room_for_dead_letter()
+            queue.config.dead_letters.messages_max > 0 && !queue.has_room_for_dead_letter()
         };
         for run in publish.runs {
             for topic in self.reached(static_name(&TOPICS, publish.topic), run.subject) {
@@ -146,9 +128,7 @@ impl Model {
             for (number, position) in self.subscriptions[name].dead_letters(range) {
                 let queue = &self.subscriptions[name];
                 let message = queue.messages[position].clone();
-                let topic =
-                    self.topics.iter().find(|(_, (id, _))| *id == message.topic).map(|(name, _)| *name);
-                let backfill_cursor = topic.and_then(|topic| queue.cursors.get(topic));
+                let backfill_cursor = queue.cursors.get(self.backfill_name(message.topic));
                 if backfill_cursor.is_some_and(|cursor| *cursor <= message.offset) {
                     continue;
                 }

@@ -47,10 +47,6 @@ pub(crate) fn lease_deadline(config: &SubscriptionConfig, now: u64) -> Option<u6
     config.lease_timeout.map(|timeout| now + u64::try_from(timeout.as_millis()).unwrap())
 }
 
-pub(crate) fn longest_backoff(config: &SubscriptionConfig) -> u64 {
-    backoff(config, 1_000)
-}
-
 /// Whether a verdict is refused after an earlier message with the same key was requeued.
 pub(crate) fn completes(verdict: Verdict) -> bool {
     matches!(verdict, Verdict::Ack | Verdict::Reject | Verdict::Extend)

@@ -61,12 +61,13 @@ impl Model {
             message.state = MessageState::Purged;
             messages += 1;
         }
+        queue.cursors.clear();
+        queue.removed_bindings.clear();
         for ((_, topic), start) in topics.into_iter().zip(starts) {
             let queue = self.subscription_mut(name)?;
             let bindings = queue.bindings.iter_mut().filter(|((t, _), _)| *t == topic);
             bindings.for_each(|(_, from)| *from = start);
-            queue.cursors.insert(topic, start);
-            queue.copies.start_replay(topic);
+            queue.rewind(topic, start);
             self.backfill(name, topic);
         }
         Ok(Answer::Purged { messages })

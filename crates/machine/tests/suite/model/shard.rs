@@ -115,14 +115,14 @@ impl Model {
             }
             ShardOp::Unbind { topic, subscription, selector } => {
                 let binding = self.binding(topic.as_str(), selector);
-                let queue = self.subscription_mut(subscription.as_str())?;
-                let binding = binding?;
-                queue.bindings.remove(&binding).ok_or(Reason::BindingNotFound)?;
-                if !queue.bindings.keys().any(|(t, _)| *t == binding.0) {
-                    queue.cursors.remove(binding.0);
+                self.subscription_mut(subscription.as_str())?;
+                let (topic, filter) = binding?;
+                let end = self.topics[topic].1.len() as u64;
+                if !self.subscription_mut(subscription.as_str())?.unbind(topic, filter, end) {
+                    return Err(Reason::BindingNotFound);
                 }
-                self.update_backfill(static_name(&SUBSCRIPTIONS, subscription.as_str()), binding.0);
-                self.delete_if_unused(binding.0);
+                self.update_backfill(static_name(&SUBSCRIPTIONS, subscription.as_str()), topic);
+                self.delete_if_unused(topic);
                 Ok(Answer::Done)
             }
             &ShardOp::Attach { consumer, ref subscription, credit, priority, identity, mode } => {
@@ -240,8 +240,7 @@ impl Model {
         };
         queue.bindings.insert((topic, filter), from);
         if first {
-            queue.cursors.insert(topic, from);
-            queue.copies.start_replay(topic);
+            queue.rewind(topic, from);
         }
         self.update_backfill(static_name(&SUBSCRIPTIONS, name), topic);
         Ok(Answer::Done)
@@ -259,7 +258,8 @@ impl Model {
 
     /// Advances a backfill cursor until it reaches the end or a message that the leader must scan.
     pub(crate) fn backfill(&mut self, name: &'static str, topic: &'static str) {
-        let Some((id, stored)) = self.topics.get(topic) else { return };
+        let Some((id, stored)) = self.backfill_source(topic) else { return };
+        let stored = stored.to_vec();
         let (ttl, now) = (self.ttl.get(topic).copied(), self.now);
         let Some(queue) = self.subscriptions.get_mut(name) else { return };
         while let Some(at) = queue.cursors.get(topic).copied() {
@@ -269,20 +269,18 @@ impl Model {
                 }
                 return;
             }
-            if self.unretained.contains(&(*id, at)) {
+            if self.unretained.contains(&(id, at)) {
                 queue.cursors.insert(topic, at + 1);
                 continue;
             }
-            let mut begun =
-                queue.bindings.iter().filter(|((t, _), from)| *t == topic && **from <= at).peekable();
+            let filters: Vec<&str> = queue.filters_at(topic, at).collect();
             let next = &stored[usize::try_from(at).unwrap()];
             let needs_scan = next.timed || (queue.needs_options() && !next.is_dead_letter);
-            if begun.peek().is_some()
-                && (needs_scan || !begun.any(|((_, filter), _)| common::selector(filter).matches_all()))
-            {
+            let matches_all = filters.iter().any(|filter| common::selector(filter).matches_all());
+            if !filters.is_empty() && (needs_scan || !matches_all) {
                 return;
             }
-            queue.advance_cursor(*id, topic, next, (ttl, now));
+            queue.advance_cursor(id, topic, next, (ttl, now));
         }
     }
 
@@ -293,7 +291,8 @@ impl Model {
         subscription: SubscriptionId,
         (from, to): (u64, u64),
     ) {
-        let (name, (_, stored)) = self.topics.iter().find(|(_, (id, _))| *id == topic).unwrap();
+        let name = self.backfill_name(topic);
+        let stored = self.backfill_source(name).unwrap().1.to_vec();
         let (ttl, now) = (self.ttl.get(name).copied(), self.now);
         let (queue, state) = self.subscriptions.iter_mut().find(|(_, q)| q.id == subscription).unwrap();
         assert_eq!(state.cursors[name], from);
@@ -304,7 +303,7 @@ impl Model {
                 state.advance_cursor(topic, name, &stored[usize::try_from(offset).unwrap()], (ttl, now));
             }
         }
-        let (queue, name) = (*queue, *name);
+        let queue = *queue;
         self.backfill(queue, name);
     }
 
@@ -315,7 +314,7 @@ impl Model {
 
     /// Whether a backfill is waiting for a scan by the leader.
     pub(crate) fn has_scan(&self) -> bool {
-        let end = |topic: &str| self.topics[topic].1.len() as u64;
+        let end = |topic: &str| self.backfill_source(topic).unwrap().1.len() as u64;
         self.subscriptions.values().any(|queue| queue.cursors.iter().any(|(topic, at)| *at < end(topic)))
     }
 

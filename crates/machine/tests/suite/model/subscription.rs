@@ -76,6 +76,14 @@ impl Message {
     }
 }
 
+/// A removed binding, and the offsets that it still selects.
+#[derive(Clone, Debug)]
+pub(crate) struct RemovedBinding {
+    pub(crate) topic: &'static str,
+    pub(crate) filter: &'static str,
+    pub(crate) offsets: std::ops::Range<u64>,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ModelSubscription {
     pub(crate) name: &'static str,
@@ -83,6 +91,8 @@ pub(crate) struct ModelSubscription {
     pub(crate) messages: Vec<Message>,
     /// The first offset that each (topic, filter) binding selects.
     pub(crate) bindings: BTreeMap<(&'static str, &'static str), u64>,
+    /// Bindings that were removed ahead of a backfill's cursor.
+    pub(crate) removed_bindings: Vec<RemovedBinding>,
     /// The next offset to backfill for each topic that is being backfilled.
     pub(crate) cursors: BTreeMap<&'static str, u64>,
     pub(crate) copies: Copies,
@@ -138,7 +148,48 @@ impl ModelSubscription {
         }
         let header = message.has_header.then_some(("k", &b"v"[..]));
         let selects = |filter: &str| common::selector(filter).matches(&message.subject, header.into_iter());
-        self.bindings.iter().any(|((t, filter), from)| *t == topic && *from <= offset && selects(filter))
+        self.filters_at(topic, offset).any(selects)
+    }
+
+    /// The filters that apply to an offset.
+    pub(crate) fn filters_at(&self, topic: &str, offset: u64) -> impl Iterator<Item = &'static str> {
+        let current = self.bindings.iter().filter(move |((t, _), from)| *t == topic && **from <= offset);
+        let removed =
+            self.removed_bindings.iter().filter(move |b| b.topic == topic && b.offsets.contains(&offset));
+
+        current.map(|((_, filter), _)| *filter).chain(removed.map(|binding| binding.filter))
+    }
+
+    /// Removes a binding from a topic whose next offset is `end`. Returns whether it existed.
+    pub(crate) fn unbind(&mut self, topic: &'static str, filter: &'static str, end: u64) -> bool {
+        let Some(from) = self.bindings.remove(&(topic, filter)) else { return false };
+
+        if self.cursors.contains_key(topic) {
+            self.removed_bindings.push(RemovedBinding { topic, filter, offsets: from..end });
+        }
+        true
+    }
+
+    /// Starts a backfill at `from`, or moves a running one back there.
+    pub(crate) fn rewind(&mut self, topic: &'static str, from: u64) {
+        let passed = self.cursors.get(topic).copied().unwrap_or(u64::MAX);
+
+        for binding in self.removed_bindings.iter_mut().filter(|binding| binding.topic == topic) {
+            binding.offsets.start = binding.offsets.start.max(passed);
+        }
+        self.copies.start_replay(topic, passed);
+        self.cursors.insert(topic, from.min(passed));
+    }
+
+    /// Moves the backfill of a deleted topic to another name, because a new topic can take the old one.
+    pub(crate) fn rename_topic(&mut self, old: &'static str, new: &'static str) {
+        for binding in self.removed_bindings.iter_mut().filter(|binding| binding.topic == old) {
+            binding.topic = new;
+        }
+        if let Some(cursor) = self.cursors.remove(old) {
+            self.cursors.insert(new, cursor);
+        }
+        self.copies.rename_topic(old, new);
     }
 
     /// Whether a binding selects the subject, ignoring header conditions.

@@ -2,7 +2,7 @@
 
 use crate::common;
 use crate::model::copies::Location;
-use crate::model::pair::{FILTERS, TOPICS};
+use crate::model::pair::{FILTERS, SUBSCRIPTIONS, TOPICS};
 use crate::model::requeue::ExpectedProvenance;
 use crate::model::shard::{Model, static_name};
 use crate::model::subscription::ModelSubscription;
@@ -71,7 +71,9 @@ impl Model {
         }
 
         let (id, messages) = self.topics.remove(name).ok_or(Reason::TopicNotFound)?;
-        self.deleted_topics.insert(id, DeletedTopic { name, messages });
+        let end = messages.len() as u64;
+        let backfill_name: &'static str = format!("{name} (deleted {id})").leak();
+        self.deleted_topics.insert(id, DeletedTopic { name, backfill_name, messages });
         self.ttl.remove(name);
         self.auto_created.remove(name);
         self.retained.remove(name);
@@ -83,9 +85,13 @@ impl Model {
         self.alternates.remove(name);
 
         for queue in self.subscriptions.values_mut() {
-            queue.bindings.retain(|(topic, _), _| *topic != name);
-            queue.cursors.remove(name);
-            queue.copies.forget_topic(name);
+            for filter in FILTERS {
+                queue.unbind(name, filter, end);
+            }
+            queue.rename_topic(name, backfill_name);
+        }
+        for queue in SUBSCRIPTIONS {
+            self.backfill(queue, backfill_name);
         }
 
         let sources: Vec<&'static str> =
@@ -112,6 +118,18 @@ impl Model {
     pub(crate) fn all_topics(&self) -> impl Iterator<Item = (TopicId, &Vec<StoredMessage>)> {
         let live = self.topics.values().map(|(id, messages)| (*id, messages));
         live.chain(self.deleted_topics.iter().map(|(id, topic)| (*id, &topic.messages)))
+    }
+
+    /// The name under which subscriptions record their backfills from a topic, which may be deleted.
+    pub(crate) fn backfill_name(&self, topic: TopicId) -> &'static str {
+        let live = self.topics.iter().find(|(_, (id, _))| *id == topic);
+        live.map_or_else(|| self.deleted_topics[&topic].backfill_name, |(name, _)| name)
+    }
+
+    /// The id and the messages of the topic with this [`Self::backfill_name`].
+    pub(crate) fn backfill_source(&self, name: &str) -> Option<(TopicId, &[StoredMessage])> {
+        let mut topics = self.all_topics().map(|(id, messages)| (id, messages.as_slice()));
+        topics.find(|(id, _)| self.backfill_name(*id) == name)
     }
 
     fn set_retained(&mut self, name: &'static str, config: &TopicConfig) {
@@ -327,6 +345,7 @@ impl Model {
 #[derive(Clone, Debug)]
 pub(crate) struct DeletedTopic {
     pub(crate) name: &'static str,
+    backfill_name: &'static str,
     messages: Vec<StoredMessage>,
 }
 

@@ -68,8 +68,7 @@ fn subscriptions(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let help = "Approximate bytes of the dead letters in the subscription";
     page.gauges("quorate_subscription_dead_letters_bytes", help, each(|s| Some(s.dead_letters.bytes)))?;
     let full = each(|s| Some(s.dead_letters.is_full.into()));
-    let help =
-        "1 while the subscription's dead letters are at their limit, so that failed messages are requeued";
+    let help = "1 while the subscription's dead letters are at their limit, so that it refuses publishes";
     page.gauges("quorate_subscription_dead_letters_full", help, full)?;
     let expiries = each(|s| Some(s.dead_letters.next_expiry?.get() / 1_000));
     let help = "Time at which the subscription's oldest dead letter expires, in seconds since 1970";

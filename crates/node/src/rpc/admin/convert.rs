@@ -186,6 +186,7 @@ pub(crate) fn subscription_details(
         shard,
     };
     let backfill = |backfill: &BackfillView| v1::Backfill {
+        paused: backfill.is_paused,
         topic: backfill.topic.to_string(),
         offset: backfill.offset,
         next_offset: backfill.next_offset,

@@ -163,7 +163,7 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
     if !group.dead_letters_full.is_empty() {
         let subscriptions = group.dead_letters_full.join(", ");
         let text = format!(
-            "{name}: dead letters are at their limit in {subscriptions}; messages that fail there return to the queue and are delivered again, and subscriptions that dead-letter expired or overflowing messages refuse publishes"
+            "{name}: dead letters are at their limit in {subscriptions}, so publishes that reach these subscriptions are refused"
         );
         let advice = "fix the consumers and run `quorate redrive SUBSCRIPTION`, or delete the dead letters with `quorate discard SUBSCRIPTION`";
         problems.push(problem(Severity::Warning, "DEAD_LETTERS_FULL", text, advice));

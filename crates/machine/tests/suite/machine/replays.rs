@@ -1,0 +1,86 @@
+//! Tests that a replay pauses while its subscription has enough ready messages, so that it needs bounded memory.
+
+use crate::common::{self, Driver, SHARD, sub};
+use quorate_machine::{MessageOptions, SeekTo, ShardOp, Start, TopicConfig, Verdict};
+use quorate_types::{Limits, SessionId};
+
+const RUNS_MAX: u32 = 10;
+const MESSAGES: u64 = 200;
+const MESSAGES_PER_SCAN: u64 = 4;
+
+/// A subscription that replays every second message of a topic, so that each of its messages is a run.
+fn start_replay() -> (Driver, SessionId) {
+    let mut driver = Driver::with_limits(SHARD, Limits { replay_runs_max: RUNS_MAX, ..Limits::default() });
+    let session = driver.hello(1, 1);
+
+    let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
+    driver.run_ok(session, common::create_topic("t", config));
+    publish_pairs(&mut driver, session, MESSAGES / 2);
+
+    driver.run_ok(session, common::create_subscription("s", common::without_backoff()));
+    driver.run_ok(session, common::bind_from("t", "s", &["a"], Start::Offset(0)));
+    (driver, session)
+}
+
+fn publish_pairs(driver: &mut Driver, session: SessionId, pairs: u64) {
+    for _ in 0..pairs {
+        driver.publish(session, "t", &[("a", 1), ("b", 1)]);
+    }
+}
+
+/// Scans as the leader does, until no scan is pending.
+fn scan(driver: &mut Driver) {
+    while let Some(scan) = driver.state().scans(None, 1).pop() {
+        let op = common::route_by_message(&scan, MESSAGES_PER_SCAN, |offset| {
+            (if offset % 2 == 0 { "a" } else { "b" }, None, MessageOptions::default())
+        });
+        driver.run_leader(op).0.unwrap();
+        driver.check();
+    }
+}
+
+fn assert_paused(driver: &Driver) {
+    let subscription = driver.subscription("s");
+
+    assert_eq!(subscription.counters.ready, u64::from(RUNS_MAX));
+    assert!(subscription.backfills[0].is_paused);
+    assert!(!driver.state().has_scan());
+}
+
+#[test]
+fn replay_pauses_and_delivers_everything_in_order_as_a_consumer_settles() {
+    let (mut driver, session) = start_replay();
+    scan(&mut driver);
+    assert_paused(&driver);
+
+    // Messages that are published during the pause belong to the replay too.
+    publish_pairs(&mut driver, session, MESSAGES / 2);
+    driver.machine = driver.reloaded();
+    assert_paused(&driver);
+
+    let (consumer, _) = driver.attach(session, 1, "s", 1);
+    while !driver.state().leases_of(consumer).is_empty() {
+        driver.settle_part(consumer, 0, 0, Verdict::Ack);
+        scan(&mut driver);
+        assert!(driver.subscription("s").counters.ready < u64::from(RUNS_MAX) + MESSAGES_PER_SCAN);
+    }
+
+    let acked: Vec<u64> = driver.finished.iter().map(|run| run.offset).collect();
+    assert_eq!(acked, (0..2 * MESSAGES).step_by(2).collect::<Vec<_>>());
+    assert!(driver.subscription("s").backfills.is_empty());
+}
+
+#[test]
+fn seek_restarts_or_ends_a_paused_replay() {
+    let (mut driver, session) = start_replay();
+    let seek = |start| ShardOp::Seek { subscription: sub("s"), to: SeekTo::Start(start) };
+    scan(&mut driver);
+
+    driver.run_ok(session, seek(Start::Offset(100)));
+    scan(&mut driver);
+    assert_paused(&driver);
+
+    driver.run_ok(session, seek(Start::Latest));
+    driver.check();
+    assert!(driver.subscription("s").backfills.is_empty());
+}
