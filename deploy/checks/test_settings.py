@@ -59,7 +59,8 @@ class Kubernetes(unittest.TestCase):
                     self.assertEqual((status, errors), (0, []), printed)
                     self.assertEqual(printed["node"], ordinal + 1)
                     self.assertEqual(len(printed["peers"]), first)
-                    self.assertEqual(printed["listen"], {"dashboard": "127.0.0.1:7441"} | objects.config()["listen"])
+                    defaults = {"dashboard": "127.0.0.1:7441", "amqp": "off"}
+                    self.assertEqual(printed["listen"], defaults | objects.config()["listen"])
                     self.assertEqual(printed["advertise"]["client"], environment_vars["QUORATE_ADVERTISE_CLIENT"])
 
     def test_every_variable_is_a_setting(self):
