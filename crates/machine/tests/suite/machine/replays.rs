@@ -1,6 +1,7 @@
 //! Tests that a replay pauses while its subscription has enough ready messages, so that it needs bounded memory.
 
 use crate::common::{self, Driver, SHARD, sub};
+use crate::properties::backup::backup_and_restore;
 use quorate_machine::{MessageOptions, SeekTo, ShardOp, Start, TopicConfig, Verdict};
 use quorate_types::{Limits, SessionId};
 
@@ -83,4 +84,24 @@ fn seek_restarts_or_ends_a_paused_replay() {
     driver.run_ok(session, seek(Start::Latest));
     driver.check();
     assert!(driver.subscription("s").backfills.is_empty());
+}
+
+#[test]
+fn paused_replay_of_a_removed_binding_continues_after_a_restore() {
+    let (mut driver, session) = start_replay();
+    scan(&mut driver);
+
+    let delete = ShardOp::DeleteTopic { topic: common::topic("t"), if_unused: false };
+    driver.run_ok(session, delete);
+
+    let (mut restored, _) = backup_and_restore(&driver, 50, 10_000);
+    assert_paused(&restored);
+
+    let session = restored.hello(1, 2);
+    restored.attach(session, 1, "s", 1_000);
+    scan(&mut restored);
+
+    let subscription = restored.subscription("s");
+    assert_eq!(subscription.counters.leased, MESSAGES / 2);
+    assert!(subscription.backfills.is_empty());
 }
