@@ -23,7 +23,7 @@ async fn command_output_matches_what_happens_to_messages() -> Result<()> {
     message_id_covers_one_message_and_duplicates_are_reported(&cluster).await?;
     mandatory_applies_to_producers(&cluster).await?;
     no_ack_and_count_use_up_no_extra_attempts(&cluster).await?;
-    refused_import_saves_remaining_messages_for_another_import(&cluster).await?;
+    repeated_import_continues_with_the_refused_line(&cluster).await?;
     publish_reports_a_discarded_message(&cluster).await?;
     rejected_message_stays_until_it_is_redriven(&cluster).await?;
     move_acks_only_stored_messages(&cluster).await?;
@@ -88,31 +88,24 @@ async fn no_ack_and_count_use_up_no_extra_attempts(cluster: &Cluster) -> Result<
     Ok(())
 }
 
-async fn refused_import_saves_remaining_messages_for_another_import(cluster: &Cluster) -> Result<()> {
+async fn repeated_import_continues_with_the_refused_line(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
     client.create_topic("copies", Default::default()).await?;
     let backlog = BacklogLimit { messages_max: Some(3), ..Default::default() };
     let three = SubscriptionConfig { backlog: Some(backlog), ..Default::default() };
     client.create_subscription("copies", three, &[("copies", "#")]).await?;
     let path = |name: &str| Ok::<_, anyhow::Error>(cluster.directory()?.join(name).display().to_string());
-    let (lines, rest) = (path("lines.jsonl")?, path("rest.jsonl")?);
+    let lines = path("lines.jsonl")?;
     let line = |payload: &str| format!("{{\"payload\":\"{payload}\"}}\n");
     std::fs::write(&lines, ["a", "b", "c", "d", "e"].map(line).concat())?;
-    let import = ["import", "copies", "--file", &lines, "--producer", "monday", "--rest", &rest];
-    let refused = async || -> Result<()> {
-        let (code, json) = run_json(cluster, &import).await?;
-        assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("BACKLOG_FULL")));
-        assert_eq!(std::fs::read_to_string(&rest)?, ["d", "e"].map(line).concat());
-        Ok(())
-    };
-    refused().await?;
+    let import = ["import", "copies", "--file", &lines, "--producer", "monday"];
+    let (code, json) = run_json(cluster, &import).await?;
+    assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("BACKLOG_FULL")));
+
+    // Once the backlog has room, the same import continues with the refused line.
     run_json(cluster, &["consume", "copies", "--count", "3"]).await?;
-    // The backlog has room now, but repeating the import must not store the messages that were written to the `--rest`
-    // file.
-    refused().await?;
-    let (_, json) =
-        run_json(cluster, &["import", "copies", "--file", &rest, "--producer", "monday-2"]).await?;
-    assert_eq!((&json[0]["messages"], &json[0]["duplicates"]), (&Value::from(2), &Value::from(0)));
+    let (_, json) = run_json(cluster, &import).await?;
+    assert_eq!((&json[0]["messages"], &json[0]["duplicates"]), (&Value::from(2), &Value::from(3)));
     let (_, consumed) = run_json(cluster, &["consume", "copies", "--count", "2"]).await?;
     assert_eq!(consumed.iter().map(|message| &message["payload"]).collect::<Vec<_>>(), ["d", "e"]);
     assert_eq!(cluster.counters("copies").await?.routed, 5);
@@ -122,7 +115,7 @@ async fn refused_import_saves_remaining_messages_for_another_import(cluster: &Cl
 async fn publish_reports_a_discarded_message(cluster: &Cluster) -> Result<()> {
     cluster.client(0)?.create_topic("nobody", Default::default()).await?;
     let (code, json) = run_json(cluster, &["publish", "nobody", "hello"]).await?;
-    assert_eq!((code, &json[0]["outcome"]), (Some(0), &Value::from("discarded")));
+    assert_eq!((code, &json[0]["error"]["code"]), (Some(1), &Value::from("UNROUTABLE")));
     Ok(())
 }
 

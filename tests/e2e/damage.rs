@@ -1,7 +1,10 @@
 //! Tests recovery from damaged or lost disks when no other node can supply the data.
 
-use crate::harness::{Cluster, Node, consume, numbered_payloads, publish, run, wait_until};
+use crate::harness::{Cluster, Node, consume, group, numbered_payloads, publish, run, wait_until};
 use anyhow::{Context, Result, ensure};
+use quorate_client::Client;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -25,23 +28,28 @@ fn damage(node: &Node, text: &str, change: impl Fn(&mut [u8])) -> Result<()> {
     anyhow::bail!("no log file contains {text:?}")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn single_node_keeps_its_cluster_and_data_when_a_bit_flips() -> Result<()> {
-    let mut cluster = Cluster::start(1).await?;
-    cluster.create_subscribed_topic("orders").await?;
-    let cluster_id = cluster.status().await?.cluster_id;
-    let confirmed = Arc::new(AtomicU64::new(0));
-    let published = publish(&cluster.client(0)?, "orders", numbered_payloads("p", 200), &confirmed).await?;
-    // Damage in the last write before a crash would look like a torn write.
-    cluster.create_subscribed_topic("later").await?;
-    cluster.nodes[0].kill().await?;
-    damage(&cluster.nodes[0], "p 000010", |bytes| bytes[bytes.len() - 1] ^= 1)?;
+/// Reads all files below a directory.
+fn read_files(directory: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
+    let mut files = BTreeMap::new();
+    for entry in std::fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            files.extend(read_files(&path)?);
+        } else {
+            files.insert(path.clone(), std::fs::read(path)?);
+        }
+    }
+    Ok(files)
+}
 
-    cluster.nodes[0].start()?;
-    cluster.wait_ready().await?;
-    assert_eq!(cluster.status().await?.cluster_id, cluster_id);
-    consume(&cluster.client(0)?, "orders", 200).await?.check(&[published])?;
-    cluster.finish().await
+/// Waits until `quorate cluster status` reports a problem, and returns its advice.
+async fn wait_for_problem(client: &Client, code: &str) -> Result<String> {
+    wait_until(code, async || {
+        let problems = client.status().await?.problems;
+        let problem = problems.iter().find(|problem| problem.code == code);
+        Ok(problem.with_context(|| format!("{problems:?}"))?.advice.clone())
+    })
+    .await
 }
 
 /// Starts a single node and publishes 100 messages, then "damaged message" in its own log entry, then 100 more.
@@ -57,18 +65,14 @@ async fn node_with_201_messages() -> Result<(Cluster, Vec<String>)> {
     Ok((cluster, parts.concat()))
 }
 
-/// Checks that the damaged node stops and names the remedy. Then recovers it, and checks that only the damaged message has lost its content.
+/// Recovers a stopped node, and checks that only the damaged message has lost its content.
 async fn recover_without_one_message(mut cluster: Cluster, mut payloads: Vec<String>) -> Result<()> {
     let directory = cluster.nodes[0].directory.display().to_string();
     let recover = ["cluster", "recover", "--data-dir", &directory];
+    let before = read_files(&cluster.nodes[0].directory)?;
     let preview = run(&recover).await?;
     ensure!(preview.code == Some(2) && preview.stdout.contains("1 log entries are damaged"), "{preview:?}");
-
-    cluster.nodes[0].start()?;
-    let status = cluster.nodes[0].wait(EXIT_TIMEOUT).await.context("the damaged node did not exit")?;
-    let log = cluster.nodes[0].log();
-    ensure!(status.code() == CANNOT_START, "the node exited with {status}:\n{log}");
-    ensure!(log.contains("quorate cluster recover"), "the error does not say what to do:\n{log}");
+    ensure!(read_files(&cluster.nodes[0].directory)? == before, "the dry run has changed the data directory");
 
     let recovered = run(&[&recover[..], &["--yes"]].concat()).await?;
     ensure!(recovered.code == Some(0), "{recovered:?}");
@@ -95,11 +99,18 @@ async fn unrepairable_node_stops_and_is_recovered_without_the_damaged_message() 
     damage(&cluster.nodes[0], "damaged message", |bytes| {
         bytes.iter_mut().rev().take(8).for_each(|byte| *byte = 0)
     })?;
+
+    // The checkpoint does not include the entry, so the shard cannot start without it.
+    cluster.nodes[0].start()?;
+    let status = cluster.nodes[0].wait(EXIT_TIMEOUT).await.context("the damaged node did not exit")?;
+    let log = cluster.nodes[0].log();
+    ensure!(status.code() == CANNOT_START, "the node exited with {status}:\n{log}");
+    ensure!(log.contains("quorate cluster recover"), "the error does not say what to do:\n{log}");
     recover_without_one_message(cluster, payloads).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_with_a_destroyed_record_header_is_recovered() -> Result<()> {
+async fn single_node_with_a_destroyed_record_keeps_serving_and_can_be_recovered() -> Result<()> {
     let (mut cluster, payloads) = node_with_201_messages().await?;
     // A clean shutdown writes a checkpoint, which includes the operations of the destroyed entry.
     cluster.nodes[0].terminate(EXIT_TIMEOUT).await?;
@@ -109,6 +120,13 @@ async fn node_with_a_destroyed_record_header_is_recovered() -> Result<()> {
         let header = bytes.windows(salt.len()).rposition(|found| found == salt).unwrap_or(0);
         bytes[header..].fill(0);
     })?;
+
+    cluster.nodes[0].start()?;
+    cluster.wait_ready().await?;
+    wait_for_problem(&cluster.client(0)?, "ENTRIES_LOST").await?;
+    cluster.create_subscribed_topic("other").await?;
+    cluster.nodes[0].terminate(EXIT_TIMEOUT).await?;
+
     recover_without_one_message(cluster, payloads).await
 }
 
@@ -162,4 +180,130 @@ async fn cluster_that_lost_two_of_three_disks_is_recovered_from_the_third() -> R
     assert_ne!(cluster.status().await?.cluster_id, cluster_id);
     consume(&cluster.client(lost[0])?, "orders", 1_000).await?.check(&[published])?;
     cluster.finish().await
+}
+
+/// Starts three nodes and stops the last one. `before_publish` gets the second node while it is stopped. Then the first two
+/// confirm a message and stop.
+async fn message_on_two_of_three_disks(before_publish: impl FnOnce(&Node) -> Result<()>) -> Result<Cluster> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    cluster.wait_converged().await?;
+
+    cluster.nodes[1].terminate(EXIT_TIMEOUT).await?;
+    before_publish(&cluster.nodes[1])?;
+    cluster.nodes[1].start()?;
+    cluster.wait_ready().await?;
+
+    cluster.nodes[2].terminate(EXIT_TIMEOUT).await?;
+    publish(&cluster.client_of(0)?, "orders", vec!["the only message".to_owned()], &Arc::default()).await?;
+    // A linearizable read, so that the first node has applied the message.
+    cluster.client_of(0)?.describe_subscription("orders").await?;
+    cluster.nodes[1].kill().await?;
+    cluster.nodes[0].terminate(EXIT_TIMEOUT).await?;
+    Ok(cluster)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rule_10_node_with_only_its_identity_left_does_not_vote() -> Result<()> {
+    let mut cluster = message_on_two_of_three_disks(|_| Ok(())).await?;
+    let directory = cluster.nodes[1].directory.clone();
+    for path in
+        read_files(&directory)?.into_keys().filter(|path| !path.to_string_lossy().contains("identity"))
+    {
+        std::fs::remove_file(path)?;
+    }
+
+    cluster.nodes[1].start()?;
+    cluster.nodes[2].start()?;
+    wait_until("the node to notice its loss", async || {
+        ensure!(cluster.nodes[1].log().contains("the log is incomplete"));
+        Ok(())
+    })
+    .await?;
+
+    cluster.nodes[0].start()?;
+    cluster.wait_ready().await?;
+    assert_eq!(cluster.counters("orders").await?.ready, 1);
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replica_that_differs_after_a_disk_was_rolled_back_stops_and_keeps_its_data() -> Result<()> {
+    let mut old_files = BTreeMap::new();
+    let mut cluster =
+        message_on_two_of_three_disks(|node| read_files(&node.directory).map(|files| old_files = files))
+            .await?;
+    cluster.nodes[1].wipe()?;
+    for (path, bytes) in old_files {
+        std::fs::create_dir_all(path.parent().context("no directory")?)?;
+        std::fs::write(path, bytes)?;
+    }
+
+    cluster.nodes[1].start()?;
+    cluster.nodes[2].start()?;
+    publish(&cluster.client_of(2)?, "orders", numbered_payloads("later", 3), &Arc::default()).await?;
+
+    // The node exits if its system group differs too.
+    cluster.nodes[0].start()?;
+    wait_until("the node to notice the difference", async || {
+        ensure!(cluster.nodes[0].log().contains("differs from that of the other"));
+        Ok(())
+    })
+    .await?;
+    cluster.nodes[0].kill().await?;
+
+    let directory = cluster.nodes[0].directory.clone();
+    let rebuild = run(&["cluster", "rebuild", "--data-dir", &directory.display().to_string()]).await?;
+    ensure!(rebuild.code == Some(0), "{rebuild:?}");
+    cluster.nodes[0].start()?;
+    cluster.wait_ready().await?;
+    cluster.wait_converged().await?;
+
+    let has_message = |bytes: &Vec<u8>| bytes.windows(16).any(|text| text == b"the only message");
+    ensure!(
+        read_files(&directory.join("aside-1/log"))?.values().any(has_message),
+        "the message was not kept"
+    );
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shard_that_lost_two_disks_is_recovered_while_five_nodes_keep_running() -> Result<()> {
+    let mut cluster = Cluster::start(5).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    let published =
+        publish(&cluster.client(0)?, "orders", numbered_payloads("p", 500), &Arc::default()).await?;
+    cluster.expect_refusal(&["recover", "--group", "1", "--yes"], 1, "needs no recovery").await?;
+
+    // The default namespace is on the first three nodes.
+    let client = cluster.client_of(2)?;
+    wait_until("the third node to have all messages", async || {
+        let status = client.status().await?;
+        ensure!(group(&status, 1)?.replicas.iter().all(|replica| replica.lag == 0));
+        Ok(())
+    })
+    .await?;
+    for node in &mut cluster.nodes[..2] {
+        node.kill().await?;
+        node.wipe()?;
+    }
+    cluster.nodes[..2].iter_mut().try_for_each(Node::start)?;
+    wait_until("the advice to recover the group", async || {
+        ensure!(wait_for_problem(&client, "NO_MAJORITY").await?.contains("cluster recover --group 1"));
+        Ok(())
+    })
+    .await?;
+
+    cluster.run_command(&["recover", "--group", "1", "--yes"]).await?;
+    wait_until("the shard to have three replicas again", async || {
+        let status = client.status().await?;
+        ensure!(status.problems.is_empty() && group(&status, 2)?.voters.len() == 3, "{status:?}");
+        Ok(())
+    })
+    .await?;
+    consume(&cluster.client(0)?, "orders", 500).await?.check(&[published])?;
+    for node in &mut cluster.nodes {
+        node.kill().await?;
+    }
+    Ok(())
 }

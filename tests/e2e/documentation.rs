@@ -73,7 +73,7 @@ async fn run_page(page: &Path, addresses: &[String]) -> Result<()> {
             output_matches(&expected, &actual),
             "{place} printed:\n{actual}\nThe page shows:\n{expected}"
         );
-        let should_fail = expected.starts_with("error: ");
+        let should_fail = expected.lines().any(|line| line.starts_with("error: "));
         ensure!(output.status.success() != should_fail, "{place} ended with {}", output.status);
     }
     Ok(())

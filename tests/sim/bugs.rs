@@ -14,6 +14,7 @@ pub const BUGS: &[&str] = &[
     "retire a segment that is still in use",
     "an unreadable sector stops the node",
     "write rows ahead of the log",
+    "overlook the lost end of the log",
     // Consensus.
     "forget the vote",
     "vote with an empty disk",
@@ -42,6 +43,7 @@ pub const BUGS: &[&str] = &[
     "a message forwarded by two paths is stored twice",
     "a snapshot loses session sequence numbers",
     "accept a fenced producer",
+    "a refusal uses up a producer's number",
     "a duplicate message ID is not detected",
     // Nodes and clients.
     "a backfill misses a message",

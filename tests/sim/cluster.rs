@@ -32,7 +32,8 @@ pub(crate) enum ProcessState {
     Down,
 }
 
-/// One node and the simulated machine that it runs on.
+/// One node and the simulated machine that it runs on. Clones share the machine and the process.
+#[derive(Clone)]
 pub(crate) struct SimNode {
     pub(crate) id: NodeId,
     pub(crate) host: String,
@@ -40,13 +41,14 @@ pub(crate) struct SimNode {
     pub(crate) store: SimStore,
     pub(crate) clock: Arc<SimClock>,
     pub(crate) memory: Arc<SimMemory>,
+    entropy: Arc<SeededEntropy>,
     pub(crate) control: Rc<ProcessControl>,
     /// A fault has hit the node's storage since its last start, so the node is allowed to fail.
-    pub(crate) may_fail: Cell<bool>,
+    pub(crate) may_fail: Rc<Cell<bool>>,
     /// A full-disk fault is active, so the node is allowed to fail.
-    pub(crate) disk_full: Cell<bool>,
+    pub(crate) disk_full: Rc<Cell<bool>>,
     /// The node is being removed from the cluster and is not restarted after it exits.
-    pub(crate) retired: Cell<bool>,
+    pub(crate) retired: Rc<Cell<bool>>,
 }
 
 /// State shared between a node's process and the simulator, which sends it requests.
@@ -185,37 +187,39 @@ impl SimNode {
             store: SimStore::new(rng.next()),
             clock: Arc::new(SimClock::default()),
             memory: Arc::new(SimMemory::default()),
+            entropy: Arc::new(SeededEntropy::new(Rng::new(plan.seed, &host(NodeId::new(n))).next())),
             control: Rc::new(control),
-            may_fail: Cell::new(false),
-            disk_full: Cell::new(false),
-            retired: Cell::new(false),
+            may_fail: Rc::default(),
+            disk_full: Rc::default(),
+            retired: Rc::default(),
         }
     }
 
     /// Registers the node as a turmoil host, which starts it.
     fn register(&self, sim: &mut Sim<'_>, plan: &Plan) {
-        let (disk, store) = (self.disk.clone(), self.store.clone());
-        let (clock, control) = (Arc::clone(&self.clock), Rc::clone(&self.control));
-        let memory = Arc::clone(&self.memory);
+        let node = self.clone();
         let config = plan.config(self.id);
-        let entropy = Arc::new(SeededEntropy::new(Rng::new(plan.seed, &self.host).next()));
         sim.host(self.host.as_str(), move || {
-            let environment = Environment {
-                disk: disk.mount(),
-                store: store.mount(),
-                listen: Arc::new(SimNet::default()),
-                port_connections_max: usize::MAX,
-                client_tls: None,
-                peer_tls: None,
-                token_keys: None,
-                connect: Arc::new(SimNet::default()),
-                collector: Arc::new(SimNet::default()),
-                clock: Arc::clone(&clock) as Arc<dyn quorate_types::Clock>,
-                entropy: Arc::clone(&entropy) as Arc<dyn quorate_types::Entropy>,
-                memory: Arc::clone(&memory) as Arc<dyn quorate_types::Memory>,
-            };
-            host_main(config.clone(), environment, Rc::clone(&control))
+            host_main(config.clone(), node.environment(), Rc::clone(&node.control))
         });
+    }
+
+    /// The environment of a new process on this machine.
+    pub(crate) fn environment(&self) -> Environment {
+        Environment {
+            disk: self.disk.mount(),
+            store: self.store.mount(),
+            listen: Arc::new(SimNet::default()),
+            port_connections_max: usize::MAX,
+            client_tls: None,
+            peer_tls: None,
+            token_keys: None,
+            connect: Arc::new(SimNet::default()),
+            collector: Arc::new(SimNet::default()),
+            clock: Arc::clone(&self.clock) as Arc<dyn quorate_types::Clock>,
+            entropy: Arc::clone(&self.entropy) as Arc<dyn quorate_types::Entropy>,
+            memory: Arc::clone(&self.memory) as Arc<dyn quorate_types::Memory>,
+        }
     }
 
     pub(crate) fn process(&self) -> ProcessState {

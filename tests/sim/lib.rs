@@ -34,4 +34,5 @@ pub use plan::Plan;
 pub use pool::Pool;
 pub use probes::{PROBES, missing_probes};
 pub use run::{Report, RunOptions, run};
-pub use scenario::{ClientTask, Scenario};
+pub use scenario::Scenario;
+pub use world::ClientTask;

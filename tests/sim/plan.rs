@@ -34,6 +34,10 @@ pub struct Plan {
     pub(crate) shortage: Option<Shortage>,
     /// At the end of the run, kill a leader while name resolution is down.
     pub(crate) dns_outage: bool,
+    /// Rows hold only a few records, so that the state fills many of them.
+    pub(crate) small_pages: bool,
+    /// At the end of the run, restore a backup and compare it with the original.
+    pub(crate) restore: bool,
     /// The client workload.
     pub(crate) workload: Workload,
     config: Config,
@@ -103,6 +107,8 @@ impl Plan {
             faults: choose_faults(seed),
             shortage,
             dns_outage,
+            small_pages: Rng::new(seed, "pages").percent(50),
+            restore: Rng::new(seed, "restore").percent(40),
             workload,
             config,
         }

@@ -5,7 +5,7 @@ use crate::cluster::SimNode;
 use crate::determinism;
 use crate::faults::{self, FaultKind};
 use crate::net;
-use crate::oracle::{Violation, end_of_run};
+use crate::oracle::{Violation, end_of_run, restore};
 use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::trace;
@@ -14,6 +14,7 @@ use crate::world::World;
 use quorate_types::simulation;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Time limit for forming the cluster.
@@ -117,6 +118,10 @@ fn simulate(options: RunOptions) -> Report {
     determinism::enable(seed);
     trace::start(print);
     simulation::start(bug);
+    if plan.small_pages {
+        simulation::use_small_pages();
+    }
+
     let mut world = World::new(plan);
     run_phases(&mut world);
     let mut oracle = world.shared.oracle.borrow_mut();
@@ -167,9 +172,26 @@ fn run_phases(world: &mut World<'_>) {
     }
     trace::line(format_args!("the cluster is idle"));
     end_of_run::check(&world.cluster, &mut world.shared.oracle.borrow_mut());
+    if world.plan.restore && !check_restore(world) {
+        return;
+    }
     if world.plan.dns_outage {
         check_failover_without_dns(world);
     }
+}
+
+/// Restores a backup and compares it with the original. Returns `false` after a violation.
+fn check_restore(world: &mut World<'_>) -> bool {
+    let shared = Rc::clone(&world.shared);
+    let task = world.spawn_client("restorer", async move {
+        let Some(client) = shared.client(&mut shared.rng("restore"), None) else { return };
+        let result = restore::check(client).await;
+        shared.oracle.borrow_mut().check(result);
+    });
+
+    wait_for(world, RECOVERY_TIMEOUT, "the restore did not end", |world| {
+        if task.is_done() { pending_formation(world) } else { Some("it is still running".to_owned()) }
+    })
 }
 
 /// Checks that a leader that dies while name resolution is down is replaced. Runs last, so that no other fault can

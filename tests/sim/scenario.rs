@@ -7,13 +7,13 @@ use crate::cluster::ProcessState;
 use crate::determinism;
 use crate::plan::{Plan, host};
 use crate::trace;
-use crate::world::World;
+use crate::world::{ClientTask, World};
 use quorate_client::Client;
 use quorate_machine::{Shard, System};
-use quorate_node::Config;
+use quorate_node::{Config, Recovery};
 use quorate_storage::{SimDisk, Storage};
 use quorate_types::{GroupId, NodeId, Voter, simulation};
-use std::cell::RefCell;
+
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,17 +25,6 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Scenario {
     world: World<'static>,
     tasks_started: u64,
-}
-
-/// A client task that runs in the background while the scenario advances.
-pub struct ClientTask<T>(Rc<RefCell<Option<T>>>);
-
-impl<T> ClientTask<T> {
-    /// Whether the task has finished, so that [`Scenario::finish`] would return immediately.
-    #[must_use]
-    pub fn is_done(&self) -> bool {
-        self.0.borrow().is_some()
-    }
 }
 
 impl Scenario {
@@ -97,14 +86,7 @@ impl Scenario {
 
     fn spawn_host<T: 'static>(&mut self, work: impl Future<Output = T> + 'static) -> ClientTask<T> {
         self.tasks_started += 1;
-        let done = Rc::new(RefCell::new(None));
-        let slot = Rc::clone(&done);
-        self.world.sim.client(format!("w{}", self.tasks_started), async move {
-            let result = work.await;
-            slot.borrow_mut().replace(result);
-            Ok(())
-        });
-        ClientTask(done)
+        self.world.spawn_client(&format!("w{}", self.tasks_started), work)
     }
 
     /// Waits for a client task to finish and returns its result.
@@ -113,8 +95,7 @@ impl Scenario {
     /// If the wait times out or an invariant is violated.
     pub fn finish<T>(&mut self, task: &ClientTask<T>) -> T {
         self.wait_until(|_| task.is_done());
-        let done = task.0.borrow_mut().take();
-        let Some(done) = done else { unreachable!("the task has finished") };
+        let Some(done) = task.take_result() else { unreachable!("the task has finished") };
         done
     }
 
@@ -254,6 +235,28 @@ impl Scenario {
     /// Starts a node that was killed.
     pub fn start(&mut self, node: u64) {
         self.world.cluster.nodes[node_index(node)].start(&mut self.world.sim);
+    }
+
+    /// Destroys the disks of all nodes except `survivor`, runs `quorate cluster recover` on that one, and starts all nodes
+    /// again.
+    ///
+    /// # Panics
+    /// If the recovery fails.
+    pub fn recover_from(&mut self, survivor: u64) {
+        for node in 1..=self.node_count() {
+            self.kill(node);
+            if node != survivor {
+                self.world.cluster.node(node_index(node)).wipe();
+            }
+        }
+        self.world.shared.oracle.borrow_mut().record_recovery();
+
+        let environment = self.world.cluster.node(node_index(survivor)).environment();
+        let recovery = self.spawn_host(async move { Recovery::open(environment).await?.run().await });
+        let recovered = self.finish(&recovery);
+        assert!(recovered.is_ok(), "the recovery failed: {recovered:?}");
+
+        (1..=self.node_count()).for_each(|node| self.start(node));
     }
 
     /// Starts an additional node, which joins the cluster. Returns its ID.

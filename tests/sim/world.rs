@@ -14,6 +14,7 @@ use crate::rng::Rng;
 use crate::trace;
 use crate::workload::{self, HOSTS, Shared};
 use quorate_types::GroupId;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -54,6 +55,21 @@ pub(crate) struct World<'a> {
     last_check: Duration,
     undos_scheduled: u64,
     restart_rng: Rng,
+}
+
+/// A client task that runs in the background while the simulation advances.
+pub struct ClientTask<T>(Rc<RefCell<Option<T>>>);
+
+impl<T> ClientTask<T> {
+    /// Whether the task has finished.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
+    pub(crate) fn take_result(&self) -> Option<T> {
+        self.0.borrow_mut().take()
+    }
 }
 
 impl World<'_> {
@@ -99,6 +115,21 @@ impl World<'_> {
             undos_scheduled: 0,
             restart_rng,
         }
+    }
+
+    /// Runs `work` on a new host.
+    pub(crate) fn spawn_client<T: 'static>(
+        &mut self,
+        host: &str,
+        work: impl Future<Output = T> + 'static,
+    ) -> ClientTask<T> {
+        let result = Rc::new(RefCell::new(None));
+        let task = ClientTask(Rc::clone(&result));
+        self.sim.client(host, async move {
+            result.replace(Some(work.await));
+            Ok(())
+        });
+        task
     }
 
     /// Simulated time since the start.

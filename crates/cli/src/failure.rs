@@ -239,6 +239,8 @@ impl From<quorate_node::Failure> for Failure {
             | quorate_node::Failure::Recovered { .. }
             | quorate_node::Failure::LeftBehind { .. } => Reason::WrongCluster.code(),
             quorate_node::Failure::Removed => Reason::NodeRemoved.code(),
+            quorate_node::Failure::Diverged => "STATE_DIFFERS",
+            quorate_node::Failure::Panic(_) => "PANIC",
             quorate_node::Failure::Start(_) => "CANNOT_START",
         };
         Self::CannotStart { code, message }

@@ -32,17 +32,19 @@ fn message(source: &mut Source<'_>) -> Message {
 /// A line of `quorate import` round-trips, or is rejected.
 #[test]
 fn fuzz_line() {
+    // An import turns a delay into a delivery time.
+    const STORED_AT: Millis = Millis::new(0);
     let codec = Codec::<Message, LineError> {
         encode: |message| {
             let stored =
-                StoredMessage { offset: 0, shard: 0, timestamp: Millis::new(0), message: message.clone() };
+                StoredMessage { offset: 0, shard: 0, timestamp: STORED_AT, message: message.clone() };
             json_line::encode("", stored).unwrap()
         },
-        decode: json_line::decode,
+        decode: |line| json_line::decode(line).map(|message| message.copy_of_stored(STORED_AT)),
     };
     let target = Target::new(&codec).with_memory_limit(16 << 10, 64);
     run!(|source, stats| {
-        let message = message(source);
+        let message = message(source).copy_of_stored(STORED_AT);
         target.check(source, stats, &message);
     });
 }

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use thiserror::Error;
 
-/// Maximum length of a line. The largest publish (4 MiB) fits in base64, but not if JSON has to escape every byte.
-pub(crate) const LINE_BYTES_MAX: usize = 16 << 20;
+/// Maximum length of a line. The largest publish (4 MiB) fits even if JSON needs six characters for every byte.
+pub(crate) const LINE_BYTES_MAX: usize = 32 << 20;
 
 /// Why a line cannot be decoded.
 #[derive(Debug, Error)]
@@ -26,7 +26,7 @@ pub(crate) enum LineError {
     TextAndBase64(&'static str),
 }
 
-/// The JSON form of a message. Topic, shard, offset and time are only informative: an import ignores them.
+/// The JSON form of a message. Topic, shard and offset are only informative: an import ignores them.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
@@ -115,7 +115,7 @@ pub(crate) fn decode(line: &[u8]) -> Result<Message, LineError> {
     let header = |Header { name, value, value_base64 }| {
         decode_bytes("a header's value", value, value_base64).map(|value| (name, value))
     };
-    Ok(Message {
+    let message = Message {
         subject: line.subject,
         key: decode_bytes("key", line.key, line.key_base64)?,
         headers: line.headers.into_iter().map(header).collect::<Result<_, _>>()?,
@@ -126,6 +126,10 @@ pub(crate) fn decode(line: &[u8]) -> Result<Message, LineError> {
         delay: Duration::from_millis(line.delay_ms),
         priority: line.priority,
         amqp_properties: decode_bytes("amqp_properties_base64", None, line.amqp_properties_base64)?,
+    };
+    Ok(match line.time_ms {
+        Some(stored_at) => message.copy_of_stored(Millis::new(stored_at)),
+        None => message,
     })
 }
 
@@ -180,7 +184,7 @@ mod tests {
         ] {
             let line = encode("t", stored(message.clone())).unwrap();
             assert!(!line.contains(&b'\n'));
-            assert_eq!(decode(&line).unwrap(), message);
+            assert_eq!(decode(&line).unwrap(), message.copy_of_stored(Millis::new(8)));
         }
     }
 

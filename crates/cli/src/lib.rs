@@ -19,6 +19,7 @@ mod generated_docs;
 mod help;
 mod input;
 mod json_line;
+mod line_ranges;
 mod logging;
 mod message_text;
 mod not_found;

@@ -320,6 +320,18 @@ impl Client {
         Ok(self.change(request, async |node, r| node.admin().seek_subscription(r).await).await?.messages)
     }
 
+    /// Counts the unsettled messages that [`Self::seek_subscription`] would remove and not deliver again. Changes nothing.
+    ///
+    /// # Errors
+    /// As for [`Self::seek_subscription`].
+    pub async fn preview_seek(&self, subscription: &str, to: SeekTo) -> Result<u64, CallError> {
+        let (namespace, subscription) = self.full_name(subscription);
+        let to = to.into_proto();
+        let request =
+            v1::SeekSubscriptionRequest { namespace, subscription, to, dry_run: true, ..Default::default() };
+        Ok(self.change(request, async |node, r| node.admin().seek_subscription(r).await).await?.messages)
+    }
+
     /// Saves a subscription's progress for [`SeekTo::Mark`], replacing a mark with the same name. A mark does not
     /// retain messages.
     ///

@@ -74,6 +74,20 @@ impl Client {
         self.call(request, async |node, r| node.cluster().undrain(r).await).await.map(drop)
     }
 
+    /// Recovers a shard whose group has permanently lost its majority, or with `dry_run` only describes the plan. Confirmed
+    /// messages that had not reached the surviving replica are lost.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if the group has a majority or no replica with data answers; [`CallError::TimedOut`].
+    pub async fn recover_group(
+        &self,
+        group: u64,
+        dry_run: bool,
+    ) -> Result<v1::RecoverGroupResponse, CallError> {
+        let request = v1::RecoverGroupRequest { group, dry_run };
+        self.call(request, async |node, r| node.cluster().recover_group(r).await).await
+    }
+
     /// Starts moving all replicas off a node. [`Self::status`] lists the node until it has none left.
     ///
     /// # Errors

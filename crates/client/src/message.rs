@@ -98,6 +98,16 @@ impl Message {
         Self { delay, ..self }
     }
 
+    /// Prepares a message that was stored at `stored_at` to be published again. The copy becomes due and expires at the same
+    /// times as the original, instead of starting its delay and its time to live again.
+    #[must_use]
+    pub fn copy_of_stored(self, stored_at: Millis) -> Self {
+        if self.delay.is_zero() && (self.ttl.is_zero() || self.deliver_at > Millis::default()) {
+            return self;
+        }
+        Self { deliver_at: stored_at.after(self.delay).max(self.deliver_at), delay: Duration::ZERO, ..self }
+    }
+
     /// Sets the priority, from 0 to 255.
     #[must_use]
     pub fn priority(self, priority: u8) -> Self {

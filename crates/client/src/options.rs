@@ -210,11 +210,17 @@ pub struct ConsumerOptions {
     /// message is leased, so stopping does not use up delivery attempts. A redelivery counts as a message.
     /// Default 0: no limit.
     pub messages_max: u64,
+    /// Whether deliveries stay valid when the connection breaks, so that a long job is not repeated. The consumer must
+    /// attach again within the session timeout (10 s by default). It keeps up to 10,000 deliveries that the application
+    /// has taken and not dropped, and their settlements wait for the new connection.
+    ///
+    /// If the process crashes, its messages are redelivered only after that timeout. Default `false`.
+    pub keep_leases: bool,
 }
 
 impl Default for ConsumerOptions {
     fn default() -> Self {
-        Self { credit: 1_000, prefetch_bytes: 32 << 20, priority: 0, messages_max: 0 }
+        Self { credit: 1_000, prefetch_bytes: 32 << 20, priority: 0, messages_max: 0, keep_leases: false }
     }
 }
 

@@ -124,7 +124,7 @@ pub enum Failure {
     /// The disk failed or contains invalid data.
     #[error("storage failed: {0}")]
     Storage(Arc<StorageError>),
-    /// An entry is damaged, and no other replica can supply it.
+    /// An entry without which a group cannot start is damaged, and no other replica can supply it.
     #[error(
         "entry {index} of group {group} is damaged on this disk, and no other node has a copy of it. The data directory was not changed. Run `quorate cluster recover` to discard the damaged data and keep the rest"
     )]

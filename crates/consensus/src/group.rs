@@ -6,7 +6,7 @@
 
 use crate::codec;
 use crate::error::{MembershipError, ProposeError};
-use crate::replica::{FrozenState, Replica};
+use crate::replica::{FrozenState, Replica, StateHash};
 use crate::status::{GroupStatus, Leadership, Members};
 use crate::timers::LeaderLiveness;
 use crate::type_config::{
@@ -183,7 +183,7 @@ impl Group {
     /// if it is a blank or membership entry. If the entry is damaged on disk, waits for its repair.
     ///
     /// # Errors
-    /// When storage fails: the node must stop.
+    /// [`StorageError::Lost`] if no replica can repair the entry. After any other error, the node must stop.
     pub async fn entry(&self, index: u64) -> Result<Option<Bytes>, StorageError> {
         let bytes = self.inner.replica.storage.entry(index).await?;
         Ok(bytes.and_then(codec::extract_batch))
@@ -192,6 +192,16 @@ impl Group {
     /// Like [`Group::entry`], but returns `None` instead of reading from disk.
     pub fn cached_entry(&self, index: u64) -> Option<Bytes> {
         self.inner.replica.storage.cached_entry(index).and_then(codec::extract_batch)
+    }
+
+    /// Returns this replica's state hashes after the entries at which other replicas are most likely to know theirs.
+    pub fn newest_hashes(&self) -> Vec<StateHash> {
+        self.inner.replica.read_hashes(|hashes| hashes.newest())
+    }
+
+    /// Returns this replica's state hash after entry `index`. `None` if it has not applied that entry, or has forgotten the hash.
+    pub fn hash_at(&self, index: u64) -> Option<StateHash> {
+        self.inner.replica.read_hashes(|hashes| hashes.at(index))
     }
 
     /// Watches the index of the last applied entry, which is 0 before the first.

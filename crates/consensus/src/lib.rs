@@ -27,6 +27,7 @@ mod state_machine;
 mod status;
 #[cfg(test)]
 mod suite;
+mod supervisor;
 mod tick_schedule;
 mod timers;
 mod type_config;
@@ -38,6 +39,7 @@ pub use group::{Group, Proposal, ProposalOutcome};
 pub use network::RaftService;
 pub use options::ConsensusOptions;
 pub use registry::Registry;
-pub use replica::FrozenState;
+pub use replica::{FrozenState, StateHash};
 pub use status::{GroupStatus, Leadership, Members, Role};
+pub use supervisor::{Supervisor, TaskPanic, spawn_supervised};
 pub use tick_schedule::TickSchedule;

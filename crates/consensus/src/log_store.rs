@@ -129,6 +129,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        self.replica.storage.wait_for_room().await.map_err(io::Error::other)?;
+
         let mut signals = Vec::new();
         let encode = |mut entry: Entry| {
             if let EntryPayload::Normal(data) = &mut entry.payload {

@@ -27,7 +27,8 @@ pub struct ConsensusOptions {
     /// needs about 4 KiB of memory per record while writing. A checkpoint is already due at 512 rows, unless the
     /// previous one was too recent.
     pub checkpoint_rows: usize,
-    /// Bytes of applied log that trigger a snapshot. Default 64 MiB, the size of one log segment file.
+    /// Bytes of applied log that trigger a snapshot. Default 64 MiB, the size of one log segment file. If four
+    /// times the last snapshot is more, that amount applies, and [`Self::snapshot_entries`] grows by the same factor.
     pub snapshot_bytes: u64,
     /// Applied entries that trigger a snapshot. Default 100,000.
     pub snapshot_entries: u64,
@@ -105,6 +106,8 @@ impl ConsensusOptions {
             enable_pre_vote: Some(true),
             // Otherwise a restarted leader would resume leading before it learns what was committed while it was down.
             enable_leader_restore: Some(false),
+            // Otherwise the leader never resends entries to a follower that has acknowledged and then lost them.
+            allow_log_reversion: Some(true),
             ..openraft::Config::default()
         };
         config.validate().map_err(|error| StartError::Options(error.to_string()))

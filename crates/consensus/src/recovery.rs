@@ -1,9 +1,9 @@
-//! Offline recovery of a group that has permanently lost its majority.
+//! Recovery of a group that has permanently lost its majority.
 //!
 //! A group without a majority cannot commit any entry, not even a membership change. Recovery makes a stopped node the
 //! only voter of the groups on its disk, by appending an entry that no majority has agreed to. This is safe only if no
 //! former voter can take part again. The caller ensures that by giving the cluster a new id, because nodes refuse
-//! frames from another cluster.
+//! frames from another cluster. In a running cluster, [`copy_to_new_group`] gives the group a new id instead.
 //!
 //! Recovery works on a *salvaged* storage ([`Storage::salvage`]): one that was opened despite damage, with the records
 //! that could still be read. A *checkpoint* is the last state of the state machine that was written to the row store.
@@ -12,12 +12,15 @@
 use crate::codec;
 use crate::error::StartError;
 use crate::replica::checkpointed_machine;
-use crate::type_config::{LeaderId, Membership, Payload, Vote};
+use crate::type_config::{LeaderId, Membership, Payload, SnapshotMeta, StoredMembership, Vote, raft_log_id};
 use bytes::Bytes;
 use quorate_machine::{Machine, entry};
-use quorate_storage::{DamagedEntry, GroupStorage, Record, Storage, StorageError};
+use quorate_storage::{DamagedEntry, GroupStorage, Record, Row, Storage, StorageError};
 use quorate_types::{GroupId, LogId, Voter};
 use std::collections::BTreeSet;
+
+/// A copy waits for the disk after this many bytes, which bounds its memory.
+const COPY_SYNC_BYTES: usize = 8 << 20;
 
 /// The plan for the recovery of one group from a salvaged storage. Only [`GroupRecovery::run`] writes to the disk.
 pub struct GroupRecovery {
@@ -56,10 +59,6 @@ impl GroupRecovery {
         let mut damaged_entries = storage.log().damaged();
         damaged_entries.retain(|damaged| damaged.group == id && damaged.id.index <= last_index);
         for damaged in damaged_entries {
-            if let Some(bytes) = storage.log().correct_flipped_bit(&damaged).await {
-                replacements.push((damaged, bytes));
-                continue;
-            }
             // The checkpoint covers the entries before `first`, so their operations are not needed.
             let bytes = if damaged.id.index < group.first() {
                 Some(entry::lost_placeholder())
@@ -106,6 +105,28 @@ impl GroupRecovery {
         Ok(machine)
     }
 
+    /// Queues the blocks of the entries at `indexes` as received blocks of `target`.
+    async fn copy_blocks(&self, indexes: &[u64], target: &GroupStorage) -> Result<(), StorageError> {
+        let mut unsynced_bytes = 0;
+        for index in indexes {
+            let replaced = self.replacements.iter().find(|(damaged, _)| damaged.id.index == *index);
+            let block = match replaced {
+                Some((damaged, bytes)) => Some((damaged.id, bytes.clone())),
+                None => self.group.entry_record(*index).await?.map(|record| (record.id, record.bytes)),
+            };
+            // The install refuses a state whose blocks are missing.
+            let Some((id, bytes)) = block else { continue };
+
+            unsynced_bytes += bytes.len();
+            target.receive_block(id, bytes)?;
+            if unsynced_bytes >= COPY_SYNC_BYTES {
+                target.sync().await?;
+                unsynced_bytes = 0;
+            }
+        }
+        Ok(())
+    }
+
     /// Carries out the plan, and makes `me` the only voter. Durable on return. Call [`Storage::accept_salvage`] first.
     ///
     /// # Errors
@@ -119,6 +140,46 @@ impl GroupRecovery {
         self.group.purge_to_checkpoint().await?;
         make_only_voter(&self.group, me).await
     }
+}
+
+/// Creates the replica of group `to` from this node's stopped replica of group `from`, with `me` as its only voter. All entries
+/// of `from` are applied, committed or not. Atomic, and durable on return. Does nothing if `from` has no entries.
+///
+/// # Errors
+/// If the disk fails, or the state of `from` cannot be read.
+pub async fn copy_to_new_group(
+    storage: &Storage,
+    from: GroupId,
+    to: GroupId,
+    me: Voter,
+) -> Result<(), StartError> {
+    let failed = |source| StartError::Storage { group: from, source };
+    let source = storage.group(from);
+    let target = storage.group(to);
+
+    // A plan needs a log that begins right after the checkpoint.
+    source.purge_to_checkpoint().await.map_err(failed)?;
+    let Some(plan) = GroupRecovery::plan(storage, from, 0).await.map_err(failed)? else { return Ok(()) };
+    let machine = plan.newest_state().await?;
+    let Some(last) = machine.applied() else { return Ok(()) };
+
+    let live_blocks = machine.live_blocks();
+    plan.copy_blocks(&live_blocks, &target).await.map_err(failed)?;
+
+    // A replica must not have entries of a term later than that of its vote.
+    let vote = Vote { leader_id: LeaderId { term: last.term + 1, voted_for: me }, committed: false };
+    target.save_vote(codec::encode_vote(&vote)).await.map_err(failed)?;
+
+    let last_log_id = Some(raft_log_id(last));
+    let meta =
+        SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, only_voter(me)) };
+    let rows = machine.image().into_iter().map(|(key, value)| Row { key, value }).collect();
+    target.install(codec::encode_snapshot_meta(&meta), last, rows, live_blocks).await.map_err(failed)
+}
+
+/// The membership has no address, since no other member has to reach `me`. The leader adds it before it adds members.
+fn only_voter(me: Voter) -> Membership {
+    Membership::new_with_defaults(vec![BTreeSet::from([me])], [me])
 }
 
 /// Returns the last index up to which the salvaged log is consistent.
@@ -147,9 +208,7 @@ async fn make_only_voter(group: &GroupStorage, me: Voter) -> Result<(), StorageE
     // Save the vote first: a replica must not have entries of a term later than that of its vote.
     let leader_id = LeaderId { term: id.term, voted_for: me };
     group.save_vote(codec::encode_vote(&Vote { leader_id, committed: false })).await?;
-    // Without an address, since no other member has to reach it. The leader adds the address before it adds members.
-    let membership = Membership::new_with_defaults(vec![BTreeSet::from([me])], [me]);
-    let (bytes, has_block) = codec::encode_payload(&Payload::Membership(membership));
+    let (bytes, has_block) = codec::encode_payload(&Payload::Membership(only_voter(me)));
     group.append(vec![Record { id, has_block, bytes }], Box::new(drop))?;
     group.sync().await
 }

@@ -11,6 +11,7 @@ use crate::repair;
 use crate::replica::{Replica, send_if_changed};
 use crate::state_machine::StateMachine;
 use crate::status::Leadership;
+use crate::supervisor::spawn_supervised;
 use crate::tick_schedule::TickSchedule;
 use crate::timers;
 use crate::type_config::{Raft, TypeConfig};
@@ -24,7 +25,7 @@ use quorate_types::simulation::{self, Fact};
 use quorate_types::{ClusterId, GroupId, Voter};
 use quorate_wire::Connect;
 use quorate_wire::peer::raft_server::RaftServer;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -46,6 +47,7 @@ pub(crate) struct RegistryState {
     /// Locked while a group starts, so that it cannot start twice or after a shutdown. True once shutdown has begun.
     start_lock: tokio::sync::Mutex<bool>,
     failed: watch::Sender<Option<Failure>>,
+    diverged: watch::Sender<BTreeSet<GroupId>>,
 }
 
 impl RegistryState {
@@ -57,6 +59,10 @@ impl RegistryState {
     pub(crate) async fn prevent_start(&self, id: GroupId) -> Option<tokio::sync::MutexGuard<'_, bool>> {
         let start_lock = self.start_lock.lock().await;
         (!*start_lock && self.get(id).is_none()).then_some(start_lock)
+    }
+
+    pub(crate) fn report_divergence(&self, id: GroupId) {
+        self.diverged.send_if_modified(|groups| groups.insert(id));
     }
 
     pub(crate) fn fail(&self, failure: Failure) {
@@ -89,15 +95,16 @@ impl Registry {
             initial_voters: Mutex::default(),
             start_lock: tokio::sync::Mutex::new(false),
             failed: watch::Sender::new(None),
+            diverged: watch::Sender::default(),
         });
         let weak = Arc::downgrade(&shared);
-        tokio::spawn(async move {
+        spawn_supervised("storage watch", async move {
             let error = storage_failed.wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
             if let (Some(shared), Some(error)) = (weak.upgrade(), error) {
                 shared.fail(Failure::Storage(error));
             }
         });
-        tokio::spawn(repair::run(Arc::downgrade(&shared)));
+        spawn_supervised("log repair", repair::run(Arc::downgrade(&shared)));
         Self { shared }
     }
 
@@ -152,10 +159,16 @@ impl Registry {
         let (stop, stopped) = watch::channel(false);
         let (leadership_sender, leadership) = watch::channel(Leadership::default());
         let (newest_leader_tx, newest_leader) = watch::channel(None);
-        tokio::spawn(watch_leader(Arc::clone(shared), id, raft.clone(), newest_leader, leadership_sender));
-        tokio::spawn(maintain(Arc::clone(&replica), raft.clone(), stopped.clone()));
+        spawn_supervised(
+            "leader watch",
+            watch_leader(Arc::clone(shared), id, raft.clone(), newest_leader, leadership_sender),
+        );
+        spawn_supervised(
+            "replica maintenance",
+            maintain(Arc::clone(&replica), raft.clone(), stopped.clone()),
+        );
         let group = Group::new(raft, replica, leadership, newest_leader_tx, stop);
-        tokio::spawn(timers::run(group.clone(), Arc::clone(&shared.peers), stopped));
+        spawn_supervised("Raft timers", timers::run(group.clone(), Arc::clone(&shared.peers), stopped));
         shared.running.lock().insert(id, group.clone());
         drop(start_lock);
         Ok(group)
@@ -177,6 +190,16 @@ impl Registry {
         if let Some(group) = group {
             group.shutdown().await;
         }
+    }
+
+    /// Records that the state of this node's replica differs from that of the group's other replicas.
+    pub fn report_divergence(&self, id: GroupId) {
+        self.shared.report_divergence(id);
+    }
+
+    /// Watches the groups whose replicas on this node have diverged. The node must stop them and keep their data.
+    pub fn diverged(&self) -> watch::Receiver<BTreeSet<GroupId>> {
+        self.shared.diverged.subscribe()
     }
 
     /// Returns the schedule of this node's Raft heartbeats. Other periodic tasks use it to share their wake-ups.

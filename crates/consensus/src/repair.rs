@@ -14,8 +14,8 @@
 //!    are still needed.
 //! 2. If the entry is after the checkpoint and the group cannot start, it installs a snapshot from a member that has
 //!    purged the entry, or truncates the entry if it was never committed.
-//! 3. As a last resort, it tries to correct a single flipped bit. If that keeps failing for [`STOP_AFTER`], the node
-//!    stops.
+//! 3. After [`GIVE_UP_AFTER`], it marks the entry as lost, so that reads of its messages fail. If the group cannot start
+//!    without the entry, the node stops instead.
 //!
 //! Truncation and step 3 happen only if all other voters have answered and no member has purged the entry.
 
@@ -26,18 +26,25 @@ use crate::network::{request_entry, request_snapshot};
 use crate::registry::RegistryState;
 use crate::status::Members;
 use crate::type_config::{Membership, Payload, log_id};
+use futures::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
 use quorate_storage::{DamagedEntry, FoundEntry, StorageError};
 use quorate_types::{GroupId, LogId, Voter};
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Time between two attempts to find an entry that no replica had, or whose replicas did not answer.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// How long an entry must be irreparable before the node stops. Within this time a new leader replaces an uncommitted
+/// How long an entry must be irreparable before it counts as lost. Within this time a new leader replaces an uncommitted
 /// entry, and a checkpoint releases message payloads that are no longer needed.
-const STOP_AFTER: Duration = Duration::from_secs(10);
+const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
+
+/// Number of entries that are fetched at the same time. Their copies take up to 64 MiB from each member.
+const CONCURRENT_ENTRIES: usize = 16;
+
+/// The answer of each other member to a request for an entry, or `None` if it did not answer.
+type Answers = BTreeMap<Voter, Option<FoundEntry>>;
 
 /// The result of one attempt to repair an entry.
 enum RepairOutcome {
@@ -57,30 +64,61 @@ pub(crate) async fn run(weak: Weak<RegistryState>) {
     loop {
         damage.mark_unchanged();
         let Some(registry) = weak.upgrade() else { return };
-        let previous_round = std::mem::take(&mut irreparable_since);
-        let mut remaining = 0;
-        for entry in registry.storage.log().damaged() {
-            let (group, index) = (entry.group, entry.id.index);
-            match repair(&registry, &entry).await {
-                Ok(RepairOutcome::Repaired) => continue,
-                Ok(RepairOutcome::Pending) => {}
-                Ok(RepairOutcome::Irreparable) => {
-                    let since = previous_round.get(&(group, index)).copied().unwrap_or_else(Instant::now);
-                    if since.elapsed() >= STOP_AFTER {
-                        return registry.fail(Failure::Irreparable { group, index });
-                    }
-                    irreparable_since.insert((group, index), since);
-                }
-                Err(_) => return,
-            }
-            remaining += 1;
-        }
+        let Ok(remaining) = repair_all(&registry, &mut irreparable_since).await else { return };
         drop(registry);
         if remaining > 0 {
             sleep(RETRY_AFTER).await;
         } else if damage.changed().await.is_err() {
             return;
         }
+    }
+}
+
+/// Makes one attempt to repair each damaged entry, and returns how many remain. `irreparable_since` has the time at which
+/// each entry was first found to be irreparable.
+async fn repair_all(
+    registry: &Arc<RegistryState>,
+    irreparable_since: &mut BTreeMap<(GroupId, u64), Instant>,
+) -> Result<usize, StorageError> {
+    let damaged = registry.storage.log().damaged();
+    let mut members_by_group = BTreeMap::new();
+    for entry in &damaged {
+        if let Entry::Vacant(vacant) = members_by_group.entry(entry.group) {
+            vacant.insert(members(registry, entry.group).await?);
+        }
+    }
+
+    let fetches: Vec<_> =
+        damaged.iter().map(|entry| fetch(registry, entry, &members_by_group[&entry.group])).collect();
+    let results: Vec<_> = stream::iter(fetches).buffered(CONCURRENT_ENTRIES).try_collect().await?;
+
+    let previous_round = std::mem::take(irreparable_since);
+    let mut remaining = 0;
+    for (entry, answers) in damaged.iter().zip(results) {
+        let Some(answers) = answers else { continue };
+        match try_fallbacks(registry, entry, &members_by_group[&entry.group], &answers).await? {
+            RepairOutcome::Repaired => continue,
+            RepairOutcome::Pending => {}
+            RepairOutcome::Irreparable => {
+                let key = (entry.group, entry.id.index);
+                let since = previous_round.get(&key).copied().unwrap_or_else(Instant::now);
+                irreparable_since.insert(key, since);
+                if since.elapsed() >= GIVE_UP_AFTER {
+                    give_up(registry, entry).await;
+                }
+            }
+        }
+        remaining += 1;
+    }
+    Ok(remaining)
+}
+
+async fn give_up(registry: &RegistryState, entry: &DamagedEntry) {
+    let (group, index) = (entry.group, entry.id.index);
+    if is_blocked_by_damage(registry, group).await {
+        registry.fail(Failure::Irreparable { group, index });
+    } else if registry.storage.log().mark_lost(entry) {
+        tracing::error!(%group, index, "no node has an intact copy of a damaged entry; reads of its messages fail");
     }
 }
 
@@ -118,29 +156,52 @@ fn is_after(index: u64, applied: Option<LogId>) -> bool {
     applied.is_none_or(|applied| applied.index < index)
 }
 
-/// Fetches an entry from another replica and rewrites it, or tries the fallbacks in the module documentation.
-async fn repair(registry: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<RepairOutcome, StorageError> {
-    let (group, index) = (entry.group, entry.id.index);
-    let mut members = members(registry, group).await?;
-    let knows_members = !members.addresses.is_empty();
-    members.addresses.remove(&registry.peers.me);
-    // `answers` has one item for each other voter: `None` if the voter did not answer.
-    let (mut answers, mut purged_by) = (Vec::new(), Vec::new());
-    for (member, address) in &members.addresses {
-        let answer = request_entry(&registry.peers, *member, address, entry).await;
+/// Asks all other members for an entry at once, and rewrites it with the first intact copy. Returns `None` if that
+/// repaired the entry.
+async fn fetch(
+    registry: &RegistryState,
+    entry: &DamagedEntry,
+    members: &Members,
+) -> Result<Option<Answers>, StorageError> {
+    let mut requests = FuturesUnordered::new();
+    for (member, address) in members.addresses.iter().filter(|(member, _)| **member != registry.peers.me) {
+        requests
+            .push(async move { (*member, request_entry(&registry.peers, *member, address, entry).await) });
+    }
+
+    let mut answers = Answers::new();
+    while let Some((member, answer)) = requests.next().await {
         match &answer {
             Ok(FoundEntry::Intact(bytes)) if registry.storage.log().repair(entry, bytes.clone()).await? => {
-                tracing::info!(%group, index, from = %member, "a damaged entry was repaired");
-                return Ok(RepairOutcome::Repaired);
+                tracing::info!(group = %entry.group, index = entry.id.index, from = %member, "a damaged entry was repaired");
+                return Ok(None);
             }
-            Ok(FoundEntry::Purged) => purged_by.push((member, address)),
             Ok(_) => {}
             Err(error) => tracing::debug!(%member, %error, "a member did not answer a request for an entry"),
         }
-        if members.voters.contains(member) {
-            answers.push(answer.ok());
-        }
+        answers.insert(member, answer.ok());
     }
+    Ok(Some(answers))
+}
+
+/// Tries the fallbacks in the module documentation for an entry that no member has supplied.
+async fn try_fallbacks(
+    registry: &Arc<RegistryState>,
+    entry: &DamagedEntry,
+    members: &Members,
+    answers: &Answers,
+) -> Result<RepairOutcome, StorageError> {
+    // The fallback for an earlier entry may have removed this one.
+    if !registry.storage.log().damaged().contains(entry) {
+        return Ok(RepairOutcome::Repaired);
+    }
+
+    let (group, index) = (entry.group, entry.id.index);
+    let purged_by: Vec<_> = members
+        .addresses
+        .iter()
+        .filter(|(member, _)| answers.get(member) == Some(&Some(FoundEntry::Purged)))
+        .collect();
     let successor =
         purged_by.iter().map(|(member, _)| **member).find(|member| members.voters.contains(member));
     purge_if_checkpointed(registry, entry, successor).await?;
@@ -154,7 +215,8 @@ async fn repair(registry: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<R
         }
     }
     // If a member has purged the entry, this replica will not need the entry either once it has caught up.
-    if !knows_members || !purged_by.is_empty() || answers.contains(&None) {
+    let answers: Vec<_> = members.voters.iter().filter_map(|voter| answers.get(voter).cloned()).collect();
+    if members.addresses.is_empty() || !purged_by.is_empty() || answers.contains(&None) {
         return Ok(RepairOutcome::Pending);
     }
     // The entry may be committed if even one other voter has stored it: with this replica, that can be a majority.
@@ -164,12 +226,7 @@ async fn repair(registry: &Arc<RegistryState>, entry: &DamagedEntry) -> Result<R
         storage.truncate_after(index.checked_sub(1)).await?;
         return Ok(RepairOutcome::Repaired);
     }
-    let Some(corrected) = registry.storage.log().correct_flipped_bit(entry).await else {
-        return Ok(RepairOutcome::Irreparable);
-    };
-    tracing::warn!(%group, index, "no replica has an intact copy of a damaged entry; correcting a flipped bit");
-    registry.storage.log().repair(entry, corrected).await?;
-    Ok(RepairOutcome::Repaired)
+    Ok(RepairOutcome::Irreparable)
 }
 
 /// If the checkpoint covers the damaged entry, starts to purge the log up to the entry, so that Raft never reads it.

@@ -52,7 +52,7 @@ pub use op::applied::{
 };
 pub use op::batch::{Batch, Envelope, Origin};
 pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBuilder, RunView, Runs};
-pub use op::settlement::{Settlement, Verdict};
+pub use op::settlement::{LeaseRange, Settlement, Verdict};
 pub use op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, ConsumerToken, DeadLetterAction,
     DeadLetterRange, DeadLetterSource, DeleteConditions, Match, MergeSource, MergedBlock, NodeRecord, Op,
@@ -73,4 +73,4 @@ pub use shard::{
 };
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};
-pub use system::{Drain, Move, NamespaceView, NodeStatus, Placement, System};
+pub use system::{Drain, Move, NamespaceView, NodeStatus, Placement, RecoverySource, System};

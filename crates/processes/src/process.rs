@@ -4,6 +4,7 @@ use crate::usage::{Usage, usage};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -158,6 +159,26 @@ impl Process {
         child.kill().await.map_err(ProcessError::cannot(format!("signal {}", self.command.name)))
     }
 
+    /// Like [`Process::kill`], but reports a process that had already exited, however recently.
+    ///
+    /// # Errors
+    /// [`ProcessError::Exited`] if SIGKILL did not cause the exit, or [`ProcessError::Io`].
+    pub async fn kill_running(&mut self) -> Result<(), ProcessError> {
+        // If the process has exited, its status says so below.
+        let _ = self.signal(Signal::KILL);
+        let Some(mut child) = self.child.take() else { return Ok(()) };
+        self.is_paused = false;
+
+        let exit =
+            child.wait().await.map_err(ProcessError::cannot(format!("wait for {}", self.command.name)))?;
+        if exit.signal() == Some(Signal::KILL.as_raw()) { Ok(()) } else { Err(self.exited(exit)) }
+    }
+
+    fn exited(&self, exit: ExitStatus) -> ProcessError {
+        let Command { name, log, .. } = self.command.clone();
+        ProcessError::Exited { name, exit, tail: tail(&log), log }
+    }
+
     /// Sends SIGSTOP. The process stops running but keeps its connections open.
     ///
     /// # Errors
@@ -203,8 +224,7 @@ impl Process {
     pub fn check_not_exited(&mut self) -> Result<(), ProcessError> {
         let Some(exit) = self.child.as_mut().and_then(|child| child.try_wait().ok()?) else { return Ok(()) };
         self.child = None;
-        let Command { name, log, .. } = self.command.clone();
-        Err(ProcessError::Exited { name, exit, tail: tail(&log), log })
+        Err(self.exited(exit))
     }
 
     /// Returns the resource usage of the process and its descendants, or zeros if [`Process::pid`] is `None`.
@@ -275,6 +295,19 @@ mod tests {
         std::fs::write(&path, &text).unwrap();
         let tail = tail(&path);
         assert!(tail.starts_with("line ") && tail.ends_with("line 999"), "{tail}");
+    }
+
+    #[tokio::test]
+    async fn kill_reports_a_process_that_has_already_exited() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut running = shell(dir.path(), "sleep 60");
+        running.start().unwrap();
+        running.kill_running().await.unwrap();
+
+        let mut crashed = shell(dir.path(), "exit 3");
+        crashed.start().unwrap();
+        crashed.child.as_mut().unwrap().wait().await.unwrap();
+        assert!(matches!(crashed.kill_running().await, Err(ProcessError::Exited { .. })));
     }
 
     #[tokio::test]

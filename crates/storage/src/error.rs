@@ -10,7 +10,7 @@ use thiserror::Error;
 /// The result of a storage operation.
 pub(crate) type Result<T, E = StorageError> = std::result::Result<T, E>;
 
-/// The failure of a storage operation. [`StorageError::NotNext`], [`StorageError::TooLarge`] and
+/// The failure of a storage operation. [`StorageError::NotNext`], [`StorageError::TooLarge`], [`StorageError::Lost`] and
 /// [`StorageError::MissingBlock`] are *refusals*: only that call fails. [`StorageError::Closed`] means that the storage
 /// was closed or the group was removed. All other errors are *fatal*: the storage stops permanently and the node must
 /// exit.
@@ -81,6 +81,16 @@ pub enum StorageError {
         /// The index of the entry whose block is missing.
         index: u64,
     },
+    /// An entry is damaged on this disk, and no replica has an intact copy.
+    #[error(
+        "entry {index} of group {group} is damaged on the disk, and no node has a copy of its messages: see `quorate cluster status`"
+    )]
+    Lost {
+        /// The group.
+        group: GroupId,
+        /// The index of the entry.
+        index: u64,
+    },
     /// A background task panicked, possibly while it was changing stored data.
     #[error("a storage task panicked: see the log for details")]
     Panicked,
@@ -93,9 +103,12 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Returns true if the call was refused because of its arguments. The storage remains usable.
+    /// Returns true if only the call has failed. The storage remains usable.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::NotNext { .. } | Self::TooLarge { .. } | Self::MissingBlock { .. })
+        matches!(
+            self,
+            Self::NotNext { .. } | Self::TooLarge { .. } | Self::MissingBlock { .. } | Self::Lost { .. }
+        )
     }
 }
 
@@ -130,6 +143,14 @@ pub enum OpenError {
         /// A description of the missing data.
         reason: &'static str,
     },
+    /// A file of the log is missing, so the node may have forgotten entries or votes.
+    #[error("the log is incomplete: {reason} ({path})")]
+    LogLost {
+        /// The file or directory.
+        path: &'static str,
+        /// A description of the missing part.
+        reason: &'static str,
+    },
     /// The directory was written by a newer version.
     #[error("{path} has format version {found}, but this binary supports {known}: run a newer version")]
     Version {
@@ -151,6 +172,11 @@ impl From<StoreError> for OpenError {
 impl OpenError {
     /// Returns true if confirmed data is damaged or missing, so that this node must be rebuilt from the other nodes.
     pub fn is_damage(&self) -> bool {
-        matches!(self, Self::Incomplete { .. } | Self::Storage(StorageError::Corrupt { .. }))
+        match self {
+            Self::Incomplete { .. } | Self::LogLost { .. } => true,
+            // Data of a newer version has a valid checksum, and that version can still use it.
+            Self::Storage(StorageError::Corrupt { reason, .. }) => !matches!(reason, Malformed::Version(_)),
+            Self::Storage(_) | Self::Version { .. } => false,
+        }
     }
 }

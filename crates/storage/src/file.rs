@@ -39,11 +39,15 @@ pub async fn read_checked(disk: &dyn Disk, path: &str) -> Result<Option<Vec<u8>>
 /// # Errors
 /// `StorageError::Io` if a disk operation fails. The file then still holds the old or the new content in full.
 pub async fn replace_checked(disk: &dyn Disk, path: &str, content: &[u8]) -> Result<()> {
-    let sealed = Bytes::from(Encoder::new(VERSION).bytes(content).seal());
+    replace(disk, path, Encoder::new(VERSION).bytes(content).seal().into()).await
+}
+
+/// Like [`replace_checked`], for content that has its own checksums.
+pub(crate) async fn replace(disk: &dyn Disk, path: &str, content: Bytes) -> Result<()> {
     let temp_path = format!("{path}.tmp");
     let file = disk.open(&temp_path, true).await.map_err(io("creating", &temp_path))?;
     file.truncate(0).await.map_err(io("emptying", &temp_path))?;
-    file.write_at(0, sealed).await.map_err(io("writing", &temp_path))?;
+    file.write_at(0, content).await.map_err(io("writing", &temp_path))?;
     file.sync().await.map_err(io("syncing", &temp_path))?;
     disk.rename(&temp_path, path).await.map_err(io("renaming", &temp_path))?;
     let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);

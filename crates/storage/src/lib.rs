@@ -35,13 +35,13 @@ mod stats;
 mod storage;
 mod store;
 
-pub use data_directory::{has_data, set_aside, unused_aside_name};
-pub use disk::{Disk, DiskFile, DiskFuture, DiskOpenError, OsDisk, SimDisk};
+pub use data_directory::{check_log_exists, has_data, request_rebuild, set_aside, unused_aside_name};
+pub use disk::{DeferredWrite, Disk, DiskFile, DiskFuture, DiskOpenError, Mirror, OsDisk, SimDisk};
 pub use envelope::Malformed;
 pub use error::{OpenError, StorageError};
 pub use group_storage::{Checkpoint, GroupStorage, Recovered};
 pub use log::record::BODY_BYTES_MAX;
-pub use log::{DamagedEntry, DurableCallback, FoundEntry, Log, Record, newest_segment};
+pub use log::{DamagedEntry, DurableCallback, FoundEntry, Log, Record};
 pub use options::StorageOptions;
 pub use snapshot::{Row, StoredSnapshot};
 pub use stats::{SYNC_BUCKETS_US, StorageStats};

@@ -51,12 +51,9 @@ pub(crate) async fn open(
     let departed_groups = departed_groups::read(&*disk).await?;
     let mut log = replay(&*disk, &options).await?;
     let loaded = open_rows(&*disk, &*opener, &log).await?;
+    loaded.check_log_reaches_rows(&log)?;
     remove_orphan_snapshots(&*disk, &loaded.known_groups(&log)).await?;
     for (group, (group_rows, live_blocks)) in &loaded.rows_by_group {
-        if live_blocks.iter().any(|index| !log.contains(*group, *index)) {
-            let reason = "a live block is missing from the log";
-            return Err(OpenError::Incomplete { group: *group, reason });
-        }
         log.set_live_blocks(*group, group_rows.applied, live_blocks);
     }
     let log = Log::start(disk, options, log)?;
@@ -118,14 +115,43 @@ impl LoadedStore {
         log.groups().chain(self.rows_by_group.keys().copied()).collect()
     }
 
-    /// Returns true if the rows of every group in `snapshots` reach the log's purge point, before which entries cannot
-    /// be applied again. This check is needed because sled mistakes some damage for the end of its own log, and then
-    /// opens with old rows or none.
-    fn covers_purged_entries(&self, log: &Replay, snapshots: &BTreeSet<GroupId>) -> bool {
-        snapshots.iter().filter(|group| !self.removed_groups.contains(group)).all(|group| {
-            let applied = self.rows_by_group.get(group).and_then(|(group_rows, _)| group_rows.applied);
-            reaches(applied, log.purged(*group))
-        })
+    /// Returns true if the store is older than the log and the snapshots allow. sled mistakes some damage for the end of
+    /// its own log, and then opens with old rows or none.
+    fn is_rolled_back(&self, log: &Replay, snapshots: &BTreeMap<GroupId, LogId>) -> bool {
+        let is_behind = snapshots.iter().filter(|(group, _)| !self.removed_groups.contains(group)).any(
+            |(group, snapshot)| {
+                let applied = self.rows_by_group.get(group).and_then(|(group_rows, _)| group_rows.applied);
+                // A snapshot beyond the end of the log belongs to an install that was interrupted before it changed the rows.
+                let snapshot = Some(*snapshot).filter(|snapshot| log.last(*group) >= Some(*snapshot));
+                !reaches(applied, log.purged(*group)) || !reaches(applied, snapshot)
+            },
+        );
+
+        // The replay has shown that no segment is lost. So a later checkpoint has released these blocks.
+        let lists_released_blocks = self
+            .rows_by_group
+            .iter()
+            .any(|(group, (_, live_blocks))| live_blocks.iter().any(|index| !log.contains(*group, *index)));
+
+        is_behind
+            || (lists_released_blocks && !log.is_salvaged())
+            || self.groups_ahead_of(log).any(|group| log.last(group).is_none())
+    }
+
+    /// Returns the groups whose rows include entries that the log does not have.
+    fn groups_ahead_of(&self, log: &Replay) -> impl Iterator<Item = GroupId> {
+        let ahead = self.rows_by_group.iter().filter(move |(group, (rows, _))| {
+            !log.is_salvaged() && rows.installed != rows.applied && !reaches(log.last(**group), rows.applied)
+        });
+        ahead.map(|(group, _)| *group)
+    }
+
+    /// Fails if the log ends before a checkpoint, which is written only after its entries are durable.
+    fn check_log_reaches_rows(&self, log: &Replay) -> Result<(), OpenError> {
+        match self.groups_ahead_of(log).next() {
+            Some(group) => Err(OpenError::Incomplete { group, reason: "the log ends before the checkpoint" }),
+            None => Ok(()),
+        }
     }
 
     /// Completes the installs that a power cut interrupted after they were committed to the row store but before they
@@ -195,18 +221,23 @@ async fn open_rows(disk: &dyn Disk, opener: &dyn OpenStore, log: &Replay) -> Res
             return replace_store(disk, opener, log).await;
         }
     };
-    let snapshots: BTreeSet<GroupId> =
-        snapshot::list(disk).await?.into_iter().map(|(group, _)| group).collect();
+    // The list is sorted, so the newest snapshot of each group remains.
+    let snapshots: BTreeMap<GroupId, LogId> = snapshot::list(disk).await?.into_iter().collect();
     match store.get(Key::Complete.encode()).await {
         Ok(Some(state)) if state == [REBUILDING] => {
             tracing::warn!("a rebuild of the row store was interrupted; restarting the rebuild");
-            return rebuild(disk, store, log).await;
+            match rebuild(disk, Arc::clone(&store), log).await {
+                Err(OpenError::Storage(error @ (StorageError::Store(_) | StorageError::Rows { .. }))) => {
+                    tracing::warn!(%error, "the row store is damaged; rebuilding it");
+                }
+                rebuilt => return rebuilt,
+            }
         }
         Ok(_) if is_marked_broken => {
             tracing::warn!("the row store failed in the previous run; rebuilding it")
         }
         Ok(state) => match LoadedStore::load(&store).await {
-            Ok(loaded) if state.is_some() && loaded.covers_purged_entries(log, &snapshots) => {
+            Ok(loaded) if state.is_some() && !loaded.is_rolled_back(log, &snapshots) => {
                 return Ok(loaded);
             }
             // The data directory is new.

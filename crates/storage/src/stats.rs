@@ -39,6 +39,8 @@ pub struct StorageStats {
     pub verified_bytes: u64,
     /// Number of entries that are currently damaged on this disk.
     pub damaged_entries: u64,
+    /// Number of damaged entries that no replica can supply.
+    pub lost_entries: u64,
     /// Number of damaged entries that were repaired from another replica or by correcting a flipped bit. Repairs from
     /// the cache are not counted.
     pub repaired_entries: u64,

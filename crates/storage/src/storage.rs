@@ -1,8 +1,10 @@
 //! The data directory of a node: the log, the row store and the snapshot files of all its groups.
 
+use crate::data_directory;
 use crate::departed_groups::{self, DepartedGroups};
 use crate::disk::Disk;
 use crate::error::{OpenError, Result, StorageError, io};
+use crate::file;
 use crate::group_rows::{self, GroupRows};
 use crate::group_storage::GroupStorage;
 use crate::log::{DamagedEntry, FoundEntry, Log, QueuedRecord, record::Kind};
@@ -70,6 +72,9 @@ impl Storage {
     /// Fails if a disk operation fails.
     pub async fn accept_salvage(&self) -> Result<()> {
         departed_groups::write(&*self.shared.disk, &DepartedGroups::new()).await?;
+        for group in self.diverged_groups().await? {
+            file::remove_if_exists(&*self.shared.disk, &data_directory::diverged_marker(group)).await?;
+        }
         self.shared.log.accept_salvage().await?;
         // The row store may not list every block that the salvage retained.
         let mut changes = Vec::new();
@@ -149,6 +154,23 @@ impl Storage {
         let result =
             self.shared.update_departed_groups(|groups| groups.retain(|group, _| !is_deleted(*group))).await;
         self.shared.stop_if_fatal(result).await
+    }
+
+    /// Records that the state of a group differs from that of its other replicas. Durable on return. The record
+    /// stays until the data is moved aside or salvaged.
+    ///
+    /// # Errors
+    /// Fails if a disk operation fails.
+    pub async fn mark_diverged(&self, group: GroupId) -> Result<()> {
+        file::replace_checked(&*self.shared.disk, &data_directory::diverged_marker(group), &[]).await
+    }
+
+    /// Returns the groups that were passed to [`Storage::mark_diverged`].
+    ///
+    /// # Errors
+    /// Fails if the data directory cannot be listed.
+    pub async fn diverged_groups(&self) -> Result<BTreeSet<GroupId>> {
+        data_directory::diverged_groups(&*self.shared.disk).await
     }
 
     /// Returns the log of all groups, to list and repair its damaged entries.

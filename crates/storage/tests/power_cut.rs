@@ -39,8 +39,9 @@ fn main() -> ExitCode {
         ["write", directory, seed] => run(write(directory.into(), seed.parse().unwrap_or(0))),
         ["verify", directory] => run(verify(directory.into())),
         ["--list", ..] => {}
-        ["--cuts", cuts] => run_power_cuts(cuts.parse().expect("--cuts takes a number")),
-        _ => run_power_cuts(if is_full_run() { CUTS.0 } else { CUTS.1 }),
+        ["cut", cuts] => run_power_cuts(cuts.parse().unwrap()),
+        ["--cuts", cuts] => run_in_mount_namespace(cuts.parse().expect("--cuts takes a number")),
+        _ => run_in_mount_namespace(if is_full_run() { CUTS.0 } else { CUTS.1 }),
     }
     ExitCode::SUCCESS
 }
@@ -237,6 +238,18 @@ fn command(program: &str, arguments: &[&str]) -> Result<(), String> {
         Command::new(program).args(arguments).output().map_err(|error| format!("{program}: {error}"))?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     if output.status.success() { Ok(()) } else { Err(format!("{program}: {}", stderr.trim())) }
+}
+
+/// Runs the power cuts in a private mount namespace. Otherwise any process that creates a mount namespace would copy
+/// the mount, and that copy would keep the stopped file system alive.
+fn run_in_mount_namespace(cuts: u64) {
+    if let Err(reason) = command("unshare", &["--mount", "true"]) {
+        return println!("skipped: no mount namespace can be created here ({reason})");
+    }
+
+    let mut unshare = Command::new("unshare");
+    unshare.arg("--mount").arg(std::env::current_exe().unwrap()).args(["cut", &cuts.to_string()]);
+    assert!(unshare.status().unwrap().success(), "the power cuts failed");
 }
 
 fn run_power_cuts(cuts: u64) {

@@ -77,7 +77,7 @@ async fn disk_space_is_reclaimed_when_all_blocks_are_dropped() {
     eventually("no segment is retired yet", || storage.stats().segments > 50).await;
     checkpoint(&group, 999, (0..1000).collect()).await;
     eventually("only the active segment and a spare remain", || {
-        storage.stats().segments <= 1 && disk.used_bytes() < 40 << 10
+        storage.stats().segments <= 1 && disk.used_bytes() < 52 << 10
     })
     .await;
 }

@@ -75,6 +75,12 @@ impl ClusterId {
         Self(value)
     }
 
+    /// The lower half of the number.
+    #[expect(clippy::cast_possible_truncation, reason = "the upper half is dropped on purpose")]
+    pub const fn low_bits(self) -> u64 {
+        self.0 as u64
+    }
+
     /// Parses 32 hex digits. Returns `None` for any other text.
     pub fn parse(hex: &str) -> Option<Self> {
         let is_hex = hex.len() == 32 && hex.bytes().all(|b| b.is_ascii_hexdigit());

@@ -4,6 +4,7 @@
 //!   path is tested.
 //! - A *planted bug* ([`bug_enabled`]) is a deliberate mistake that the simulator can turn on, to verify that its
 //!   checks detect the mistake.
+//! - A *small page* ([`page_size`]) holds only a few records, so that a short run fills many rows.
 //! - A *fact* ([`record`]) reports an event to the simulator's invariant checks.
 //!
 //! Without the `simulation` feature the hooks compile to nothing. With it, their state is thread-local: each simulation
@@ -16,8 +17,12 @@ use std::collections::BTreeMap;
 /// Whether the hooks are active. A constant, so that the compiler removes them from a release.
 const ENABLED: bool = cfg!(feature = "simulation");
 
+/// Records in a small page.
+const SMALL_PAGE_SIZE: u64 = 4;
+
 thread_local! {
     static BUG: Cell<Option<&'static str>> = const { Cell::new(None) };
+    static SMALL_PAGES: Cell<bool> = const { Cell::new(false) };
     static BUG_HITS: Cell<u64> = const { Cell::new(0) };
     static PROBE_HITS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
     static FACTS: RefCell<Option<Vec<Fact>>> = const { RefCell::new(None) };
@@ -170,6 +175,12 @@ pub fn bug_enabled(bug: &'static str) -> bool {
     enabled
 }
 
+/// The number of records in a page: `usual`, unless the simulation uses small pages.
+#[inline(always)]
+pub fn page_size(usual: u64) -> u64 {
+    if ENABLED && SMALL_PAGES.get() { SMALL_PAGE_SIZE } else { usual }
+}
+
 /// Records a fact if a simulation is running on this thread.
 #[inline(always)]
 pub fn record(fact: impl FnOnce() -> Fact) {
@@ -185,6 +196,12 @@ pub fn start(bug: Option<&'static str>) {
     BUG_HITS.set(0);
     PROBE_HITS.take();
     FACTS.set(Some(Vec::new()));
+}
+
+/// Makes all pages on this thread small. Call this before any state is written.
+#[cfg(feature = "simulation")]
+pub fn use_small_pages() {
+    SMALL_PAGES.set(true);
 }
 
 /// Removes and returns the facts recorded since the last call.

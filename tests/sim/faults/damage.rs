@@ -7,7 +7,7 @@ use super::{FaultKind, Undo};
 use crate::cluster::ProcessState;
 use crate::rng::Rng;
 use crate::world::World;
-use quorate_storage::newest_segment;
+use quorate_storage::SimDisk;
 
 pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> Option<String> {
     let node_index = world
@@ -39,19 +39,11 @@ pub(super) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) -> O
             node.store.damage();
             "row store damaged".to_owned()
         }
-        FaultKind::BitFlip => {
-            let (path, offset) = pick_damage_location(world, node_index, true, rng)?;
-            let node = world.cluster.node(node_index);
-            // If the file no longer exists, nothing is damaged.
-            node.disk.flip_bit(&path, offset, u8::try_from(rng.below(8)).unwrap_or(0)).ok()?;
-            world.mark_corrupted(node_index);
-            format!("a bit of {path} at {offset} flips")
-        }
         _ => {
-            let (path, offset) = pick_damage_location(world, node_index, false, rng)?;
-            world.cluster.node(node_index).disk.truncate_file(&path, offset).ok()?;
+            // If the file no longer exists, nothing is damaged.
+            let description = damage_files(&node.disk, kind, rng)?;
             world.mark_corrupted(node_index);
-            format!("{path} is truncated to {offset} bytes")
+            description
         }
     };
     // Damage is only detected when the data is read. Restart the node so that this happens before the next fault.
@@ -88,34 +80,45 @@ pub(super) fn inject_while_running(world: &mut World<'_>, kind: FaultKind, rng: 
     Some(format!("{}: a bit of {path} at {offset} flips while the node runs", node.host))
 }
 
-/// Picks a file and an offset to damage. Excludes the log's last write, where a flipped bit is indistinguishable from a
-/// torn write. Unless `include_newest` is set, excludes the whole newest segment: a log that is truncated between two
-/// writes looks intact.
-///
-/// The newest segment is not always the last file: a start deletes segment files whose first write is incomplete. Those
-/// files have the same exclusions as the newest segment.
-fn pick_damage_location(
-    world: &World<'_>,
-    node_index: usize,
-    include_newest: bool,
-    rng: &mut Rng,
-) -> Option<(String, usize)> {
-    let disk = &world.cluster.node(node_index).disk;
-    let newest = newest_segment(disk);
-    let mut candidates = Vec::new();
-    for (path, len, last_write) in disk.files() {
-        let is_end_of_log = path.ends_with(".seg") && newest.as_ref().is_none_or(|newest| path >= *newest);
-        let limit = if !is_end_of_log {
-            len
-        } else if include_newest {
-            last_write
-        } else {
-            0
-        };
-        if limit > 0 && !path.starts_with("aside-") {
-            candidates.push((path, limit));
+/// Damages or deletes files, and describes what it did.
+fn damage_files(disk: &SimDisk, kind: FaultKind, rng: &mut Rng) -> Option<String> {
+    let (path, offset) = pick_damage_location(disk, rng)?;
+    match kind {
+        FaultKind::BitFlip => {
+            disk.flip_bit(&path, offset, u8::try_from(rng.below(8)).ok()?).ok()?;
+            Some(format!("a bit of {path} at {offset} flips"))
+        }
+        FaultKind::ZeroedSector => {
+            disk.zero_sector(&path, offset).ok()?;
+            Some(format!("the sector of {path} at {offset} is zeroed"))
+        }
+        FaultKind::DeletedFiles => {
+            let choices: [&[&str]; 5] =
+                [&[&path], &[&path], &["log"], &["snapshots"], &["log", "log-end", "snapshots"]];
+            let paths = choices.get(rng.index(choices.len()))?;
+            paths.iter().for_each(|path| disk.delete(path));
+            Some(format!("{} deleted", paths.join(", ")))
+        }
+        _ => {
+            disk.truncate_file(&path, offset).ok()?;
+            Some(format!("{path} is truncated to {offset} bytes"))
         }
     }
-    let (path, limit) = candidates.get(rng.index(candidates.len()))?.clone();
-    Some((path, usize::try_from(rng.below(limit)).unwrap_or(0)))
+}
+
+/// Picks a file and an offset to damage. One pick in three is the last write of the log, where damage looks most like a
+/// crash.
+fn pick_damage_location(disk: &SimDisk, rng: &mut Rng) -> Option<(String, usize)> {
+    let mut files = disk.files();
+    files.retain(|(path, len, _)| *len > 0 && !path.starts_with("aside-"));
+
+    let (path, offset) = if rng.below(3) == 0 {
+        let (path, _, last_write) = files.iter().rfind(|(path, ..)| path.ends_with(".seg"))?;
+        // Either the first record of the write, or a byte of its header or body.
+        (path, last_write + rng.below(2) * rng.below(100))
+    } else {
+        let (path, len, _) = files.get(rng.index(files.len()))?;
+        (path, rng.below(*len))
+    };
+    Some((path.clone(), usize::try_from(offset).ok()?))
 }

@@ -72,6 +72,10 @@ pub enum FaultKind {
     LostSector,
     /// A file is truncated.
     TruncatedFile,
+    /// A sector of a file is overwritten with zeros.
+    ZeroedSector,
+    /// A file or whole directories are deleted.
+    DeletedFiles,
     /// The row store is corrupted.
     DamagedStore,
     /// A node restarts with an empty disk, so its replicas must be replaced.
@@ -116,6 +120,8 @@ impl FaultKind {
         Self::BitRot,
         Self::LostSector,
         Self::TruncatedFile,
+        Self::ZeroedSector,
+        Self::DeletedFiles,
         Self::DamagedStore,
         Self::Wipe,
         Self::ClockJump,
@@ -163,6 +169,8 @@ pub(crate) fn inject(world: &mut World<'_>, kind: FaultKind, rng: &mut Rng) {
         | FaultKind::Wipe
         | FaultKind::BitFlip
         | FaultKind::TruncatedFile
+        | FaultKind::ZeroedSector
+        | FaultKind::DeletedFiles
         | FaultKind::DamagedStore => damage::inject(world, kind, rng),
         FaultKind::BitRot | FaultKind::LostSector => damage::inject_while_running(world, kind, rng),
         FaultKind::Pause

@@ -21,6 +21,7 @@ mod queues;
 mod raft;
 mod replicas;
 mod replies;
+pub(crate) mod restore;
 
 pub(crate) use history::{
     History, MessageUid, ObservedDelivery, Outcome, SentMessage, Verdict, payload, uid_of,
@@ -116,6 +117,12 @@ impl Oracle {
             trace::fact(&fact);
             self.check_fact(&fact);
         }
+    }
+
+    /// Tells the checks that the cluster was recovered from a single node.
+    pub(crate) fn record_recovery(&mut self) {
+        self.check_new_facts();
+        self.raft.record_recovery();
     }
 
     /// Checks the current state of a replica.

@@ -26,6 +26,8 @@ pub(super) struct RaftChecker {
     /// Each replica's log as it was before each truncation since its last start. A crash undoes a truncation that is not
     /// synced yet.
     logs_before_truncation: BTreeMap<(Voter, GroupId), Vec<BTreeMap<u64, u64>>>,
+    /// The cluster was recovered from one node, which is a majority until the others have joined again.
+    recovered: bool,
 }
 
 /// An entry that some replica has applied, which implies that it is committed.
@@ -69,6 +71,10 @@ impl RaftChecker {
                     *log = restored;
                 }
                 drop(log.split_off(&last.map_or(0, |last| last.index + 1)));
+                if self.recovered {
+                    // The recovery has appended an entry while the node was down.
+                    log.extend(last.map(|last| (last.index, last.term)));
+                }
                 if let Some(purged) = purged {
                     *log = log.split_off(&purged.index);
                     log.insert(purged.index, purged.term);
@@ -82,6 +88,11 @@ impl RaftChecker {
             Fact::Voted { voter, group, term, candidate } => self.check_vote(voter, group, term, candidate),
             Fact::Leading { voter, group, term } => self.check_leader(voter, group, term),
         }
+    }
+
+    /// Forgets what was committed, because a recovery gives up the entries that the surviving node does not have.
+    pub(super) fn record_recovery(&mut self) {
+        *self = Self { logs: std::mem::take(&mut self.logs), recovered: true, ..Self::default() };
     }
 
     fn check_append(
@@ -122,7 +133,7 @@ impl RaftChecker {
             .filter(|(replica, in_group)| *in_group == group && self.has_entry(*replica, group, id))
             .map(|(replica, _)| replica.node)
             .collect();
-        if first && nodes.len() < 2 {
+        if first && nodes.len() < 2 && !self.recovered {
             return Err(violation(format!(
                 "{voter} applied entry {id} of group {group}, which is only on {nodes:?}, not on a majority"
             )));

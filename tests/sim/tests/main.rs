@@ -12,6 +12,7 @@ mod namespaces;
 mod placement;
 mod pressure;
 mod rare_faults;
+mod reconnects;
 mod regressions;
 mod restores;
 mod routing;

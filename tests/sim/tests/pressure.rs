@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use crate::one_core;
-use quorate_client::{Client, ConsumerOptions, Message, PublishError, PublisherOptions, Reason, v1};
+use quorate_client::{Client, Commit, ConsumerOptions, Message, PublishError, PublisherOptions, Reason, v1};
 use quorate_sim::Scenario;
 use quorate_types::GroupId;
 use std::time::Duration;
@@ -48,6 +48,37 @@ fn memory_shortage_on_a_majority_blocks_publishes_but_not_consumers() {
         scenario.set_memory_used(2, 0);
         scenario.advance(Duration::from_secs(3));
         assert_eq!(scenario.run_client(publish).unwrap(), 1);
+    };
+    Scenario::run(1, |_| {}, script);
+}
+
+/// Acks one message and publishes its result in a commit.
+async fn commit_one(client: Client) -> Result<u64, PublishError> {
+    let mut consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
+    let delivery = consumer.next().await.unwrap().unwrap();
+
+    let options = PublisherOptions { timeout: Duration::from_secs(2), ..Default::default() };
+    let commit = Commit::new().ack(&delivery).publish("t", Message::new("result"));
+    client.publisher(options).commit(commit).await.map(|receipts| receipts[0].offset)
+}
+
+#[test]
+fn worker_can_commit_until_a_memory_shortage_is_critical() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        scenario.run_client(async |client: Client| {
+            client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
+            client.create_subscription("s", v1::SubscriptionConfig::default(), &[("t", "#")]).await.unwrap();
+            publish(client).await.unwrap();
+        });
+
+        (1..=3).for_each(|node| scenario.set_memory_used(node, TOO_MUCH_MEMORY));
+        scenario.advance(Duration::from_secs(3));
+        assert_eq!(scenario.run_client(commit_one).unwrap(), 1);
+
+        (1..=3).for_each(|node| scenario.set_memory_used(node, 1_000 << 20));
+        scenario.advance(Duration::from_secs(3));
+        assert!(is_refused(scenario.run_client(commit_one)));
     };
     Scenario::run(1, |_| {}, script);
 }

@@ -3,14 +3,21 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::one_core;
-use quorate_client::{Client, Message, PublisherOptions, ReadFrom, ReadOptions, v1};
+use quorate_client::{
+    Client, Headers, Message, Publisher, PublisherOptions, ReadFrom, ReadOptions, Start, v1,
+};
 use quorate_node::Config;
 use quorate_sim::Scenario;
 use quorate_types::GroupId;
+use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
+use tokio::sync::Notify;
 
 const MESSAGES: u8 = 30;
 const PAYLOAD_BYTES: usize = 3_000;
+/// Publishers before and after a recovery: enough that some get the same session number.
+const PUBLISHERS: u8 = 8;
 
 /// Runs `succeeds` without and with the planted `bug`.
 fn check(bug: &'static str, configure: fn(&mut Config), succeeds: fn(&mut Scenario) -> bool) {
@@ -34,17 +41,23 @@ fn small_segments(config: &mut Config) {
     config.storage.verify_every = Duration::from_secs(3_600);
 }
 
+async fn create_topic_with_retention(client: &Client) {
+    let config = v1::TopicConfig { retention_ms: Some(3_600_000), ..v1::TopicConfig::default() };
+    client.create_topic("t", config).await.unwrap();
+}
+
+async fn publish_large_messages(client: Client) {
+    create_topic_with_retention(&client).await;
+    let publisher = client.publisher(PublisherOptions::default());
+    for number in 0..MESSAGES {
+        publisher.publish("t", Message::new(vec![number; PAYLOAD_BYTES]).header("mark", "x")).await.unwrap();
+    }
+}
+
 /// Publishes, flips bits in a closed segment of node 1 while it runs, and reads through that node, which is cut off
 /// from the others at first. Returns whether the reader gets all messages.
 fn reads_everything_despite_rot(scenario: &mut Scenario) -> bool {
-    scenario.run_client(async |client: Client| {
-        let config = v1::TopicConfig { retention_ms: Some(3_600_000), ..v1::TopicConfig::default() };
-        client.create_topic("t", config).await.unwrap();
-        let publisher = client.publisher(PublisherOptions::default());
-        for number in 0..MESSAGES {
-            publisher.publish("t", Message::new(vec![number; PAYLOAD_BYTES])).await.unwrap();
-        }
-    });
+    scenario.run_client(publish_large_messages);
     scenario.advance(Duration::from_secs(1));
     let disk = scenario.disk(1);
     let mut segments = disk.files().into_iter().map(|(path, ..)| path).filter(|path| path.ends_with(".seg"));
@@ -88,4 +101,95 @@ fn restarted_node_catches_up_during_a_dns_outage() {
             scenario.system(follower, |system| system.namespaces().len()) == Some(2)
         },
     );
+}
+
+/// Removes a header binding while a slow disk delays its backfill. Returns whether all messages are routed.
+fn routes_everything_after_unbind(scenario: &mut Scenario) -> bool {
+    scenario.run_client(publish_large_messages);
+    (1..=3).for_each(|node| scenario.set_disk_latency(node, Duration::from_millis(20)));
+
+    scenario.run_client(async |client: Client| {
+        let filter = Headers::all([("mark", "x")]);
+        client.create_subscription("s", v1::SubscriptionConfig::default(), &[]).await.unwrap();
+        client.bind_headers("t", "s", ("#", &filter), Start::Earliest).await.unwrap();
+        client.unbind_headers("t", "s", ("#", &filter)).await.unwrap();
+    });
+    scenario.advance(Duration::from_secs(3));
+
+    let subscriptions = scenario.run_client(async |client: Client| client.subscriptions().await.unwrap());
+    subscriptions[0].counters.unwrap().routed == u64::from(MESSAGES)
+}
+
+#[test]
+fn removed_binding_still_routes_the_messages_that_were_confirmed_before() {
+    check("a removed binding ends at once", small_segments, routes_everything_after_unbind);
+}
+
+/// Opens several sessions, and publishes `count` messages in each.
+async fn open_publishers(client: &Client, count: u8) -> Vec<Publisher> {
+    let mut publishers = Vec::new();
+    for _ in 0..PUBLISHERS {
+        let publisher = client.publisher(PublisherOptions::default());
+        for _ in 0..count {
+            publisher.publish("t", Message::new("filler")).await.unwrap();
+        }
+        publishers.push(publisher);
+    }
+    publishers
+}
+
+/// Publishes its own number through each publisher. Returns the numbers that were confirmed.
+async fn publish_numbers(publishers: &[Publisher]) -> BTreeSet<Vec<u8>> {
+    let mut confirmed = BTreeSet::new();
+    for (number, publisher) in (0_u8..).zip(publishers) {
+        if publisher.publish("t", Message::new(vec![number])).await.is_ok() {
+            confirmed.insert(vec![number]);
+        }
+    }
+    confirmed
+}
+
+async fn stored_payloads(client: Client) -> BTreeSet<Vec<u8>> {
+    let mut reader = client.read("t", ReadOptions { from: ReadFrom::Oldest, ..ReadOptions::default() });
+    let mut payloads = BTreeSet::new();
+    while let Some(stored) = reader.next().await {
+        payloads.insert(stored.unwrap().message.payload.to_vec());
+    }
+    payloads
+}
+
+/// Recovers the cluster from a node that has not seen the sessions of the running publishers. Returns whether they
+/// continue, and every message that is confirmed to them afterwards is stored.
+fn publishers_survive_recovery(scenario: &mut Scenario) -> bool {
+    scenario.run_client(async |client: Client| create_topic_with_retention(&client).await);
+    scenario.advance(Duration::from_secs(1));
+    scenario.set_isolated(1, true);
+    scenario.advance(Duration::from_secs(3));
+
+    let resume = Rc::new(Notify::new());
+    let resumed = Rc::clone(&resume);
+    let running = scenario.spawn(Some(2), async move |client: Client| {
+        let publishers = open_publishers(&client, 1).await;
+        resumed.notified().await;
+        publish_numbers(&publishers).await
+    });
+    scenario.advance(Duration::from_secs(2));
+
+    scenario.set_isolated(1, false);
+    scenario.recover_from(1);
+    scenario.wait_until(|scenario| (1..=3).all(|node| scenario.is_ready(node)));
+    let _newcomers = scenario.spawn(None, async |client: Client| {
+        let _publishers = open_publishers(&client, 3).await;
+        std::future::pending::<()>().await;
+    });
+    scenario.advance(Duration::from_secs(3));
+
+    resume.notify_one();
+    let confirmed = scenario.finish(&running);
+    !confirmed.is_empty() && confirmed.is_subset(&scenario.run_client(stored_payloads))
+}
+
+#[test]
+fn messages_confirmed_after_a_recovery_are_stored() {
+    check("session IDs are reused after a recovery", |_| {}, publishers_survive_recovery);
 }

@@ -7,6 +7,7 @@ use crate::{all_cores, assert_seeds_pass};
 
 /// Each seed with the bug that it found.
 const SEEDS: &[(u64, &str)] = &[
+    (1004, "the row of a cancelled message outlived its block, so the state could not be loaded"),
     (4, "a node with a damaged identity file did not start"),
     (15, "log damage found by a read did not make the next start quarantine the data directory"),
     (3, "after a failed fsync, a restarted node trusted bytes that were only in the page cache"),

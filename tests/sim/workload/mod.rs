@@ -10,6 +10,7 @@ mod pauser;
 mod producer;
 mod publisher;
 mod reader;
+mod rebinder;
 mod redriver;
 mod requester;
 mod retrier;
@@ -192,6 +193,7 @@ async fn run_host(shared: Rc<Shared>, host_index: u64) -> turmoil::Result {
     tokio::task::spawn_local(requester::run(Rc::clone(&shared), host_index));
     if host_index == 1 {
         tokio::task::spawn_local(seeker::run(Rc::clone(&shared)));
+        tokio::task::spawn_local(rebinder::run(Rc::clone(&shared)));
     } else {
         tokio::task::spawn_local(redriver::run(Rc::clone(&shared)));
         tokio::task::spawn_local(pauser::run(Rc::clone(&shared)));

@@ -61,7 +61,10 @@ pub(super) async fn run(shared: Rc<Shared>, producer_index: u64) {
             ..ProducerOptions::default()
         };
         match client.producer(&format!("p{producer_index}"), options).await {
-            Ok(producer) => publish_until_reopen(&shared, producer_index, &producer, &mut rng).await,
+            Ok(producer) => {
+                publish_until_reopen(&shared, producer_index, &producer, &mut rng).await;
+                shared.pause(IDLE_INTERVAL).await;
+            }
             Err(error) => {
                 crate::trace::detail(format_args!("producer p{producer_index} failed to open: {error}"));
                 if let Some(file) = shared.file(producer_index) {
@@ -185,13 +188,11 @@ fn report_response(
         {
             false
         }
-        // The line is not stored, and a retry returns the same refusal.
+        // The line is not stored yet. It keeps its number, and is sent again after the producer is reopened.
         Err(PublishError::Refused(refusal))
             if refusal.reason == Reason::BacklogFull && shared.workload.backlog_limits =>
         {
-            file.unanswered.remove(&number);
-            shared.oracle.borrow_mut().record_outcome(line.uid, Outcome::Failed);
-            true
+            false
         }
         // Unexpected: no other client opens this producer, the topics exist, and the reply cache holds all results.
         Err(PublishError::Refused(_) | PublishError::Duplicate) => {

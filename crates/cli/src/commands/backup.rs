@@ -1,11 +1,14 @@
 //! `quorate backup`: writes a copy of namespaces to a file or to standard output.
 
+use super::restore::verify;
 use crate::clients::ClientArgs;
 use crate::failure::Failure;
+use crate::input;
 use crate::output::Output;
 use crate::partial_file::{partial_path, sync_and_rename};
 use crate::terminal;
 use clap::Args;
+use futures::TryFutureExt;
 use quorate_client::{
     BackupError, BackupSource, BackupWriter, Client, FormatError, NamespaceSummary, ShardSummary,
 };
@@ -16,7 +19,10 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use tokio::fs::File;
-use tokio::io::{AsyncWrite, BufWriter};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter};
+
+/// The capacity of each in-memory pipe of a backup to standard output: about one part of the backup.
+const PIPE_BYTES: usize = 1 << 20;
 
 const EXAMPLES: &str = "\
 A backup contains a namespace's topics, retained messages, subscriptions, counters, bindings, marks,
@@ -29,7 +35,8 @@ Examples:
   quorate backup --all --file everything.backup
   quorate backup --all | zstd > everything.backup.zst
 
-The command prints a content hash for each shard. `quorate restore` prints the same hashes.";
+The command checks that the backup can be restored, and prints a content hash for each shard.
+`quorate restore` prints the same hashes.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -61,7 +68,7 @@ pub(crate) async fn run(args: BackupArgs, output: Output) -> Result<(), Failure>
                 "refusing to write a binary backup to the terminal; use --file PATH or a pipe".to_owned(),
             ));
         }
-        let (namespaces, _) = write_backup(&args, tokio::io::stdout(), output).await?;
+        let namespaces = write_stdout(&args, output).await?;
         output.note(summary(&namespaces, "standard output"));
         return Ok(());
     }
@@ -77,8 +84,32 @@ pub(crate) async fn run(args: BackupArgs, output: Output) -> Result<(), Failure>
 }
 
 async fn write_file(args: &BackupArgs, file: File, output: Output) -> Result<Vec<NamespaceSummary>, Failure> {
-    let (namespaces, file) = write_backup(args, BufWriter::new(file), output).await?;
+    let (namespaces, mut file) = write_backup(args, BufWriter::new(file), output).await?;
+    file.flush().await.map_err(Failure::Output)?;
+    verify(input::open(&partial_path(&args.file)).await?).await?;
+
     sync_and_rename(file, &args.file).await.map_err(Failure::Output)?;
+    Ok(namespaces)
+}
+
+/// Standard output cannot be read back, so the backup is verified on its way there.
+async fn write_stdout(args: &BackupArgs, output: Output) -> Result<Vec<NamespaceSummary>, Failure> {
+    let (to_copier, mut from_writer) = tokio::io::duplex(PIPE_BYTES);
+    let (mut to_verifier, from_copier) = tokio::io::duplex(PIPE_BYTES);
+
+    let write = async { write_backup(args, to_copier, output).await.map(|(namespaces, _)| namespaces) };
+    let copy = async move {
+        let mut stdout = tokio::io::stdout();
+        let mut chunk = Vec::with_capacity(PIPE_BYTES);
+        while from_writer.read_buf(&mut chunk).await? > 0 {
+            stdout.write_all(&chunk).await?;
+            to_verifier.write_all(&chunk).await?;
+            chunk.clear();
+        }
+        stdout.flush().await
+    };
+
+    let (namespaces, ..) = futures::try_join!(write, copy.map_err(Failure::Output), verify(from_copier))?;
     Ok(namespaces)
 }
 

@@ -1,28 +1,29 @@
 //! `quorate import`: publishes JSON lines exactly once, even if the import is interrupted and repeated.
 //!
 //! The lines are published through a named producer, with consecutive sequence numbers on each shard. A repeated import
-//! assigns the same numbers, so the cluster recognizes the lines that it has already stored. After a refusal, the lines
-//! that were not stored are written to a *remainder file*.
+//! assigns the same numbers, so the cluster recognizes the lines that it has already stored. A refused line keeps its
+//! number, so a repeated import continues with that line.
 
+use super::publish::not_stored;
 use crate::clients::ClientArgs;
 use crate::failure::Failure;
 use crate::input;
 use crate::json_line::{self, LINE_BYTES_MAX};
+use crate::line_ranges::LineRanges;
 use crate::output::Output;
-use crate::partial_file::{partial_path, sync_and_rename};
 use clap::Args;
 use quorate_client::{
-    Client, Confirmation, Message, Producer, ProducerOptions, PublishError, Refusal, Sequenced, Shards,
+    Client, Confirmation, Message, Producer, ProducerOptions, PublishError, Sequenced, Shards,
 };
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::fs::File;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufWriter};
+
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
 /// Maximum number of unconfirmed lines. It is far below the number of results that the cluster stores for a producer
-/// (the reply cache), so a repeated import receives the same refusals again.
+/// (the reply cache), so a repeated import notices the same discarded lines again.
 const WINDOW_LINES: usize = 1_000;
 /// Maximum total size of the unconfirmed lines, which stay in memory until they are confirmed.
 const WINDOW_BYTES: usize = 64 << 20;
@@ -36,8 +37,8 @@ data. The position of an exported message is ignored.
 To continue an interrupted import, repeat it with the same lines and the same --producer. Each line is
 stored once. Use another producer for other lines.
 
-If a line is refused, for example with BACKLOG_FULL, the import stops and writes the lines that were not
-stored to a file. Fix the cause, then import that file with another producer.
+If a line is refused, for example with BACKLOG_FULL, the import stops and lists the lines that are stored.
+Fix the cause, then repeat the import. A message keeps the delivery time and expiry of its original.
 
 Examples:
   quorate import orders --file orders.jsonl --producer monday
@@ -57,54 +58,25 @@ pub(crate) struct ImportArgs {
     /// Input file, or `-` for standard input.
     #[arg(long, short, value_name = "PATH", default_value = "-")]
     file: PathBuf,
-    /// File for the remaining lines if one is refused [default: PRODUCER.rest.jsonl].
-    #[arg(long, value_name = "PATH")]
-    rest: Option<PathBuf>,
     #[command(flatten)]
     client: ClientArgs,
 }
 
 pub(crate) async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
-    let remainder = remainder_path(&args);
-    if std::fs::canonicalize(&remainder)
-        .is_ok_and(|remainder| std::fs::canonicalize(&args.file).is_ok_and(|f| f == remainder))
-    {
-        let text = format!(
-            "{} contains the lines that producer {} did not store, and this import would overwrite it: use another --producer",
-            remainder.display(),
-            args.producer
-        );
-        return Err(Failure::Usage(text));
-    }
     let mut input = input::open(&args.file).await?;
     let mut importer = Importer::connect(&args).await?;
-    let spinner = output.spinner("importing");
-    let mut line_number = 0;
-    while let Some(line) = next_line(&mut input).await.map_err(|e| bad_line(&args, line_number + 1, e))? {
-        line_number += 1;
-        if line.trim_ascii().is_empty() {
-            continue;
-        }
-        let message =
-            json_line::decode(&line).map_err(|e| bad_line(&args, line_number, std::io::Error::other(e)))?;
-        importer.send(line_number, line, message).await?;
-        spinner.set_message(format!("{} stored", importer.stored));
-    }
-    importer.confirm_all().await?;
-    spinner.finish_and_clear();
-    let Importer { stored, duplicates, remainder, .. } = importer;
-    if let Some(remainder) = remainder {
-        return Err(remainder.finish(line_number).await);
-    }
+
+    let sent = importer.send_all(&mut input, output).await;
+    // Also after an error, so that the output covers every line that was sent.
+    let confirmed = importer.confirm_all().await;
+    let lines = sent.and_then(|lines| confirmed.map(|()| lines));
+    let lines = lines.inspect_err(|_| output.note(format!("stored lines: {}", importer.stored_lines)))?;
+
+    let Importer { stored, duplicates, .. } = importer;
     let suffix = if duplicates > 0 { format!("; {duplicates} were already stored") } else { String::new() };
     let document =
-        json!({ "topic": args.topic, "lines": line_number, "messages": stored, "duplicates": duplicates });
-    output.result(format!("imported {stored} messages from {line_number} lines{suffix}"), &document)
-}
-
-/// Returns the path of the remainder file.
-fn remainder_path(args: &ImportArgs) -> PathBuf {
-    args.rest.clone().unwrap_or_else(|| format!("{}.rest.jsonl", args.producer).into())
+        json!({ "topic": args.topic, "lines": lines, "messages": stored, "duplicates": duplicates });
+    output.result(format!("imported {stored} messages from {lines} lines{suffix}"), &document)
 }
 
 fn bad_line(args: &ImportArgs, line_number: u64, source: std::io::Error) -> Failure {
@@ -138,13 +110,13 @@ struct Importer<'a> {
     stored: u64,
     /// Number of lines that were already stored.
     duplicates: u64,
-    /// The remainder file, which is created at the first refusal.
-    remainder: Option<RemainderFile>,
+    stored_lines: LineRanges,
 }
 
 /// A line that was sent and is not confirmed yet.
 struct PendingLine {
-    line: Vec<u8>,
+    number: u64,
+    bytes: usize,
     /// True if no earlier import has used the line's sequence number.
     is_new: bool,
     confirmation: Sequenced<Confirmation>,
@@ -169,11 +141,34 @@ impl<'a> Importer<'a> {
             unconfirmed_bytes: 0,
             stored: 0,
             duplicates: 0,
-            remainder: None,
+            stored_lines: LineRanges::default(),
         })
     }
 
-    async fn send(&mut self, line_number: u64, line: Vec<u8>, message: Message) -> Result<(), Failure> {
+    /// Sends all lines, and returns their number.
+    async fn send_all(
+        &mut self,
+        input: &mut (impl AsyncBufRead + Unpin),
+        output: Output,
+    ) -> Result<u64, Failure> {
+        let spinner = output.spinner("importing");
+        let mut number = 0;
+        while let Some(line) = next_line(input).await.map_err(|e| bad_line(self.args, number + 1, e))? {
+            number += 1;
+            if line.trim_ascii().is_empty() {
+                continue;
+            }
+
+            let message = json_line::decode(&line)
+                .map_err(|e| bad_line(self.args, number, std::io::Error::other(e)))?;
+            self.send(number, line.len(), message).await?;
+            spinner.set_message(format!("{} stored", self.stored));
+        }
+        spinner.finish_and_clear();
+        Ok(number)
+    }
+
+    async fn send(&mut self, line_number: u64, bytes: usize, message: Message) -> Result<(), Failure> {
         // In a spread topic, a message without a key is placed by its line number, so that a repeated import chooses
         // the same shard.
         let by_line_number =
@@ -190,22 +185,11 @@ impl<'a> Importer<'a> {
             self.producers.insert(shard, (client.producer(&self.args.producer, options).await?, 1));
         }
         let is_new = self.producers.get(&shard).is_some_and(|(p, next)| *next > p.last_sequence());
-        if is_new {
-            // Before using a new sequence number, wait for the results of the lines that repeat an earlier import. Once
-            // a refusal is known, every line with a new number goes to the remainder file. Otherwise a repeated import
-            // would store lines that the earlier one has put into its remainder file.
-            if self.remainder.is_some() || self.unconfirmed.back().is_some_and(|last| !last.is_new) {
-                self.confirm_all().await?;
-            }
-            if let Some(remainder) = &mut self.remainder {
-                return remainder.add(&line).await;
-            }
-        }
         if let Some((producer, next)) = self.producers.get_mut(&shard) {
             let confirmation = producer.send_at(*next, &self.args.topic, [message]).await?;
             *next += 1;
-            self.unconfirmed_bytes += line.len();
-            self.unconfirmed.push_back(PendingLine { line, is_new, confirmation });
+            self.unconfirmed_bytes += bytes;
+            self.unconfirmed.push_back(PendingLine { number: line_number, bytes, is_new, confirmation });
         }
         while self.unconfirmed.len() > WINDOW_LINES || self.unconfirmed_bytes > WINDOW_BYTES {
             self.confirm_oldest().await?;
@@ -213,76 +197,31 @@ impl<'a> Importer<'a> {
         Ok(())
     }
 
+    /// Waits for the results of all lines that were sent, and returns the first error.
     async fn confirm_all(&mut self) -> Result<(), Failure> {
+        let mut result = Ok(());
         while !self.unconfirmed.is_empty() {
-            self.confirm_oldest().await?;
+            result = result.and(self.confirm_oldest().await);
         }
-        Ok(())
+        result
     }
 
     async fn confirm_oldest(&mut self) -> Result<(), Failure> {
-        let Some(PendingLine { line, is_new, confirmation }) = self.unconfirmed.pop_front() else {
+        let Some(PendingLine { number, bytes, is_new, confirmation }) = self.unconfirmed.pop_front() else {
             return Ok(());
         };
-        self.unconfirmed_bytes -= line.len();
+        self.unconfirmed_bytes -= bytes;
+
         match confirmation.await {
+            Ok(receipt) if receipt.discarded > 0 => {
+                return Err(not_stored(&format!("line {number} was"), &self.args.topic));
+            }
             Ok(receipt) if is_new && !receipt.duplicate => self.stored += 1,
             Ok(_) | Err(PublishError::Duplicate) => self.duplicates += 1,
-            Err(PublishError::Refused(refusal)) if !refusal.reason.ends_session() => {
-                let remainder = match self.remainder.take() {
-                    Some(remainder) => remainder,
-                    None => RemainderFile::create(remainder_path(self.args), refusal).await?,
-                };
-                self.remainder.insert(remainder).add(&line).await?;
-            }
             Err(error) => return Err(error.into()),
         }
+        self.stored_lines.add(number);
         Ok(())
-    }
-}
-
-/// The remainder file: the lines that were not stored. It gets its final name only when it is complete.
-struct RemainderFile {
-    /// The refusal of the first line in the file.
-    refusal: Refusal,
-    path: PathBuf,
-    file: BufWriter<File>,
-    lines: u64,
-}
-
-impl RemainderFile {
-    async fn create(path: PathBuf, refusal: Refusal) -> Result<Self, Failure> {
-        match File::create(partial_path(&path)).await {
-            Ok(file) => Ok(Self { refusal, path, file: BufWriter::new(file), lines: 0 }),
-            Err(error) => {
-                let text = format!(
-                    "{}; cannot write the remaining lines to {} ({error}): repeat the import with --rest PATH",
-                    refusal.message,
-                    path.display()
-                );
-                Err(Failure::Refused(Refusal::new(refusal.reason, text)))
-            }
-        }
-    }
-
-    async fn add(&mut self, line: &[u8]) -> Result<(), Failure> {
-        self.lines += 1;
-        let line = [line.trim_ascii_end(), b"\n"].concat();
-        self.file.write_all(&line).await.map_err(Failure::cannot_use(&self.path))
-    }
-
-    /// Completes the file and returns the error to report. `lines` is the number of lines in the input.
-    async fn finish(self, lines: u64) -> Failure {
-        let Self { refusal, path, file, lines: remaining } = self;
-        if let Err(source) = sync_and_rename(file, &path).await {
-            return Failure::Directory { path, source };
-        }
-        let text = format!(
-            "{}; {remaining} of {lines} lines were not stored and are in {}: import that file with another --producer",
-            refusal.message,
-            path.display()
-        );
-        Failure::Refused(Refusal::new(refusal.reason, text))
     }
 }
 

@@ -16,7 +16,8 @@ use quorate_client::{
     Client, Commit, Consumer, ConsumerOptions, Delivery, Message, PublishError, Publisher, PublisherOptions,
     Reason, Refusal,
 };
-use quorate_types::Limits;
+use quorate_node::SystemClock;
+use quorate_types::{Clock, Limits, Millis};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -180,6 +181,7 @@ async fn move_messages(
                 accepted_count += 1;
                 idle_since = Instant::now();
                 let message = strip_dead_letter_headers(&delivery.message, &args.topic);
+                let message = with_original_times(message, delivery.timestamp, SystemClock.now());
                 let commit = Commit::new().ack(&delivery).publish(&args.topic, message).must_store();
                 let sent = publisher.send_commit(commit).await;
                 let outcome = async move { sent?.await };
@@ -203,6 +205,13 @@ fn strip_dead_letter_headers(message: &Message, target_topic: &str) -> Message {
         message.headers.retain(|(name, _)| !name.starts_with("quorate-dead-letter-"));
     }
     message
+}
+
+/// Makes the copy become due and expire together with the original. A message that is delivered after its expiry, such as a
+/// dead letter, has no time to live any more, so its copy has none either.
+fn with_original_times(message: Message, stored_at: Millis, now: Millis) -> Message {
+    let copy = message.copy_of_stored(stored_at);
+    if copy.deliver_at.after(copy.ttl) <= now { copy.ttl(Duration::ZERO) } else { copy }
 }
 
 /// Records the outcome of a commit. Returns true if the message was moved.
@@ -250,6 +259,18 @@ fn affects_only_one_message(reason: Reason) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn copy_keeps_the_times_of_its_original_and_never_expires_on_arrival() {
+        let seconds = Duration::from_secs;
+        let copy_at = |now| {
+            let message = Message::new("x").delay(seconds(3)).ttl(seconds(5));
+            let copy = with_original_times(message, Millis::new(1_000), Millis::new(now));
+            (copy.deliver_at.get(), copy.delay, copy.ttl)
+        };
+        assert_eq!(copy_at(8_999), (4_000, Duration::ZERO, seconds(5)));
+        assert_eq!(copy_at(9_000), (4_000, Duration::ZERO, Duration::ZERO));
+    }
 
     #[test]
     fn dead_letter_headers_are_stripped_only_for_the_original_topic() {

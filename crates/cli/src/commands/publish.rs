@@ -2,6 +2,7 @@
 
 use crate::clients::ClientArgs;
 use crate::failure::Failure;
+use crate::line_ranges::LineRanges;
 use crate::message_text::parse_header;
 use crate::output::{Output, counted};
 use crate::suggest::closest;
@@ -10,8 +11,8 @@ use clap::Args;
 use futures::future::Either;
 use quorate_client::syntax;
 use quorate_client::{
-    Client, Message, OsEntropy, Producer, ProducerOptions, PublishError, Publisher, PublisherOptions,
-    Receipt, TraceParent,
+    Client, Message, OsEntropy, Producer, ProducerOptions, PublishError, Publisher, PublisherOptions, Reason,
+    Receipt, Refusal, TraceParent,
 };
 use quorate_types::{Entropy, Millis};
 use serde::Serialize;
@@ -38,8 +39,8 @@ Examples:
   quorate publish numbers --file numbers.txt --lines --producer ingest --sequence 1
 
 The last example stores each line once, even if the command is killed and run again: line 1 has sequence
-number 1 of the producer `ingest`, and each number is stored once. A refused number is refused again when it
-is repeated. If two commands use the same producer, the earlier one fails with PRODUCER_FENCED.";
+number 1 of the producer `ingest`, and each number is stored once. If a line is refused, fix the cause and repeat
+the command. If two commands use the same producer, the earlier one fails with PRODUCER_FENCED.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -238,8 +239,16 @@ async fn publish_one(
     output.result(text, &document)?;
     if receipt.discarded > 0 {
         suggest_similar_topic(client, topic, output).await;
+        return Err(not_stored("the message was", topic));
     }
     Ok(())
+}
+
+/// The error for messages that their topic has discarded. `subject` names them, with a verb.
+pub(super) fn not_stored(subject: &str, topic: &str) -> Failure {
+    let text =
+        format!("{subject} not stored, because no subscription matched and topic {topic} has no retention");
+    Failure::Refused(Refusal::new(Reason::Unroutable, text))
 }
 
 /// Suggests a similar topic after a message was discarded. With `auto_create_topics`, a mistyped name creates a topic
@@ -265,11 +274,10 @@ async fn publish_lines(
     let mut lines = lines.split(b'\n');
     let mut unconfirmed = VecDeque::new();
     let mut totals = Totals::default();
-    let mut record_confirm = |confirmed| {
-        totals.add(confirmed);
-        spinner.set_message(format!("{} confirmed", totals.stored));
-    };
-    while let Some(line) = lines.next_segment().await.map_err(Failure::cannot_read(source))? {
+
+    while totals.error.is_none()
+        && let Some(line) = lines.next_segment().await.map_err(Failure::cannot_read(source))?
+    {
         // `--message-id` allows only one line, so look for a second line before sending the first.
         if !args.message_id.is_empty()
             && lines.next_segment().await.map_err(Failure::cannot_read(source))?.is_some()
@@ -277,18 +285,25 @@ async fn publish_lines(
             let text = "--message-id applies to a single message, but the input has several lines: publish each line separately";
             return Err(Failure::Usage(text.to_owned()));
         }
-        unconfirmed.push_back(publisher.send(&args.topic, args.message(line.into())).await?);
+        match publisher.send(&args.topic, args.message(line.into())).await {
+            Ok(confirmation) => unconfirmed.push_back(confirmation),
+            Err(error) => totals.error = Some(error),
+        }
+
         if unconfirmed.len() > WINDOW_MESSAGES
             && let Some(oldest) = unconfirmed.pop_front()
         {
-            record_confirm(oldest.await?);
+            totals.add(oldest.await);
+            spinner.set_message(format!("{} confirmed", totals.stored));
         }
     }
+
+    // Also after an error, so that the output covers every line that was sent.
     for confirmation in unconfirmed {
-        record_confirm(confirmation.await?);
+        totals.add(confirmation.await);
     }
     spinner.finish_and_clear();
-    totals.print(&args.topic, output)
+    totals.finish(&args.topic, output)
 }
 
 /// The outcomes of the lines that have been confirmed. Also serialized as the JSON output.
@@ -301,10 +316,30 @@ struct Totals {
     first_offset: Option<u64>,
     last_offset: Option<u64>,
     last_sequence: Option<u64>,
+    /// Number of lines that have a result.
+    #[serde(skip)]
+    lines: u64,
+    /// The lines that are stored, by this command or an earlier one.
+    #[serde(skip)]
+    stored_lines: LineRanges,
+    #[serde(skip)]
+    error: Option<Failure>,
 }
 
 impl Totals {
-    fn add(&mut self, (sequence, receipt): Confirmed) {
+    fn add(&mut self, result: Result<Confirmed, PublishError>) {
+        self.lines += 1;
+        let (sequence, receipt) = match result {
+            Ok(confirmed) => confirmed,
+            Err(error) => {
+                self.error.get_or_insert(error.into());
+                return;
+            }
+        };
+
+        if receipt.as_ref().is_none_or(|receipt| receipt.duplicate || receipt.discarded == 0) {
+            self.stored_lines.add(self.lines);
+        }
         self.last_sequence = sequence;
         match receipt {
             None => self.duplicates += 1,
@@ -318,8 +353,22 @@ impl Totals {
         }
     }
 
-    fn print(self, topic: &str, output: Output) -> Result<(), Failure> {
-        let Self { stored, duplicates, discarded, first_offset, last_offset, .. } = self;
+    /// Prints the totals, and fails unless every line is stored.
+    fn finish(mut self, topic: &str, output: Output) -> Result<(), Failure> {
+        let error = self.error.take();
+        if error.is_none() {
+            self.print(topic, output)?;
+        }
+
+        let discarded = (self.discarded > 0)
+            .then(|| not_stored(&format!("{} were", counted(self.discarded, "line")), topic));
+        let Some(error) = error.or(discarded) else { return Ok(()) };
+        output.note(format!("stored lines: {}", self.stored_lines));
+        Err(error)
+    }
+
+    fn print(&self, topic: &str, output: Output) -> Result<(), Failure> {
+        let Self { stored, duplicates, discarded, first_offset, last_offset, .. } = *self;
         let mut text = match (first_offset, last_offset) {
             (Some(first_offset), Some(last_offset)) if stored > 0 => {
                 format!("{stored} messages stored, {topic}@{first_offset} to {topic}@{last_offset}")

@@ -6,10 +6,12 @@ use crate::failure::Failure;
 use crate::input;
 use crate::output::Output;
 use clap::Args;
-use quorate_client::{BackupReader, FormatError, RestoreError};
+use quorate_client::{BackupItem, BackupReader, FormatError, NamespaceSummary, RestoreError};
+use quorate_node::BackupCheck;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use tokio::io::AsyncRead;
 
 const EXAMPLES: &str = "\
 The target namespace must not exist, or must be empty. It refuses requests with NAMESPACE_RESTORING until
@@ -18,6 +20,7 @@ behind.
 
 Examples:
   quorate restore --file shop.backup
+  quorate restore --file shop.backup --dry-run                check the file, and change nothing
   quorate restore shop --file everything.backup               only this namespace
   quorate restore shop=shop-of-monday --file shop.backup      under another name
   zstd -d < everything.backup.zst | quorate restore";
@@ -31,6 +34,9 @@ pub(crate) struct RestoreArgs {
     /// Backup file, or `-` for standard input.
     #[arg(long, short, value_name = "PATH", default_value = "-")]
     file: PathBuf,
+    /// Only check that the backup can be restored; needs no cluster.
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -46,6 +52,21 @@ fn parse_rename(text: &str) -> Result<(String, String), String> {
 pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
     let input = input::open(&args.file).await?;
     let names: BTreeMap<String, String> = args.namespaces.iter().cloned().collect();
+    if args.dry_run {
+        let mut namespaces = verify(input).await?;
+        if let Some(missing) = names.keys().find(|name| namespaces.iter().all(|n| n.namespace != **name)) {
+            return Err(RestoreError::Missing(missing.clone()).into());
+        }
+        namespaces.retain(|summary| names.is_empty() || names.contains_key(&summary.namespace));
+
+        let lines: String =
+            namespaces.iter().map(|summary| shard_lines(&summary.namespace, summary)).collect();
+        return output.result(
+            format!("the backup can be restored; nothing was changed{lines}"),
+            &json!({ "namespaces": namespaces }),
+        );
+    }
+
     let client = args.client.connect().await?;
     let mut backup = BackupReader::begin(input).await.map_err(RestoreError::from)?;
     let spinner = output.spinner("restoring");
@@ -60,6 +81,26 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     let document =
         json!({ "cluster": backup.cluster(), "created_ms": backup.created_ms(), "namespaces": namespaces });
     output.result(format!("restored{lines}"), &document)
+}
+
+/// Reads a whole backup, and checks that each of its shards can be restored.
+pub(super) async fn verify(input: impl AsyncRead + Unpin) -> Result<Vec<NamespaceSummary>, Failure> {
+    let mut backup = BackupReader::begin(input).await.map_err(RestoreError::from)?;
+    let mut check = BackupCheck::default();
+    let mut current = String::new();
+
+    loop {
+        match backup.next().await.map_err(RestoreError::from)? {
+            BackupItem::Namespace { namespace, .. } => current = namespace,
+            BackupItem::Part(part) => check.add(part).map_err(|refusal| {
+                Failure::RestoreMismatch(format!(
+                    "the backup of namespace {current} cannot be restored: {}",
+                    refusal.message
+                ))
+            })?,
+            BackupItem::End(namespaces) => return Ok(namespaces),
+        }
+    }
 }
 
 impl From<RestoreError> for Failure {

@@ -129,9 +129,11 @@ impl<'a> Nemesis<'a> {
     }
 
     async fn kill(&mut self, node: usize) -> Result<(), Failure> {
-        if let Some(victim) = self.processes.node_mut(node) {
-            victim.kill().await?;
-            self.counts.kills += 1;
+        let Some(victim) = self.processes.node_mut(node) else { return Ok(()) };
+        match victim.kill_running().await {
+            Ok(()) => self.counts.kills += 1,
+            Err(exit_error @ ProcessError::Exited { .. }) => self.record_exit(&exit_error),
+            Err(error) => return Err(error.into()),
         }
         Ok(())
     }
@@ -177,9 +179,13 @@ impl<'a> Nemesis<'a> {
     }
 
     fn handle_exit(&mut self, exit_error: &ProcessError) -> Result<(), Failure> {
+        self.record_exit(exit_error);
+        Ok(self.processes.start_all()?)
+    }
+
+    fn record_exit(&mut self, exit_error: &ProcessError) {
         self.counts.unexpected_exits += 1;
         self.write_log(&exit_error.to_string());
-        Ok(self.processes.start_all()?)
     }
 
     fn write_log(&mut self, event: &str) {

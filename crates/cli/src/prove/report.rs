@@ -151,6 +151,7 @@ impl Report {
             ("counters not adding up", violations.not_conserved, "subscriptions with inconsistent counters"),
             ("replicas that differ", violations.replicas_differ, "same log, but different state"),
             ("nodes that exited", violations.nodes_ended, "exited without being killed"),
+            ("workers that crashed", violations.workers_crashed, "panicked or died of a signal"),
         ];
         let shown = rows.into_iter().filter(|row @ (_, count, _)| *count > 0 || totals.contains(row));
         shown.map(|(name, count, meaning)| line(name, count, meaning)).collect()

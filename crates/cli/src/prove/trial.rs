@@ -155,6 +155,7 @@ impl Trial {
         if !all_compared {
             self.output.note("some replicas were behind or unreachable, so their state was not compared");
         }
+        violations.workers_crashed = workers.as_ref().map_or(0, |workers| workers.crashes);
         let fault_counts = nemesis.map(|n| n.counts).unwrap_or_default();
         let mut report = Report::new(counts, violations, self.history.longest_gap(), fault_counts);
         report.seconds = started.elapsed().as_secs_f64();

@@ -56,6 +56,8 @@ pub(crate) struct Violations {
     pub(crate) replicas_differ: u64,
     /// Nodes that exited without being killed.
     pub(crate) nodes_ended: u64,
+    /// Workers that panicked, or died of a signal that the trial did not send.
+    pub(crate) workers_crashed: u64,
 }
 
 impl Violations {

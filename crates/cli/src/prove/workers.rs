@@ -5,7 +5,7 @@ use super::payload::SplitMix64;
 use super::trial::Trial;
 use crate::failure::Failure;
 use crate::temp_cluster::current_binary;
-use quorate_processes::{Command, Process};
+use quorate_processes::{Command, Process, ProcessError};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -19,12 +19,17 @@ const KILL_INTERVAL_MS: (u64, u64) = (100, 900);
 /// Maximum unsettled messages per worker. A killed worker should leave some of the work unfinished, but not all of it.
 const CREDIT: u32 = 200;
 
+/// The exit code of a Rust program that has panicked.
+const PANIC_EXIT_CODE: i32 = 101;
+
 /// The worker processes. They are killed when this value is dropped.
 pub(super) struct Workers {
     processes: Vec<Process>,
     rng: SplitMix64,
     /// Number of kills so far.
     pub(super) kills: u64,
+    /// Number of workers that crashed so far.
+    pub(super) crashes: u64,
 }
 
 impl Workers {
@@ -48,8 +53,12 @@ impl Workers {
                 log: directory.map_or_else(|| "/dev/null".into(), |d| d.join(format!("worker-{number}.log"))),
             })
         };
-        let mut workers =
-            Self { processes: (1..=WORKERS).map(worker).collect(), rng: SplitMix64::new(seed), kills: 0 };
+        let mut workers = Self {
+            processes: (1..=WORKERS).map(worker).collect(),
+            rng: SplitMix64::new(seed),
+            kills: 0,
+            crashes: 0,
+        };
         workers.restart_stopped()?;
         Ok(workers)
     }
@@ -60,8 +69,11 @@ impl Workers {
             sleep(Duration::from_millis(self.rng.between(KILL_INTERVAL_MS.0, KILL_INTERVAL_MS.1))).await;
             let victim = usize::try_from(self.rng.below(WORKERS as u64)).unwrap_or(0);
             if let Some(victim) = self.processes.get_mut(victim) {
-                victim.kill().await?;
-                self.kills += 1;
+                match victim.kill_running().await {
+                    Ok(()) => self.kills += 1,
+                    Err(exit @ ProcessError::Exited { .. }) => self.crashes += u64::from(is_crash(&exit)),
+                    Err(error) => return Err(error.into()),
+                }
             }
             self.restart_stopped()?;
         }
@@ -71,10 +83,18 @@ impl Workers {
     /// reachable for too long.
     pub(super) fn restart_stopped(&mut self) -> Result<(), Failure> {
         for process in &mut self.processes {
-            if process.pid().is_none() || process.check_not_exited().is_err() {
+            if let Err(exit) = process.check_not_exited() {
+                self.crashes += u64::from(is_crash(&exit));
+            }
+            if process.pid().is_none() {
                 process.start()?;
             }
         }
         Ok(())
     }
+}
+
+/// Whether a worker panicked or died of a signal, instead of exiting with an error message.
+fn is_crash(error: &ProcessError) -> bool {
+    matches!(error, ProcessError::Exited { exit, .. } if exit.code().is_none_or(|code| code == PANIC_EXIT_CODE))
 }

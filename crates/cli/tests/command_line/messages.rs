@@ -120,8 +120,17 @@ fn seek_returns_when_the_messages_are_ready() {
     let lines = crate::write_file(dev.dir(), "lines", &"x\n".repeat(30_000));
     dev.run(&format!("publish orders --subject paid --lines --file {lines}"));
     dev.run("subscription purge packing");
+    dev.run("subscription seek packing earliest");
+    for (line, count) in [
+        ("subscription seek packing offset:10", "10 unsettled"),
+        ("subscription delete packing", "30000 unsettled"),
+    ] {
+        let error = stderr(&dev.command(line).output().unwrap());
+        assert!(error.contains(count) && error.contains("--yes"), "{line}: {error}");
+    }
+
     for (to, ready) in [("earliest", 30_000), ("offset:10", 29_990), ("latest", 0)] {
-        let text = dev.run(&format!("subscription seek packing {to}"));
+        let text = dev.run(&format!("subscription seek packing {to} --yes"));
         assert!(text.ends_with(&format!("it now has {ready}\n")), "{to}: {text}");
         let described = dev.run("subscription describe packing --output json");
         assert!(described.contains(&format!("\"ready\":{ready},")), "{to}: {described}");
@@ -133,7 +142,9 @@ fn discarded_lines_are_not_counted_as_stored() {
     let dev = Dev::start(&["--nodes=1"]);
     let publish =
         format!("publish orders --lines --file {}", crate::write_file(dev.dir(), "lines", "a\nb\n"));
-    let text = dev.run(&publish);
+    let output = dev.command(&publish).output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    let text = crate::stdout(&output);
     assert!(text.starts_with("no messages stored; 2 discarded"), "{text}");
     dev.run("subscription create packing orders");
     assert_eq!(dev.run(&publish), "2 messages stored, orders@2 to orders@3\n");
@@ -156,4 +167,22 @@ fn export_reports_the_next_offset_only_for_one_shard() {
 fn built_in_role_can_be_shown() {
     let dev = Dev::start(&["--nodes=1", "--auth"]);
     assert_eq!(dev.run("role show admin"), "publish,consume,configure,administer@*:#\n");
+}
+
+#[test]
+fn backup_is_verified_and_a_dry_run_finds_a_damaged_file() {
+    let dev = Dev::start(&["--nodes=1"]);
+    dev.run("subscription create packing orders");
+    dev.run("publish orders book");
+
+    let mut backup = dev.command("backup").output().unwrap().stdout;
+    let file = dev.dir().join("backup");
+    let dry_run = format!("restore --dry-run --file {}", file.display());
+    std::fs::write(&file, &backup).unwrap();
+    assert!(dev.run(&dry_run).starts_with("the backup can be restored"));
+
+    let middle = backup.len() / 2;
+    backup[middle] ^= 1;
+    std::fs::write(&file, &backup).unwrap();
+    assert!(!dev.command(&dry_run).output().unwrap().status.success());
 }

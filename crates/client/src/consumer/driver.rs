@@ -6,6 +6,7 @@
 //! *credit* is the maximum number of unsettled messages.
 
 use super::flow::Flow;
+use super::held::{HeldLeases, LeaseId};
 use super::prefetched::PrefetchQueue;
 use super::sources::Source;
 use super::{Attachment, Delivery, Shared};
@@ -54,6 +55,8 @@ pub(super) struct Driver {
     options: ConsumerOptions,
     shared: Arc<Shared>,
     prefetched: PrefetchQueue,
+    /// Empty unless the consumer keeps its leases.
+    held: HeldLeases,
     attachment: watch::Sender<Attachment>,
     /// Epoch of the latest attach. Each attach has a new epoch, so the cluster can refuse a delayed older one.
     epoch: u64,
@@ -84,7 +87,17 @@ impl Driver {
         let (attachment, receiver) = watch::channel(Attachment::default());
         let (route, topic) = (shared.client.nodes.route(), Arc::from(""));
         let (started, call_timeout) = (Instant::now(), shared.client.options.call_timeout);
-        let mut driver = Self { options, shared, prefetched, attachment, epoch: 0, credit: 0, route, topic };
+        let mut driver = Self {
+            options,
+            shared,
+            prefetched,
+            held: HeldLeases::default(),
+            attachment,
+            epoch: 0,
+            credit: 0,
+            route,
+            topic,
+        };
         let stream = loop {
             match driver.attach().await {
                 Ok(stream) => break stream,
@@ -107,9 +120,7 @@ impl Driver {
     async fn attach_again(&mut self, mut failure: Refusal) -> Option<Stream> {
         let attached_until = Instant::now();
         loop {
-            // The messages of the lost stream are redelivered after the next attach.
-            self.shared.settlements.lock().detach();
-            self.prefetched.release_all();
+            self.forget_stream();
             self.attachment.send_if_modified(|attachment| std::mem::take(&mut attachment.attached));
             if self.shared.settlements.lock().closed {
                 return None;
@@ -134,6 +145,17 @@ impl Driver {
         }
     }
 
+    /// Gives up the messages of a broken stream, except those whose leases the next attach should keep.
+    fn forget_stream(&self) {
+        if self.options.keep_leases {
+            self.prefetched.release_all();
+            self.shared.settlements.lock().suspend();
+        } else {
+            self.shared.settlements.lock().detach();
+            self.prefetched.release_all();
+        }
+    }
+
     /// Number of messages that remain of `messages_max`. `None` if there is no limit.
     fn messages_remaining(&self) -> Option<u64> {
         let limit = Some(self.options.messages_max).filter(|&max| max > 0);
@@ -147,6 +169,7 @@ impl Driver {
         let (requests, queue) = mpsc::channel(STREAM_QUEUE_CAPACITY);
         self.epoch += 1;
         self.credit = self.shared.credit.load(Ordering::Relaxed);
+        let first_epoch = self.shared.settlements.lock().first_epoch();
         let attach = v1::Attach {
             namespace: self.shared.client.namespace_name(),
             subscription: self.shared.subscription.clone(),
@@ -156,6 +179,8 @@ impl Driver {
             priority: self.options.priority,
             messages_max: self.messages_remaining().unwrap_or_default(),
             shard: self.shared.client.shard(),
+            keep_leases: self.options.keep_leases,
+            held: first_epoch.map(|epoch| self.held.ranges(epoch)).unwrap_or_default(),
         };
         let _ = requests.try_send(v1::ConsumeRequest { request: Some(Request::Attach(attach)) });
         let mut client = channel.consumer().max_encoding_message_size(CLIENT_BYTES_MAX);
@@ -164,10 +189,14 @@ impl Driver {
             Ok((responses.message().await?.and_then(|first| first.response), responses))
         };
         let (first, responses) = answer_within(limit, opening, &timed_out).await?;
-        let Some(Response::Attached(v1::Attached { consumer, node, credit })) = first else {
+        let Some(Response::Attached(v1::Attached { consumer, node, credit, kept })) = first else {
             return Err(unavailable(format!("{address} did not confirm the attach")));
         };
-        self.shared.settlements.lock().attach(self.epoch);
+        if kept > 0 {
+            self.shared.settlements.lock().resume(self.epoch);
+        } else {
+            self.shared.settlements.lock().attach(self.epoch);
+        }
         self.prefetched.set_credit(credit);
         tracing::debug!(consumer, node, "consumer attached");
         let generation = self.attachment.borrow().generation + 1;
@@ -294,14 +323,17 @@ impl Driver {
             for ((position, encoded), index) in numbered(delivery.first_position, run.messages).zip(0..) {
                 let bytes = encoded.len();
                 let message = Message::decode(encoded).map_err(|_| ConsumeError::Malformed { position });
+                let lease = LeaseId { position, attempt: delivery.attempt, epoch: self.epoch };
                 let item = message.map(|message| Delivery {
                     position,
                     attempt: delivery.attempt,
+                    revocations: delivery.revocations,
                     topic: Arc::clone(&self.topic),
                     offset: run.first_offset.saturating_add(index),
                     timestamp: Millis::new(run.timestamp_ms),
                     message,
                     epoch: self.epoch,
+                    held: self.options.keep_leases.then(|| self.held.hold(lease)),
                     shared: Arc::clone(&self.shared),
                 });
                 items.push((item, bytes));

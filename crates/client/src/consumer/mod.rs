@@ -6,6 +6,7 @@
 
 mod driver;
 mod flow;
+mod held;
 mod prefetched;
 mod settlements;
 mod sources;
@@ -16,6 +17,7 @@ use crate::message::Message;
 use crate::options::millis;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use held::HeldLease;
 use parking_lot::Mutex;
 use quorate_types::{Limits, Millis, Refusal};
 use quorate_wire::v1;
@@ -33,7 +35,7 @@ use tokio::sync::{Notify, oneshot, watch};
 /// When the connection breaks, the consumer attaches again through another node, with the same identity. Its unsettled
 /// messages are then redelivered immediately, in order and with the next attempt number. Settling an earlier delivery
 /// fails with [`SettleError::Detached`] or [`SettleError::Stale`]. Prefetched messages of the broken connection are
-/// discarded.
+/// discarded. With [`crate::ConsumerOptions::keep_leases`], the deliveries that the application has taken stay valid.
 ///
 /// In a namespace with several shards the consumer attaches to each shard and merges their deliveries. Order is kept within a shard,
 /// and therefore for each key and each topic that is not spread. The shards share the credit, with at least 1 each.
@@ -171,6 +173,9 @@ pub struct Delivery {
     pub position: u64,
     /// The delivery attempt, counted from 1.
     pub attempt: u32,
+    /// Number of earlier attempts that were revoked because another message with the same key failed. They do not count
+    /// towards the subscription's maximum.
+    pub revocations: u32,
     /// The topic that the message belongs to.
     pub topic: Arc<str>,
     /// Offset of the message in its topic.
@@ -181,6 +186,8 @@ pub struct Delivery {
     pub message: Message,
     /// Number of the attach that received the message. Unlike [`Attachment::generation`], it counts failed attaches.
     epoch: u64,
+    /// `None` unless the consumer keeps its leases.
+    held: Option<Arc<HeldLease>>,
     shared: Arc<Shared>,
 }
 
@@ -241,9 +248,10 @@ impl Delivery {
         self.shared.client.shard().unwrap_or_default()
     }
 
-    /// The subscription, the identity of its consumer, and the epoch of that consumer's attach.
+    /// The subscription, the identity of its consumer, and the epoch of the attach that has the lease.
     pub(crate) fn lease_holder(&self) -> (String, Bytes, u64) {
-        (self.shared.subscription.clone(), self.shared.identity.clone(), self.epoch)
+        let epoch = self.shared.settlements.lock().holder_epoch(self.epoch);
+        (self.shared.subscription.clone(), self.shared.identity.clone(), epoch)
     }
 
     fn settle(&self, verdict: v1::Verdict, delay_ms: Option<u64>) -> SettleFuture {
@@ -267,6 +275,7 @@ impl Delivery {
             delay_ms,
             retried: false,
             result_sender,
+            _held: self.held.clone(),
         };
         let was_empty = self.shared.settlements.lock().push(pending);
         if was_empty {

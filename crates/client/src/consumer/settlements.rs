@@ -2,12 +2,15 @@
 //! and matches the node's responses to the waiting callers.
 //!
 //! An *attachment* is one stream between the consumer and a node, and its *epoch* is its number. A message can
-//! only be settled on the attachment that delivered it.
+//! only be settled on the attachment that delivered it, or on a later one that has kept its lease.
 
+use super::held::HeldLease;
 use crate::error::SettleError;
 use quorate_types::Refusal;
 use quorate_wire::v1;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// Maximum number of messages in one `Settle` request. The protocol allows this many in any ranges, and a consumer can
@@ -27,6 +30,8 @@ pub(super) struct PendingSettlement {
     pub(super) retried: bool,
     /// `None` if the client itself releases a prefetched message or extends its lease, because no caller waits.
     pub(super) result_sender: Option<oneshot::Sender<Result<(), SettleError>>>,
+    /// Keeps the lease across a reconnect, even if the delivery was dropped.
+    pub(super) _held: Option<Arc<HeldLease>>,
 }
 
 impl PendingSettlement {
@@ -54,8 +59,8 @@ type SettlementRange = Vec<PendingSettlement>;
 /// The queued and in-flight settlements of a consumer on one shard.
 #[derive(Debug, Default)]
 pub(super) struct SettlementQueue {
-    /// Epoch of the current attachment. `None` while detached.
-    epoch: Option<u64>,
+    /// The epochs whose deliveries can be settled. The last is that of the latest attachment. `None` if all leases have ended.
+    epochs: Option<RangeInclusive<u64>>,
     waiting: Vec<PendingSettlement>,
     /// The ranges of each unanswered request, by request ID.
     in_flight: BTreeMap<u64, Vec<SettlementRange>>,
@@ -68,7 +73,7 @@ impl SettlementQueue {
     /// Queues a settlement, or fails it immediately if its attachment has ended. Returns true if the settlement was
     /// added to an empty queue, so that the task must be woken.
     pub(super) fn push(&mut self, pending: PendingSettlement) -> bool {
-        if Some(pending.epoch) != self.epoch {
+        if !self.epochs.as_ref().is_some_and(|epochs| epochs.contains(&pending.epoch)) {
             pending.complete(Err(SettleError::Detached { sent: false }));
             return false;
         }
@@ -79,12 +84,38 @@ impl SettlementQueue {
     /// Starts a new attachment, which invalidates the leases of the previous one.
     pub(super) fn attach(&mut self, epoch: u64) {
         self.detach();
-        self.epoch = Some(epoch);
+        self.epochs = Some(epoch..=epoch);
+    }
+
+    /// Starts a new attachment that has kept leases of the previous ones.
+    pub(super) fn resume(&mut self, epoch: u64) {
+        self.epochs = Some(self.first_epoch().unwrap_or(epoch)..=epoch);
+    }
+
+    /// The first epoch whose deliveries can be settled.
+    pub(super) fn first_epoch(&self) -> Option<u64> {
+        self.epochs.as_ref().map(|epochs| *epochs.start())
+    }
+
+    /// The epoch of the attachment that now has the leases from `epoch`.
+    pub(super) fn holder_epoch(&self, epoch: u64) -> u64 {
+        self.epochs.as_ref().filter(|epochs| epochs.contains(&epoch)).map_or(epoch, |epochs| *epochs.end())
+    }
+
+    /// Keeps the application's settlements for the next attachment, because the stream has broken. Settlements of prefetched
+    /// messages are dropped, so that the next attach requeues these messages in order.
+    pub(super) fn suspend(&mut self) {
+        let queued = std::mem::take(&mut self.waiting);
+        while let Some(&id) = self.in_flight.keys().next() {
+            self.retry(id);
+        }
+        self.waiting.extend(queued);
+        self.waiting.retain(|pending| pending.result_sender.is_some());
     }
 
     /// Fails all settlements because the attachment has ended. Settlements that were sent may have been applied.
     pub(super) fn detach(&mut self) {
-        self.epoch = None;
+        self.epochs = None;
         for pending in self.waiting.drain(..) {
             let sent = pending.retried;
             pending.complete(Err(SettleError::Detached { sent }));
@@ -204,6 +235,7 @@ mod tests {
             delay_ms,
             retried: false,
             result_sender: Some(result_sender),
+            _held: None,
         };
         queue.push(pending);
         settled

@@ -161,7 +161,7 @@ impl Driver {
     fn abandon_session(&mut self, refusal: &Refusal) {
         let mut permits = self.unconfirmed.lose_session();
         if self.is_producer {
-            tracing::warn!(%refusal, "the producer's session has ended");
+            tracing::debug!(%refusal, "the producer has stopped");
             self.fatal_error = Some(refusal.clone());
             permits += self.unconfirmed.refuse(refusal);
         }
@@ -256,8 +256,10 @@ impl Driver {
             Some(publish_response::Outcome::Error(error)) if extra_outcomes.is_empty() => {
                 // The error concerns the entire request.
                 let refusal = refusal_of_error(&error);
+                // A refusal leaves a producer's number unused, so its later requests cannot be stored either.
+                let is_final = refusal.reason.kind() == Kind::Refused && refusal.reason != Reason::Duplicate;
                 if refusal.reason == Reason::SessionNotFound
-                    || (self.is_producer && refusal.reason.ends_session())
+                    || (self.is_producer && (is_final || refusal.reason.ends_session()))
                 {
                     self.abandon_session(&refusal);
                     return Ok(());

@@ -42,7 +42,9 @@ const SESSION_TIMEOUT_UNUSED: Duration = Duration::ZERO;
 /// If this program is killed and restarted, it still stores each line once. It can resume at any number up to
 /// [`Producer::last_sequence`] + 1.
 ///
-/// A refused request uses up its number, and a retry is refused in the same way.
+/// A refused request does not use its number, so [`PublishError::Duplicate`] always means that the request is stored. To keep
+/// the order, all later requests of this instance fail with the same refusal. Open the producer again, and continue after
+/// its [`Producer::last_sequence`].
 ///
 /// When the producer is opened again, in this process or another, this instance fails permanently with
 /// `PRODUCER_FENCED`. If the producer has expired or was deleted, it fails with `PRODUCER_EXPIRED`. In both cases,
@@ -121,8 +123,7 @@ impl Producer {
         self.epoch
     }
 
-    /// The last sequence number that had been used, by a stored or refused request, when the producer was opened. 0 if
-    /// none.
+    /// The last sequence number that was stored when the producer was opened. 0 if none.
     #[must_use]
     pub fn last_sequence(&self) -> u64 {
         self.last_sequence

@@ -17,7 +17,7 @@ fn deliveries(first_position: u64, attempt: u32, count: usize) -> v1::Deliveries
     let messages = vec![Bytes::from_static(b"\x22\x01x"); count];
     let run = v1::Run { topic: "t".into(), first_offset: 100, timestamp_ms: 7, messages };
     v1::Deliveries {
-        deliveries: vec![v1::Delivery { first_position, attempt, run: Some(run) }],
+        deliveries: vec![v1::Delivery { first_position, attempt, revocations: 0, run: Some(run) }],
         lease_timeout_ms: 60_000,
     }
 }

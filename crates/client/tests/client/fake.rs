@@ -336,7 +336,7 @@ async fn consume(
                     state.attaches.push(attach);
                     state.deliveries.pop_front()
                 };
-                let attached = v1::Attached { consumer: "1.1".into(), node: 1, credit };
+                let attached = v1::Attached { consumer: "1.1".into(), node: 1, credit, kept: 0 };
                 send(Consumed::Attached(attached)).await;
                 if let Some(deliveries) = deliveries {
                     send(Consumed::Deliveries(deliveries)).await;

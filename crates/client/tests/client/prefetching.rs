@@ -16,7 +16,7 @@ async fn consumer_of_backlog(
     let message = v1::Message::from(Message::new(vec![0; message_bytes])).encode_to_vec();
     let run = v1::Run { topic: "t".into(), messages: vec![message.into()], ..Default::default() };
     let response = |first_position| v1::Deliveries {
-        deliveries: vec![v1::Delivery { first_position, attempt: 1, run: Some(run.clone()) }],
+        deliveries: vec![v1::Delivery { first_position, attempt: 1, revocations: 0, run: Some(run.clone()) }],
         lease_timeout_ms: 60_000,
     };
     fake.state().backlog = (0..count).map(response).collect();

@@ -102,6 +102,9 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
                         Ok(None) => return None,
                         Err(status) => Err(unreachable(status)),
                     };
+                    if let Ok(response) = &response {
+                        self.client.check_for_lost_entries(response);
+                    }
                     self.unanswered = self.unanswered.saturating_sub(1);
                     self.deadline = Instant::now() + request_timeout;
                     if !confirm_early_bug || response.is_err() {

@@ -16,6 +16,7 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::SnapshotResponse;
+use openraft::raft::StreamAppendError;
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, OptionalSend};
 use quorate_types::Voter;
@@ -23,6 +24,7 @@ use quorate_wire::PEER_BYTES_MAX;
 use quorate_wire::peer::raft_client::RaftClient;
 use quorate_wire::peer::{Frame, Link};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -58,6 +60,8 @@ pub(crate) struct Client {
     pub(super) link: Link,
     /// Whether appends are unary calls instead of a stream. True for the heartbeat client.
     is_unary: bool,
+    /// Number of entries that the peer has acknowledged to this client, which exists for one term.
+    acknowledged_count: Arc<AtomicU64>,
     pub(super) replica: Arc<Replica>,
 }
 
@@ -78,7 +82,32 @@ pub(super) fn stub(channel: Channel) -> RaftClient<Channel> {
 impl Client {
     pub(super) fn new(peers: &Peers, replica: &Arc<Replica>, target: Voter, address: &str) -> Self {
         let (channel, link) = (peers.channel(address), peers.link(target));
-        Self { channel, link, is_unary: false, replica: Arc::clone(replica) }
+        Self {
+            channel,
+            link,
+            is_unary: false,
+            acknowledged_count: Arc::default(),
+            replica: Arc::clone(replica),
+        }
+    }
+
+    /// Logs an error if `response` shows that the peer has lost entries that it had acknowledged.
+    pub(super) fn check_for_lost_entries(&self, response: &AppendResponse) {
+        match response {
+            Ok(Some(matched)) => _ = self.acknowledged_count.fetch_max(matched.index + 1, Ordering::Relaxed),
+            // A heartbeat names the last entry that the peer has acknowledged to the other client.
+            Err(StreamAppendError::Conflict(missing))
+                if self.is_unary || missing.index < self.acknowledged_count.swap(0, Ordering::Relaxed) =>
+            {
+                tracing::error!(
+                    group = %self.replica.group,
+                    node = self.link.target.map_or(0, |target| target.node),
+                    index = missing.index,
+                    "a node has lost entries that it had acknowledged; sending them again. Check its disk, and never restore a data directory from a copy"
+                );
+            }
+            _ => {}
+        }
     }
 
     fn stub(&self) -> Result<RaftClient<Channel>, RpcError> {
@@ -127,6 +156,7 @@ impl NetStreamAppend<TypeConfig> for Client {
             let frame = self.frame(codec::encode_append(&first).concat());
             let answer =
                 call("heartbeat", option, self.stub()?.append(frame), codec::decode_append_response).await?;
+            self.check_for_lost_entries(&answer);
             Ok(stream::iter([Ok(answer)]).boxed())
         })
     }

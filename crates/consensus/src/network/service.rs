@@ -44,6 +44,18 @@ impl RaftService {
         self.registry.get(GroupId::new(frame.group)).ok_or_else(|| no_group(frame.group))
     }
 
+    /// Refuses the request of a leader that has replaced an entry which this replica has applied. That can only happen if
+    /// another node has lost committed entries without noticing. openraft would skip the leader's entry and acknowledge it.
+    fn check_not_diverged(&self, group: &Group, append: &codec::AppendRequest) -> Result<(), Status> {
+        let is_current = append.vote.leader_id.term >= group.leadership().borrow().term;
+        let mut ids = append.prev_log_id.iter().chain(append.entries.iter().map(|entry| &entry.log_id));
+        if is_current && ids.any(|id| group.replica().has_applied_other_than(log_id(id))) {
+            self.registry.report_divergence(group.id());
+            return Err(no_group(group.id().get()));
+        }
+        Ok(())
+    }
+
     /// Checks the link of a unary request, and returns its group and its decoded message.
     fn accept<T>(
         &self,
@@ -109,6 +121,7 @@ impl raft_server::Raft for RaftService {
 
     async fn append(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let (group, append) = self.accept(request, codec::decode_append)?;
+        self.check_not_diverged(&group, &append)?;
         group.record_leader_contact(append.vote);
         let previous = append.prev_log_id;
         let last = append.entries.last().map(|entry| entry.log_id).or(previous);
@@ -213,6 +226,7 @@ fn append_requests(
             .inspect(|append| guard.0.record_leader_contact(append.vote))
             .inspect_err(|error| tracing::warn!(group = id, %error, "cannot decode an append request"))
             .ok()
+            .filter(|append| service.check_not_diverged(&guard.0, append).is_ok())
     })
 }
 

@@ -4,7 +4,7 @@
 //! because it may have emitted them before. It has *caught up* when the replay ends.
 
 use super::checkpoint::snapshot_delay;
-use super::{Image, Replica, State};
+use super::{Image, Replica, State, StateHash};
 use crate::codec;
 use crate::effects::GroupEvent;
 use crate::type_config::{Entry, Payload, SnapshotMeta, StoredMembership, log_id};
@@ -68,6 +68,7 @@ impl Replica {
         });
         let (voter, group, hash) = (self.me, self.group, state.machine.hash());
         simulation::record(|| Fact::Applied { voter, group, id: at, state: hash });
+        state.hashes.record(StateHash { index: at.index, hash });
         report_leases(group, &effects);
         report_evictions(group, &finished);
         let should_wake = state.count_applied(bytes);
@@ -114,6 +115,7 @@ impl Replica {
         simulation::record(|| Fact::Installed { voter, group, last, state: hash });
         let mut new_state = State::new(machine, meta.last_membership.clone());
         new_state.snapshot_index = Some(last.index);
+        new_state.snapshot_size_bytes = image.size_bytes();
         new_state.snapshot_delay = snapshot_delay(self.me.node);
         new_state.drop_guards = state.drop_guards;
         new_state.is_running = state.is_running;

@@ -24,6 +24,10 @@ const EARLY_CHECKPOINT_PAUSE_FACTOR: u32 = 20;
 /// them, each node raises the byte and entry thresholds of its first snapshot by 0, 1 or 2 thirds.
 const SNAPSHOT_PHASES: u64 = 3;
 
+/// The log grows to this many times the size of the last snapshot before the next one is written. Snapshots then take at most
+/// a fifth of the disk's bandwidth, however large the state is (Raft dissertation §5.1.2).
+const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 4;
+
 /// Returns the delay of a node's first snapshot, in thirds of the snapshot thresholds.
 pub(super) fn snapshot_delay(node: NodeId) -> u64 {
     node.get() % SNAPSHOT_PHASES
@@ -80,8 +84,11 @@ impl Replica {
         let entries = (state.applied_index() + 1).saturating_sub(base);
         let delayed =
             |threshold: u64| threshold.saturating_add(threshold / SNAPSHOT_PHASES * state.snapshot_delay);
-        state.bytes_since_snapshot >= delayed(options.snapshot_bytes)
-            || entries >= delayed(options.snapshot_entries)
+
+        // A large state raises both thresholds by the same factor.
+        let bytes_max = options.snapshot_bytes.max(LOG_BYTES_PER_SNAPSHOT_BYTE * state.snapshot_size_bytes);
+        let entries_max = options.snapshot_entries.saturating_mul(bytes_max / options.snapshot_bytes.max(1));
+        state.bytes_since_snapshot >= delayed(bytes_max) || entries >= delayed(entries_max)
     }
 
     /// Prevents checkpoints from releasing any block until the returned guard is dropped. Used while a snapshot is

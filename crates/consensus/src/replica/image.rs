@@ -71,6 +71,10 @@ impl Image {
         Machine::load(group, self.rows.iter().map(|row| (row.key.clone(), row.value.clone())))
     }
 
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.rows.iter().map(|row| (row.key.len() + row.value.len()) as u64).sum()
+    }
+
     pub(super) fn pins_block(&self, index: u64, now: Instant) -> bool {
         self.pinned_until.is_some_and(|until| now < until) && self.live_blocks.binary_search(&index).is_ok()
     }
@@ -178,7 +182,12 @@ impl Replica {
             return Ok(current.clone());
         }
         let current = self.read_image(now + self.options.transfer_timeout, Some(now)).await?;
-        self.lock().transfer_image = Some(current.clone());
+
+        // If a newer snapshot began during the read, the log may be purged beyond this image.
+        let mut state = self.lock();
+        if current.0.last_log_id.map(|id| id.index) >= state.snapshot_index {
+            state.transfer_image = Some(current.clone());
+        }
         Ok(current)
     }
 
@@ -210,9 +219,11 @@ impl Replica {
         self.lock().is_running
     }
 
-    /// Keeps a newly written snapshot for [`Self::current_snapshot`]. Does nothing once openraft has started.
+    /// Records the size of a newly written snapshot. Until openraft has started, also keeps it for [`Self::current_snapshot`].
     pub(crate) fn snapshot_written(&self, meta: &SnapshotMeta, image: &Arc<Image>) {
+        let size_bytes = image.size_bytes();
         let mut state = self.lock();
+        state.snapshot_size_bytes = size_bytes;
         if !state.is_running {
             state.stored_snapshot = Some((meta.clone(), Arc::clone(image)));
         }

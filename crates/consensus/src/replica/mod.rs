@@ -11,11 +11,13 @@
 
 mod apply;
 mod checkpoint;
+mod hash_history;
 mod image;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use checkpoint::BlockDropGuard;
+pub use hash_history::StateHash;
 pub use image::FrozenState;
 pub(crate) use image::{Image, LogRetentionGuard};
 
@@ -24,6 +26,7 @@ use crate::effects::{EffectSink, GroupEvent};
 use crate::error::StartError;
 use crate::options::ConsensusOptions;
 use crate::type_config::{SnapshotMeta, StoredMembership, raft_log_id};
+use hash_history::HashHistory;
 use quorate_machine::{History, Machine, Shard};
 use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::simulation::{self, Fact};
@@ -70,6 +73,7 @@ struct State {
     machine: Machine,
     /// Outcomes of recent messages, recorded since the replay after startup finished.
     history: History,
+    hashes: HashHistory,
     membership: StoredMembership,
     /// Blocks that the state machine has dropped. The next checkpoint releases them unless a transfer or a backup needs
     /// them.
@@ -82,6 +86,8 @@ struct State {
     /// Number of changed rows as of the previous entry. Used to wake the maintenance task as that number grows.
     last_changed_rows: usize,
     bytes_since_snapshot: u64,
+    /// The size of the rows in the last snapshot.
+    snapshot_size_bytes: u64,
     snapshot_index: Option<u64>,
     /// Raises the snapshot thresholds by this many thirds, so that replicas write their snapshots at different times.
     /// 0 once this replica has built a snapshot. Installing a snapshot sets it again.
@@ -129,6 +135,7 @@ impl Replica {
         state.snapshot_index = stored.as_ref().and_then(|(meta, _)| meta.last_log_id.map(|id| id.index));
         state.bytes_since_snapshot = storage.log_bytes_since(state.snapshot_index.unwrap_or(0));
         state.snapshot_delay = if stored.is_some() { 0 } else { checkpoint::snapshot_delay(me.node) };
+        state.snapshot_size_bytes = stored.as_ref().map_or(0, |(_, image)| image.size_bytes());
         state.stored_snapshot = stored;
         state.use_rows_if_snapshot_unreadable(storage.purged());
         state.pending_drops = orphaned_blocks(&storage, &state.machine);
@@ -186,6 +193,19 @@ impl Replica {
         let result = catch_unwind(AssertUnwindSafe(|| query(&state.machine, &state.history)));
         drop(state);
         result.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
+    /// Calls `query` with the state hashes after earlier entries.
+    pub(crate) fn read_hashes<R>(&self, query: impl FnOnce(&HashHistory) -> R) -> R {
+        query(&self.lock().hashes)
+    }
+
+    /// Returns whether this replica has applied a different entry than `id` at the same index.
+    pub(crate) fn has_applied_other_than(&self, id: LogId) -> bool {
+        let applied = *self.applied.borrow();
+        applied > 0
+            && id.index <= applied
+            && self.storage.term_at(id.index).is_some_and(|term| term != id.term)
     }
 
     /// The last applied entry and the membership as of it.
@@ -251,7 +271,13 @@ impl State {
     }
 
     fn new(machine: Machine, membership: StoredMembership) -> Self {
+        let mut hashes = HashHistory::default();
+        if let Some(applied) = machine.applied() {
+            hashes.record(StateHash { index: applied.index, hash: machine.hash() });
+        }
+
         Self {
+            hashes,
             history: History::new(machine.now()),
             machine,
             membership,
@@ -261,6 +287,7 @@ impl State {
             checkpoint_duration: Duration::ZERO,
             last_changed_rows: 0,
             bytes_since_snapshot: 0,
+            snapshot_size_bytes: 0,
             snapshot_index: None,
             snapshot_delay: 0,
             replay_until: None,

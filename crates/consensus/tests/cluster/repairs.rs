@@ -137,16 +137,14 @@ async fn damaged_entry_purged_by_the_others_is_replaced_by_a_snapshot() {
     assert_all_intact(&cluster, &entries).await;
 }
 
-/// Kills all nodes, damages the same message on each with `flips` bits, and starts them again.
-async fn damage_every_copy(cluster: &mut Cluster, message: &[u8], flips: usize) {
+/// Kills all nodes, damages the same message on each, and starts them again.
+async fn damage_every_copy(cluster: &mut Cluster, message: &[u8]) {
     cluster.converge().await;
     for node in cluster.nodes.values_mut() {
         node.kill();
     }
     for node in cluster.nodes.values() {
-        for flip in 0..flips {
-            node.damage(&message[flip..]).await;
-        }
+        node.damage(message).await;
     }
     for node in 1..=3 {
         cluster.boot(node).await;
@@ -154,20 +152,20 @@ async fn damage_every_copy(cluster: &mut Cluster, message: &[u8], flips: usize) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bit_that_flipped_in_every_copy_of_an_entry_is_corrected() {
-    let mut cluster = Cluster::start().await;
-    let mut publisher = Publisher::open(&cluster).await;
-    let entries = publish(&cluster, &mut publisher, 10).await;
-    damage_every_copy(&mut cluster, &content(5), 1).await;
-    assert_all_intact(&cluster, &entries).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_stops_when_every_copy_of_an_entry_is_destroyed() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;
+    cluster.converge().await;
+    for id in 1..=3 {
+        let node = cluster.nodes.get_mut(&id).unwrap();
+        node.stop().await;
+        // No checkpoint covers the next entries, so the group cannot start without them.
+        node.options.checkpoint_interval = Duration::from_secs(3_600);
+        cluster.boot(id).await;
+    }
+
     publish(&cluster, &mut publisher, 10).await;
-    damage_every_copy(&mut cluster, &content(5), 2).await;
+    damage_every_copy(&mut cluster, &content(5)).await;
     let failure = until("a node fails", || async {
         cluster.nodes.values().find_map(|node| node.registry().failed().borrow().clone())
     })

@@ -59,7 +59,7 @@ pub(super) async fn dialog(visit: &Visit) -> Result<Dialog, Failure> {
         )
         .fact("Undo", "Set a mark first if you may want to return.")
         .dangerous(visit, "name of the subscription", "Move the subscription")
-        .command(visit.command("subscription seek", name).argument(position)))
+        .command(visit.command("subscription seek", name).argument(position).flag("yes", true)))
 }
 
 fn ask_for_position(

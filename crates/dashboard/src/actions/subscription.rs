@@ -82,7 +82,11 @@ pub(super) async fn delete_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         .fact("Disconnected", u64::from(subscription.consumers).counted_exactly("consumer"))
         .fact("Undo", "This cannot be undone.")
         .dangerous(visit, "name of the subscription", "Delete the subscription")
-        .command(visit.command("subscription delete", visit.name()).flag("yes", counters.dead > 0)))
+        .command(
+            visit
+                .command("subscription delete", visit.name())
+                .flag("yes", counters.dead + counters.ready + counters.leased + counters.delayed > 0),
+        ))
 }
 
 pub(super) async fn delete(visit: &Visit) -> Result<Done, Failure> {

@@ -156,6 +156,7 @@ impl BenchShard {
             priority: 0,
             identity: None,
             mode: ConsumerMode::Normal,
+            held: Vec::new(),
         });
     }
 

@@ -245,6 +245,7 @@ impl Machine {
             | RowKey::KeyIndex(..)
             | RowKey::Timestamps(..)
             | RowKey::Superseded(..)
+            | RowKey::Cancelled(..)
             | RowKey::Subscription(_)
             | RowKey::MessagePage(..)
             | RowKey::DeadLetters(..)

@@ -77,7 +77,10 @@ impl Machine {
                     backup.hash.add(&key.encode(), &hashed_form(block));
                     entries.entry(block.index).or_default().push((key, block.clone()));
                 }
-                RowKey::KeyIndex(..) | RowKey::Timestamps(..) | RowKey::Superseded(..) => {
+                RowKey::KeyIndex(..)
+                | RowKey::Timestamps(..)
+                | RowKey::Superseded(..)
+                | RowKey::Cancelled(..) => {
                     backup.trailing_rows.extend(hash_row(&mut backup.hash, key, shard.row(key)));
                 }
                 _ => backup.rows.extend(hash_row(&mut backup.hash, key, shard.row(key))),

@@ -10,7 +10,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::{Binding, Context, RemovedBinding, STEPS_PER_BINDING, Shard, Topic};
-use quorate_types::{Filter, Selector, SubscriptionId, SubscriptionName, TopicId, TopicName};
+use quorate_types::{Filter, Selector, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Shard {
@@ -118,7 +118,7 @@ impl Shard {
 
         for (selector, Binding { number, from }) in bindings {
             let offsets = from.max(cursor)..topic.next_offset;
-            if offsets.is_empty() {
+            if offsets.is_empty() || simulation::bug_enabled("a removed binding ends at once") {
                 subscription.binding_count = subscription.binding_count.saturating_sub(1);
             } else {
                 topic.removed_bindings.insert((id, number), RemovedBinding { selector, offsets });

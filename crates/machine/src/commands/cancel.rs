@@ -7,12 +7,13 @@
 use crate::message::finished::Outcome;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{OpError, refuse_if};
+use crate::rows::RowKey;
 use crate::shard::{Context, Shard, Topic};
 use quorate_types::{SubscriptionId, TopicName, simulation};
 
 impl Shard {
     /// Removes the message from every subscription in which it is scheduled and has never been delivered. It stays in
-    /// the topic, where readers can still see it.
+    /// the topic, where readers can still see it, but no seek or new binding routes it again.
     pub(crate) fn cancel(&mut self, name: &TopicName, offset: u64, ctx: &mut Context) -> Reply {
         let topic = self.topic_id(name.as_str())?;
         let first = self.topics.get(&topic).map_or(offset, |topic| topic.block_start(offset));
@@ -31,6 +32,11 @@ impl Shard {
             positions.into_iter().for_each(|position| self.cancel_in_run((id, position), offset, ctx));
         }
         refuse_if!(subscriptions == 0, OpError::NotScheduled { topic: name.clone(), offset });
+
+        if let Some(state) = self.topics.get_mut(&topic).filter(|state| state.block_at(offset).is_some()) {
+            state.cancelled.insert(offset);
+            ctx.touch(RowKey::Cancelled(topic, offset));
+        }
         simulation::reached("scheduled message cancelled");
         Ok(Answer::Cancelled { subscriptions })
     }

@@ -155,7 +155,8 @@ impl Shard {
                         return Err(OpError::CommitOutOfKeyOrder { subscription, position });
                     }
                 } else if verdict == Verdict::Release
-                    || (verdict.requeues_message() && !subscription.config.is_last_attempt(attempt))
+                    || (verdict.requeues_message()
+                        && !subscription.config.is_last_attempt(lease.label.attempts_used(attempt)))
                 {
                     first_requeued.insert(key, position);
                 }

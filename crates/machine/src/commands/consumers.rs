@@ -1,10 +1,13 @@
 //! Attaches and detaches consumers, and changes their credit and mode.
 //!
 //! A consumer that reconnects presents the same [`ConsumerIdentity`] and *takes over* from its former self: the former
-//! consumer is detached, and the new one inherits its place in the order in which consumers attached.
+//! consumer is detached, and the new one inherits its place in the order in which consumers attached. It also
+//! inherits the leases that it says it still holds.
 
+use super::kept_leases::KeptLeases;
 use crate::config::SubscriptionKind;
 use crate::op::applied::{Answer, Effect, Reply};
+use crate::op::settlement::LeaseRange;
 use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::shard::{Consumer, Context, Shard, Subscription};
@@ -12,7 +15,7 @@ use quorate_types::{ConsumerId, NodeId, SubscriptionId, SubscriptionName, simula
 
 /// A consumer that asks to be attached. [`crate::ShardOp::Attach`] describes the fields.
 #[derive(Clone, Copy)]
-pub(crate) struct NewConsumer {
+pub(crate) struct NewConsumer<'a> {
     pub(crate) id: ConsumerId,
     /// The node that owns the session in `id`.
     pub(crate) node: NodeId,
@@ -20,13 +23,19 @@ pub(crate) struct NewConsumer {
     pub(crate) priority: i32,
     pub(crate) identity: Option<ConsumerIdentity>,
     pub(crate) mode: ConsumerMode,
+    pub(crate) held: &'a [LeaseRange],
 }
 
 impl Shard {
     /// Attaches a consumer to a subscription. A refused attach changes nothing; in particular, it takes over no
     /// consumer.
-    pub(crate) fn attach(&mut self, new: NewConsumer, name: &SubscriptionName, ctx: &mut Context) -> Reply {
-        let NewConsumer { id, node, credit, priority, identity, mode } = new;
+    pub(crate) fn attach(
+        &mut self,
+        new: NewConsumer<'_>,
+        name: &SubscriptionName,
+        ctx: &mut Context,
+    ) -> Reply {
+        let NewConsumer { id, node, credit, priority, identity, mode, held } = new;
         let max = ctx.limits.credit_max;
         let has_valid_credit = mode == ConsumerMode::Passive || (1..=max).contains(&credit);
         refuse_if!(!has_valid_credit, Invalid::Credit { credit, max });
@@ -44,15 +53,15 @@ impl Shard {
         let max = ctx.limits.consumers_max;
         refuse_if!(others >= max as usize, Limit::Consumers { subscription: name.clone(), max });
 
+        self.check_held_ranges(former, held, ctx)?;
+
         let former_order = former.and_then(|former| Some(self.consumers.get(&former)?.attach_order));
-        if let Some(former) = former {
-            self.take_over(former, id, ctx);
-        }
+        let kept = former.map(|former| self.take_over(former, id, held, ctx)).unwrap_or_default();
 
         let Some(state) = self.subscriptions.get_mut(&subscription) else { return Ok(Answer::Done) };
         state.attach_count += 1;
         let attach_order = former_order.unwrap_or(state.attach_count);
-        let consumer = Consumer {
+        let mut consumer = Consumer {
             id,
             node,
             subscription,
@@ -64,6 +73,9 @@ impl Shard {
             ..Consumer::default()
         };
 
+        kept.give_to(&mut consumer, state, ctx);
+        let kept = consumer.outstanding;
+
         state.add_consumer(&consumer);
         if let Some(identity) = identity {
             state.identities.insert(identity.token, id);
@@ -72,7 +84,7 @@ impl Shard {
         ctx.touch(consumer.row_key());
         ctx.touch_subscription(subscription);
         self.consumers.insert(id, consumer);
-        Ok(Answer::Done)
+        Ok(if kept == 0 { Answer::Done } else { Answer::Resumed { kept } })
     }
 
     /// Refuses a second consumer if the subscription, the new consumer or the attached one is exclusive. `former` is
@@ -114,21 +126,30 @@ impl Shard {
         Ok(former)
     }
 
-    /// Detaches a consumer that is attaching again as `id`.
+    /// Detaches a consumer that is attaching again as `id`, and returns the leases in `held`.
     ///
-    /// All of its leases are requeued in this log entry, before the new consumer is granted any; otherwise it would
+    /// Its other leases are requeued in this log entry, before the new consumer is granted any; otherwise it would
     /// receive later messages first. As with a detach, its credit bounds the work. It is unknown which messages were
     /// written to the old connection, so all of them count as an attempt.
-    fn take_over(&mut self, former: ConsumerId, id: ConsumerId, ctx: &mut Context) {
-        let Some(consumer) = self.consumers.get(&former) else { return };
+    fn take_over(
+        &mut self,
+        former: ConsumerId,
+        id: ConsumerId,
+        held: &[LeaseRange],
+        ctx: &mut Context,
+    ) -> KeptLeases {
+        let Some(consumer) = self.consumers.get(&former) else { return KeptLeases::default() };
         let subscription = self.subscriptions.get(&consumer.subscription);
         if subscription.is_some_and(|s| s.is_attached(former)) {
             simulation::reached("attached consumer taken over");
             let refusal = OpError::ConsumerReplaced(id);
             ctx.effects.push(Effect::CloseConsumer { node: consumer.node, consumer: former, refusal });
         }
+
+        let kept = self.take_held_leases(former, held, ctx);
         self.detach(former, u64::MAX, ctx);
         self.forget_session_if_empty(former.session);
+        kept
     }
 
     /// Detaches a consumer and requeues its leased messages at their old positions.

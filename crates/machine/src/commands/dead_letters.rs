@@ -7,7 +7,7 @@
 //! A *backfill* routes already stored messages to a subscription after a bind or a seek.
 
 use crate::message::finished::Outcome;
-use crate::message::provenance::Death;
+use crate::message::provenance::{Death, DeathReason};
 use crate::op::applied::{Answer, Reply};
 use crate::op::{DeadLetterAction, DeadLetterRange, DeadLetterSource};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
@@ -148,11 +148,12 @@ impl Shard {
                     continue;
                 }
                 let origin_name = death.subscription.clone();
+                let reason = death.reason;
                 let Ok(origin) = self.subscription_id(&origin_name) else { continue };
                 let count = self.count_fitting_backlog(origin, &run, run.count);
                 if count > 0 {
                     simulation::reached("dead letter returned to the subscription that gave it up");
-                    self.enqueue_in_origin(origin, ReadyRun { count, ..run }, ctx);
+                    self.enqueue_in_origin(origin, ReadyRun { count, ..run }, reason, ctx);
                     self.purge_unleased(id, position, ReadyRun { count, ..run }, ctx);
                     messages += count;
                 }
@@ -183,13 +184,19 @@ impl Shard {
 
     /// Appends messages of one block to the queue of their origin. Call this before the other subscription releases
     /// them, so that their block is not dropped.
-    fn enqueue_in_origin(&mut self, origin: SubscriptionId, run: ReadyRun, ctx: &mut Context) {
+    fn enqueue_in_origin(
+        &mut self,
+        origin: SubscriptionId,
+        run: ReadyRun,
+        reason: DeathReason,
+        ctx: &mut Context,
+    ) {
         let Some(target) = self.subscriptions.get_mut(&origin) else { return };
         if let Some(topic) = self.topics.get_mut(&run.topic) {
             topic.add_unsettled(topic.block_start(run.offset), run.count, target.tracks_bytes(), ctx);
             target.add_backlog_bytes(Some(topic), (run.offset, run.count));
         }
-        let redriven = run.redriven(self.topics.get(&run.topic), ctx.now);
+        let redriven = run.redriven(reason, self.topics.get(&run.topic), ctx.now);
         target.enqueue(ReadyRun { label: target.relevant_label(redriven.label), ..redriven }, ctx.now, ctx);
         // The messages may now be queued after messages with higher offsets of the same topic.
         target.last_rewind_position = target.next_position;

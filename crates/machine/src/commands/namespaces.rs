@@ -47,7 +47,8 @@ impl System {
         let group = GroupId::new(self.last_group);
         let initial_voters =
             nodes.iter().filter_map(|node| self.nodes.get(node)).map(NodeRecord::voter).collect();
-        self.placements.insert(group, Placement { group, namespace, initial_voters, nodes });
+        self.placements
+            .insert(group, Placement { group, namespace, initial_voters, nodes, recovered_from: None });
         ctx.touch(RowKey::Placement(group));
         group
     }

@@ -33,6 +33,7 @@ impl System {
             return Ok(Answer::Done);
         }
         nodes.iter().try_for_each(check_record)?;
+        refuse_if!(nodes.len() > NODES_MAX, Limit::Nodes { max: NODES_MAX });
         let records: BTreeMap<_, _> = nodes.iter().map(|record| (record.node, record.clone())).collect();
         refuse_if!(records.is_empty() || records.len() != nodes.len(), Invalid::InitialNodes);
         records.keys().for_each(|id| ctx.touch(RowKey::Node(*id)));
@@ -49,6 +50,7 @@ impl System {
     pub(crate) fn register_node(&mut self, record: &NodeRecord, ctx: &mut Context) -> Reply {
         check_record(record)?;
         let removed = self.removed_incarnation(record.node);
+        refuse_if!(removed == Some(record.incarnation), OpError::NodeRemoved(record.node));
         let Some(stored_record) = self.nodes.get_mut(&record.node) else {
             refuse_if!(removed.is_some(), OpError::NodeRemoved(record.node));
             return Err(Invalid::NotAMember(record.node).into());
@@ -79,8 +81,7 @@ impl System {
             && self.removed_incarnation(record.node) != Some(record.incarnation)
         {
             refuse_if!(self.nodes.len() >= NODES_MAX, Limit::Nodes { max: NODES_MAX });
-            self.removed.remove(&record.node);
-            ctx.touch(RowKey::RemovedNode(record.node));
+
             self.nodes.insert(record.node, record.clone());
             ctx.touch_and_notify(RowKey::Node(record.node));
         }

@@ -10,6 +10,7 @@ use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::{Context, Mark, Shard, Subscription, Topic};
 use quorate_types::{MarkName, SubscriptionName, TopicId, simulation};
+use std::collections::BTreeMap;
 
 impl Shard {
     /// Moves a subscription to another point in its topics: an offset, a time or a mark.
@@ -37,6 +38,28 @@ impl Shard {
             self.restart_backfill((topic, id), start, ctx);
         }
         self.start_purge(id, ctx);
+        Ok(Answer::Purged { messages })
+    }
+
+    /// Counts the unsettled messages that a seek would remove and not deliver again. Changes nothing.
+    pub(crate) fn preview_seek(&self, name: &SubscriptionName, to: &SeekTo, ctx: &mut Context) -> Reply {
+        let subscription = self
+            .find_subscription(name.as_str())
+            .ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))?;
+        let starts: BTreeMap<TopicId, u64> = self.seek_offsets(subscription, to)?.into_iter().collect();
+
+        let mut messages = subscription.backlog();
+        for run in subscription.runs() {
+            ctx.count_steps(1);
+            if ctx.steps_left() == 0 {
+                // The remaining messages count as deleted, so the answer is never too low.
+                break;
+            }
+            let becomes_dead_letter = run.label.redriven.is_some() && subscription.retains_dead_letters();
+            let start =
+                if becomes_dead_letter { 0 } else { starts.get(&run.topic).copied().unwrap_or(u64::MAX) };
+            messages = messages.saturating_sub((run.offset + run.count).saturating_sub(start).min(run.count));
+        }
         Ok(Answer::Purged { messages })
     }
 

@@ -13,7 +13,11 @@ impl Machine {
             if !ctx.spend() {
                 return Ok(Answer::Done);
             }
-            self.sessions.end(session, &mut ctx.dirty);
+            if self.sessions.is_overdue_producer(session, ctx.now) {
+                self.sessions.renew(session, ctx.now, &mut ctx.dirty);
+            } else {
+                self.sessions.end(session, &mut ctx.dirty);
+            }
         }
         if let Some(shard) = self.shard_mut() {
             shard.tick(ctx);

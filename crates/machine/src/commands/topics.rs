@@ -108,8 +108,16 @@ impl Shard {
         }
 
         let annotations = self.annotations.changed(Annotated::Topic(id), annotation_changes, &ctx.limits)?;
-        ctx.count_steps(topic.blocks.len() as u64);
-        let answer = topic.deleted_by(&config, ctx.now).reply(mode, Entity::Topic(name.clone()))?;
+
+        // Only a change of the retention needs a visit to every block.
+        let retention =
+            |config: &TopicConfig| (config.retention_age, config.retention_bytes, config.compacted);
+        let mut deletion = Deletion::default();
+        if retention(&config) != retention(&topic.config) {
+            ctx.count_steps(topic.blocks.len() as u64);
+            deletion = topic.deleted_by(&config, ctx.now);
+        }
+        let answer = deletion.reply(mode, Entity::Topic(name.clone()))?;
         if mode != ConfigureMode::DryRun {
             self.replace_topic_config(id, config, ctx);
             self.annotations.set(Annotated::Topic(id), annotations, ctx);
@@ -123,6 +131,12 @@ impl Shard {
         self.alternate_users.remove(topic.config.alternate_topic.as_ref(), id);
         self.alternate_users.add(config.alternate_topic.as_ref(), id);
         topic.message_ids.reconfigure(topic.config.message_id_window, config.message_id_window, ctx.now);
+        if config.compacted && !topic.config.compacted {
+            // The keys of the existing messages are unknown, so any later tombstone may delete one of them.
+            for first in topic.blocks.keys().copied().collect::<Vec<_>>() {
+                topic.mark_block_superseded(first, Some(topic.next_offset), ctx);
+            }
+        }
         topic.config = config;
         ctx.touch_topic(id);
 

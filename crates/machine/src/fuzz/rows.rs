@@ -39,6 +39,7 @@ macro_rules! with_row_type {
             RowKey::MessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
             RowKey::KeyIndex(..) => $function::<rows::topic::KeyPage>($($argument),*),
             RowKey::Timestamps(..) => $function::<Vec<u8>>($($argument),*),
+            RowKey::Cancelled(..) => $function::<()>($($argument),*),
             RowKey::Superseded(..) => $function::<u64>($($argument),*),
             RowKey::DeadLetters(..) => $function::<rows::subscription::DeadLetterPage>($($argument),*),
             RowKey::TopicAnnotations(_) | RowKey::SubscriptionAnnotations(_) => $function::<crate::Annotations>($($argument),*),

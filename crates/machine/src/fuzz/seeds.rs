@@ -95,6 +95,7 @@ impl Driver {
                 priority,
                 identity,
                 mode: ConsumerMode::Normal,
+                held: Vec::new(),
             }),
             Bytes::new(),
         ))

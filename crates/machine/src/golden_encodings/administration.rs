@@ -121,6 +121,10 @@ fn ops() -> Vec<SystemOp> {
             to: vec![NodeId::new(1), NodeId::new(4)],
         },
         SystemOp::GroupMoved { group, to: vec![NodeId::new(1), NodeId::new(4)] },
+        SystemOp::RecoverGroup(crate::RecoverySource {
+            group,
+            survivor: quorate_types::Voter { node, incarnation: Incarnation::new(300) },
+        }),
         SystemOp::BeginDrain { node, duration: Duration::from_millis(300_500) },
         SystemOp::EndDrain { node },
     ]

@@ -158,6 +158,7 @@ fn topic_rows() -> Vec<Example> {
     let bytes = encode_row(&times.bytes());
     let key = RowKey::Timestamps(TOPIC, 70_000);
     all.extend(Example::row((key, ""), times, bytes, rows::topic::decode_timestamps));
+    all.extend(Example::plain_row((RowKey::Cancelled(TOPIC, 70_001), ""), ()));
     let (key, since) = (RowKey::Superseded(TOPIC, 70_000), 1 << 40);
     all.extend(Example::row((key, ""), since, encode_row(&since), rows::topic::decode_superseding_offset));
     let binding = rows::topic::BindingRow { selector: selector(), from: 1 << 40, until: Some(1 << 41) };
@@ -179,7 +180,7 @@ fn topic_rows() -> Vec<Example> {
         routed: 2,
         log_id: LogId { term: 2, index: 70_000 },
     });
-    let page = 70_000 / rows::topic::IDS_PER_PAGE;
+    let page = 70_000 / rows::topic::ids_per_page();
     let bytes = rows::topic::encode_id_page(&ids, page).unwrap();
     let decoded: rows::topic::IdPage = decode_row(&bytes).unwrap();
     let (first, remembered) = ids.range(0, u64::MAX);
@@ -187,7 +188,7 @@ fn topic_rows() -> Vec<Example> {
     all.extend(Example::row((RowKey::MessageIds(TOPIC, page), ""), decoded, bytes, decode_row));
     let of = LatestEntry { key: KeyHash::of(b"customer 7"), tombstone: true };
     let mut newest = KeyIndex::default();
-    newest.insert(rows::topic::OFFSETS_PER_PAGE + 300, of);
+    newest.insert(rows::topic::offsets_per_page() + 300, of);
     let bytes = rows::topic::encode_key_page(&newest, 1).unwrap();
     all.extend(Example::row(
         (RowKey::KeyIndex(TOPIC, 1), ""),
@@ -238,7 +239,7 @@ fn subscription_rows() -> Vec<Example> {
         label: label(),
     };
     let delayed = DelayedRun { run, due: Millis::new(1 << 41) };
-    let first = rows::subscription::POSITIONS_PER_PAGE;
+    let first = rows::subscription::positions_per_page();
     unsettled.ready.insert(first + 3, run);
     unsettled.leases.insert(first, lease);
     unsettled.delayed.insert(first + 300, delayed);
@@ -250,7 +251,7 @@ fn subscription_rows() -> Vec<Example> {
         bytes: 1 << 40,
     };
     let mut dead_letters = DeadLetters::default();
-    dead_letters.insert(rows::subscription::NUMBERS_PER_PAGE + 300, dead);
+    dead_letters.insert(rows::subscription::numbers_per_page() + 300, dead);
     let bytes = rows::subscription::encode_dead_letter_page(&dead_letters, 1).unwrap();
     let key = RowKey::DeadLetters(SUBSCRIPTION, 1);
     all.extend(Example::row(
@@ -311,6 +312,10 @@ fn system_rows() -> Vec<Example> {
         namespace: NamespaceId::new(2),
         initial_voters: vec![Voter { node: NodeId::new(1), incarnation: Incarnation::new(1 << 60) }],
         nodes: vec![NodeId::new(1), NodeId::new(300)],
+        recovered_from: Some(crate::RecoverySource {
+            group: GroupId::new(299),
+            survivor: node_record().voter(),
+        }),
     };
     let key = RowKey::Placement(placement.group);
     all.extend(Example::plain_row((key, ""), placement));

@@ -63,6 +63,8 @@ pub(super) fn label() -> Label {
         expires: Millis::new(1 << 42),
         due_after_secs: 3_600,
         rest_due_after_secs: 7_200,
+        revocations: 300,
+        redriven: Some(DeathReason::Rejected),
     }
 }
 
@@ -223,6 +225,7 @@ fn metadata_ops() -> Vec<ShardOp> {
         ShardOp::Purge { subscription: subscription(), before: Some(70_000) },
         ShardOp::Cancel { topic: topic("orders"), offset: 70_000 },
         ShardOp::Seek { subscription: subscription(), to: SeekTo::Start(Start::Offset(7)) },
+        ShardOp::PreviewSeek { subscription: subscription(), to: SeekTo::Start(Start::Offset(7)) },
         ShardOp::Mark { subscription: subscription(), mark: mark.clone() },
         ShardOp::DeleteMark { subscription: subscription(), mark },
         ShardOp::ResolveDeadLetters {
@@ -257,6 +260,7 @@ fn message_ops() -> Vec<ShardOp> {
             priority: -7,
             identity: Some(identity),
             mode: ConsumerMode::Exclusive,
+            held: vec![crate::LeaseRange { first: 300, last: 70_000, attempt: 2 }],
         },
         ShardOp::MakePassive { consumer: consumer() },
         ShardOp::Pull { consumer: consumer() },
@@ -332,6 +336,7 @@ fn answers() -> Vec<Answer> {
         Answer::Configured(Deletion { messages: 300, bytes: 70_000 }),
         Answer::Created { is_new: true },
         Answer::Pulled { run: Some(lease_run()), remaining: 300 },
+        Answer::Resumed { kept: 300 },
         Answer::Cancelled { subscriptions: 2 },
         Answer::NamespaceCreated {
             id: NamespaceId::new(2),
@@ -349,6 +354,7 @@ fn lease_run() -> LeaseRun {
         offset: 300,
         count: 10,
         attempt: 2,
+        revocations: 1,
         granted_before: 1 << 40,
     }
 }

@@ -54,21 +54,22 @@ variants! {
     "session_op" SessionOp { OpenNodeSession OpenSession OpenProducer DeleteProducer CloseSession ExpireNode }
     "shard_op" ShardOp {
         CreateTopic ConfigureTopic DeleteTopic CreateSubscription ConfigureSubscription DeleteSubscription RenewSubscription Bind Unbind
-        BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek Mark DeleteMark
+        BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
         ResolveDeadLetters Backfill Compact MergeBlocks CloseShard OpenShard Restore
     }
     "system_op" SystemOp {
-        FormCluster RegisterNode JoinNode RemoveNode ForgetNode BeginDrain EndDrain MoveGroup GroupMoved CreateNamespace
+        FormCluster RegisterNode JoinNode RemoveNode ForgetNode BeginDrain EndDrain MoveGroup GroupMoved
+        RecoverGroup CreateNamespace
         CancelNamespaceDeletion DeleteNamespace RestoreNamespace Access PutQuota DeleteQuota
     }
     "answer" Answer {
         Done SessionOpened ProducerOpened Published Committed Settled Purged Cancelled NamespaceCreated Restored DeadLetters
-        Configured Created Pulled
+        Configured Created Pulled Resumed
     }
     "key" RowKey {
         Meta Limits Session ReplyPage Topic Binding Block Subscription MessagePage Consumer Node Namespace Placement Backfill ShardStatus Mark
         ExpiredProducers TopicBinding MessageIds KeyIndex Timestamps Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
-        FencedProducers Superseded DeadLetters TopicAnnotations SubscriptionAnnotations
+        FencedProducers Superseded DeadLetters TopicAnnotations SubscriptionAnnotations Cancelled
     }
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck }
     "origin" Origin { Session Unnumbered }

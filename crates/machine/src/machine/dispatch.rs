@@ -111,10 +111,18 @@ impl Machine {
             ShardOp::Commit(commit) => self.require_shard()?.commit(commit, payloads(fragment)?, ctx),
             ShardOp::Cancel { topic, offset } => self.require_shard()?.cancel(topic, *offset, ctx),
 
-            &ShardOp::Attach { consumer: id, ref subscription, credit, priority, identity, mode } => {
+            &ShardOp::Attach {
+                consumer: id,
+                ref subscription,
+                credit,
+                priority,
+                identity,
+                mode,
+                ref held,
+            } => {
                 let node = node_of_consumer(id, origin, &self.sessions)?;
                 self.require_shard()?.attach(
-                    NewConsumer { id, node, credit, priority, identity, mode },
+                    NewConsumer { id, node, credit, priority, identity, mode, held },
                     subscription,
                     ctx,
                 )
@@ -138,6 +146,9 @@ impl Machine {
                 self.require_shard()?.purge(subscription, *before, ctx)
             }
             ShardOp::Seek { subscription, to } => self.require_shard()?.seek(subscription, to, ctx),
+            ShardOp::PreviewSeek { subscription, to } => {
+                self.require_shard()?.preview_seek(subscription, to, ctx)
+            }
             ShardOp::Mark { subscription, mark } => self.require_shard()?.mark(subscription, mark, ctx),
             ShardOp::DeleteMark { subscription, mark } => {
                 self.require_shard()?.delete_mark(subscription, mark, ctx)
@@ -183,6 +194,7 @@ impl Machine {
             }
             SystemOp::GroupMoved { group, to } => system.group_moved(*group, to, ctx),
 
+            SystemOp::RecoverGroup(source) => system.recover_group(*source, ctx),
             SystemOp::CreateNamespace { namespace, shards } => {
                 system.create_namespace(namespace, *shards, ctx)
             }
@@ -236,6 +248,7 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         | ShardOp::Unbind { .. }
         | ShardOp::BindTopic { .. }
         | ShardOp::UnbindTopic { .. }
+        | ShardOp::PreviewSeek { .. }
         | ShardOp::Backfill { .. }
         | ShardOp::Compact { .. }
         | ShardOp::MergeBlocks { .. }

@@ -5,9 +5,9 @@
 //! chain* covers all applied entries and their results, so that replicas can detect divergence.
 
 use crate::codec;
-use crate::op::Op;
-use crate::op::applied::{Applied, Effect, Reply};
+use crate::op::applied::{Answer, Applied, Effect, Reply};
 use crate::op::batch::{Batch, Envelope, Origin};
+use crate::op::{Commit, Op, ShardOp};
 use crate::op_error::OpError;
 use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
@@ -252,6 +252,15 @@ impl Machine {
             // Earlier operations have used up the entry's steps, which limit how long applying one entry takes. This
             // refusal does not consume the sequence number, so the node can send the operation again.
             None if !ctx.begin_operation() => (Err(entry_budget_exhausted()), None),
+            None if session.is_some_and(|id| self.sessions.is_producer(id)) => {
+                let reply = self.execute_for_producer(&envelope.op, session, fragment, ctx);
+                let uses_number =
+                    !is_refusal(&reply) || simulation::bug_enabled("a refusal uses up a producer's number");
+                if let Some(id) = session.filter(|_| !uses_number) {
+                    self.sessions.renew(id, ctx.now, &mut ctx.dirty);
+                }
+                (reply, session.filter(|_| uses_number))
+            }
             None => (self.execute_if_allowed(&envelope.op, session, fragment, ctx), session),
         };
         let begin = ctx.replies.len();
@@ -261,6 +270,24 @@ impl Machine {
             self.sessions.record_reply(session, encoded, ctx.now, &ctx.limits, &mut ctx.dirty);
         }
         reply
+    }
+
+    /// Executes the operation of a producer. A number of a producer is used only if its whole request is stored, so that
+    /// `DUPLICATE` always means "stored". A publish to several topics is therefore atomic, like a commit.
+    fn execute_for_producer(
+        &mut self,
+        op: &Op,
+        origin: Option<SessionId>,
+        fragment: Option<u32>,
+        ctx: &mut Context,
+    ) -> Reply {
+        match op {
+            Op::Shard(ShardOp::Publish(publishes)) if publishes.count() > 1 => {
+                let commit = Commit { settles: Vec::new(), publishes: publishes.clone(), must_store: false };
+                self.execute_if_allowed(&ShardOp::Commit(Box::new(commit)).into(), origin, fragment, ctx)
+            }
+            _ => self.execute_if_allowed(op, origin, fragment, ctx),
+        }
     }
 
     fn execute_if_allowed(
@@ -291,6 +318,14 @@ impl Machine {
         self.hash = hash_chain::next(self.hash, id, outcome);
         self.applied = Some(id);
         self.dirty.insert(RowKey::Meta);
+    }
+}
+
+/// Whether an operation, or the only publish in it, was refused.
+fn is_refusal(reply: &Reply) -> bool {
+    match reply {
+        Ok(Answer::Published { outcomes, .. }) => outcomes.iter().all(Result::is_err),
+        reply => reply.is_err(),
     }
 }
 

@@ -84,11 +84,12 @@ impl Machine {
         match op {
             ShardOp::Bind { selectors, .. } => 1 + selectors.len() as u64 * STEPS_PER_BINDING,
             // The leases are granted at the end of the entry.
-            ShardOp::Attach { subscription, credit, identity, mode, .. } => {
+            ShardOp::Attach { subscription, credit, identity, mode, held, .. } => {
                 let credit = if *mode == ConsumerMode::Passive { 0 } else { *credit };
                 let subscription = shard.find_subscription(subscription.as_str());
-                1 + subscription
-                    .map_or(0, |subscription| shard.steps_of_attach(subscription, credit, *identity))
+                let steps = subscription
+                    .map_or(0, |subscription| shard.steps_of_attach(subscription, credit, *identity));
+                1 + steps + held.len() as u64 * STEPS_PER_LEASE
             }
             ShardOp::SetCredit { consumer, credit } => {
                 1 + shard

@@ -2,6 +2,7 @@
 //!
 //! Options are stored once per *run*: consecutive messages that share them.
 
+use crate::message::provenance::DeathReason;
 use crate::op_error::InvalidMessage;
 use bytes::{Buf, BufMut};
 use quorate_types::Millis;
@@ -51,9 +52,19 @@ pub(crate) struct Label {
     /// An upper bound of the same duration for the run's other messages, so that they never appear older than they are.
     /// The first message has its own value, so that merging more messages into a stuck run does not lower its age.
     pub(crate) rest_due_after_secs: u32,
+    /// Number of the messages' deliveries that were revoked because an earlier message with their key failed. These deliveries
+    /// do not count as attempts.
+    pub(crate) revocations: u32,
+    /// Why the messages were dead letters, if they were redriven.
+    pub(crate) redriven: Option<DeathReason>,
 }
 
 impl Label {
+    /// Number of attempts that the messages have used in `deliveries` deliveries.
+    pub(crate) fn attempts_used(self, deliveries: u32) -> u32 {
+        deliveries.saturating_sub(self.revocations)
+    }
+
     /// A copy of the label without an expiry time.
     pub(crate) fn without_expiry(self) -> Self {
         Self { expires: Millis::default(), ..self }
@@ -149,9 +160,15 @@ impl MessageOptions {
     /// and `topic_ttl` applies.
     pub(crate) fn label(&self, stored_at: Millis, topic_ttl: Option<Duration>) -> Label {
         let own_ttl = Some(Duration::from_millis(self.ttl_ms)).filter(|ttl| !ttl.is_zero());
-        let ttl = own_ttl.into_iter().chain(topic_ttl).min();
+
         let due = self.delivery_time(stored_at);
-        let expires = ttl.map_or(Millis::default(), |ttl| due.after(ttl));
+
+        // A delivery time in the past still starts the time to live, so that a copy expires together with its original.
+        let has_only_delivery_time = self.delay_ms == 0 && self.deliver_at > Millis::default();
+        let own_start = if has_only_delivery_time { self.deliver_at } else { due };
+        let ends =
+            own_ttl.map(|ttl| own_start.after(ttl)).into_iter().chain(topic_ttl.map(|ttl| due.after(ttl)));
+        let expires = ends.min().unwrap_or_default();
         Label { key: self.key, priority: self.priority, expires, ..Label::default() }
             .with_due_time(stored_at, due)
     }

@@ -122,6 +122,12 @@ pub enum Answer {
         /// Number of messages that are still ready; 0 if `run` is `None`.
         remaining: u64,
     },
+    /// The answer to an `Attach` that kept leases of the consumer's former attachment.
+    Resumed {
+        /// Number of kept messages. They count as the first that were granted to the new consumer, but have no
+        /// [`Effect::Deliver`].
+        kept: u64,
+    },
 }
 
 /// Consecutive messages of a publish that were stored nowhere: no subscription matched them, and no topic that they
@@ -217,6 +223,8 @@ pub struct LeaseRun {
     pub count: u64,
     /// The delivery attempt, from 1.
     pub attempt: u32,
+    /// Number of earlier attempts that were revoked because another message failed. They do not count towards the limit.
+    pub revocations: u32,
     /// Number of messages that were granted to the consumer before this run, since it attached (see `Detach::written`).
     pub granted_before: u64,
 }

@@ -17,6 +17,17 @@ pub struct Settlement {
     pub verdict: Verdict,
 }
 
+/// Consecutive messages that a consumer received in the same attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseRange {
+    /// The first position.
+    pub first: u64,
+    /// The last position (inclusive).
+    pub last: u64,
+    /// The attempt in which the messages were delivered, from 1.
+    pub attempt: u32,
+}
+
 impl Settlement {
     /// The most settlements in one operation. Equal to the largest credit, so that each message can be settled
     /// separately.

@@ -4,7 +4,7 @@
 //! *gateway* is the node that received the client's request.
 
 use super::publishes::Publishes;
-use super::settlement::Settlement;
+use super::settlement::{LeaseRange, Settlement};
 use super::{
     Commit, CompactedBlock, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange,
     DeadLetterSource, DeleteConditions, Match, MergedBlock, Op, SeekTo, Start,
@@ -165,7 +165,8 @@ pub enum ShardOp {
     /// Attaches a consumer to a subscription. The origin must be the node session in `consumer`.
     ///
     /// If the subscription has a consumer with the same identity, that consumer is taken over: it is detached first and
-    /// its messages are requeued, as if its node had failed.
+    /// its messages are requeued, as if its node had failed. Only the leases in `held` pass to the new consumer. Answer:
+    /// [`crate::Answer::Resumed`] if there are any.
     Attach {
         /// The new consumer.
         consumer: ConsumerId,
@@ -179,6 +180,8 @@ pub enum ShardOp {
         identity: Option<ConsumerIdentity>,
         /// Whether the consumer is exclusive or passive. Exclusivity refuses with `SUBSCRIPTION_EXCLUSIVE`.
         mode: ConsumerMode,
+        /// The leases of its former attachment that the consumer still holds. Limited like the ranges of a settle.
+        held: Vec<LeaseRange>,
     },
     /// Detaches a consumer. Its leased messages are requeued at their old positions.
     Detach {
@@ -245,6 +248,13 @@ pub enum ShardOp {
         /// The subscription to move.
         subscription: SubscriptionName,
         /// The new start.
+        to: SeekTo,
+    },
+    /// Counts the unsettled messages that [`Self::Seek`] would remove and not deliver again. Answer: [`crate::Answer::Purged`].
+    PreviewSeek {
+        /// The subscription.
+        subscription: SubscriptionName,
+        /// The target of the seek.
         to: SeekTo,
     },
     /// Saves a mark: for each topic bound to a subscription, the offset of the oldest unsettled message. A mark does

@@ -4,6 +4,7 @@
 
 use super::{NodeRecord, Op};
 use crate::backup::NamespaceRestore;
+use crate::system::RecoverySource;
 use crate::system::quota::{Quota, QuotaTarget};
 use crate::system::users::AccessChange;
 use quorate_types::{GroupId, NamespaceId, NamespaceName, NodeId};
@@ -79,6 +80,9 @@ pub enum SystemOp {
         /// The nodes that the group's voters are on now.
         to: Vec<NodeId>,
     },
+
+    /// Gives a shard whose group has permanently lost its majority a new group, which starts from one surviving replica.
+    RecoverGroup(RecoverySource),
 
     // Namespaces.
     /// Creates a namespace and places its shards on nodes. If the namespace already exists with the same number of

@@ -125,6 +125,10 @@ pub enum Invalid {
     NotAMember(NodeId),
     #[error("group {0} cannot be moved: name at least one node, and each node only once")]
     MoveTargets(GroupId),
+    #[error(
+        "node {node} has no replica of group {group}: see `quorate cluster status` for the groups and their nodes"
+    )]
+    NoReplica { group: GroupId, node: NodeId },
 
     // Users, roles and quotas.
     #[error("the password hash is not a valid argon2id hash")]

@@ -134,6 +134,8 @@ pub(crate) enum RowKey {
     TopicAnnotations(TopicId),
     /// The annotations of a subscription. Absent if it has none.
     SubscriptionAnnotations(SubscriptionId),
+    /// A scheduled message that was cancelled, by its offset. The value is empty.
+    Cancelled(TopicId, u64),
 }
 
 /// Decodes the value of a row that needs no conversion.

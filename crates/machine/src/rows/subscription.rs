@@ -8,15 +8,19 @@ use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::message::counters::MessageCounters;
 use crate::shard::{DeadLetters, DeadRun, DelayedRun, Lease, Mark, ReadyRun, Subscription};
-use quorate_types::{MarkName, SubscriptionId};
+use quorate_types::{MarkName, SubscriptionId, simulation};
 use serde::{Deserialize, Serialize};
 
 /// Positions per page. In the worst case each is a separate lease of up to 100 bytes, so the row stays within 64 KiB.
-pub(crate) const POSITIONS_PER_PAGE: u64 = 512;
+pub(crate) fn positions_per_page() -> u64 {
+    simulation::page_size(512)
+}
 
 /// Dead letters per page; a subscription numbers them consecutively. In the worst case each is a separate run of up to
 /// 80 bytes.
-pub(crate) const NUMBERS_PER_PAGE: u64 = 512;
+pub(crate) fn numbers_per_page() -> u64 {
+    simulation::page_size(512)
+}
 
 /// A mark (a saved point to seek to) with its name. Each mark is a row, because a subscription may have a hundred, each
 /// with offsets for a thousand topics.
@@ -45,8 +49,8 @@ pub(crate) fn decode(id: SubscriptionId, bytes: &[u8]) -> Result<Subscription, D
 
 /// Encodes the page of the queue with this number; `None` if no run begins in it.
 pub(crate) fn encode_message_page(subscription: &Subscription, page: u64) -> Option<Vec<u8>> {
-    let first = page.checked_mul(POSITIONS_PER_PAGE)?;
-    let positions = || first..=first.saturating_add(POSITIONS_PER_PAGE - 1);
+    let first = page.checked_mul(positions_per_page())?;
+    let positions = || first..=first.saturating_add(positions_per_page() - 1);
     let row = MessagePage {
         ready: page_entries(first, subscription.ready.range(positions()).map(|(p, run)| (*p, *run))),
         leases: page_entries(first, subscription.leases.range(positions()).map(|(p, run)| (*p, *run))),
@@ -57,8 +61,8 @@ pub(crate) fn encode_message_page(subscription: &Subscription, page: u64) -> Opt
 
 /// Encodes the page of dead letters with this number; `None` if no run begins in it.
 pub(crate) fn encode_dead_letter_page(dead_letters: &DeadLetters, page: u64) -> Option<Vec<u8>> {
-    let first = page.checked_mul(NUMBERS_PER_PAGE)?;
-    let runs = dead_letters.starting_in(first, first.saturating_add(NUMBERS_PER_PAGE - 1));
+    let first = page.checked_mul(numbers_per_page())?;
+    let runs = dead_letters.starting_in(first, first.saturating_add(numbers_per_page() - 1));
     let row: DeadLetterPage = page_entries(first, runs);
     (!row.is_empty()).then(|| encode_row(&row))
 }
@@ -180,6 +184,8 @@ mod tests {
             expires: Millis::new(1 << 42),
             due_after_secs: u32::MAX,
             rest_due_after_secs: u32::MAX,
+            revocations: u32::MAX,
+            redriven: Some(DeathReason::Rejected),
         }
     }
 
@@ -187,10 +193,10 @@ mod tests {
     fn message_page_round_trip() {
         let mut subscription = subscription();
         let run = ReadyRun { topic: TopicId::new(7), offset: 9, count: 1 << 33, attempts: 2, label: label() };
-        subscription.ready.insert(POSITIONS_PER_PAGE + 3, run);
-        subscription.leases.insert(POSITIONS_PER_PAGE, lease(5));
+        subscription.ready.insert(positions_per_page() + 3, run);
+        subscription.leases.insert(positions_per_page(), lease(5));
         let delayed = DelayedRun { run, due: Millis::new(1 << 41) };
-        subscription.delayed.insert(2 * POSITIONS_PER_PAGE, delayed);
+        subscription.delayed.insert(2 * positions_per_page(), delayed);
         let page = decode_row::<MessagePage>(&encode_message_page(&subscription, 1).unwrap()).unwrap();
         assert_eq!(page, MessagePage { ready: vec![(3, run)], leases: vec![(0, lease(5))], delayed: vec![] });
         let page = decode_row::<MessagePage>(&encode_message_page(&subscription, 2).unwrap()).unwrap();
@@ -204,7 +210,7 @@ mod tests {
     #[test]
     fn full_message_page_fits_in_a_row() {
         let mut subscription = subscription();
-        subscription.leases.extend((0..POSITIONS_PER_PAGE).map(|p| (p, lease(u64::MAX - p))));
+        subscription.leases.extend((0..positions_per_page()).map(|p| (p, lease(u64::MAX - p))));
         assert!(encode_message_page(&subscription, 0).unwrap().len() <= 64 << 10);
     }
 
@@ -216,6 +222,8 @@ mod tests {
             expires: Millis::default(),
             due_after_secs: u32::MAX,
             rest_due_after_secs: u32::MAX,
+            revocations: u32::MAX,
+            redriven: Some(DeathReason::Rejected),
         };
         let run = ReadyRun { topic: TopicId::new(7), offset: u64::MAX - 3, count: 2, attempts: 5, label };
         let dead_run = DeadRun {
@@ -225,7 +233,7 @@ mod tests {
             bytes: 1 << 40,
         };
         let mut dead_letters = DeadLetters::default();
-        dead_letters.insert(NUMBERS_PER_PAGE + 3, dead_run);
+        dead_letters.insert(numbers_per_page() + 3, dead_run);
         assert_eq!(encode_dead_letter_page(&dead_letters, 0), None);
         assert_eq!(
             decode_row::<DeadLetterPage>(&encode_dead_letter_page(&dead_letters, 1).unwrap()),

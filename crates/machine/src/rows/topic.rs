@@ -7,16 +7,20 @@ use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::config::TopicConfig;
 use crate::shard::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, Timestamps, Topic};
-use quorate_types::{Selector, TopicId, TopicName};
+use quorate_types::{Selector, TopicId, TopicName, simulation};
 use serde::{Deserialize, Serialize};
 
 /// Offsets per page of the key index. In the worst case each has an index entry of up to 23 bytes, so the row stays
 /// within 64 KiB. A publish rewrites the pages of its own offsets and of the messages that it supersedes.
-pub(crate) const OFFSETS_PER_PAGE: u64 = 1_024;
+pub(crate) fn offsets_per_page() -> u64 {
+    simulation::page_size(1_024)
+}
 
 /// Message ids per page. At up to 75 bytes each, the row stays well within 64 KiB. Ids are added to the last page and
 /// removed from the first, so a checkpoint writes few rows.
-pub(crate) const IDS_PER_PAGE: u64 = 512;
+pub(crate) fn ids_per_page() -> u64 {
+    simulation::page_size(512)
+}
 
 /// The row of a binding. Each binding has its own, because a subscription may have ten thousand, each with a 255-byte
 /// filter and sixteen headers.
@@ -83,15 +87,15 @@ pub(crate) fn decode(id: TopicId, bytes: &[u8]) -> Result<Topic, DecodeError> {
 
 /// Encodes the page of the key index with this number; `None` if it is empty.
 pub(crate) fn encode_key_page(index: &KeyIndex, page: u64) -> Option<Vec<u8>> {
-    let begin = page.checked_mul(OFFSETS_PER_PAGE)?;
-    let row: KeyPage = page_entries(begin, index.range(begin, begin.saturating_add(OFFSETS_PER_PAGE)));
+    let begin = page.checked_mul(offsets_per_page())?;
+    let row: KeyPage = page_entries(begin, index.range(begin, begin.saturating_add(offsets_per_page())));
     (!row.is_empty()).then(|| encode_row(&row))
 }
 
 /// Encodes the page of message ids with this number; `None` if it is empty.
 pub(crate) fn encode_id_page(ids: &MessageIds, page: u64) -> Option<Vec<u8>> {
-    let begin = page.checked_mul(IDS_PER_PAGE)?;
-    let (first, ids) = ids.range(begin, begin.saturating_add(IDS_PER_PAGE));
+    let begin = page.checked_mul(ids_per_page())?;
+    let (first, ids) = ids.range(begin, begin.saturating_add(ids_per_page()));
     (!ids.is_empty()).then(|| encode_row(&IdPage { first, ids }))
 }
 
@@ -182,15 +186,15 @@ mod tests {
             key: KeyHash::of(&offset.to_le_bytes()),
             tombstone: offset.is_multiple_of(3),
         };
-        for offset in OFFSETS_PER_PAGE - 1..3 * OFFSETS_PER_PAGE {
+        for offset in offsets_per_page() - 1..3 * offsets_per_page() {
             index.insert(offset, of(offset));
         }
         let first = decode_row::<KeyPage>(&encode_key_page(&index, 0).unwrap()).unwrap();
-        assert_eq!(first, [(1_023, of(OFFSETS_PER_PAGE - 1))]);
+        assert_eq!(first, [(1_023, of(offsets_per_page() - 1))]);
         let bytes = encode_key_page(&index, 1).unwrap();
         assert!(bytes.len() <= 64 << 10);
         let second = decode_row::<KeyPage>(&bytes).unwrap();
-        assert_eq!((second.len(), second[5]), (1_024, (5, of(OFFSETS_PER_PAGE + 5))));
+        assert_eq!((second.len(), second[5]), (1_024, (5, of(offsets_per_page() + 5))));
         assert_eq!(encode_key_page(&index, 3), None);
     }
 
@@ -206,7 +210,7 @@ mod tests {
     }
 
     fn ids(count: u64) -> MessageIds {
-        let mut ids = MessageIds::with_numbers((IDS_PER_PAGE - 2, 0));
+        let mut ids = MessageIds::with_numbers((ids_per_page() - 2, 0));
         (0..count).for_each(|n| {
             ids.push(remembered(n));
         });
@@ -217,9 +221,9 @@ mod tests {
     fn id_page_round_trip() {
         let ids = ids(4);
         let decoded = |page| decode_row::<IdPage>(&encode_id_page(&ids, page).unwrap()).unwrap();
-        let first = IdPage { first: IDS_PER_PAGE - 2, ids: vec![remembered(0), remembered(1)] };
+        let first = IdPage { first: ids_per_page() - 2, ids: vec![remembered(0), remembered(1)] };
         assert_eq!(decoded(0), first);
-        assert_eq!(decoded(1), IdPage { first: IDS_PER_PAGE, ids: vec![remembered(2), remembered(3)] });
+        assert_eq!(decoded(1), IdPage { first: ids_per_page(), ids: vec![remembered(2), remembered(3)] });
         assert_eq!(encode_id_page(&ids, 2), None);
         let mut loaded = MessageIds::with_numbers(ids.numbers());
         assert!(loaded.load(0, first) && loaded.load(1, decoded(1)) && loaded.is_complete());
@@ -228,6 +232,6 @@ mod tests {
 
     #[test]
     fn full_id_page_fits_in_a_row() {
-        assert!(encode_id_page(&ids(2 * IDS_PER_PAGE), 1).unwrap().len() <= 64 << 10);
+        assert!(encode_id_page(&ids(2 * ids_per_page()), 1).unwrap().len() <= 64 << 10);
     }
 }

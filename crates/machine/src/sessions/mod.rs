@@ -20,6 +20,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The leader proposes a tick as soon as a session expires. If the tick is later than this, the group was not running.
+const TICK_DELAY_MAX: Duration = Duration::from_secs(5);
+
 /// The kind of participant that a session belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SessionKind {
@@ -312,6 +315,10 @@ impl Sessions {
         self.open.get(&id)
     }
 
+    pub(crate) fn is_producer(&self, id: SessionId) -> bool {
+        self.open.get(&id).is_some_and(|session| session.producer().is_some())
+    }
+
     /// Inserts a page of the reply cache that was loaded from its row.
     pub(crate) fn insert_reply_page(&mut self, id: SessionId, first: u64, page: ReplyPage) {
         if let Some(mut session) = self.take(id) {
@@ -369,6 +376,13 @@ impl Sessions {
     /// The earliest expiry time of any client or producer session.
     pub(crate) fn next_expiry(&self) -> Option<Millis> {
         self.expiries.next_deadline()
+    }
+
+    /// Whether the session is a producer whose idle timeout ended during an outage, or while it was in a backup. It could not
+    /// publish then, so it must not lose its sequence numbers.
+    pub(crate) fn is_overdue_producer(&self, id: SessionId, now: Millis) -> bool {
+        let producer = self.get(id).filter(|session| session.producer().is_some());
+        producer.and_then(Session::expires_at).is_some_and(|expiry| expiry.after(TICK_DELAY_MAX) < now)
     }
 
     /// A client or producer session that has expired by `now`, if there is one.

@@ -186,6 +186,10 @@ impl Shard {
     }
 
     fn check_topic(&self, topic: &Topic, report: &mut impl FnMut(&str)) {
+        if let Some(offset) = topic.cancelled.iter().find(|offset| topic.block_at(**offset).is_none()) {
+            report(&format!("offset {offset} is recorded as cancelled, but is not stored"));
+        }
+
         for (&offset, block) in &topic.blocks {
             if let Some(timestamps) = &block.timestamps
                 && (!timestamps.matches_block(block.count, block.timestamp) || block.newest_count > 0)

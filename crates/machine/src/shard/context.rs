@@ -194,7 +194,7 @@ impl Budget {
 impl LeaseRun {
     fn is_continued_by(&self, next: &Self) -> bool {
         self.topic == next.topic
-            && self.attempt == next.attempt
+            && (self.attempt, self.revocations) == (next.attempt, next.revocations)
             && self.position + self.count == next.position
             && self.offset + self.count == next.offset
             && self.granted_before + self.count == next.granted_before

@@ -7,7 +7,7 @@ use super::{Annotated, Block, Closing, Consumer, Mark, QueuedRun, ReadyRun, Shar
 use crate::codec::encode_row;
 use crate::config::TopicConfig;
 use crate::op_error::refuse_if;
-use crate::rows::subscription::{DeadLetterPage, MarkRow, MessagePage, NUMBERS_PER_PAGE, POSITIONS_PER_PAGE};
+use crate::rows::subscription::{DeadLetterPage, MarkRow, MessagePage, numbers_per_page, positions_per_page};
 use crate::rows::{self, LoadError, RowKey};
 use quorate_types::{SessionId, SubscriptionId, TopicId};
 use std::collections::BTreeSet;
@@ -29,6 +29,7 @@ impl Shard {
                 Some(encode_row(&topic(id)?.blocks.get(&first)?.timestamps.as_ref()?.bytes()))
             }
             RowKey::Superseded(id, first) => topic(id)?.superseded.since(first).as_ref().map(encode_row),
+            RowKey::Cancelled(id, offset) => topic(id)?.cancelled.contains(&offset).then(|| encode_row(&())),
             RowKey::Backfill(t, s) => topic(t)?.backfills.get(&s).map(encode_row),
             RowKey::KeyIndex(id, page) => rows::topic::encode_key_page(&topic(id)?.key_index, page),
             RowKey::MessageIds(id, page) => rows::topic::encode_id_page(&topic(id)?.message_ids, page),
@@ -69,6 +70,7 @@ impl Shard {
             keys.extend(topic.blocks.keys().map(|first| RowKey::Block(topic.id, *first)));
             let merged = topic.blocks.iter().filter(|(_, block)| block.timestamps.is_some());
             keys.extend(merged.map(|(first, _)| RowKey::Timestamps(topic.id, *first)));
+            keys.extend(topic.cancelled.iter().map(|offset| RowKey::Cancelled(topic.id, *offset)));
             keys.extend(topic.superseded.blocks().map(|first| RowKey::Superseded(topic.id, first)));
             keys.extend(topic.key_index.pages().into_iter().map(|page| RowKey::KeyIndex(topic.id, page)));
             keys.extend(topic.message_ids.pages().map(|page| RowKey::MessageIds(topic.id, page)));
@@ -156,7 +158,7 @@ impl Shard {
     }
 
     /// Loads a row that adds to a topic's blocks or indexes: the timestamps of a block, the offset since which it has
-    /// superseded messages, or a page of keys or message IDs. Refuses all other rows.
+    /// superseded messages, a cancelled message, or a page of keys or message IDs. Refuses all other rows.
     fn load_topic_detail(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
         let invalid_row = |source| LoadError::value(key, source);
         let dangling = || LoadError::dangling(key);
@@ -165,6 +167,11 @@ impl Shard {
                 let timestamps = rows::topic::decode_timestamps(bytes).map_err(invalid_row)?;
                 let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
                 topic.blocks.get_mut(&first).ok_or_else(dangling)?.set_timestamps(timestamps)
+            }
+            RowKey::Cancelled(topic, offset) => {
+                rows::decode::<()>(key, bytes)?;
+                let topic = self.topics.get_mut(&topic).filter(|topic| topic.block_at(offset).is_some());
+                topic.ok_or_else(dangling)?.cancelled.insert(offset)
             }
             RowKey::Superseded(topic, first) => {
                 let since = rows::topic::decode_superseding_offset(bytes).map_err(invalid_row)?;
@@ -205,7 +212,8 @@ impl Shard {
 
     fn load_message_page(&mut self, id: SubscriptionId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
         let key = RowKey::MessagePage(id, page);
-        let page_start = page.checked_mul(POSITIONS_PER_PAGE).ok_or_else(|| LoadError::contradiction(key))?;
+        let page_start =
+            page.checked_mul(positions_per_page()).ok_or_else(|| LoadError::contradiction(key))?;
         let page: MessagePage = rows::decode(key, bytes)?;
         let subscription = self.subscriptions.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
         let ready = page.ready.into_iter().map(|(index, run)| (index, QueuedRun::Ready(run)));
@@ -227,7 +235,7 @@ impl Shard {
 
     fn load_dead_letters(&mut self, id: SubscriptionId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
         let key = RowKey::DeadLetters(id, page);
-        let page_start = page.checked_mul(NUMBERS_PER_PAGE).ok_or_else(|| LoadError::contradiction(key))?;
+        let page_start = page.checked_mul(numbers_per_page()).ok_or_else(|| LoadError::contradiction(key))?;
         let page: DeadLetterPage = rows::decode(key, bytes)?;
         let subscription = self.subscriptions.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
         for (index_in_page, dead_run) in page {

@@ -51,6 +51,17 @@ pub struct Placement {
     pub initial_voters: Vec<Voter>,
     /// The nodes that host the group. The target nodes of a move are in [`System::moves`] until the move ends.
     pub nodes: Vec<NodeId>,
+    /// The replica from which the group's first state is copied, if the group replaces one that lost its majority.
+    pub recovered_from: Option<RecoverySource>,
+}
+
+/// The surviving replica of a group that has permanently lost its majority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoverySource {
+    /// The group that lost its majority.
+    pub group: GroupId,
+    /// The node and the data directory that hold the replica.
+    pub survivor: Voter,
 }
 
 /// A node's zone, and whether the node is being removed.
@@ -151,7 +162,7 @@ impl System {
         self.node_statuses.get(&node).is_some_and(|status| status.leaving)
     }
 
-    /// The incarnation that a node had when it was removed. `None` if it was not removed, or has joined again.
+    /// The incarnation that a node had when it was removed. `None` if it was never removed.
     pub fn removed_incarnation(&self, node: NodeId) -> Option<Incarnation> {
         self.removed.get(&node).copied()
     }

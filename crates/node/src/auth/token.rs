@@ -92,15 +92,18 @@ struct Inner {
 }
 
 impl TokenKeys {
-    /// Reads a JWKS file and spawns a task that reloads it periodically. Must be called inside a Tokio runtime.
+    /// Reads a JWKS file. A node that uses the keys reloads the file periodically.
     ///
     /// # Errors
     /// [`TokenKeysError`] if the file is unreadable or malformed, or has no supported key.
     pub fn new(path: &Path, issuer: String, audience: String) -> Result<Self, TokenKeysError> {
         let keys = RwLock::new(read_keys(path)?);
-        let keys = Self(Arc::new(Inner { path: path.to_owned(), issuer, audience, keys }));
-        tokio::spawn(reload_periodically(Arc::downgrade(&keys.0)));
-        Ok(keys)
+        Ok(Self(Arc::new(Inner { path: path.to_owned(), issuer, audience, keys })))
+    }
+
+    /// Returns a task that reloads the file until the keys are dropped.
+    pub(crate) fn reload_periodically(&self) -> impl Future<Output = ()> + use<> {
+        reload_periodically(Arc::downgrade(&self.0))
     }
 
     /// Verifies a token's signature and claims. `now_s` is the current time in seconds since 1970.

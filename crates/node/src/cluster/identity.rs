@@ -43,6 +43,8 @@ pub(crate) struct Identity {
     /// The directory into which damaged data of the former incarnation is being moved. `None` when no move is in
     /// progress.
     pub(crate) moving_aside: Option<String>,
+    /// Whether this incarnation has created its log. If so, a missing log is lost data and not a new data directory.
+    pub(crate) has_log: bool,
 }
 
 /// Why this node cannot use a data directory.
@@ -123,6 +125,7 @@ impl Identity {
             first: Vec::new(),
             nodes: Vec::new(),
             moving_aside: None,
+            has_log: false,
         }
     }
 

@@ -1,5 +1,6 @@
 //! The node's knowledge about itself and the other nodes: identity, addresses, connections, liveness and clocks.
 
+pub(crate) mod callers;
 pub(crate) mod drain_wait;
 pub(crate) mod formation;
 pub(crate) mod identity;

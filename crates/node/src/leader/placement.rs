@@ -5,6 +5,7 @@
 
 use super::{Handover, LeaderTasks};
 use quorate_consensus::Group;
+use quorate_consensus::spawn_supervised;
 use quorate_machine::{Op, System, SystemOp};
 use quorate_types::{GroupId, NodeId, simulation};
 use std::collections::BTreeSet;
@@ -56,7 +57,7 @@ impl LeaderTasks {
         let to = self.handover.state.read(|system| system.moves().get(&id).cloned()).flatten();
         let Some(to) = to.filter(|to| has_exact_voters(group, to)) else { return };
         let (gateway, group) = (self.gateway.clone(), group.clone());
-        tokio::spawn(async move {
+        spawn_supervised("report of a move", async move {
             // Confirm the leadership first: a deposed leader could mistake a later move to the same nodes for the one
             // that it finished.
             if group.read_index().await.is_err() || !has_exact_voters(&group, &to) {

@@ -9,16 +9,17 @@ use super::registration::register_request;
 use super::startup::own_record;
 use super::{Addresses, StartError};
 use crate::cluster::formation::PeerList;
-use crate::cluster::identity::Identity;
+use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::peer_pool::PeerPool;
 use crate::cluster::state::ClusterState;
 use crate::config::Config;
 use crate::environment::Environment;
-use quorate_storage::{Disk, OpenError, Storage, set_aside, unused_aside_name};
-use quorate_types::{ClusterId, Incarnation, Reason};
+use quorate_storage::{Disk, OpenError, Storage, check_log_exists, set_aside, unused_aside_name};
+use quorate_types::{ClusterId, Incarnation, NodeId, Reason, simulation};
 use quorate_wire::peer::RegisterRequest;
 use std::sync::Arc;
 use std::time::Duration;
+use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a damaged node asks the others to rebuild it before it stops. Nodes that were started together need a few
@@ -43,12 +44,9 @@ pub(super) async fn open(
     let (disk, entropy) = (&*environment.disk, &*environment.entropy);
     let mut identity = Identity::open(disk, config.node, entropy, environment.clock.now()).await?;
     finish_move(&mut identity, environment).await?;
-    let open_storage = async || {
-        let (disk, store) = (Arc::clone(&environment.disk), Arc::clone(&environment.store));
-        Storage::open(disk, store, config.storage.clone()).await
-    };
-    let damage = match open_storage().await {
-        Err(error) if error.is_damage() => error,
+
+    let damage = match open_storage(&mut identity, config, environment).await {
+        Err(StartError::Open(error)) if error.is_damage() => error,
         opened => return Ok((identity, opened?)),
     };
     let former = identity.clone();
@@ -57,8 +55,9 @@ pub(super) async fn open(
         tracing::error!(%damage, "the data of this node is damaged: asking the other nodes to rebuild it");
         let request =
             register_request(cluster, &own_record(config, &identity, addresses), &config.zone, false);
+        let request = RegisterRequest { rebuild: true, ..request };
         let pool = PeerPool::new(Arc::clone(&environment.connect));
-        if let Err(reason) = request_rebuild(request, peers(config, &identity), pool).await {
+        if let Err(reason) = register_for_rebuild(request, peers(config, &identity), pool).await {
             return Err(StartError::Damaged { damage, reason });
         }
     }
@@ -66,11 +65,58 @@ pub(super) async fn open(
     tracing::warn!(aside, "the damaged data is moved aside, and this node is rebuilt from the others");
     save_former_identity(&former, disk, &aside).await?;
     identity.moving_aside = Some(aside);
+    identity.has_log = false;
     // Save the new incarnation before moving the data. With the old incarnation and an empty log, this node would be a
     // voter that has forgotten its votes.
     identity.save(disk).await?;
     finish_move(&mut identity, environment).await?;
-    Ok((identity, open_storage().await?))
+    let storage = open_storage(&mut identity, config, environment).await?;
+    Ok((identity, storage))
+}
+
+async fn open_storage(
+    identity: &mut Identity,
+    config: &Config,
+    environment: &Environment,
+) -> Result<Storage, StartError> {
+    let disk = &environment.disk;
+    if identity.has_log && !simulation::bug_enabled("overlook the lost end of the log") {
+        check_log_exists(&**disk).await?;
+    }
+    let storage =
+        Storage::open(Arc::clone(disk), Arc::clone(&environment.store), config.storage.clone()).await?;
+
+    if !identity.has_log {
+        identity.has_log = true;
+        identity.save(&**disk).await?;
+    }
+    Ok(storage)
+}
+
+/// Why a rebuild cannot be requested.
+#[derive(Debug, Error)]
+pub enum RebuildError {
+    /// The identity cannot be read, or the request cannot be written.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// No other node could supply the data.
+    #[error("the data directory does not belong to a cluster with other nodes: check the path")]
+    NoOtherNodes,
+}
+
+/// Makes a stopped node replace its data at its next start, as if that data were damaged. The node keeps the data in a
+/// subdirectory. Returns the node's ID. Durable on return.
+///
+/// # Errors
+/// [`RebuildError`]. Nothing was changed.
+pub async fn request_rebuild(environment: &Environment) -> Result<NodeId, RebuildError> {
+    let disk = &*environment.disk;
+    let identity =
+        Identity::read(disk).await?.filter(|identity| identity.nodes.len().max(identity.first.len()) > 1);
+    let identity = identity.ok_or(RebuildError::NoOtherNodes)?;
+
+    quorate_storage::request_rebuild(disk).await.map_err(IdentityError::Storage)?;
+    Ok(identity.node)
 }
 
 /// Saves the former identity next to the moved data, so that `quorate cluster recover` can still use that data.
@@ -108,7 +154,11 @@ fn peers(config: &Config, identity: &Identity) -> PeerList {
 ///
 /// # Errors
 /// The reason why the cluster cannot rebuild the node.
-async fn request_rebuild(request: RegisterRequest, peers: PeerList, pool: PeerPool) -> Result<(), String> {
+async fn register_for_rebuild(
+    request: RegisterRequest,
+    peers: PeerList,
+    pool: PeerPool,
+) -> Result<(), String> {
     if peers.is_empty() {
         return Err("it is the only node of its cluster".to_owned());
     }

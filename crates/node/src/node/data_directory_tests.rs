@@ -1,7 +1,8 @@
 //! Tests that nodes with damaged data keep that data and their cluster ID.
 
 use super::*;
-use crate::cluster::formation::find_cluster;
+use crate::cluster::callers::Callers;
+use crate::cluster::formation::{Candidates, find_cluster};
 use quorate_storage::{SimDisk, SimStore};
 use quorate_types::{GroupId, NodeId};
 
@@ -42,13 +43,12 @@ impl TestNode {
         open(&self.config, &self.environment, &addresses()).await
     }
 
-    /// Flips two bits in the log's first write, so that the damage is not a torn tail. A single flipped bit could be
-    /// corrected.
+    /// Destroys the first record of the log, and the index that has a copy of it.
     fn damage(&self) {
         let mut paths = self.disk.files().into_iter().map(|(path, ..)| path);
         let segment = paths.find(|path| path.ends_with(".seg")).unwrap();
         self.disk.flip_bit(&segment, 40, 1).unwrap();
-        self.disk.flip_bit(&segment, 41, 1).unwrap();
+        self.disk.delete("log/active.idx");
     }
 
     fn crash(&mut self) {
@@ -77,7 +77,8 @@ async fn nodes_that_are_all_damaged_form_no_new_cluster_and_keep_their_data() {
             let mut identity = Identity::read(disk).await.unwrap().unwrap();
             let me = own_record(&test_node.config, &identity, &addresses());
             let pool = PeerPool::new(Arc::clone(&test_node.environment.connect));
-            let peers = (&test_node.config.peers, true);
+            let callers = Callers::default();
+            let peers = Candidates { peer_list: &test_node.config.peers, callers: &callers, may_form: true };
             let found =
                 find_cluster(&mut identity, &me, peers, disk, &pool, &*test_node.environment.entropy).await;
             assert_eq!(found.unwrap(), ClusterId::new(9));
@@ -92,6 +93,7 @@ async fn interrupted_move_is_finished_before_the_storage_is_opened() {
     let mut identity = Identity::read(&*test_node.environment.disk).await.unwrap().unwrap();
     identity.incarnation = Incarnation::new(77);
     identity.moving_aside = Some("aside-1".to_owned());
+    identity.has_log = false;
     identity.save(&*test_node.environment.disk).await.unwrap();
 
     let (found, storage) = test_node.open().await.unwrap();

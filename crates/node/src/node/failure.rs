@@ -1,5 +1,6 @@
 //! Fatal failures of a running node, and the signal that reports them.
 
+use quorate_consensus::{Supervisor, TaskPanic};
 use quorate_types::{ClusterId, NodeId};
 use thiserror::Error;
 use tokio::sync::watch;
@@ -49,6 +50,14 @@ pub enum Failure {
         "this node was removed from the cluster: leave it stopped, or move its data directory away and start it with --join to add it again"
     )]
     Removed,
+    /// A background task panicked.
+    #[error(transparent)]
+    Panic(#[from] TaskPanic),
+    /// The state of the system group, without which the node can serve nothing, differs from that of the other replicas.
+    #[error(
+        "the state of group 0 on this node differs from that of the other replicas. This node may have the only copy of confirmed messages, so it keeps its data. Run `quorate cluster rebuild` here: see docs/operations/recovery.md"
+    )]
+    Diverged,
     /// The node could not join its cluster or start a group, for example because the identity could not be written.
     #[error("{0}")]
     Start(String),
@@ -69,8 +78,28 @@ impl FailureSignal {
         });
     }
 
+    /// Returns a supervisor whose tasks stop the node if they panic.
+    pub(crate) fn supervisor(&self) -> Supervisor {
+        let signal = self.clone();
+        Supervisor::new(move |panic| signal.fail(panic.into()))
+    }
+
     /// Returns a watch whose value is `None` until a failure is reported.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Failure>> {
         self.0.subscribe()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn panic_of_a_background_task_stops_the_node() {
+        let signal = FailureSignal::default();
+        signal.supervisor().spawn("heartbeats", async { panic!("no clock") }).await.unwrap_err();
+
+        let failure = signal.subscribe().borrow().clone().unwrap();
+        assert!(failure.to_string().starts_with("the task \"heartbeats\" panicked: no clock."), "{failure}");
     }
 }

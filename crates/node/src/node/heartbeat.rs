@@ -10,12 +10,13 @@ use crate::cluster::liveness::quorum_age;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::data::pressure::Shortage;
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use quorate_consensus::{Group, Registry};
 use quorate_machine::{Machine, NodeRecord};
 use quorate_types::{GroupId, Millis, Reason, SessionId};
 use quorate_wire::peer::{HeartbeatGroup, HeartbeatRequest};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// Heartbeats per session timeout: several may be lost before a node counts as dead.
@@ -29,6 +30,8 @@ pub(super) struct Heartbeats {
     pub(super) registry: Registry,
     pub(super) state: ClusterState,
     pub(super) failure: FailureSignal,
+    /// This node's peer address.
+    pub(super) address: String,
 }
 
 impl Heartbeats {
@@ -37,19 +40,40 @@ impl Heartbeats {
         let liveness = self.gateway.liveness();
         let interval = liveness.session_timeout() / HEARTBEATS_PER_SESSION_TIMEOUT;
         let schedule = self.registry.tick_schedule();
+
+        // Each peer has at most one heartbeat in flight, so that a silent peer does not delay the others.
+        let mut in_flight = FuturesUnordered::new();
+        let mut awaited = BTreeSet::new();
+        let this = &self;
+
         loop {
-            let next = schedule.next(interval);
+            let regular = schedule.next(interval);
+            let early = schedule.next(interval / UNANSWERED_SPEEDUP);
             let groups = self.registry.groups();
             groups.iter().for_each(|g| self.renew_as_leader(g));
-            let me = self.gateway.me().node;
-            let nodes = self.state.read(|system| system.nodes()).unwrap_or_default();
-            let peers = nodes.iter().filter(|node| node.node != me);
-            join_all(peers.map(|node| self.send_heartbeat(node, &groups))).await;
-            // A group's consumers wait until its leader answers, so retry sooner if an answer is missing.
-            let may_deliver_all = !groups.is_empty() && groups.iter().all(|g| liveness.may_deliver(g.id()));
-            let next = if may_deliver_all { next } else { schedule.next(interval / UNANSWERED_SPEEDUP) };
-            if self.gateway.stopping().run_until_cancelled(sleep_until(next)).await.is_none() {
-                return;
+
+            for peer in self.state.read(|system| system.nodes()).unwrap_or_default() {
+                if peer.node != self.gateway.me().node && awaited.insert(peer.node) {
+                    let groups = groups.clone();
+                    in_flight.push(async move {
+                        this.send_heartbeat(&peer, &groups).await;
+                        peer.node
+                    });
+                }
+            }
+
+            loop {
+                // A group's consumers wait until its leader answers, so retry sooner if an answer is missing.
+                let may_deliver_all =
+                    !groups.is_empty() && groups.iter().all(|g| liveness.may_deliver(g.id()));
+                tokio::select! {
+                    biased;
+                    () = self.gateway.stopping().cancelled() => return,
+                    Some(node) = in_flight.next() => {
+                        awaited.remove(&node);
+                    }
+                    () = sleep_until(if may_deliver_all { regular } else { early }) => break,
+                }
             }
         }
     }
@@ -83,7 +107,9 @@ impl Heartbeats {
             disk_low: shortage.disk,
             memory_high: shortage.memory,
             disk_slow: shortage.slow,
+            shortage_critical: shortage.critical,
             machine_version: Machine::VERSION,
+            peer_address: self.address.clone(),
             groups: led_by_peer.map(|g| HeartbeatGroup { group: g.id().get() }).collect(),
         };
         let Ok(mut client) = gateway.peer(&peer.peer_address) else { return };
@@ -98,7 +124,12 @@ impl Heartbeats {
             let id = GroupId::new(led_group.group);
             liveness.record_answer(id, sent_at);
             liveness.record_leader_index(id, led_group.applied_index, sent_at);
-            let shortage = Shortage { disk: led_group.disk_low, memory: led_group.memory_high, slow: false };
+            let shortage = Shortage {
+                disk: led_group.disk_low,
+                memory: led_group.memory_high,
+                slow: false,
+                critical: led_group.shortage_critical,
+            };
             pressure.record_leader(id, shortage);
             if !led_group.has_session
                 && let Some(session) = sessions.get(&id)

@@ -8,8 +8,10 @@ mod ports;
 mod registration;
 mod replicas;
 mod startup;
+mod state_check;
 mod store_cleanup;
 
+pub use data_directory::{RebuildError, request_rebuild};
 pub use failure::Failure;
 
 use crate::cluster::identity::IdentityError;

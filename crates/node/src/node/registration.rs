@@ -3,6 +3,7 @@
 
 use super::failure::{Failure, FailureSignal};
 use super::heartbeat::is_removed;
+use crate::cluster::callers::Callers;
 use crate::cluster::formation::{PeerList, record_to_proto};
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
@@ -26,6 +27,7 @@ pub(super) struct Registration {
     pub(super) knows_founders: bool,
     /// Peer addresses from the configuration.
     pub(super) peers: PeerList,
+    pub(super) callers: Callers,
     pub(super) gateway: Gateway,
     pub(super) state: ClusterState,
     pub(super) failure: FailureSignal,
@@ -53,7 +55,7 @@ impl Registration {
     }
 
     async fn register_through_peers(&self) {
-        let mut addresses = self.peers.clone();
+        let mut addresses = self.callers.with(&self.peers);
         let records = self.state.read(|system| system.nodes()).unwrap_or_default();
         addresses.extend(records.into_iter().map(|record| (record.node, record.peer_address)));
         addresses.remove(&self.me.node);
@@ -79,5 +81,5 @@ pub(super) fn register_request(
     join: bool,
 ) -> RegisterRequest {
     let node = Some(record_to_proto(me));
-    RegisterRequest { cluster_id: cluster.to_string(), node, zone: zone.to_owned(), join }
+    RegisterRequest { cluster_id: cluster.to_string(), node, zone: zone.to_owned(), join, rebuild: false }
 }

@@ -8,7 +8,8 @@ use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::leader::LeaderTasks;
 use crate::rpc::cluster::drain::end_drain;
-use quorate_consensus::{Registry, StartError};
+use quorate_consensus::recovery::copy_to_new_group;
+use quorate_consensus::{Registry, StartError, spawn_supervised};
 use quorate_machine::Placement;
 use quorate_storage::Storage;
 use quorate_types::{GroupId, NodeId, Voter};
@@ -49,7 +50,7 @@ impl Replicas {
     async fn start(&self, id: GroupId, first_voters: Option<FirstVoters>) -> Result<(), StartError> {
         let group = self.registry.start_group(id, first_voters).await?;
         self.gateway.add_group(group.clone());
-        tokio::spawn(Arc::clone(&self.leader_tasks).run(group));
+        spawn_supervised("leader tasks", Arc::clone(&self.leader_tasks).run(group));
         Ok(())
     }
 
@@ -60,6 +61,15 @@ impl Replicas {
     pub(super) async fn start_system(&self, identity: &Identity) -> Result<(), StartError> {
         let founders = identity.first.iter().map(|record| (record.voter(), record.peer_address.clone()));
         let first_voters: Option<FirstVoters> = identity.is_founder().then(|| founders.collect());
+        let diverged = self.storage.diverged_groups().await;
+        for group in diverged.map_err(|source| StartError::Storage { group: GroupId::SYSTEM, source })? {
+            self.registry.report_divergence(group);
+        }
+        if self.has_diverged(GroupId::SYSTEM) {
+            self.failure.fail(Failure::Diverged);
+            return Err(StartError::Stopping);
+        }
+
         let mut is_logged = false;
         loop {
             match self.start(GroupId::SYSTEM, first_voters.clone()).await {
@@ -83,7 +93,11 @@ impl Replicas {
         let (mut state, me) = (self.state.clone(), self.gateway.me());
         let mut caught_up = pin!(self.catch_up());
         let (mut is_current, mut is_applied) = (false, true);
+        let mut diverged = self.registry.diverged();
         loop {
+            diverged.mark_unchanged();
+            self.stop_diverged().await?;
+
             let view = self.state.read(|s| {
                 let placements =
                     s.groups().into_iter().filter(|placement| s.has_replica_on(placement.group, me.node));
@@ -105,13 +119,60 @@ impl Replicas {
                     is_current = true;
                     // A drain that is still recorded was for the restart that has just finished, so end it.
                     if self.state.is_draining(me.node) {
-                        tokio::spawn(self.clone().end_own_drain());
+                        spawn_supervised("end of drain", self.clone().end_own_drain());
                     }
                 }
+                Ok(()) = diverged.changed() => {}
                 is_running = state.wait_for_change() => if !is_running { return Ok(()) },
                 () = sleep(RETRY_AFTER), if !is_applied => {}
             }
         }
+    }
+
+    fn has_diverged(&self, id: GroupId) -> bool {
+        self.registry.diverged().borrow().contains(&id)
+    }
+
+    /// Stops the replicas that have diverged. They keep their data, and do not start again until the node is rebuilt.
+    async fn stop_diverged(&self) -> Result<(), StartError> {
+        let diverged = self.registry.diverged().borrow().clone();
+        for id in diverged.into_iter().filter(|id| self.registry.group(*id).is_some()) {
+            tracing::error!(group = %id, "the state of this replica differs from that of the others; it stops and keeps its data. See `quorate cluster status`");
+            self.storage
+                .mark_diverged(id)
+                .await
+                .map_err(|source| StartError::Storage { group: id, source })?;
+
+            if id == GroupId::SYSTEM {
+                self.failure.fail(Failure::Diverged);
+            }
+            // The detaches of its consumers cannot be applied here, so do not wait for them.
+            self.stop(id, Instant::now()).await;
+        }
+        Ok(())
+    }
+
+    /// Stops a replica. Its consumers can detach until `deadline`.
+    async fn stop(&self, id: GroupId, deadline: Instant) {
+        self.gateway.remove_moved_group(id, deadline).await;
+        self.registry.stop_group(id).await;
+    }
+
+    /// Creates the replica of a recovered group from the former group, if this node is the survivor and has not done so yet.
+    async fn copy_if_recovered(&self, placement: &Placement) -> Result<(), StartError> {
+        let me = self.gateway.me();
+        let Some(source) = placement.recovered_from.filter(|source| source.survivor == me) else {
+            return Ok(());
+        };
+        if self.storage.group(placement.group).last().is_some()
+            || !self.storage.groups().contains(&source.group)
+        {
+            return Ok(());
+        }
+
+        tracing::warn!(from = %source.group, to = %placement.group, "recovering a shard from this node's replica");
+        self.stop(source.group, Instant::now()).await;
+        copy_to_new_group(&self.storage, source.group, placement.group, me).await
     }
 
     /// Serves clients again if the drain has expired, or was undone through another node.
@@ -151,7 +212,12 @@ impl Replicas {
             wanted.insert(placement.group);
             // With a stale placement, this node could create a group that has since moved elsewhere.
             let may_start = is_current || on_disk.binary_search(&placement.group).is_ok();
-            if may_start && self.registry.group(placement.group).is_none() {
+            if may_start
+                && self.registry.group(placement.group).is_none()
+                && !self.has_diverged(placement.group)
+            {
+                self.copy_if_recovered(placement).await?;
+
                 let address = |v: &Voter| Some((*v, self.peer_address(v.node)?));
                 let first_voters = placement.initial_voters.iter().map(address).collect();
                 match self.start(placement.group, first_voters).await {
@@ -167,8 +233,7 @@ impl Replicas {
             let id = group.id();
             if !wanted.contains(&id) {
                 tracing::info!(group = %id, "stopping the group's replica: it is no longer placed on this node");
-                self.gateway.remove_moved_group(id, Instant::now() + REMOVE_TIMEOUT).await;
-                self.registry.stop_group(id).await;
+                self.stop(id, Instant::now() + REMOVE_TIMEOUT).await;
             }
         }
         Ok((!is_current || self.delete_unwanted(&wanted).await) && all_intact)
@@ -186,8 +251,12 @@ impl Replicas {
     /// again, and other nodes rely on its log. So group 0 is read once more, now that no task writes to these files.
     /// That is sufficient, because a group gets files on this disk only through a placement that this node has seen.
     async fn delete_unwanted(&self, wanted: &BTreeSet<GroupId>) -> bool {
-        let unwanted: Vec<GroupId> =
-            self.storage.groups().into_iter().filter(|id| !wanted.contains(id)).collect();
+        let unwanted: Vec<GroupId> = self
+            .storage
+            .groups()
+            .into_iter()
+            .filter(|id| !wanted.contains(id) && !self.has_diverged(*id))
+            .collect();
         if unwanted.is_empty() {
             return true;
         }

@@ -8,12 +8,13 @@ use super::heartbeat::Heartbeats;
 use super::ports::{Listeners, bind};
 use super::registration::Registration;
 use super::replicas::Replicas;
+use super::state_check;
 use super::store_cleanup::clean_up_stores;
 use super::{Addresses, Node, StartError};
 use crate::amqp::AmqpServer;
 use crate::auth::{AccessControl, AccessView, Passwords};
 use crate::cluster::drain_wait::DrainWait;
-use crate::cluster::formation::{ForeignPeer, PeerList, find_cluster, wait_for_foreign_peer};
+use crate::cluster::formation::{Candidates, ForeignPeer, PeerList, find_cluster, wait_for_foreign_peer};
 use crate::cluster::identity::{BootCounter, Identity};
 use crate::cluster::leader_clock::LeaderClock;
 use crate::cluster::liveness::Liveness;
@@ -40,7 +41,7 @@ use crate::rpc::proxy::Proxy;
 use crate::rpc::servers::{ClientServices, DeferredRaft, serve_clients, serve_peers};
 use crate::rpc::web::WebServer;
 use axum::Router;
-use quorate_consensus::{Registry, StartError as GroupStartError};
+use quorate_consensus::{Registry, StartError as GroupStartError, spawn_supervised};
 use quorate_machine::NodeRecord;
 use quorate_storage::Storage;
 use quorate_types::ClusterId;
@@ -97,7 +98,7 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
     };
     let (clients, (web_router, router)) = (startup.clients.clone(), oneshot::channel());
     let mut tasks = startup.listen(listeners, router);
-    tasks.push(tokio::spawn(startup.run()));
+    tasks.push(failure.supervisor().spawn("startup and placement", startup.run()));
     Ok(Node { addresses, serving, clients, web_router: Some(web_router), storage, failure, stop, tasks })
 }
 
@@ -146,22 +147,23 @@ struct DataPlane {
 impl Startup {
     /// Serves all ports. The dashboard port waits for its router.
     fn listen(&self, listeners: Listeners, router: oneshot::Receiver<Router>) -> Vec<JoinHandle<()>> {
+        let supervisor = self.failure.supervisor();
         let stop = || self.stop.clone();
         let (access, raft) = (self.access.clone(), self.raft.clone());
         let ports = (listeners.peer, Arc::clone(&listeners.client.connection_table));
         let peers = serve_peers(ports, self.peers.clone(), raft, self.clients.clone(), access, stop());
         let clients = serve_clients(listeners.client, self.clients.clone(), self.access.clone(), stop());
-        let mut tasks = vec![tokio::spawn(peers), tokio::spawn(clients)];
+        let mut tasks = vec![supervisor.spawn("peer port", peers), supervisor.spawn("client port", clients)];
         if let Some(port) = listeners.http {
-            tasks.push(tokio::spawn(http::serve(port, self.pages.clone(), stop())));
+            tasks.push(supervisor.spawn("HTTP port", http::serve(port, self.pages.clone(), stop())));
         }
         if let Some(port) = listeners.amqp {
-            tasks.push(tokio::spawn(Arc::clone(&self.amqp).serve(port, stop())));
+            tasks.push(supervisor.spawn("AMQP port", Arc::clone(&self.amqp).serve(port, stop())));
         }
         if let Some(port) = listeners.dashboard {
             let server = WebServer::new(&self.config, self.clients.clone(), self.access.clone(), &port);
             let stop = stop();
-            tasks.push(tokio::spawn(async move {
+            tasks.push(supervisor.spawn("dashboard port", async move {
                 if let Ok(router) = router.await {
                     server.serve(port, router, stop).await;
                 }
@@ -175,7 +177,11 @@ impl Startup {
         let pool = Arc::new(PeerPool::new(Arc::clone(&self.environment.connect)));
         let stop = self.stop.clone();
         let (disk, entropy) = (&*self.environment.disk, &*self.environment.entropy);
-        let peers = (&self.peer_list, self.config.may_form_cluster());
+        let peers = Candidates {
+            peer_list: &self.peer_list,
+            callers: &self.peers.callers,
+            may_form: self.config.may_form_cluster(),
+        };
         let cluster_result = tokio::select! {
             biased;
             () = stop.cancelled() => return,
@@ -187,7 +193,10 @@ impl Startup {
         };
         self.peers.set_identity(&self.identity);
         let startup = Arc::new(self);
-        tokio::spawn(Arc::clone(&startup).watch_for_foreign_peers(cluster, Arc::clone(&pool)));
+        spawn_supervised(
+            "check for foreign peers",
+            Arc::clone(&startup).watch_for_foreign_peers(cluster, Arc::clone(&pool)),
+        );
         if let Err(error) = startup.serve(cluster, pool).await {
             startup.failure.fail(Failure::Start(error.to_string()));
         }
@@ -218,7 +227,10 @@ impl Startup {
     /// When a group cannot start.
     async fn serve(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> Result<(), GroupStartError> {
         let plane = self.data_plane(cluster, pool);
-        tokio::spawn(stop_on_consensus_failure(plane.registry.clone(), self.failure.clone()));
+        spawn_supervised(
+            "consensus watch",
+            stop_on_consensus_failure(plane.registry.clone(), self.failure.clone()),
+        );
         // Serve Raft RPCs early: other nodes may need entries from this node's log before they can start.
         self.raft.set(plane.registry.service());
         let liveness = plane.gateway.liveness().clone();
@@ -309,9 +321,9 @@ impl Startup {
         self.peers.serve(Serving { inboxes: inboxes.clone(), status: Arc::clone(&status) });
         let proxy =
             Arc::new(Proxy::new(gateway.clone(), state.clone(), Arc::clone(&self.environment.connect)));
-        tokio::spawn(Arc::clone(&proxy).follow_placement());
+        spawn_supervised("proxy placement", Arc::clone(&proxy).follow_placement());
         let stores = Arc::clone(&self.environment.store);
-        tokio::spawn(clean_up_stores(Arc::clone(&status), stores, self.stop.clone()));
+        spawn_supervised("store cleanup", clean_up_stores(Arc::clone(&status), stores, self.stop.clone()));
         let cluster = ClusterService { local: Arc::clone(&status), handover };
         let access = AccessService { gateway: gateway.clone(), passwords: self.passwords() };
         self.clients
@@ -332,27 +344,49 @@ impl Startup {
         let DataPlane { gateway, registry, state } = plane;
         if let Some(access) = self.access.clone() {
             let file = self.config.auth.admin_password_file.clone();
-            tokio::spawn(create_first_user(gateway.clone(), state.clone(), file, access.passwords()));
-            tokio::spawn(state.clone().follow(AccessView::from_system, move |view| access.set_view(view)));
+            spawn_supervised(
+                "first user",
+                create_first_user(gateway.clone(), state.clone(), file, access.passwords()),
+            );
+            spawn_supervised(
+                "users and roles",
+                state.clone().follow(AccessView::from_system, move |view| access.set_view(view)),
+            );
         }
         let quotas = gateway.quotas().clone();
-        tokio::spawn(state.clone().follow(|system| system.quotas(), move |all| quotas.set(all)));
+        spawn_supervised(
+            "quotas",
+            state.clone().follow(|system| system.quotas(), move |all| quotas.set(all)),
+        );
         let disk = Arc::clone(&self.environment.disk);
-        tokio::spawn(persist_node_list(self.identity.clone(), disk, state.clone()));
+        spawn_supervised("node list", persist_node_list(self.identity.clone(), disk, state.clone()));
         let (storage, stop) = (self.storage.clone(), self.stop.clone());
-        tokio::spawn(Arc::clone(gateway.pressure()).run(self.me.node, storage, registry.clone(), stop));
+        spawn_supervised(
+            "disk and memory watch",
+            Arc::clone(gateway.pressure()).run(self.me.node, storage, registry.clone(), stop),
+        );
         let registration = Registration {
             me: self.me.clone(),
             zone: self.config.zone.clone(),
             join: self.config.join,
+            callers: self.peers.callers.clone(),
             knows_founders: !self.identity.first.is_empty(),
             peers: self.peer_list.clone(),
             gateway: gateway.clone(),
             state: state.clone(),
             failure: self.failure.clone(),
         };
-        tokio::spawn(registration.run());
-        tokio::spawn(Heartbeats { gateway, registry, state, failure: self.failure.clone() }.run());
+        spawn_supervised("registration", registration.run());
+        spawn_supervised("state check", state_check::run(gateway.clone(), registry.clone()));
+        if let Some(keys) = &self.environment.token_keys {
+            spawn_supervised("token keys", keys.reload_periodically());
+        }
+
+        let address = self.me.peer_address.clone();
+        spawn_supervised(
+            "heartbeats",
+            Heartbeats { address, gateway, registry, state, failure: self.failure.clone() }.run(),
+        );
     }
 }
 

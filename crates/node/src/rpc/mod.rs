@@ -5,7 +5,7 @@
 
 pub(crate) mod access;
 mod admin;
-mod backup;
+pub(crate) mod backup;
 pub(crate) mod cluster;
 mod consumer;
 pub(crate) mod deferred_service;

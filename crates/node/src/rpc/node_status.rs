@@ -68,7 +68,8 @@ impl NodeStatus {
     pub(crate) fn recovering(&self) -> Option<String> {
         let mut groups = self.storage.groups();
         self.state.read(|system| groups.retain(|group| system.has_replica_on(*group, self.me())))?;
-        groups.retain(|group| self.registry.group(*group).is_none());
+        let diverged = self.registry.diverged().borrow().clone();
+        groups.retain(|group| self.registry.group(*group).is_none() && !diverged.contains(group));
         (!groups.is_empty()).then(|| format!("{} groups on the disk are not running yet", groups.len()))
     }
 
@@ -81,12 +82,17 @@ impl NodeStatus {
             return Some(format!("the node is {why}"));
         }
         let (groups, me) = (self.registry.groups(), self.me());
-        let placed_count = self.state.read(|s| s.node(me).map(|_| count_placed_groups(s, me)));
-        let Some(placed_count) = placed_count.flatten() else {
+        if let Some(group) = self.registry.diverged().borrow().first() {
+            return Some(format!("the state of group {group} differs from that of the other replicas"));
+        }
+        let placed = self.state.read(|s| s.node(me).map(|_| placed_groups(s, me)));
+        let Some(placed) = placed.flatten() else {
             return Some("the placement of groups on this node is not known yet".to_owned());
         };
+
         // Group 0 is not placed, because it runs on every node.
-        let (running, expected) = (groups.len(), placed_count + 1);
+        let expected = placed.len() + 1;
+        let running = placed.iter().filter(|id| self.registry.group(**id).is_some()).count() + 1;
         if running < expected {
             return Some(format!("only {running} of {expected} groups are running on this node"));
         }
@@ -188,7 +194,8 @@ fn should_vote(system: &System, group: &Group, node: NodeId) -> bool {
     }
 }
 
-/// How many groups, without group 0, are placed on a node.
-fn count_placed_groups(system: &System, node: NodeId) -> usize {
-    system.groups().iter().filter(|placement| placement.nodes.contains(&node)).count()
+/// The groups, without group 0, that are placed on a node.
+pub(crate) fn placed_groups(system: &System, node: NodeId) -> Vec<GroupId> {
+    let placements = system.groups().into_iter().filter(|placement| placement.nodes.contains(&node));
+    placements.map(|placement| placement.group).collect()
 }

@@ -10,6 +10,7 @@ use crate::rpc::node_status::NodeStatus;
 use crate::rpc::peers::PeersService;
 use crate::rpc::proxy::{Proxied, Proxy};
 use quorate_consensus::RaftService;
+use quorate_consensus::spawn_supervised;
 use quorate_wire::peer::peers_server::PeersServer;
 use quorate_wire::peer::raft_server::RaftServer;
 use quorate_wire::v1::{
@@ -150,7 +151,7 @@ pub(crate) async fn serve_clients(
     stop: CancellationToken,
 ) {
     let (reporter, health) = health_reporter();
-    tokio::spawn(report_health(services.status.clone(), reporter, stop.clone()));
+    spawn_supervised("health reports", report_health(services.status.clone(), reporter, stop.clone()));
     let mut routes =
         services.into_routes().add_service(health.max_decoding_message_size(NAME_REQUEST_BYTES_MAX));
     let reflection = tonic_reflection::server::Builder::configure()

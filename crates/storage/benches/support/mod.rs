@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_storage::{Disk, DiskFile, DiskFuture};
+use quorate_storage::{DeferredWrite, Disk, DiskFile, DiskFuture};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::io;
@@ -104,8 +104,12 @@ impl DiskFile for MemoryFile {
         done(Ok(()))
     }
 
-    fn commit_at(&self, offset: u64, parts: Vec<Bytes>) -> DiskFuture<()> {
+    fn commit_then(&self, offset: u64, parts: Vec<Bytes>, _: DeferredWrite) -> DiskFuture<()> {
         self.write_at(offset, parts.concat().into())
+    }
+
+    fn defer_write(&self, _: u64, _: Bytes) -> DeferredWrite {
+        Box::new(|| Ok(()))
     }
 
     fn sync(&self) -> DiskFuture<()> {

@@ -8,7 +8,7 @@
 //! read them.
 
 use super::os::read_up_to;
-use super::{COMMIT_PAGE_BYTES, sync_error};
+use super::{COMMIT_PAGE_BYTES, sync_error, unreadable};
 use bytes::{BufMut, Bytes};
 use std::fs::File;
 use std::io::{self, ErrorKind, IoSlice};
@@ -83,7 +83,11 @@ impl Committer {
         let page_offset = offset - head_bytes as u64;
         if target.end != Some(offset) {
             let head = buffer.get_mut(..head_bytes).unwrap_or_default();
-            let filled = read_up_to(file, page_offset, head)?;
+            let filled = match read_up_to(file, page_offset, head) {
+                // The bytes of an unreadable page are already lost. Writing the page makes it usable again.
+                Err(error) if unreadable::is_unreadable(&error) => 0,
+                filled => filled?,
+            };
             head.get_mut(filled..).unwrap_or_default().fill(0);
         }
         let len = parts.iter().map(Bytes::len).sum::<usize>();

@@ -2,6 +2,7 @@
 //! tests can simulate lost writes, torn writes and I/O errors.
 
 mod commits;
+mod mirror;
 mod os;
 mod rng;
 mod sim;
@@ -9,6 +10,7 @@ mod sim_files;
 mod thread_pool;
 pub(crate) mod unreadable;
 
+pub use mirror::Mirror;
 pub use os::{DiskOpenError, OsDisk};
 pub(crate) use rng::{Rng, wait_for_latency};
 pub use sim::SimDisk;
@@ -23,6 +25,9 @@ pub(crate) const COMMIT_PAGE_BYTES: u64 = commits::PAGE as u64;
 
 /// The future of a disk operation. It borrows nothing. If it is dropped, the operation may still take effect.
 pub type DiskFuture<T> = BoxFuture<'static, io::Result<T>>;
+
+/// A blocking write that has not been performed yet.
+pub type DeferredWrite = Box<dyn FnOnce() -> io::Result<()> + Send>;
 
 /// One data directory. Paths are relative to it and use `/`.
 ///
@@ -75,7 +80,16 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Use commits only to append. A commit may write zeros after the parts up to the end of their last 4,096-byte
     /// page, which can extend the file. The next commit may rewrite that page from a cached copy, so no other write may
     /// change the page in between.
-    fn commit_at(&self, offset: u64, parts: Vec<Bytes>) -> DiskFuture<()>;
+    fn commit_at(&self, offset: u64, parts: Vec<Bytes>) -> DiskFuture<()> {
+        self.commit_then(offset, parts, Box::new(|| Ok(())))
+    }
+
+    /// Like [`DiskFile::commit_at`], but also performs `next` once the sync has succeeded, without another switch of
+    /// threads.
+    fn commit_then(&self, offset: u64, parts: Vec<Bytes>, next: DeferredWrite) -> DiskFuture<()>;
+
+    /// Prepares a write for [`DiskFile::commit_then`]. The write is not synced.
+    fn defer_write(&self, offset: u64, bytes: Bytes) -> DeferredWrite;
 
     /// Makes the content of the file durable (`fdatasync`).
     ///

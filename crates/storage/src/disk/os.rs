@@ -2,7 +2,7 @@
 
 use super::commits::Committer;
 use super::thread_pool::ThreadPool;
-use super::{Disk, DiskFile, DiskFuture, sync_error};
+use super::{DeferredWrite, Disk, DiskFile, DiskFuture, sync_error};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 /// The file that a process locks exclusively while it uses the directory.
-const LOCK: &str = "LOCK";
+pub(super) const LOCK: &str = "LOCK";
 /// Number of threads for reads, background writes and directory operations. With two, a long write of zeros does not
 /// delay a read.
 const GENERAL_THREADS: usize = 2;
@@ -66,12 +66,7 @@ impl OsDisk {
         let root = root.as_ref().to_path_buf();
         let io_error = |source| DiskOpenError::Io { path: root.clone(), source };
         fs::create_dir_all(&root).map_err(io_error)?;
-        let lock = open_file(&root.join(LOCK), true).map_err(io_error)?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(DiskOpenError::Locked { path: root }),
-            Err(TryLockError::Error(source)) => return Err(io_error(source)),
-        }
+        let lock = try_lock(open_file(&root.join(LOCK), true).map_err(io_error)?, &root)?;
         // The pools and their jobs own the lock, so the directory stays locked until the last call has finished.
         let lock = Arc::new(lock);
         let commit_thread = ThreadPool::start("quorate-commit", 1, Arc::clone(&lock)).map_err(io_error)?;
@@ -169,10 +164,18 @@ impl DiskFile for OsFile {
         self.inner.general_pool.call(move || file.write_all_at(&bytes, offset))
     }
 
-    fn commit_at(&self, offset: u64, parts: Vec<Bytes>) -> DiskFuture<()> {
+    fn commit_then(&self, offset: u64, parts: Vec<Bytes>, next: DeferredWrite) -> DiskFuture<()> {
         let file = Arc::clone(&self.file);
         let committer = Arc::clone(&self.inner.committer);
-        self.inner.commit_thread.call(move || committer.lock().commit(&file, offset, &parts))
+        self.inner.commit_thread.call(move || {
+            committer.lock().commit(&file, offset, &parts)?;
+            next()
+        })
+    }
+
+    fn defer_write(&self, offset: u64, bytes: Bytes) -> DeferredWrite {
+        let file = Arc::clone(&self.file);
+        Box::new(move || file.write_all_at(&bytes, offset))
     }
 
     fn sync(&self) -> DiskFuture<()> {
@@ -186,7 +189,21 @@ impl DiskFile for OsFile {
     }
 }
 
+/// Locks the `LOCK` file of the directory `root`.
+pub(super) fn try_lock(file: File, root: &Path) -> Result<File, DiskOpenError> {
+    let path = root.to_owned();
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(DiskOpenError::Locked { path }),
+        Err(TryLockError::Error(source)) => Err(DiskOpenError::Io { path, source }),
+    }
+}
+
 fn open_file(path: &Path, create: bool) -> io::Result<File> {
+    // A link is a file of the directory that a `Mirror` protects.
+    if path.is_symlink() {
+        return File::open(path);
+    }
     OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)
 }
 

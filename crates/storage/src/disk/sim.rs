@@ -2,7 +2,7 @@
 
 use super::rng::{Rng, wait_for_latency};
 use super::sim_files::Files;
-use super::{COMMIT_PAGE_BYTES, Disk, DiskFile, DiskFuture, sync_error};
+use super::{COMMIT_PAGE_BYTES, DeferredWrite, Disk, DiskFile, DiskFuture, sync_error};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::io;
@@ -64,13 +64,6 @@ impl SimDisk {
         Arc::new(Mount { disk: self.clone(), epoch: self.state.lock().epoch })
     }
 
-    /// Returns an independent disk with the same files. It has no latency, stalls or scheduled faults.
-    pub(crate) fn copy_files(&self) -> Self {
-        let copy = Self::new(0);
-        copy.state.lock().files = self.state.lock().files.clone();
-        copy
-    }
-
     /// Simulates a power cut and invalidates all mounts. Each unsynced change is lost, kept or torn, depending on the
     /// seed.
     pub fn crash(&self) {
@@ -105,6 +98,19 @@ impl SimDisk {
     /// `NotFound` if the file does not exist.
     pub fn truncate_file(&self, path: &str, len: usize) -> io::Result<()> {
         self.state.lock().files.inode_at(path).map(|inode| inode.truncate_durably(len))
+    }
+
+    /// Durably deletes a file, or a directory with all its files.
+    pub fn delete(&self, path: &str) {
+        self.state.lock().files.delete_durably(path);
+    }
+
+    /// Durably overwrites the 512-byte sector that contains `offset` with zeros.
+    ///
+    /// # Errors
+    /// `NotFound` if the file does not exist.
+    pub fn zero_sector(&self, path: &str, offset: usize) -> io::Result<()> {
+        self.state.lock().files.inode_at(path).map(|inode| inode.zero_sector(offset))
     }
 
     /// Cuts the power after `operations` more calls: all later calls fail. A commit counts as two calls. Call
@@ -323,14 +329,33 @@ impl DiskFile for SimFile {
         self.mount.call(move |state| state.write(inode, offset, &bytes))
     }
 
-    fn commit_at(&self, offset: u64, parts: Vec<Bytes>) -> DiskFuture<()> {
+    fn defer_write(&self, offset: u64, bytes: Bytes) -> DeferredWrite {
+        let (Mount { disk, epoch }, inode) = (self.mount.clone(), self.inode);
+        Box::new(move || {
+            let mut state = disk.state.lock();
+            state.count_operation(epoch)?;
+            state.write(inode, offset, &bytes)
+        })
+    }
+
+    fn commit_then(&self, offset: u64, parts: Vec<Bytes>, next: DeferredWrite) -> DiskFuture<()> {
         let mut bytes = parts.concat();
         drop(parts);
         // Pad to a whole page, as the production disk may do.
         let end = offset + bytes.len() as u64;
         let zeros = end.next_multiple_of(COMMIT_PAGE_BYTES) - end;
         bytes.resize(bytes.len() + usize::try_from(zeros).unwrap_or_default(), 0);
-        let (write, sync) = (self.write_at(offset, bytes.into()), self.sync());
+        let inode = self.inode;
+        let write = self.mount.call(move |state| {
+            // The production disk replaces the start of an unreadable page with zeros.
+            let page = offset - offset % COMMIT_PAGE_BYTES;
+            if state.files.inode(inode)?.read(page, 1).is_err() {
+                let zeros = vec![0; usize::try_from(offset - page).unwrap_or_default()];
+                return state.write(inode, page, &[zeros, bytes].concat());
+            }
+            state.write(inode, offset, &bytes)
+        });
+        let sync = self.sync();
         let mut stalled = self.mount.disk.commits_stalled.subscribe();
         // The write and the sync are separate operations, so that the power can be cut between them. Neither
         // starts before it is awaited.
@@ -338,7 +363,8 @@ impl DiskFile for SimFile {
             // The disk holds the sender, so the wait cannot fail.
             let _ = stalled.wait_for(|stalled| !stalled).await;
             write.await?;
-            sync.await
+            sync.await?;
+            next()
         })
     }
 

@@ -35,10 +35,14 @@ impl Change {
         let Self::Write { offset, bytes } = self else {
             return self.apply(content);
         };
-        for (number, sector) in bytes.chunks(SECTOR).enumerate() {
+        let (mut offset, mut rest) = (*offset, bytes.as_slice());
+        while !rest.is_empty() {
+            let (in_sector, later) = rest.split_at(rest.len().min(SECTOR - offset % SECTOR));
             if rng.one_in(2) {
-                Self::Write { offset: offset + number * SECTOR, bytes: sector.to_vec() }.apply(content);
+                Self::Write { offset, bytes: in_sector.to_vec() }.apply(content);
             }
+            offset += in_sector.len();
+            rest = later;
         }
     }
 }
@@ -116,6 +120,13 @@ impl Inode {
     pub(super) fn flip_bit(&mut self, offset: usize, bit: u8) {
         for byte in [self.current.get_mut(offset), self.durable.get_mut(offset)].into_iter().flatten() {
             *byte ^= 1 << (bit % 8);
+        }
+    }
+
+    /// Overwrites the sector that contains `offset` with zeros, in both the current and the durable content.
+    pub(super) fn zero_sector(&mut self, offset: usize) {
+        for content in [&mut self.current, &mut self.durable] {
+            content.iter_mut().skip(offset / SECTOR * SECTOR).take(SECTOR).for_each(|byte| *byte = 0);
         }
     }
 
@@ -226,6 +237,15 @@ impl Files {
         self.names.get(path).ok_or_else(|| not_found_error(path))?;
         self.change_names(vec![(path.to_owned(), None)]);
         Ok(())
+    }
+
+    /// Deletes a file, or the files in a directory, from both the current and the durable names.
+    pub(super) fn delete_durably(&mut self, path: &str) {
+        let is_kept = |name: &String| name != path && parent(name) != path;
+        self.names.retain(|name, _| is_kept(name));
+        self.durable_names.retain(|name, _| is_kept(name));
+        self.unsynced_names.retain(|change| change.iter().all(|(name, _)| is_kept(name)));
+        self.dirs.remove(path);
     }
 
     fn change_names(&mut self, name_change: NameChange) {

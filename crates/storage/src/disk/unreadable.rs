@@ -46,7 +46,7 @@ pub(crate) async fn try_read(file: &dyn DiskFile, offset: u64, len: usize) -> io
     }
 }
 
-fn is_unreadable(error: &io::Error) -> bool {
+pub(super) fn is_unreadable(error: &io::Error) -> bool {
     Errno::from_io_error(error) == Some(Errno::IO)
         && !simulation::bug_enabled("an unreadable sector stops the node")
 }

@@ -4,6 +4,7 @@ use super::fix_checksum;
 use crate::departed_groups::{self, DepartedGroup, DepartedGroups};
 use crate::envelope::{Malformed, unseal};
 use crate::group_rows::GroupRows;
+use crate::log::end_file::LogExtent;
 use crate::log::record::{GroupMetadata, HEADER_LEN, Header, Kind, Location, SegmentStart};
 use crate::log::segment::SegmentId;
 use crate::store::pages::{self, Page};
@@ -84,6 +85,20 @@ fn fuzz_group_rows() {
         (group_rows.applied, group_rows.installed) = (log_id(source), log_id(source));
         group_rows.meta = source.boolean().then(|| source.bytes(60));
         target.check(source, stats, &group_rows);
+    });
+}
+
+#[test]
+fn fuzz_log_extent() {
+    let codec = Codec::<LogExtent, Malformed> {
+        encode: |extent| extent.encode().to_vec(),
+        decode: LogExtent::decode,
+    };
+    let target = Target::new(&codec).with_memory_limit(1 << 10, 16).with_checksum(fix_checksum);
+    run!(|source, stats| {
+        let end = Location { segment: source.number(), offset: source.number() };
+        let extent = LogExtent { end, retired_segments: source.number() };
+        target.check(source, stats, &extent);
     });
 }
 

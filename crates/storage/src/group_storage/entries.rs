@@ -13,13 +13,21 @@ impl GroupStorage {
     /// Appends entries, which must directly follow the last entry. They are readable on return. The writer task calls
     /// `done` when they and all records queued before them are durable.
     ///
-    /// The write queue has no limit of its own. Callers must limit how much they append before `done` is called.
+    /// Call [`GroupStorage::wait_for_room`] first, which limits the write queue.
     ///
     /// # Errors
     /// A refusal if an entry has the wrong index or is too large. In that case nothing is appended and `done` is not
     /// called.
     pub fn append(&self, records: Vec<Record>, done: DurableCallback) -> Result<()> {
         self.shared.log.append(self.id, records, done)
+    }
+
+    /// Waits while the write queue of all groups is full.
+    ///
+    /// # Errors
+    /// All errors are fatal.
+    pub async fn wait_for_room(&self) -> Result<()> {
+        self.shared.log.wait_for_room().await
     }
 
     /// Replaces the group's vote. Durable on return, and ordered with the appends.
@@ -33,7 +41,10 @@ impl GroupStorage {
             let record = QueuedRecord::new(Kind::Vote, self.id, LogId::default(), vote.into());
             (!simulation::bug_enabled("forget the vote")).then_some(record)
         });
-        saved.await
+        saved.await?;
+
+        // Even after a power cut and damage, the node must notice that it has lost this vote.
+        self.shared.stop_if_fatal(self.shared.log.sync_end().await).await
     }
 
     /// Returns the latest vote. Falls back to the vote of an earlier replica of this group that was removed from this
@@ -69,6 +80,11 @@ impl GroupStorage {
     /// not read from disk.
     pub fn last_of_terms(&self, from: u64, to: u64) -> Vec<LogId> {
         self.inspect(|group| group.last_of_terms(from, to)).unwrap_or_default()
+    }
+
+    /// Returns the term of the entry at `index`, or `None` if the log no longer has it. Does not read from disk.
+    pub fn term_at(&self, index: u64) -> Option<u64> {
+        self.inspect(|group| Some(group.retained_slot(index)?.term)).flatten()
     }
 
     /// Returns the total size in bytes of the entries after `index`.
@@ -116,7 +132,7 @@ impl GroupStorage {
     /// entry is damaged.
     ///
     /// # Errors
-    /// All errors are fatal.
+    /// [`StorageError::Lost`](crate::StorageError::Lost) if no replica can repair the entry. All other errors are fatal.
     pub async fn entry(&self, index: u64) -> Result<Option<Bytes>> {
         Ok(self.entry_record(index).await?.map(|record| record.bytes))
     }
@@ -124,7 +140,7 @@ impl GroupStorage {
     /// Like [`GroupStorage::entry`], but also returns the entry's ID.
     ///
     /// # Errors
-    /// All errors are fatal.
+    /// As [`GroupStorage::entry`].
     pub async fn entry_record(&self, index: u64) -> Result<Option<Record>> {
         self.shared.log.retained_entry(self.id, index).await
     }

@@ -5,13 +5,13 @@
 //! then. The consensus crate lists the damaged entries and fetches their bytes.
 
 use super::Log;
-use super::flipped_bit;
+
 use super::group::Slot;
 use super::read::PendingRead;
 use super::record::{HEADER_LEN, Kind, Location};
 use super::state::{Op, QueuedRecord, State};
 use crate::disk::{DiskFile, unreadable};
-use crate::error::Result;
+use crate::error::{Result, StorageError};
 use bytes::Bytes;
 use quorate_types::{GroupId, LogId, simulation};
 use std::sync::Arc;
@@ -112,6 +112,9 @@ impl Log {
             entries.push(DamagedEntry { group, id, crc: slot.crc, len: slot.len });
             state.damaged.insert((group, index), location);
         }
+
+        let State { lost, damaged, .. } = &mut *state;
+        lost.retain(|entry| damaged.contains_key(entry));
         entries
     }
 
@@ -138,15 +141,22 @@ impl Log {
         Ok(is_queued)
     }
 
-    /// Returns the original bytes of a damaged entry if only one bit has flipped, and `None` otherwise.
-    ///
-    /// Larger damage is mistaken for a flipped bit with a probability of n / 2^32 for an entry of n bits. So use this
-    /// only for entries that no other replica can repair.
-    pub async fn correct_flipped_bit(&self, entry: &DamagedEntry) -> Option<Bytes> {
-        let (file, offset) = self.body_location(entry)?;
-        // An entry with an unreadable page has more damage than one bit.
-        let damaged_bytes = file.read_at(offset, entry.len as usize).await.ok()?;
-        flipped_bit::correct(&damaged_bytes, entry.crc).map(Bytes::from)
+    /// Records that no replica can supply a damaged entry. Until it is repaired, reads of its messages fail with
+    /// [`StorageError::Lost`] instead of waiting. Returns false if that was already recorded.
+    pub fn mark_lost(&self, entry: &DamagedEntry) -> bool {
+        let is_new = self.state.lock().lost.insert((entry.group, entry.id.index));
+        if is_new {
+            self.damage_changes.send_modify(|count| *count += 1);
+        }
+        is_new
+    }
+
+    /// Waits until the entry at `index` is marked as lost, and returns the error for its reader.
+    pub(super) async fn wait_until_lost(&self, group: GroupId, index: u64) -> StorageError {
+        let mut changes = self.damage_changes.subscribe();
+        // The log owns the sender, so the wait cannot fail.
+        while !self.state.lock().lost.contains(&(group, index)) && changes.changed().await.is_ok() {}
+        StorageError::Lost { group, index }
     }
 
     /// Returns the bytes of a damaged entry as they are on disk, with zeros for unreadable pages. Returns `None` if the

@@ -11,7 +11,7 @@
 use super::Log;
 use super::index;
 use super::record::{Header, Location};
-use super::scan::{OnDestroyed, ScannedRecord, read_bodies, scan};
+use super::scan::{End, OnDestroyed, ScannedRecord, read_bodies};
 use super::segment::{DIR, SegmentId, index_path, spare_path};
 use super::state::{Segment, Spare};
 use crate::disk::{COMMIT_PAGE_BYTES, DiskFile};
@@ -147,7 +147,10 @@ impl MaintenanceTask {
         let pending_index = self.log.state.lock().segments.get_mut(&segment.number).and_then(take_index);
         let segment_scan = match pending_index {
             Some(pending_index) => pending_index,
-            None => scan(file, segment, Some(end), OnDestroyed::Fail).await?,
+            None => {
+                index::scan_unindexed(&*self.log.disk, file, segment, End::Exactly(end), OnDestroyed::Fail)
+                    .await?
+            }
         };
         for record in segment_scan.records.iter().filter(|record| record.is_damaged) {
             let location = Location { segment: segment.number, offset: record.offset };
@@ -174,6 +177,10 @@ impl MaintenanceTask {
         // startup is never reused.
         let is_reusable = needs_spare && !segment.is_damaged && number > self.newest_at_start;
         self.prefill_file.take_if(|(zeroed, _)| *zeroed == segment.id);
+
+        if let Some(end_file) = self.log.end_file.get() {
+            end_file.allow_retirement().await?;
+        }
         let (disk, path) = (&self.log.disk, segment.id.path());
         remove_if_exists(&**disk, &index_path(number)).await?;
         if is_reusable && self.extend_with_zeros(&*segment.file, &path).await? {

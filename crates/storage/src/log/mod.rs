@@ -1,19 +1,19 @@
 //! The segmented log: one sequence of files (*segments*) that holds the Raft entries and votes of all groups of a node.
 //!
-//! Callers update the in-memory [`State`] and queue *records*. Three background tasks do the rest:
+//! Callers update the in-memory [`State`] and queue *records*. Four background tasks do the rest:
 //!
 //! - The writer appends queued records to the newest (*active*) segment and syncs them. A full segment is *sealed*.
 //! - The maintenance task indexes sealed segments and reclaims their space.
 //! - The verifier rereads entries to find damage.
+//! - A fourth task syncs the file that records the end of the log ([`end_file`]).
 //!
 //! An entry is *live* while Raft needs it or, after Raft has purged it, while the state machine needs its block (its
 //! payloads).
 
 mod damage;
-mod flipped_bit;
+pub(crate) mod end_file;
 mod group;
 pub(crate) mod index;
-mod inspect;
 mod maintenance;
 mod read;
 pub(crate) mod record;
@@ -26,8 +26,8 @@ mod verifier;
 mod writer;
 
 pub use damage::{DamagedEntry, FoundEntry};
+pub(crate) use end_file::END_FILE;
 pub(crate) use group::{GroupLog, Released};
-pub use inspect::newest_segment;
 pub(crate) use replay::{Replay, replay};
 pub(crate) use salvage::salvage;
 pub(crate) use segment::DIR;
@@ -40,12 +40,17 @@ use crate::file;
 use crate::options::StorageOptions;
 use crate::stats::{StorageStats, micros};
 use bytes::Bytes;
+use end_file::EndFile;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_types::{GroupId, LogId, simulation};
 use record::{BODY_BYTES_MAX, Kind};
 use state::{Op, State, fail_callbacks};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, oneshot, watch};
+
+/// Appends wait while more bytes are queued. A leader whose disk has stalled would otherwise queue entries without limit,
+/// because its followers commit them. 64 MiB are 16 full batches.
+const QUEUED_BYTES_MAX: u64 = 64 << 20;
 
 /// Bodies up to this size are copied by [`copy_if_small`]. gRPC frames are read into buffers of at least 8 KiB.
 const COPIED_BYTES_MAX: usize = 8 << 10;
@@ -78,6 +83,12 @@ pub struct Log {
     wake_writer: Notify,
     pub(crate) wake_maintenance: Notify,
     wake_verifier: Notify,
+    /// Not set in a salvaged log, which must not hide its loss before the operator has accepted it.
+    end_file: OnceLock<EndFile>,
+    /// Notified after each commit.
+    end_changed: Notify,
+    /// Notified when the log is closed or stopped.
+    stopping: Notify,
     /// Incremented whenever damage is found or repaired.
     damage_changes: watch::Sender<u64>,
     /// Notified when the maintenance task has finished a write of zeros.
@@ -96,8 +107,9 @@ impl Log {
     pub(crate) fn start(
         disk: Arc<dyn Disk>,
         options: StorageOptions,
-        replay: Replay,
+        mut replay: Replay,
     ) -> Result<Arc<Self>, OpenError> {
+        let end_file = replay.end_file.take().map_or_else(OnceLock::new, OnceLock::from);
         let (state, tail) = replay.finish()?;
         let log = Arc::new(Self {
             disk,
@@ -106,6 +118,9 @@ impl Log {
             wake_writer: Notify::new(),
             wake_maintenance: Notify::new(),
             wake_verifier: Notify::new(),
+            end_file,
+            end_changed: Notify::new(),
+            stopping: Notify::new(),
             damage_changes: watch::Sender::new(0),
             prefill_done: Notify::new(),
             failed: watch::Sender::new(None),
@@ -114,6 +129,7 @@ impl Log {
         log.spawn(writer::Writer::new(Arc::clone(&log), tail).run());
         log.spawn(maintenance::MaintenanceTask::new(Arc::clone(&log)).run());
         log.spawn(verifier::run(Arc::clone(&log)));
+        log.spawn(end_file::sync_periodically(Arc::clone(&log)));
         Ok(log)
     }
 
@@ -168,6 +184,8 @@ impl Log {
         self.wake_writer.notify_one();
         self.wake_maintenance.notify_one();
         self.wake_verifier.notify_one();
+        self.end_changed.notify_one();
+        self.stopping.notify_one();
         self.prefill_done.notify_one();
     }
 
@@ -270,6 +288,7 @@ impl Log {
         let state = self.state.lock();
         StorageStats {
             damaged_entries,
+            lost_entries: state.lost.len() as u64,
             log_bytes: state.segments.values().map(|segment| segment.end).sum(),
             live_bytes: state.segments.values().map(|segment| segment.live_bytes).sum(),
             segments: state.segments.len() as u64,
@@ -281,24 +300,30 @@ impl Log {
         }
     }
 
+    /// Waits while more than [`QUEUED_BYTES_MAX`] are queued.
+    pub(crate) async fn wait_for_room(&self) -> Result<()> {
+        if self.state.lock().queued_bytes > QUEUED_BYTES_MAX { self.barrier().await } else { Ok(()) }
+    }
+
     /// Writes all queued records and stops the background tasks.
     pub(crate) async fn close(&self) {
-        {
-            let mut state = self.state.lock();
-            if state.active_has_records() && state.check_usable().is_ok() {
-                // Add an empty write, so that the next start cannot mistake damage in the last real write for a write
-                // that a crash interrupted.
-                state.enqueue(Op::Record(QueuedRecord::noop()));
-            }
-            state.is_closed = true;
-        }
+        self.state.lock().is_closed = true;
         self.wake_all();
         self.running_tasks.closed().await;
-        if self.state.lock().stop_error.is_none()
-            && let Err(error) = file::remove_if_exists(&*self.disk, UNSYNCED_MARKER).await
-        {
+
+        let has_failed = self.state.lock().stop_error.is_some();
+        if !has_failed && let Err(error) = self.record_clean_shutdown().await {
             tracing::warn!(%error, "could not record the clean shutdown; the next start rewrites the newest segment");
         }
+    }
+
+    async fn record_clean_shutdown(&self) -> Result<()> {
+        if self.state.lock().is_salvaged {
+            return Ok(());
+        }
+        self.sync_end().await?;
+        self.index_active_segment().await?;
+        file::remove_if_exists(&*self.disk, UNSYNCED_MARKER).await
     }
 }
 

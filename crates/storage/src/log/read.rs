@@ -74,10 +74,14 @@ impl Log {
     }
 
     /// Reads an unpurged entry, or a purged entry that is retained for its message payloads. If the entry is damaged,
-    /// waits for its repair.
+    /// waits until it is repaired or [marked as lost](Log::mark_lost).
     pub(crate) async fn retained_entry(&self, group: GroupId, index: u64) -> Result<Option<Record>> {
         let mut read = self.begin_read(group, index, GroupLog::retained_slot)?;
-        self.fetch(group, read.as_mut_slice()).await?;
+        tokio::select! {
+            biased;
+            fetched = self.fetch(group, read.as_mut_slice()) => fetched?,
+            lost = self.wait_until_lost(group, index) => return Err(lost),
+        }
         Ok(read.and_then(PendingRead::into_record))
     }
 

@@ -52,8 +52,7 @@ pub(crate) enum Kind {
     Install = 9,
     /// The group was removed.
     Remove = 10,
-    /// An empty record. As a write of its own, it proves that the previous write was complete. A replay also appends
-    /// one after the valid part of a torn write, to mark where that write ends.
+    /// An empty record. A replay appends one after the valid part of a torn write, to mark where that write ends.
     Noop = 11,
 }
 

@@ -9,10 +9,11 @@
 //! snapshot become part of the group when that snapshot is *installed*.
 
 use super::UNSYNCED_MARKER;
+use super::end_file::{END_FILE, EndFile, LogExtent};
 use super::group::{GroupLog, Slot};
 use super::index;
 use super::record::{GroupMetadata, Header, Kind, Location, SegmentStart, put};
-use super::scan::{OnDestroyed, Scan, ScannedRecord, read_start, scan};
+use super::scan::{End, OnDestroyed, Scan, ScannedRecord, read_start};
 use super::segment::{DIR, FileKind, SegmentId, index_path};
 use super::state::{Segment, Spare, State};
 use super::writer::Tail;
@@ -48,6 +49,8 @@ pub(crate) struct Replay {
     pub(super) is_salvaged: bool,
     tail_file_len: u64,
     pub(super) tail: Tail,
+    /// `None` in a salvaged log.
+    pub(super) end_file: Option<EndFile>,
 }
 
 impl Replay {
@@ -62,6 +65,7 @@ impl Replay {
             is_salvaged: false,
             tail_file_len,
             tail,
+            end_file: None,
         }
     }
 
@@ -86,6 +90,10 @@ impl Replay {
         replayed.entries.contains_key(&index) || replayed.received.contains_key(&index)
     }
 
+    pub(crate) fn is_salvaged(&self) -> bool {
+        self.is_salvaged
+    }
+
     pub(crate) fn groups(&self) -> impl Iterator<Item = GroupId> {
         self.groups.keys().copied()
     }
@@ -107,6 +115,7 @@ impl Replay {
         let mut state = State::default();
         state.segments = self.segments;
         state.spares = self.spares;
+        state.durable_end = self.tail.location();
         state.is_salvaged = self.is_salvaged;
         state.prefill.filled_to = self.tail_file_len;
         state.prefill.writing_to = self.tail.end;
@@ -216,6 +225,7 @@ pub(super) async fn list(disk: &dyn Disk) -> Result<Listing> {
         match FileKind::parse(&name) {
             FileKind::Segment(segment) => drop(listing.segments.insert(segment)),
             FileKind::Index(number) => drop(indexes.insert(number)),
+            FileKind::ActiveIndex => {}
             FileKind::Spare => listing.spares.push(path),
             FileKind::Stray => remove_if_exists(disk, &path).await?,
         }
@@ -238,17 +248,35 @@ const REWRITE_BYTES: usize = 1 << 20;
 /// durable.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`](crate::StorageError::Corrupt) if a record that cannot be torn is damaged and cannot be
-/// corrected. Damage to the body of an entry is not an error: the entry is marked for repair. [`OpenError::Version`] if
-/// a record has an unknown format.
+/// [`StorageError::Corrupt`](crate::StorageError::Corrupt) if a record that cannot be torn is damaged. Damage to the
+/// body of an entry is not an error: the entry is marked for repair. [`OpenError::LogLost`] if a file is missing.
+/// [`OpenError::Version`] if a record has an unknown format.
 pub(crate) async fn replay(disk: &dyn Disk, options: &StorageOptions) -> Result<Replay, OpenError> {
+    let mut recorded = LogExtent::read(disk).await?;
+    if simulation::bug_enabled("overlook the lost end of the log") {
+        recorded = Some(LogExtent { retired_segments: u64::MAX, ..LogExtent::default() });
+    }
     let mut listing = list(disk).await?;
-    let (segment, file, newest_scan) = match last_segment(disk, &mut listing).await? {
-        Some(last) => last,
+    let newest = last_segment(disk, &mut listing, &recorded.unwrap_or_default()).await?;
+
+    let newest_end = newest.as_ref().map(|(id, _, scan)| Location { segment: id.number, offset: scan.end });
+    let extent = match newest_end {
+        Some(end) => LogExtent::of_files(end, listing.segments.len() + 1),
+        None => LogExtent::default(),
+    };
+    match recorded {
+        Some(recorded) => recorded.check(&extent)?,
+        None if newest.is_some() => {
+            return Err(OpenError::LogLost { path: END_FILE, reason: "the record of its end is missing" });
+        }
+        None => {}
+    }
+
+    let (segment, file, newest_scan) = match newest {
+        Some(newest) => newest,
         None => {
             let first = SegmentId::new(1, disk.random());
-            let file = open_file(disk, &first.path(), true).await?;
-            (first, file, Scan { is_write_complete: true, ..Scan::default() })
+            (first, open_file(disk, &first.path(), true).await?, Scan::empty())
         }
     };
     let tail_file_len = file.size().await.map_err(io("measuring", &segment.path()))?;
@@ -268,7 +296,8 @@ pub(crate) async fn replay(disk: &dyn Disk, options: &StorageOptions) -> Result<
     replay.segments.insert(segment.number, Segment { end: replay.tail.end, ..Segment::new(segment, file) });
     replay.spares = load_spares(disk, listing.spares, options).await?;
     disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
-    disk.sync_dir("").await.map_err(io("syncing", "the data directory"))?;
+    // This also syncs the data directory.
+    replay.end_file = Some(EndFile::create(disk, LogExtent { end: replay.tail.location(), ..extent }).await?);
     Ok(replay)
 }
 
@@ -281,11 +310,13 @@ pub(crate) async fn replay(disk: &dyn Disk, options: &StorageOptions) -> Result<
 async fn last_segment(
     disk: &dyn Disk,
     listing: &mut Listing,
+    recorded: &LogExtent,
 ) -> Result<Option<(SegmentId, Arc<dyn DiskFile>, Scan)>> {
     while let Some(segment) = listing.segments.pop_last() {
         let path = segment.path();
         let file = open_file(disk, &path, false).await?;
-        let segment_scan = scan(&file, segment, None, OnDestroyed::Fail).await?;
+        let end = End::AtLeast(recorded.durable_bytes(segment.number));
+        let segment_scan = index::scan_unindexed(disk, &file, segment, end, OnDestroyed::Fail).await?;
         if segment_scan.is_first_write_complete() {
             // The segment may have been sealed and indexed just before a crash. That index would lack the records
             // written from now on.
@@ -323,7 +354,8 @@ async fn read_sealed_segments(
                     None => segment_start(newest_scan),
                 };
                 let end = start.and_then(|start| start.previous).filter(|(number, _)| *number == id.number);
-                (scan(&file, id, end.map(|(_, end)| end), OnDestroyed::Fail).await?, false)
+                let end = end.map_or(End::AtLeast(0), |(_, end)| End::Exactly(end));
+                (index::scan_unindexed(disk, &file, id, end, OnDestroyed::Fail).await?, false)
             }
         };
         check_end(previous_end, &segment_scan)?;

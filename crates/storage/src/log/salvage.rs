@@ -7,10 +7,11 @@
 //!
 //! A *live block* is the message payloads of an applied entry that the state machine still needs.
 
+use super::end_file::{EndFile, LogExtent};
 use super::group::Slot;
 use super::record::{Kind, Location};
 use super::replay::{Replay, apply_scan, list, open_file, rewrite_segment};
-use super::scan::{OnDestroyed, Scan, scan};
+use super::scan::{End, OnDestroyed, Scan};
 use super::segment::{DIR, SegmentId};
 use super::state::{QueuedRecord, Segment};
 use super::writer::Tail;
@@ -40,9 +41,8 @@ pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
         let (records, is_indexed) = match index::read(disk, id).await? {
             Some(records) => (records, true),
             None => {
-                let records = scan(&file, id, None, OnDestroyed::Skip).await?;
-                rewrite_segment(&*file, id, records.end).await?;
-                file.sync().await.map_err(io("syncing", &path))?;
+                let records =
+                    index::scan_unindexed(disk, &file, id, End::AtLeast(0), OnDestroyed::Skip).await?;
                 (without_broken_head(records), false)
             }
         };
@@ -143,14 +143,28 @@ impl Replay {
 impl Log {
     /// Makes the salvaged log the one that later starts read. Durable on return.
     pub(crate) async fn accept_salvage(&self) -> Result<()> {
-        let take_pending_index = |segment: &mut Segment| Some((segment.id, segment.pending_index.take()?));
-        let unindexed: Vec<_> =
-            self.lock_if_usable()?.segments.values_mut().filter_map(take_pending_index).collect();
-        for (id, records) in unindexed {
+        let unindexed: Vec<_> = self
+            .lock_if_usable()?
+            .segments
+            .values_mut()
+            .filter_map(|segment| {
+                Some((segment.id, Arc::clone(&segment.file), segment.pending_index.take()?))
+            })
+            .collect();
+        for (id, file, records) in unindexed {
+            rewrite_segment(&*file, id, records.end).await?;
+            file.sync().await.map_err(io("syncing", &id.path()))?;
             index::write(&*self.disk, id, &records).await?;
         }
         // Force the first write of the new segment, which records the metadata of every group.
         self.change(|_| Some(QueuedRecord::noop())).await?;
+        let extent = {
+            let state = self.state.lock();
+            LogExtent::of_files(state.durable_end, state.segments.len())
+        };
+        // A salvaged log has no end file yet.
+        drop(self.end_file.set(EndFile::create(&*self.disk, extent).await?));
+
         remove_if_exists(&*self.disk, DAMAGED_MARKER).await?;
         self.disk.sync_dir("").await.map_err(io("syncing", "the data directory"))
     }

@@ -3,11 +3,10 @@
 //!
 //! A *write* is the sequence of records that the writer syncs together. A write is *torn* if a crash interrupted it.
 //! Only the last write can be torn, because a write starts only after the previous one is durable. So an invalid record
-//! that is followed by a valid record of a later write is damage.
+//! that is followed by a valid record of a later write is damage. So is one before the [recorded end](super::end_file).
 //!
 //! A *segment* is one file of the log. It is *sealed* when it is full.
 
-use super::flipped_bit;
 use super::record::{ALIGN, BODY_BYTES_MAX, HEADER_LEN, Header, Kind, SegmentStart, record_size};
 use super::segment::SegmentId;
 use crate::disk::{DiskFile, unreadable};
@@ -46,7 +45,7 @@ pub(crate) struct Scan {
     pub(crate) is_salvaged: bool,
 }
 
-/// How a scan treats a destroyed record: one that is neither torn, nor correctable, nor an entry with a valid header.
+/// How a scan treats a destroyed record: one that is neither torn nor an entry with a valid header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnDestroyed {
     /// Fail with [`StorageError::Corrupt`](crate::StorageError::Corrupt).
@@ -55,7 +54,21 @@ pub(crate) enum OnDestroyed {
     Skip,
 }
 
+/// The known bounds of the offset at which the records of a segment end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    /// The scan stops at this offset.
+    Exactly(u64),
+    /// The scan continues up to the first missing or torn record after this offset.
+    AtLeast(u64),
+}
+
 impl Scan {
+    /// Returns the state of a scan before the first record.
+    pub(crate) fn empty() -> Self {
+        Self { is_write_complete: true, ..Self::default() }
+    }
+
     /// Returns the scan result of a sealed segment with the given records.
     pub(crate) fn of_sealed(records: Vec<ScannedRecord>, end: u64, write_number: u32) -> Self {
         Self { records, end, write_number, is_write_complete: true, ..Self::default() }
@@ -136,26 +149,6 @@ impl SegmentReader {
         Ok(Some(ScannedRecord { header, offset, body, is_damaged: false }))
     }
 
-    /// Returns the corrected record at `offset` if only one bit has flipped. The bytes on disk stay wrong, so an entry
-    /// is marked as damaged and will be rewritten.
-    async fn read_corrected(&mut self, offset: u64) -> Result<Option<ScannedRecord>> {
-        let bytes = self.get(offset, HEADER_LEN).await?;
-        let intact_header = Header::decode(self.segment, offset, &bytes);
-        let header = intact_header.or_else(|| flipped_bit::correct_header(self.segment, offset, &bytes));
-        let Some(header) = header.filter(|header| self.fits(header, offset)) else { return Ok(None) };
-        let body = self.get(offset + HEADER_LEN as u64, header.len as usize).await?;
-        let body = if header.matches_body(&body) {
-            Some(body.to_vec())
-        } else if intact_header.is_some() {
-            flipped_bit::correct(&body, header.body_crc)
-        } else {
-            None
-        };
-        let is_damaged = header.kind.has_entry();
-        let body = body.map(|body| if is_damaged { Bytes::new() } else { body.into() });
-        Ok(body.map(|body| ScannedRecord { header, offset, body, is_damaged }))
-    }
-
     /// Returns true if the device can read the record at `offset`. Without a valid header, only the header's bytes are
     /// tried.
     async fn is_readable(&self, offset: u64, header: Option<Header>) -> Result<bool> {
@@ -210,26 +203,27 @@ enum AfterInvalid {
     NoLaterWrite { stray: Vec<(u64, u64)> },
 }
 
-/// Scans `segment` up to `end` if that is known, and otherwise up to the first missing or torn record.
+/// Continues `scan`, which is empty or lists the first records of `segment`.
 ///
-/// An invalid record is damaged, not torn, if `end` is known, if a later write follows it, or if the device cannot read
+/// An invalid record is damaged, not torn, if it is before `end`, if a later write follows it, or if the device cannot read
 /// it (it may have been confirmed). If the damaged record is an entry with an intact header, the scan marks it and
 /// continues, because another replica may have the bytes.
 ///
 /// # Errors
-/// With [`OnDestroyed::Fail`], `StorageError::Corrupt` for any other damage that cannot be corrected. The lost record
+/// With [`OnDestroyed::Fail`], `StorageError::Corrupt` for any other damage. The lost record
 /// may have been a vote or the end of a group's log.
 pub(crate) async fn scan(
     file: &Arc<dyn DiskFile>,
     segment: SegmentId,
-    end: Option<u64>,
+    mut scan: Scan,
+    end: End,
     on_destroyed: OnDestroyed,
 ) -> Result<Scan> {
     let mut reader = SegmentReader::open(file, segment).await?;
-    let mut scan = Scan { is_write_complete: true, ..Scan::default() };
+    let (End::Exactly(durable_end) | End::AtLeast(durable_end)) = end;
     // The highest write number that a search has found. Earlier writes cannot be torn.
     let mut newest_write = 0;
-    while end.is_none_or(|end| scan.end < end) {
+    while scan.end < durable_end || matches!(end, End::AtLeast(_)) {
         let header = reader.header(scan.end).await?.filter(|header| scan.continues_with(header));
         if let Some(header) = header
             && let Some(record) = reader.body(header, scan.end).await?
@@ -240,7 +234,8 @@ pub(crate) async fn scan(
         // The invalid record starts the next write if the last one is complete. Otherwise it belongs to the incomplete
         // write.
         let invalid_write = if scan.is_write_complete { scan.write_number + 1 } else { scan.write_number };
-        if end.is_none() && invalid_write >= newest_write && reader.is_readable(scan.end, header).await? {
+        let may_be_torn = scan.end >= durable_end && invalid_write >= newest_write;
+        if may_be_torn && reader.is_readable(scan.end, header).await? {
             match reader.search_after(scan.end, invalid_write).await? {
                 AfterInvalid::LaterWrite(write) => newest_write = write,
                 AfterInvalid::NoLaterWrite { stray } => {
@@ -251,13 +246,6 @@ pub(crate) async fn scan(
         }
         if let Some(header) = header.filter(|header| header.kind.has_entry()) {
             scan.push(ScannedRecord { header, offset: scan.end, body: Bytes::new(), is_damaged: true });
-            continue;
-        }
-        let corrected = reader.read_corrected(scan.end).await?;
-        if let Some(record) = corrected.filter(|record| scan.continues_with(&record.header)) {
-            simulation::reached("flipped bit corrected");
-            tracing::warn!(path = segment.path(), offset = scan.end, "corrected a flipped bit");
-            scan.push(record);
             continue;
         }
         if on_destroyed == OnDestroyed::Fail {
@@ -335,7 +323,7 @@ mod tests {
             file.write_at(*offset, record(*offset, *write)).await.unwrap();
         }
         file.write_at(4_096, Bytes::from_static(&[0; 512])).await.unwrap();
-        scan(&file, SEGMENT, None, OnDestroyed::Fail).await
+        scan(&file, SEGMENT, Scan::empty(), End::AtLeast(0), OnDestroyed::Fail).await
     }
 
     #[tokio::test]

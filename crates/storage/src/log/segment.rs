@@ -4,6 +4,9 @@
 /// The directory of the log.
 pub(crate) const DIR: &str = "log";
 
+/// The index of the first part of the active segment, or of an earlier segment when it was the active one.
+pub(crate) const ACTIVE_INDEX: &str = "log/active.idx";
+
 /// The width of the salt field in a record header.
 const SALT_BITS: u32 = 48;
 
@@ -41,6 +44,7 @@ pub(crate) fn spare_path(number: u64) -> String {
 pub(crate) enum FileKind {
     Segment(SegmentId),
     Index(u64),
+    ActiveIndex,
     Spare,
     /// Any other file, such as the temporary file of an interrupted write.
     Stray,
@@ -57,6 +61,9 @@ impl FileKind {
         }
         if let Some(number) = name.strip_suffix(".idx").and_then(number) {
             return Self::Index(number);
+        }
+        if ACTIVE_INDEX.rsplit('/').next() == Some(name) {
+            return Self::ActiveIndex;
         }
         if name.strip_prefix("spare-").and_then(number).is_some() { Self::Spare } else { Self::Stray }
     }

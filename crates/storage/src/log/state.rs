@@ -16,7 +16,7 @@ use crate::error::{Result, StorageError};
 use crate::stats::StorageStats;
 use bytes::Bytes;
 use quorate_types::{GroupId, LogId};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -45,7 +45,7 @@ impl QueuedRecord {
         Self { header, body, metadata: None, released: Vec::new(), old_location: None, append_id: 0 }
     }
 
-    /// Creates an empty record. After a restart, it proves that the writes before its own were complete.
+    /// Creates an empty record.
     pub(crate) fn noop() -> Self {
         Self::new(Kind::Noop, GroupId::SYSTEM, LogId::default(), Bytes::new())
     }
@@ -160,6 +160,10 @@ pub(crate) struct State {
     pub(crate) spares: Vec<Spare>,
     pub(crate) prefill: Prefill,
     queue: VecDeque<Op>,
+    /// The location at which the durable records end.
+    pub(super) durable_end: Location,
+    /// The value of `durable_end` when the active segment was last indexed.
+    pub(super) indexed_end: Location,
     pub(super) queued_bytes: u64,
     /// The cached entries, oldest first.
     cache: VecDeque<CachedEntry>,
@@ -171,6 +175,8 @@ pub(crate) struct State {
     superseded: BTreeMap<u64, Location>,
     /// The locations of the damaged entries, by group and index.
     pub(super) damaged: BTreeMap<(GroupId, u64), Location>,
+    /// The damaged entries that no replica can supply, by group and index. Reads of their messages fail.
+    pub(super) lost: BTreeSet<(GroupId, u64)>,
     /// Whether a damaged log was opened for a cluster recovery. If so, no file is changed or removed in the background.
     pub(crate) is_salvaged: bool,
     /// The counters. [`Log::stats`](super::Log::stats) fills in the gauges.

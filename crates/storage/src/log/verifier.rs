@@ -29,6 +29,11 @@ pub(super) async fn run(log: Arc<Log>) -> Result<()> {
             }
         }
         pause(&log, log.options.verify_every).await?;
+
+        // Like pre-filling, this index is not worth stopping a node whose disk is full.
+        if let Err(error) = log.index_active_segment().await {
+            tracing::warn!(%error, "could not index the newest segment");
+        }
     }
 }
 

@@ -18,14 +18,7 @@ use quorate_types::{GroupId, LogId, Parts, simulation};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
-
-/// The writer appends a [`Kind::Noop`] record after this much idle time, which costs one sync.
-///
-/// At startup, damage in the last write looks as if a crash had interrupted (*torn*) the write, so the damaged record
-/// is discarded. A later `Noop` proves that the write was complete. Damage can therefore go unnoticed only in a write
-/// from the last second before a crash.
-const IDLE_WRITE_AFTER: Duration = Duration::from_secs(1);
+use tokio::time::Instant;
 
 /// A write buffer larger than this is freed after the write, so that an idle node uses little memory.
 const IDLE_BUFFER_BYTES_MAX: usize = 1 << 20;
@@ -50,6 +43,11 @@ impl Tail {
     /// Returns the tail at the start of a segment, without the metadata of any group.
     pub(crate) fn new(segment: SegmentId, file: Arc<dyn DiskFile>, previous: Option<(u64, u64)>) -> Self {
         Self { segment, file, end: 0, write_number: 0, previous, group_metadata: BTreeMap::new() }
+    }
+
+    /// Returns the location of the next record.
+    pub(super) fn location(&self) -> Location {
+        Location { segment: self.segment.number, offset: self.end }
     }
 
     /// Applies `record` to the group metadata. This copy lags behind the one in the log's state, which includes queued
@@ -98,14 +96,11 @@ pub(crate) struct Writer {
     /// The records of the active segment in order, for its index. `None` if there are too many, and for the segment
     /// that was active at startup.
     index_records: Option<Vec<ScannedRecord>>,
-    /// Whether the last write may contain records other than `Noop`. See [`IDLE_WRITE_AFTER`].
-    needs_idle_noop: bool,
 }
 
 impl Writer {
     pub(crate) fn new(log: Arc<Log>, tail: Tail) -> Self {
-        let needs_idle_noop = tail.end > 0;
-        Self { log, tail, parts: Parts::default(), index_records: None, needs_idle_noop }
+        Self { log, tail, parts: Parts::default(), index_records: None }
     }
 
     /// Writes until the log is closed and its queue is empty, or until the first error.
@@ -137,11 +132,7 @@ impl Writer {
                     return None;
                 }
             }
-            if !self.needs_idle_noop {
-                wakeup.await;
-            } else if timeout(IDLE_WRITE_AFTER, wakeup).await.is_err() {
-                self.log.state.lock().enqueue(Op::Record(QueuedRecord::noop()));
-            }
+            wakeup.await;
         }
     }
 
@@ -240,6 +231,9 @@ impl Writer {
         self.log.state.lock().sync_start = Some(start_time);
         let mut result = if simulation::bug_enabled("skip the fsync") {
             self.tail.file.write_at(self.tail.end, parts.concat().into()).await
+        } else if let Some(end_file) = self.log.end_file.get() {
+            let record_end = end_file.record(Location { segment: self.tail.segment.number, offset: end });
+            self.tail.file.commit_then(self.tail.end, parts, record_end).await
         } else {
             self.tail.file.commit_at(self.tail.end, parts).await
         };
@@ -249,7 +243,7 @@ impl Writer {
         result.map_err(io("writing", &self.tail.segment.path()))?;
         self.tail.end = end;
         self.tail.write_number += 1;
-        self.needs_idle_noop = write.records.iter().any(|(record, _)| record.header.kind != Kind::Noop);
+
         self.mark_durable(write, bytes, start_time.elapsed());
         self.parts = Parts::reuse(buffer, IDLE_BUFFER_BYTES_MAX);
         Ok(())
@@ -277,6 +271,9 @@ impl Writer {
         let mut may_free_space = self.tail.write_number == 1;
         let mut state = self.log.state.lock();
         state.sync_start = None;
+        if !simulation::bug_enabled("skip the fsync") {
+            state.durable_end = self.tail.location();
+        }
         state.counters.count_sync(sync_duration, bytes);
         state.update_segment(self.tail.segment.number, |segment| segment.end = self.tail.end);
         if !state.prefill.in_progress {
@@ -297,6 +294,7 @@ impl Writer {
             && ahead_bytes < self.log.options.zero_ahead_bytes / 2
             && state.prefill.filled_to < self.log.options.segment_bytes;
         drop(state);
+        self.log.end_changed.notify_one();
         if may_free_space || needs_prefill {
             self.log.wake_maintenance.notify_one();
         }

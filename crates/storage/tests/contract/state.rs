@@ -57,6 +57,7 @@ async fn multi_part_row_survives_restart_and_shrinks_cleanly(host: Host) {
         let wide = vec![7; len];
         let rows = vec![(b"w".to_vec(), Some(wide.clone())), (b"w2".to_vec(), Some(b"x".to_vec()))];
         let applied = id(1, round as u64);
+        append(&group, vec![entry(1, applied.index, 10)]).await.unwrap();
         group.checkpoint(Checkpoint { applied, meta: Vec::new(), rows, dropped: Vec::new() }).await.unwrap();
         storage = host.restart(storage, &small_options()).await;
         let expected = [Row { key: b"w".to_vec(), value: wide }, row("w2", "x")];

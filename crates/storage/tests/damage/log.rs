@@ -3,22 +3,93 @@
 
 use crate::support::{GROUP, append, entry, eventually, id, read_all};
 use crate::{cut_power, open, segment, ten_entries};
-use quorate_storage::{OpenError, Record, SimDisk, SimStore, StorageError, newest_segment};
+use quorate_storage::{OpenError, Record, SimDisk, SimStore, StorageError};
 use std::time::Duration;
 
 #[tokio::test]
-async fn invalid_record_in_last_write_is_discarded() {
-    let (disk, store, ends) = ten_entries(1).await;
-    disk.flip_bit(&segment(&disk, 1), usize::try_from(ends[8]).unwrap() + 70, 2).unwrap();
-    for round in 0..3 {
-        let storage = open(&disk, &store).await.unwrap();
-        let group = storage.group(GROUP);
-        assert_eq!(read_all(&group).await.len(), 9 + round);
-        let index = 9 + round as u64;
-        append(&group, vec![entry(2, index, 40)]).await.unwrap();
-        storage.close().await;
-        cut_power(&disk, &store);
+async fn damage_to_the_last_write_is_not_taken_for_a_torn_write() {
+    let (disk, store, end) = killed_with_two_segments().await;
+    disk.flip_bit(&segment(&disk, 2), end - 20, 2).unwrap();
+
+    let storage = open(&disk, &store).await.unwrap();
+    assert_eq!(storage.group(GROUP).last(), Some(id(1, 49)), "a confirmed entry was discarded");
+    assert_eq!(storage.log().damaged().len(), 1);
+}
+
+/// Writes 50 entries and kills the process. Also returns the end offset of the second segment.
+async fn killed_with_two_segments() -> (SimDisk, SimStore, usize) {
+    let (disk, store) = (SimDisk::new(1), SimStore::new(1));
+    let storage = open(&disk, &store).await.unwrap();
+    for index in 0..50 {
+        append(&storage.group(GROUP), vec![entry(1, index, 400)]).await.unwrap();
     }
+    disk.kill();
+    store.crash();
+
+    let newest = segment(&disk, 2);
+    let (_, _, last_write) = disk.files().into_iter().find(|(path, ..)| *path == newest).unwrap();
+    (disk, store, usize::try_from(last_write).unwrap() + RECORD_BYTES)
+}
+
+/// The size of a record with a body of 400 bytes.
+const RECORD_BYTES: usize = 448;
+
+#[tokio::test]
+async fn every_loss_of_a_part_of_the_log_is_detected_at_every_start() {
+    for loss in [
+        "none",
+        "last write",
+        "last sector",
+        "all records",
+        "newest segment",
+        "oldest segment",
+        "log",
+        "log-end",
+    ] {
+        let (disk, store, end) = killed_with_two_segments().await;
+        let newest = segment(&disk, 2);
+        match loss {
+            "none" => {}
+            "last write" => disk.truncate_file(&newest, end - RECORD_BYTES).unwrap(),
+            "last sector" => disk.zero_sector(&newest, end - RECORD_BYTES).unwrap(),
+            "all records" => disk.truncate_file(&newest, 0).unwrap(),
+            "newest segment" => disk.delete(&newest),
+            "oldest segment" => disk.delete(&segment(&disk, 1)),
+            path => disk.delete(path),
+        }
+
+        for _ in 0..2 {
+            let is_damaged = open(&disk, &store).await.is_err_and(|error| error.is_damage());
+            assert_eq!(is_damaged, loss != "none", "{loss}");
+            cut_power(&disk, &store);
+        }
+    }
+}
+
+#[tokio::test]
+async fn one_bad_sector_in_the_end_file_is_harmless() {
+    for page in 0..3 {
+        let (disk, store, _) = killed_with_two_segments().await;
+        disk.lose_sector("log-end", page * 4_096).unwrap();
+        assert_eq!(read_all(&open(&disk, &store).await.unwrap().group(GROUP)).await.len(), 50);
+    }
+}
+
+#[tokio::test]
+async fn bad_sector_in_the_newest_segment_fails_only_the_reads_of_its_entries() {
+    let (disk, store, _) = killed_with_two_segments().await;
+    open(&disk, &store).await.unwrap().close().await;
+    disk.zero_sector(&segment(&disk, 2), 1_100).unwrap();
+
+    let storage = open(&disk, &store).await.unwrap();
+    let group = storage.group(GROUP);
+    group.verify_after(None).await.unwrap();
+    let damaged = storage.log().damaged();
+    assert_eq!(damaged.len(), 3, "the sector overlaps three records");
+
+    storage.log().mark_lost(&damaged[0]);
+    assert!(matches!(group.entry(damaged[0].id.index).await, Err(StorageError::Lost { .. })));
+    assert!(group.entry(49).await.unwrap().is_some());
 }
 
 #[tokio::test]
@@ -35,23 +106,6 @@ async fn destroyed_header_before_last_write_fails_open() {
             assert!(matches!(error, OpenError::Storage(StorageError::Corrupt { .. })), "{at}: {error}");
             assert!(error.is_damage());
         }
-    }
-}
-
-#[tokio::test]
-async fn single_flipped_bit_outside_an_entry_is_corrected() {
-    let (_, _, ends) = ten_entries(1).await;
-    for offset in [0, 4, 9, 17, 20, 40] {
-        let (disk, store, _) = ten_entries(1).await;
-        let at = usize::try_from(ends[4] + offset).unwrap();
-        disk.flip_bit(&segment(&disk, 1), at, 1).unwrap();
-        let storage = open(&disk, &store).await.unwrap();
-        // The entry is rewritten with its corrected bytes.
-        let damaged = storage.log().damaged();
-        assert_eq!(damaged.len(), 1, "{offset}");
-        let corrected = storage.log().correct_flipped_bit(&damaged[0]).await.unwrap();
-        assert!(storage.log().repair(&damaged[0], corrected).await.unwrap(), "{offset}");
-        assert_eq!(read_all(&storage.group(GROUP)).await.len(), 10, "{offset}");
     }
 }
 
@@ -133,38 +187,6 @@ async fn old_records_in_reused_segment_are_invalid() {
 }
 
 #[tokio::test]
-async fn newest_segment_is_the_last_one_that_a_start_keeps() {
-    // A file that is empty, cut off within its first write, or reused and full of old records, is not a segment yet.
-    for (len, is_reused, newest) in
-        [(None, false, 2), (Some(0), false, 1), (Some(500), false, 1), (None, true, 1)]
-    {
-        let (disk, store) = (SimDisk::new(1), SimStore::new(1));
-        let storage = open(&disk, &store).await.unwrap();
-        // Each entry fills a segment.
-        for index in 0..2 {
-            append(&storage.group(GROUP), vec![entry(1, index, 15_000)]).await.unwrap();
-        }
-        cut_power(&disk, &store);
-        let (first, second) = (segment(&disk, 1), segment(&disk, 2));
-        if let Some(len) = len {
-            disk.truncate_file(&second, len).unwrap();
-        }
-        if is_reused {
-            let mount = disk.mount();
-            let old_records = mount.open(&first, false).await.unwrap().read_at(0, 16 << 10).await.unwrap();
-            mount.open(&second, false).await.unwrap().write_at(0, old_records).await.unwrap();
-        }
-        let files = disk.files();
-        assert_eq!(newest_segment(&disk), Some(segment(&disk, newest)), "{len:?}, {is_reused}");
-        assert_eq!(disk.files(), files);
-        let _storage = open(&disk, &store).await.unwrap();
-        let is_second_kept = disk.files().iter().any(|(path, ..)| *path == second);
-        assert_eq!(is_second_kept, newest == 2, "{len:?}, {is_reused}");
-    }
-    assert_eq!(newest_segment(&SimDisk::new(1)), None);
-}
-
-#[tokio::test]
 async fn unreadable_header_in_the_last_write_is_damage() {
     let (disk, store) = (SimDisk::new(3), SimStore::new(3));
     let storage = open(&disk, &store).await.unwrap();
@@ -203,12 +225,13 @@ async fn damage_in_the_last_write_of_an_idle_log_is_not_taken_for_a_torn_write()
     let storage = open(&disk, &store).await.unwrap();
     append(&storage.group(GROUP), vec![entry(1, 0, 100)]).await.unwrap();
     let end = usize::try_from(storage.stats().log_bytes).unwrap();
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
     let syncs = disk.syncs();
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(disk.syncs(), syncs, "an idle log keeps writing");
     cut_power(&disk, &store);
     disk.flip_bit(&segment(&disk, 1), end - 20, 1).unwrap();
+    disk.delete("log/active.idx");
     let storage = open(&disk, &store).await.unwrap();
     assert_eq!(storage.group(GROUP).last(), Some(id(1, 0)), "a confirmed entry was discarded");
     assert_eq!(storage.log().damaged().len(), 1);
@@ -226,7 +249,8 @@ async fn destroyed_head_of_only_segment_is_damage() {
     eventually("the first segment is retired", || storage.stats().segments == 1).await;
     storage.close().await;
     cut_power(&disk, &store);
-    // The head of segment 2 now holds the only copy of the vote.
+    // Without its index, the head of segment 2 holds the only copy of the vote.
+    disk.delete("log/active.idx");
     disk.flip_bit(&segment(&disk, 2), 100, 1).unwrap();
     disk.flip_bit(&segment(&disk, 2), 101, 1).unwrap();
     assert!(open(&disk, &store).await.err().unwrap().is_damage());

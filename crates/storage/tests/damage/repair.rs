@@ -96,6 +96,7 @@ async fn last_write_before_clean_shutdown_is_not_treated_as_torn() {
     cut_power(&disk, &store);
     disk.flip_bit(&segment(&disk, 1), end - 20, 1).unwrap();
     let storage = open(&disk, &store).await.unwrap();
+    storage.group(GROUP).verify_after(None).await.unwrap();
     assert_eq!(storage.group(GROUP).last(), Some(id(1, 0)), "a confirmed entry was discarded");
     assert_eq!(storage.log().damaged().len(), 1);
 }

@@ -88,9 +88,8 @@ async fn log_ends_before_the_first_entry_that_is_missing_after_the_checkpoint() 
 async fn unreadable_page_anywhere_costs_no_entry_before_it() {
     for (number, page) in (1..=3).flat_map(|number| (0..3).map(move |page| (number, page))) {
         let (disk, store) = three_segments().await;
-        if number < 3 {
-            remove(&disk, &format!("log/{number:016x}.idx")).await;
-        }
+        disk.delete(&format!("log/{number:016x}.idx"));
+        disk.delete("log/active.idx");
         disk.lose_sector(&segment(&disk, number), page * 4_096).unwrap();
         let (kept, _, replaced) = recover(&disk, &store).await;
         // A page holds nine entries, and a segment 36.

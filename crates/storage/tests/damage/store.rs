@@ -60,6 +60,30 @@ async fn a_damaged_row_store_is_set_aside_and_rebuilt() {
 }
 
 #[tokio::test]
+async fn row_store_that_opens_with_an_older_checkpoint_is_rebuilt_in_one_start() {
+    // The first run stops at the older checkpoint, and supplies the row store for the disk of the second.
+    let mut hosts = Vec::new();
+    for is_complete in [false, true] {
+        let (disk, store) = (SimDisk::new(3), SimStore::new(3));
+        let storage = open(&disk, &store).await.unwrap();
+        let group = storage.group(GROUP);
+        if is_complete {
+            fill(&group).await;
+        } else {
+            append(&group, (0..8).map(|index| block(1, index, 200)).collect()).await.unwrap();
+            let older =
+                Checkpoint { applied: id(1, 7), meta: Vec::new(), rows: Vec::new(), dropped: Vec::new() };
+            group.checkpoint(older).await.unwrap();
+        }
+        storage.close().await;
+        cut_power(&disk, &store);
+        hosts.push((disk, store));
+    }
+
+    check_rebuilt(&open(&hosts[1].0, &hosts[0].1).await.unwrap().group(GROUP)).await;
+}
+
+#[tokio::test]
 async fn interrupted_rebuild_restarts_without_piling_up_old_stores() {
     let mut interrupted = 0;
     for applies in 0..8 {

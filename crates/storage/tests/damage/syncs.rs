@@ -13,7 +13,7 @@ async fn rule_12_a_failed_sync_stops_everything_and_is_not_retried() {
     let group = storage.group(GROUP);
     append(&group, vec![entry(1, 0, 100)]).await.unwrap();
     // Wait until the maintenance task has synced its zeros, so that the failing sync is the writer's.
-    eventually("zeros are written ahead", || disk.used_bytes() >= 8 << 10 && disk.syncs() == 4).await;
+    eventually("zeros are written ahead", || disk.used_bytes() >= 8 << 10 && disk.syncs() == 5).await;
     let mut failed = storage.failed();
     assert!(failed.borrow().is_none());
     disk.fail_sync_after(0);
@@ -64,7 +64,7 @@ async fn log_is_rewritten_after_unreported_sync_failure() {
         let storage = open(&disk, &store).await.unwrap();
         append(&storage.group(GROUP), vec![entry(1, 0, 100)]).await.unwrap();
         // Wait until the maintenance task has synced its zeros, so that the failing sync is the writer's.
-        eventually("zeros are written ahead", || disk.used_bytes() >= 8 << 10 && disk.syncs() == 4).await;
+        eventually("zeros are written ahead", || disk.used_bytes() >= 8 << 10 && disk.syncs() == 5).await;
         disk.fail_sync_after(0);
         let write = start_append(&storage.group(GROUP), vec![entry(1, 1, 100)]);
         drop(write);

@@ -2,6 +2,7 @@
 
 mod drain;
 mod membership;
+mod rebuild;
 mod recover;
 mod status;
 
@@ -53,8 +54,10 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         args: WaitArgs,
     },
-    /// Rebuild a cluster from one node after most disks were lost.
+    /// Recover a cluster or shard that lost most of its disks.
     Recover(recover::RecoverArgs),
+    /// Replace a stopped node's data with that of the other nodes.
+    Rebuild(rebuild::RebuildArgs),
     /// Move the leadership of a group to another node.
     TransferLeader {
         /// Group number, as shown by `cluster status`.
@@ -118,6 +121,7 @@ pub(crate) async fn run(command: ClusterCommand, output: Output) -> Result<(), F
             let document = json!({ "removed": lost, "node": new });
             output.result(format!("replaced node {lost} with node {new}"), &document)
         }
+        ClusterCommand::Rebuild(args) => rebuild::run(args, output).await,
         ClusterCommand::Recover(args) => recover::run(args, output).await,
         ClusterCommand::TransferLeader { group, to, client } => {
             let node = client.connect().await?.transfer_leader(group, to).await?;

@@ -1,15 +1,17 @@
 //! `quorate cluster recover`: rebuilds a cluster that has lost its majority from the data directory of one stopped
-//! node.
+//! node, or recovers one shard of a running cluster.
 //!
 //! A *group* is a Raft group. Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
+use crate::clients::ClientArgs;
 use crate::commands::time;
 use crate::failure::Failure;
 use crate::output::{Output, table};
 use clap::Args;
-use quorate_node::{Config, Environment, RecoverableGroup, Recovery};
+use quorate_client::v1;
+use quorate_node::{Config, Environment, EnvironmentError, Mirror, RecoverableGroup, Recovery};
 use serde_json::{Value, json};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const DETAILS: &str = "\
 Use this command if the disks of most nodes are lost, or if all replicas are damaged. Stop the node that has the
@@ -19,36 +21,82 @@ empty data directories.
 Confirmed messages that did not reach this disk are lost. Messages whose acks did not reach this disk are delivered
 again. If a majority of the disks still exists, start those nodes instead, which loses no data.
 
-Without --yes the command only shows its plan, and the stored data stays the same. It does write to the directory, so
-if the disk is failing, copy the directory first.";
+If the cluster still runs and only one shard has lost its majority, use --group instead. All other shards keep running.
+
+Without --yes the command only shows its plan, and writes nothing to the data directory.";
 
 #[derive(Args, Debug)]
 #[command(after_help = DETAILS)]
 pub(crate) struct RecoverArgs {
     /// Data directory of the surviving node, which must be stopped.
-    #[arg(long, value_name = "PATH", env = "QUORATE_DATA_DIR")]
-    data_dir: PathBuf,
-    /// Recover the cluster instead of only showing the plan.
+    #[arg(long, value_name = "PATH", env = "QUORATE_DATA_DIR", required_unless_present = "group")]
+    data_dir: Option<PathBuf>,
+    /// Recover only this group, in a running cluster.
+    #[arg(long, value_name = "ID")]
+    group: Option<u64>,
+    /// Recover instead of only showing the plan.
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    client: ClientArgs,
 }
 
 pub(super) async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure> {
-    if !args.data_dir.is_dir() {
-        return Err(Failure::Usage(format!("{} is not a directory", args.data_dir.display())));
+    match (args.group, &args.data_dir) {
+        (Some(group), _) => recover_group(group, args, output).await,
+        (None, Some(data_dir)) if !data_dir.is_dir() => {
+            Err(Failure::Usage(format!("{} is not a directory", data_dir.display())))
+        }
+        (None, Some(data_dir)) if args.yes => recover_cluster(data_dir, output).await,
+        (None, Some(data_dir)) => show_plan(data_dir, output).await,
+        (None, None) => Err(Failure::Usage("pass --data-dir or --group".to_owned())),
     }
-    let environment = Environment::production(&args.data_dir, &Config::default())?;
-    let recovery = Recovery::open(environment).await?;
-    if !args.yes {
-        output.result(format_plan(&recovery), &document(&recovery))?;
-        recovery.close().await;
-        return Err(Failure::Usage("nothing was changed: add --yes to recover the cluster".to_owned()));
+}
+
+async fn recover_group(group: u64, args: RecoverArgs, output: Output) -> Result<(), Failure> {
+    let plan = args.client.connect().await?.recover_group(group, !args.yes).await?;
+    let v1::RecoverGroupResponse { namespace, node, last_index, new_group } = plan;
+    let document = json!({ "group": group, "namespace": namespace, "node": node, "last_index": last_index, "new_group": new_group });
+
+    if args.yes {
+        let text = format!(
+            "group {group} of namespace {namespace} continues as group {new_group}, with the data of node {node}.\n\
+             Watch `quorate cluster status` until it has all its replicas."
+        );
+        return output.result(text, &document);
     }
+
+    let text = format!(
+        "group {group} of namespace {namespace} has no majority. Node {node} has its newest replica, up to entry {last_index}.\n\n\
+         With --yes, the shard continues as a new group with that data. All other shards keep running.\n\
+         - Confirmed messages that did not reach node {node} are lost.\n\
+         - Messages whose ack did not reach node {node} are delivered again.\n\
+         - If another node returns with its replica of group {group}, it deletes that replica."
+    );
+    output.result(text, &document)?;
+    Err(Failure::Usage("nothing was changed: add --yes to recover the group".to_owned()))
+}
+
+/// Plans the recovery in a mirror of the data directory, because opening a directory changes it.
+async fn show_plan(data_dir: &Path, output: Output) -> Result<(), Failure> {
+    let scratch =
+        tempfile::tempdir().map_err(|source| Failure::Directory { path: std::env::temp_dir(), source })?;
+    let _mirror = Mirror::create(data_dir, scratch.path()).map_err(EnvironmentError::Disk)?;
+
+    let recovery = Recovery::open(Environment::production(scratch.path(), &Config::default())?).await?;
+    let printed = output.result(format_plan(&recovery), &document(&recovery));
+    recovery.close().await;
+    printed?;
+    Err(Failure::Usage("nothing was changed: add --yes to recover the cluster".to_owned()))
+}
+
+async fn recover_cluster(data_dir: &Path, output: Output) -> Result<(), Failure> {
+    let recovery = Recovery::open(Environment::production(data_dir, &Config::default())?).await?;
     let (node, groups) = (recovery.node(), recovery.groups().len());
     let cluster = recovery.run().await?;
     let text = format!(
         "node {node} is now the only voter in {groups} groups. The new cluster id is {cluster}.\n\
-         Start node {node}. Then start the other nodes with empty data directories, and watch `quorate cluster status`."
+         Start node {node}. Then start the other nodes with --join and empty data directories, and watch `quorate cluster status`."
     );
     output.result(text, &json!({ "node": node.get(), "groups": groups, "cluster_id": cluster.to_string() }))
 }

@@ -13,7 +13,7 @@ mod show;
 use super::choices::{Choices, one_of};
 use super::inspect::{self, PeekArgs};
 use crate::clients::ClientArgs;
-use crate::counters::counters_of;
+use crate::counters::{counters_of, unsettled};
 use crate::failure::Failure;
 use crate::output::{Output, counted};
 use binding::{Binding, MATCH_ALL};
@@ -70,7 +70,7 @@ pub(crate) enum SubscriptionCommand {
     Delete {
         /// Name of the subscription.
         subscription: String,
-        /// Delete the subscription even if it has dead letters.
+        /// Delete the subscription even if it has messages or dead letters.
         #[arg(long)]
         yes: bool,
     },
@@ -127,6 +127,9 @@ pub(crate) enum SubscriptionCommand {
         /// 3339, or milliseconds since 1970.
         #[arg(value_name = "WHERE", value_parser = parse_seek_target)]
         to: SeekTo,
+        /// Seek even if that deletes unsettled messages for good.
+        #[arg(long)]
+        yes: bool,
     },
     /// Save a subscription's position for a later `seek`.
     ///
@@ -200,7 +203,7 @@ pub(crate) async fn run(
         }
         SubscriptionCommand::Delete { subscription: name, yes } => {
             if !yes {
-                check_dead_letters(&client, &name).await?;
+                check_empty(&client, &name).await?;
             }
             client.delete_subscription(&name).await?;
             output.result(format!("deleted subscription {name}"), &json!({ "subscription": name }))
@@ -226,7 +229,10 @@ pub(crate) async fn run(
             let text = format!("purged {} from {name}", counted(messages, "message"));
             output.result(text, &json!({ "subscription": name, "purged": messages }))
         }
-        SubscriptionCommand::Seek { subscription: name, to } => {
+        SubscriptionCommand::Seek { subscription: name, to, yes } => {
+            if !yes {
+                seek::check_nothing_is_deleted(&client, &name, to.clone()).await?;
+            }
             seek::run(&client, &name, to, args.timeout, output).await
         }
         SubscriptionCommand::Mark { subscription: name, mark } => {
@@ -245,16 +251,19 @@ pub(crate) async fn run(
     }
 }
 
-/// Refuses to delete a subscription that has dead letters.
-async fn check_dead_letters(client: &Client, name: &str) -> Result<(), Failure> {
-    let dead = counters_of(&client.describe_subscription(name).await?).dead;
-    if dead == 0 {
+/// Refuses to delete a subscription that has unsettled messages or dead letters.
+async fn check_empty(client: &Client, name: &str) -> Result<(), Failure> {
+    let counters = counters_of(&client.describe_subscription(name).await?);
+    let amounts = [(unsettled(&counters), "unsettled message"), (counters.dead, "dead letter")];
+    let contents: Vec<String> =
+        amounts.iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(*count, noun)).collect();
+    if contents.is_empty() {
         return Ok(());
     }
 
-    let redrive = Command::new("redrive").argument(name);
+    let contents = contents.join(" and ");
     Err(Failure::Usage(format!(
-        "subscription {name} has {dead} dead letters, which would be deleted with it: add --yes to delete them, or deliver them again with `{redrive}`"
+        "subscription {name} has {contents}, which would be deleted with it: add --yes to delete them"
     )))
 }
 

@@ -5,7 +5,7 @@
 
 use crate::counters::{counters_of, unsettled};
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Output, counted};
 use quorate_client::syntax::Command;
 use quorate_client::{Client, SeekTo, v1};
 use serde_json::json;
@@ -14,6 +14,19 @@ use tokio::time::{Instant, sleep};
 
 /// Time between two checks of the progress. It is short enough that a small seek seems instant.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Refuses a seek that would remove unsettled messages and not deliver them again.
+pub(super) async fn check_nothing_is_deleted(client: &Client, name: &str, to: SeekTo) -> Result<(), Failure> {
+    let deleted = client.preview_seek(name, to).await?;
+    if deleted == 0 {
+        return Ok(());
+    }
+
+    let deleted = counted(deleted, "unsettled message");
+    Err(Failure::Usage(format!(
+        "the seek would delete {deleted} of subscription {name} without delivering them again: add --yes to delete them"
+    )))
+}
 
 /// Moves the subscription and waits until the move is complete.
 ///

@@ -2,14 +2,14 @@
 //! supersedes it. A *tombstone* is a message that deletes its key; it is removed after a retention period.
 //!
 //! Superseded messages leave the index immediately, so its size depends only on the number of keys: about 100 bytes
-//! each. The index is stored in *pages*: rows that each cover [`OFFSETS_PER_PAGE`] offsets. A [`Block`] is a range of
+//! each. The index is stored in *pages*: rows that each cover [`offsets_per_page`] offsets. A [`Block`] is a range of
 //! the topic's messages in one log entry, and is identified by its first offset.
 
 use crate::message::options::{KeyHash, MessageOptions};
 use crate::op::publishes::Runs;
 use crate::op_error::{Limit, OpError};
 use crate::rows::RowKey;
-use crate::rows::topic::OFFSETS_PER_PAGE;
+use crate::rows::topic::offsets_per_page;
 use crate::shard::topic::{Block, Topic};
 use crate::shard::{Context, NumberedRuns, RoutingPlan, Shard, TopicRouting};
 use quorate_types::{Limits, Millis, TopicId, simulation};
@@ -64,7 +64,7 @@ impl KeyIndex {
 
     /// Numbers of the pages that contain at least one key.
     pub(crate) fn pages(&self) -> BTreeSet<u64> {
-        self.by_offset.keys().map(|offset| offset / OFFSETS_PER_PAGE).collect()
+        self.by_offset.keys().map(|offset| offset / offsets_per_page()).collect()
     }
 
     /// Makes a message the newest of its key. Returns the offset of the message that it supersedes.
@@ -160,7 +160,7 @@ impl Topic {
     /// Updates the counts after the message at `offset` became (`delta` is 1) or stopped being (-1) the newest of its
     /// key.
     fn change_newest_count(&mut self, offset: u64, delta: i32, ctx: &mut Context) {
-        ctx.touch(RowKey::KeyIndex(self.id, offset / OFFSETS_PER_PAGE));
+        ctx.touch(RowKey::KeyIndex(self.id, offset / offsets_per_page()));
         let first = self.block_start(offset);
         let Some(block) = self.blocks.get_mut(&first) else { return };
         self.newest_bytes -= block.newest_bytes();
@@ -222,13 +222,13 @@ impl Topic {
     /// Loads a page of the key index; the blocks must already be loaded. Returns `false` if the page contradicts them
     /// or an earlier page.
     pub(crate) fn load_key_index_page(&mut self, page: u64, row: Vec<(u16, LatestEntry)>) -> bool {
-        let Some(begin) = page.checked_mul(OFFSETS_PER_PAGE) else { return false };
+        let Some(begin) = page.checked_mul(offsets_per_page()) else { return false };
         for (index_in_page, entry) in row {
             let Some(offset) = begin.checked_add(u64::from(index_in_page)) else { return false };
             let Some(first) = self.block_at(offset).map(|(first, _)| first) else { return false };
             let Some(block) = self.blocks.get_mut(&first) else { return false };
             let is_free = !self.key_index.by_offset.contains_key(&offset);
-            let is_in_page = u64::from(index_in_page) < OFFSETS_PER_PAGE;
+            let is_in_page = u64::from(index_in_page) < offsets_per_page();
             if !is_in_page || !is_free || self.key_index.insert(offset, entry).is_some() {
                 return false;
             }

@@ -135,12 +135,16 @@ impl Topic {
         self.remove(first, ctx);
         ctx.changed_topics.insert(self.id);
         let part_count = u32::try_from(parts.len()).unwrap_or(u32::MAX);
+        let ends: Vec<u64> = parts.iter().map(|(offset, part)| offset + u64::from(part.count)).collect();
         for (offset, part) in parts {
             let since = superseded_since.filter(|_| part.newest_count < part.count);
             self.mark_block_superseded(offset, since, ctx);
             ctx.touch(RowKey::Block(self.id, offset));
             ctx.compaction_updates.insert((self.id, offset, part.index));
             self.insert_block(offset, part);
+        }
+        for gap in ends.into_iter().chain([first]) {
+            self.forget_cancelled(gap, ctx);
         }
         part_count
     }

@@ -348,7 +348,7 @@ fn create_lease(
     consumer.lease_starts.insert(position);
     consumer.holding = if consumer.outstanding > 1 {
         Holding::Several
-    } else if subscription.config.isolates_after(run.attempts) {
+    } else if subscription.config.isolates_after(run.label.attempts_used(run.attempts)) {
         simulation::reached("last attempt delivered in isolation");
         Holding::Isolated
     } else {
@@ -365,7 +365,7 @@ fn create_lease(
 impl Lease {
     /// The lease in the form that effects and queries report to the node.
     pub(crate) fn to_lease_run(self, position: u64) -> LeaseRun {
-        let Self { topic, offset, count, attempt, granted_before, .. } = self;
-        LeaseRun { position, topic, offset, count, attempt, granted_before }
+        let Self { topic, offset, count, attempt, granted_before, label, .. } = self;
+        LeaseRun { position, topic, offset, count, attempt, revocations: label.revocations, granted_before }
     }
 }

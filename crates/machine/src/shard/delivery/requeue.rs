@@ -20,8 +20,8 @@ pub(crate) enum LeaseEndReason {
     /// The consumer detached or released the message, or its session ended. There is no backoff. A message that was
     /// sent and not released still uses up an attempt, because it may have crashed the consumer.
     Detached,
-    /// An earlier message with the same key was requeued. This message did not fail: it is ready immediately and is
-    /// never dead-lettered for this attempt.
+    /// An earlier message with the same key was requeued. This message did not fail: it is ready immediately, and the
+    /// delivery does not count as an attempt.
     OutOfOrder,
 }
 
@@ -53,17 +53,21 @@ impl Shard {
             }
             LeaseEndReason::OutOfOrder => false,
         };
-        let is_last = subscription.config.is_last_attempt(lease.attempt) && caused_failure && !will_be_purged;
+        let attempts = lease.label.attempts_used(lease.attempt);
+        let is_last = subscription.config.is_last_attempt(attempts) && caused_failure && !will_be_purged;
         if subscription.config.kind.has_sticky_keys() && (sent_count == 0 || !is_last) {
             subscription.indexes.keys.record_requeue(lease.label.key, position);
         }
         if sent_count > 0 && !is_last {
             subscription.counters.redelivered += sent_count;
             let uncounted = u32::from(simulation::bug_enabled("an attempt is not counted"));
-            let run = failed.to_ready(lease.attempt.saturating_sub(uncounted));
+            let mut run = failed.to_ready(lease.attempt.saturating_sub(uncounted));
+            if reason == LeaseEndReason::OutOfOrder {
+                run.label.revocations = run.label.revocations.saturating_add(1);
+            }
             let delay = match reason {
                 LeaseEndReason::Failed | LeaseEndReason::TimedOut => {
-                    subscription.config.backoff.delay_after(lease.attempt)
+                    subscription.config.backoff.delay_after(attempts)
                 }
                 LeaseEndReason::FailedWithDelay(delay) => delay,
                 LeaseEndReason::Detached | LeaseEndReason::OutOfOrder => Duration::ZERO,

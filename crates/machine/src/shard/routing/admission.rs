@@ -101,7 +101,7 @@ impl Shard {
             let removed = RemovedRun::from(&lease.part(begin - position, end - begin));
             let mut fail =
                 |reason| self.project_dead_letters(id, &removed, reason, projection, steps_left, ctx);
-            let is_last = subscription.config.is_last_attempt(lease.attempt);
+            let is_last = subscription.config.is_last_attempt(lease.label.attempts_used(lease.attempt));
             match settlement.verdict {
                 Verdict::Ack => {}
                 Verdict::Reject => fail(DeathReason::Rejected),

@@ -362,6 +362,15 @@ impl Shard {
                 return begin;
             }
 
+            let count = topic
+                .cancelled
+                .range(begin..begin + count)
+                .next()
+                .map_or(count, |cancelled| cancelled - begin);
+            if count == 0 {
+                offset = begin + 1;
+                continue;
+            }
             let Some(backfill) = topic.backfills.get(&subscription) else { break };
             let LeadingPart { count, is_received } = backfill.copies.leading_part(begin..begin + count);
             offset = begin + count;

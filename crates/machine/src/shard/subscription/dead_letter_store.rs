@@ -11,7 +11,7 @@ use crate::config::DeadLetterLimits;
 use crate::message::finished::Outcome;
 use crate::message::provenance::DeathReason;
 use crate::rows::RowKey;
-use crate::rows::subscription::NUMBERS_PER_PAGE;
+use crate::rows::subscription::numbers_per_page;
 use crate::shard::{Context, ReadyRun, RemovedRun, Shard, Subscription};
 use quorate_types::{Millis, SubscriptionId, SubscriptionName, TopicId};
 use serde::{Deserialize, Serialize};
@@ -198,7 +198,7 @@ impl Subscription {
     }
 
     pub(crate) fn dead_letter_page_key(&self, number: u64) -> RowKey {
-        RowKey::DeadLetters(self.id, number / NUMBERS_PER_PAGE)
+        RowKey::DeadLetters(self.id, number / numbers_per_page())
     }
 }
 
@@ -292,7 +292,7 @@ impl Shard {
     ) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         let Some(dead_run) = subscription.take_dead_letters(number, count, ctx) else { return };
-        let run = dead_run.run.redriven(self.topics.get(&dead_run.run.topic), ctx.now);
+        let run = dead_run.run.redriven(dead_run.reason, self.topics.get(&dead_run.run.topic), ctx.now);
         if subscription.tracks_bytes()
             && let Some(topic) = self.topics.get_mut(&run.topic)
         {

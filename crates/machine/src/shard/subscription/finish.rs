@@ -6,7 +6,7 @@
 
 use crate::message::finished::{FinishedRun, Outcome};
 use crate::message::options::Label;
-use crate::message::provenance::Death;
+
 use crate::shard::{Context, Lease, ReadyRun, Shard, Subscription};
 use quorate_types::{ConsumerId, SubscriptionId, TopicId};
 
@@ -52,7 +52,7 @@ impl From<&Lease> for RemovedRun {
 
 impl Shard {
     /// Finishes messages that were removed from the queue: updates the counter for `outcome`, releases their blocks and
-    /// records a [`FinishedRun`] event. A purge by a seek can retain some as dead letters: see [`Self::purge_unbound`].
+    /// records a [`FinishedRun`] event. A purge by a seek can retain some as dead letters: see [`Self::redriven_to_keep`].
     pub(crate) fn finish_messages(
         &mut self,
         id: SubscriptionId,
@@ -73,38 +73,36 @@ impl Shard {
         blocks_max: u32,
         ctx: &mut Context,
     ) -> (u64, u32) {
-        let is_seeking = |s: &Subscription| {
-            s.leases_revoked && !s.deleting && s.retains_dead_letters() && !s.topics.contains(&removed.topic)
+        let seeking = self
+            .subscriptions
+            .get(&id)
+            .filter(|s| outcome == Outcome::Purged && s.leases_revoked && !s.deleting);
+        let (Some(subscription), Some(reason)) = (seeking, removed.label.redriven) else {
+            return self.remove_from_backlog((id, removed), outcome, blocks_max, ctx);
         };
-        if outcome == Outcome::Purged && self.subscriptions.get(&id).is_some_and(is_seeking) {
-            return self.purge_unbound(id, removed, blocks_max, ctx);
+
+        let kept = self.redriven_to_keep(subscription, &removed);
+        if kept > 0 {
+            self.retain_dead_letters(id, &removed.part(0, kept), reason, ctx);
         }
-        self.remove_from_backlog((id, removed), outcome, blocks_max, ctx)
+        if kept == removed.count {
+            return (kept, 1);
+        }
+        let rest = removed.part(kept, removed.count - kept);
+        let (purged, blocks) = self.remove_from_backlog((id, rest), outcome, blocks_max, ctx);
+        (kept + purged, blocks)
     }
 
-    /// Purges messages of an unbound topic during a seek, which cannot deliver them again. Messages that were redriven
-    /// from a dead-letter topic become dead letters of the subscription, so that they are not lost.
-    fn purge_unbound(
-        &mut self,
-        id: SubscriptionId,
-        removed: RemovedRun,
-        blocks_max: u32,
-        ctx: &mut Context,
-    ) -> (u64, u32) {
-        let (mut finished, mut blocks) = (0, 0);
-        while finished < removed.count && blocks < blocks_max {
-            let Some(subscription) = self.subscriptions.get(&id) else { break };
-            let Some(topic) = self.topics.get(&removed.topic) else { break };
-            let (offset, end) = (removed.offset + finished, removed.offset + removed.count);
-            let Some((first, block)) = topic.blocks_in(offset, end).next() else { break };
-            let part = removed.part(finished, end.min(first + u64::from(block.count)) - offset);
-            match block.death().filter(|death| death.subscription == subscription.name) {
-                Some(&Death { reason, .. }) => self.retain_dead_letters(id, &part, reason, ctx),
-                None => _ = self.remove_from_backlog((id, part), Outcome::Purged, u32::MAX, ctx),
-            }
-            (finished, blocks) = (finished + part.count, blocks + 1);
+    /// Number of leading messages of a redriven run that the current seek does not deliver again. They become dead letters
+    /// again, because a redrive has put them after messages that the seek was meant for.
+    fn redriven_to_keep(&self, subscription: &Subscription, removed: &RemovedRun) -> u64 {
+        if !subscription.retains_dead_letters() {
+            return 0;
         }
-        (finished, blocks)
+        let bindings = self.topics.get(&removed.topic).and_then(|topic| topic.bindings.get(&subscription.id));
+        let start =
+            bindings.into_iter().flat_map(|bindings| bindings.values()).map(|binding| binding.from).min();
+        start.unwrap_or(u64::MAX).saturating_sub(removed.offset).min(removed.count)
     }
 
     /// Subtracts the messages from the backlog bytes and releases them. Returns the number of messages finished and of

@@ -29,7 +29,7 @@ use crate::message::counters::MessageCounters;
 use crate::message::options::{KeyHash, Label};
 use crate::op::ConsumerToken;
 use crate::rows::RowKey;
-use crate::rows::subscription::{POSITIONS_PER_PAGE, stored_counters};
+use crate::rows::subscription::{positions_per_page, stored_counters};
 use dead_letter_store::DeadLetters;
 use mark::Mark;
 use queue::RunIndexes;
@@ -236,7 +236,7 @@ impl Subscription {
 
     /// The key of the row that stores the run that starts at `position`.
     pub(crate) fn page_key(&self, position: u64) -> RowKey {
-        RowKey::MessagePage(self.id, position / POSITIONS_PER_PAGE)
+        RowKey::MessagePage(self.id, position / positions_per_page())
     }
 
     /// Appends new messages to the queue: delayed if `due` is in the future, otherwise ready. Their label must come

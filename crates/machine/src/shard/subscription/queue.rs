@@ -207,7 +207,10 @@ impl Subscription {
     pub(crate) fn must_isolate(&self, position: u64) -> bool {
         // Most subscriptions have no limit on attempts, and need no lookup.
         self.config.max_attempts.is_some()
-            && self.ready.get(&position).is_some_and(|run| self.config.isolates_after(run.attempts))
+            && self
+                .ready
+                .get(&position)
+                .is_some_and(|run| self.config.isolates_after(run.label.attempts_used(run.attempts)))
     }
 
     /// First positions of the scheduled runs that contain `offset`. There are several if the subscription was rewound.

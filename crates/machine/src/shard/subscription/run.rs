@@ -1,6 +1,7 @@
 //! Runs: consecutive messages of a subscription that are in the same state.
 
 use crate::message::options::Label;
+use crate::message::provenance::DeathReason;
 use crate::shard::Topic;
 use quorate_types::{ConsumerId, Millis, TopicId};
 use serde::{Deserialize, Serialize};
@@ -44,7 +45,7 @@ pub(crate) struct ReadyRun {
     pub(crate) topic: TopicId,
     pub(crate) offset: u64,
     pub(crate) count: u64,
-    /// Number of delivery attempts so far.
+    /// Number of deliveries so far, including revoked deliveries ([`Label::revocations`]).
     pub(crate) attempts: u32,
     pub(crate) label: Label,
 }
@@ -57,9 +58,10 @@ impl ReadyRun {
 
     /// The messages after a redrive at `now`: without attempts and time to live, and due from `now` on. If they were
     /// stored at different times, only the first has the exact due time, and the others appear to be due later.
-    pub(crate) fn redriven(&self, topic: Option<&Topic>, now: Millis) -> Self {
+    pub(crate) fn redriven(&self, reason: DeathReason, topic: Option<&Topic>, now: Millis) -> Self {
         let stored_at = topic.and_then(|topic| topic.stored_at(self.offset)).unwrap_or(now);
-        Self { attempts: 0, label: self.label.without_expiry().with_due_time(stored_at, now), ..*self }
+        let label = self.label.without_expiry().with_due_time(stored_at, now);
+        Self { attempts: 0, label: Label { revocations: 0, redriven: Some(reason), ..label }, ..*self }
     }
 
     pub(super) fn is_continued_by(&self, next: &Self) -> bool {

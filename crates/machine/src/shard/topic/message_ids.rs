@@ -2,12 +2,12 @@
 //!
 //! IDs are numbered in the order in which they were stored, so their timestamps never decrease. An ID stops matching as
 //! soon as it is older than the topic's deduplication *window*. A timer task removes it from memory later. The IDs are
-//! stored in *pages*: rows of up to [`IDS_PER_PAGE`] records.
+//! stored in *pages*: rows of up to [`ids_per_page`] records.
 
 use crate::message::options::KeyHash;
 use crate::op::applied::Appended;
 use crate::rows::RowKey;
-use crate::rows::topic::{IDS_PER_PAGE, IdPage};
+use crate::rows::topic::{IdPage, ids_per_page};
 use crate::shard::{Context, Shard, timers::TimerTask};
 use quorate_types::{LogId, Millis, TopicId, simulation};
 use serde::{Deserialize, Serialize};
@@ -94,7 +94,7 @@ impl MessageIds {
         self.by_id.insert(record.id, self.next_number);
         self.records.push_back(record);
         self.next_number += 1;
-        (self.next_number - 1) / IDS_PER_PAGE
+        (self.next_number - 1) / ids_per_page()
     }
 
     /// Removes the oldest record and returns its page number.
@@ -106,7 +106,7 @@ impl MessageIds {
         if self.by_id.get(&record.id) == Some(&number) {
             self.by_id.remove(&record.id);
         }
-        Some(number / IDS_PER_PAGE)
+        Some(number / ids_per_page())
     }
 
     /// Makes all current IDs stop matching.
@@ -137,7 +137,7 @@ impl MessageIds {
 
     /// Numbers of the pages that contain records.
     pub(crate) fn pages(&self) -> impl Iterator<Item = u64> + use<> {
-        let pages = self.first_number / IDS_PER_PAGE..self.next_number.div_ceil(IDS_PER_PAGE);
+        let pages = self.first_number / ids_per_page()..self.next_number.div_ceil(ids_per_page());
         pages.take(if self.is_empty() { 0 } else { usize::MAX })
     }
 
@@ -151,7 +151,7 @@ impl MessageIds {
     /// continue the previous one.
     pub(crate) fn load(&mut self, page: u64, IdPage { first, ids }: IdPage) -> bool {
         let last = first.checked_add(ids.len() as u64).and_then(|end| end.checked_sub(1));
-        let in_page = |number: u64| number / IDS_PER_PAGE == page;
+        let in_page = |number: u64| number / ids_per_page() == page;
         // This page must start where the loaded records end.
         let is_contiguous = self.is_empty() || self.end_number() == first;
         if ids.is_empty() || !in_page(first) || !last.is_some_and(in_page) || !is_contiguous {

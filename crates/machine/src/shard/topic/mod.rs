@@ -172,6 +172,8 @@ pub(crate) struct Topic {
     pub(crate) key_index: KeyIndex,
     /// Blocks with superseded messages. Tombstones are retained until these blocks are removed.
     pub(crate) superseded: SupersededBlocks,
+    /// Offsets of the scheduled messages that were cancelled. No backfill routes them. Each has a row of its own.
+    pub(crate) cancelled: BTreeSet<u64>,
     /// Blocks by first offset. Removed blocks leave gaps.
     pub(crate) blocks: BTreeMap<u64, Block>,
     /// Total bytes ever appended.
@@ -212,6 +214,7 @@ impl Topic {
             blocks: BTreeMap::new(),
             key_index: KeyIndex::default(),
             superseded: SupersededBlocks::default(),
+            cancelled: BTreeSet::new(),
             newest_bytes: 0,
             settled_blocks: BTreeSet::new(),
             bytes: 0,
@@ -322,7 +325,7 @@ impl Topic {
                 self.settled_blocks.insert(first);
                 ctx.changed_topics.insert(self.id);
             } else {
-                self.remove(first, ctx);
+                self.remove_messages(first, ctx);
             }
         }
         (released, visited)
@@ -376,7 +379,23 @@ impl Topic {
             && due <= ctx.now
             && ctx.spend()
         {
-            self.remove(first, ctx);
+            self.remove_messages(first, ctx);
+        }
+    }
+
+    /// Removes a block that no other block replaces.
+    fn remove_messages(&mut self, first: u64, ctx: &mut Context) {
+        self.remove(first, ctx);
+        self.forget_cancelled(first, ctx);
+    }
+
+    /// Forgets the cancelled messages that were removed with the block at `first`, or with a part of it.
+    pub(super) fn forget_cancelled(&mut self, first: u64, ctx: &mut Context) {
+        while let Some(offset) = self.cancelled.range(first..).next().copied()
+            && self.block_at(offset).is_none()
+        {
+            self.cancelled.remove(&offset);
+            ctx.touch(RowKey::Cancelled(self.id, offset));
         }
     }
 

@@ -98,6 +98,7 @@ impl LifetimeAction {
                 priority: 0,
                 identity: identity(token, 1),
                 mode,
+                held: Vec::new(),
             },
             Self::MakePassive { consumer } => {
                 let consumer = choose_consumer(shard, session, consumer, ConsumerMode::Normal);

@@ -50,6 +50,7 @@ pub fn attach(consumer: ConsumerId, subscription: &str, credit: u32) -> Op {
         priority: 0,
         identity: None,
         mode: ConsumerMode::Normal,
+        held: Vec::new(),
     })
 }
 

@@ -170,8 +170,15 @@ fn passive_consumer_holds_more_than_any_credit_but_no_more_than_a_detach_can_req
 
     let consumer = ConsumerId { session, number: 1 };
     let mode = ConsumerMode::Passive;
-    let attach =
-        ShardOp::Attach { consumer, subscription: sub("s"), credit: 0, priority: 0, identity: None, mode };
+    let attach = ShardOp::Attach {
+        consumer,
+        subscription: sub("s"),
+        credit: 0,
+        priority: 0,
+        identity: None,
+        mode,
+        held: Vec::new(),
+    };
     driver.run_ok(session, attach);
 
     for _ in 0..10 {

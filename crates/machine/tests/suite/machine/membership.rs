@@ -130,7 +130,11 @@ fn removed_node_is_forgotten_only_after_its_replicas_moved() {
     assert_eq!(reason(join(&mut driver, 2, 2, "")), Some(Reason::NodeRemoved));
     join(&mut driver, 2, 22, "").unwrap();
     driver.run_leader(register(22)).0.unwrap();
-    assert_eq!(system(&driver).removed_incarnation(id(2)), None);
+    assert_eq!(
+        system(&driver).removed_incarnation(id(2)),
+        Some(quorate_types::Incarnation::new(2)),
+        "the former data directory stays refused"
+    );
 }
 
 #[test]

@@ -333,6 +333,17 @@ fn rule_8_fenced_producer_cannot_publish() {
 }
 
 #[test]
+fn rule_8_producer_does_not_expire_during_an_outage() {
+    let (mut driver, _) = setup();
+    let (session, _) = opened_producer(&driver.run_leader(common::open_producer("p", 1, 0)).0);
+
+    driver.advance(3_600_000);
+
+    let step = driver.publish_step(session, "t", &[("a", 1)]);
+    assert!(driver.run_step(&step).0.is_ok());
+}
+
+#[test]
 fn rule_8_expired_producer_is_refused_until_it_is_reopened() {
     let (mut driver, _) = setup();
     let (session, _) = opened_producer(&driver.run_leader(common::open_producer("p", 1, 0)).0);

@@ -1,7 +1,9 @@
 //! Tests of consumer takeover: a consumer that attaches with the identity of an attached consumer replaces it.
 
 use crate::common::{self, Driver, identity, sub};
-use quorate_machine::{Answer, ConsumerMode, Effect, LeaseRun, Op, Reply, SessionOp, ShardOp, Verdict};
+use quorate_machine::{
+    Answer, ConsumerMode, Effect, LeaseRange, LeaseRun, Op, Reply, SessionOp, ShardOp, Verdict,
+};
 use quorate_types::{ConsumerId, Limits, NodeId, Reason, SessionId};
 
 const CREDIT: u32 = 10_000;
@@ -15,6 +17,7 @@ fn attach(session: SessionId, number: u64, identity_number: u8, epoch: u64) -> O
         priority: 0,
         identity: identity(identity_number, epoch),
         mode: ConsumerMode::Normal,
+        held: Vec::new(),
     })
 }
 
@@ -83,6 +86,26 @@ fn rule_5_takeover_requeues_remaining_leases_of_an_expired_node() {
     assert!(effects.iter().all(|e| !matches!(e, Effect::CloseConsumer { .. })), "consumer closed twice");
     driver.check();
     assert_eq!(driver.reloaded().next_due(), driver.machine.next_due(), "the session left a timer task");
+}
+
+#[test]
+fn takeover_keeps_the_leases_that_the_consumer_still_holds() {
+    let (mut driver, [one, two]) = two_nodes(Limits::default());
+    driver.run_ok(one, attach(one, 1, 1, 1));
+    driver.publish(one, "t", &[("a", 6)]);
+
+    let mut op = attach(two, 1, 1, 2);
+    if let Op::Shard(ShardOp::Attach { held, .. }) = &mut op {
+        held.push(LeaseRange { first: 1, last: 2, attempt: 1 });
+        held.push(LeaseRange { first: 4, last: 4, attempt: 2 });
+    }
+    let effects = driver.run_ok(two, op);
+
+    let consumer = ConsumerId { session: two, number: 1 };
+    assert_eq!(delivered(&effects, consumer), [(0, 1, 2), (3, 3, 2)]);
+    driver.check();
+    driver.settle(consumer, 1, 2, 1, Verdict::Ack);
+    assert_eq!(driver.subscription("s").counters.acked, 2);
 }
 
 #[test]

@@ -198,6 +198,7 @@ fn consumer_with_dead_letter_topic(steps_max: u32) -> (Driver, ConsumerId) {
             priority: 0,
             identity,
             mode: ConsumerMode::Normal,
+            held: Vec::new(),
         },
     );
     driver.publish(session, "t", &alternating_runs(100));

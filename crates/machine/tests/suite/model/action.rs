@@ -5,7 +5,7 @@
 
 use crate::common::lifetime::{LifetimeAction, any_lifetime_action};
 use proptest::prelude::*;
-use quorate_machine::{DeadLetterRange, KeyHash, MessageOptions, Settlement, Verdict};
+use quorate_machine::{DeadLetterRange, KeyHash, LeaseRange, MessageOptions, Settlement, Verdict};
 use quorate_types::Millis;
 
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ pub(crate) enum Action {
     Merge(usize),
     Unbind(usize, usize, usize),
     /// Consumer number, subscription, (credit, priority), (identity or 0 for none, epoch).
-    Attach(u64, usize, (u32, i32), (u8, u64)),
+    Attach(u64, usize, (u32, i32), (u8, u64), Vec<LeaseRange>),
     Credit(u64, u32),
     Detach(u64, u64),
     Settle(u64, Vec<Settlement>),
@@ -198,8 +198,8 @@ pub(crate) fn any_action() -> impl Strategy<Value = Action> {
         3 => Just(Action::Compact),
         6 => (2usize..5).prop_map(Action::Merge),
         1 => (n(), n(), n()).prop_map(|(t, s, f)| Action::Unbind(t, s, f)),
-        6 => (consumer_number(), n(), (credit(), -1i32..2), (0u8..3, 0u64..3))
-            .prop_map(|(c, s, credit, identity)| Action::Attach(c, s, credit, identity)),
+        6 => (consumer_number(), n(), (credit(), -1i32..2), (0u8..3, 0u64..3), held_leases())
+            .prop_map(|(c, s, credit, identity, held)| Action::Attach(c, s, credit, identity, held)),
         2 => (consumer_number(), credit()).prop_map(|(c, credit)| Action::Credit(c, credit)),
         3 => (consumer_number(), number_or_max(12)).prop_map(|(c, written)| Action::Detach(c, written)),
         12 => (consumer_number(), prop::collection::vec(settlement, 1..4)).prop_map(|(c, list)| Action::Settle(c, list)),
@@ -221,4 +221,11 @@ pub(crate) fn any_action() -> impl Strategy<Value = Action> {
         1 => Just(Action::RestartNode),
         2 => prop_oneof![4 => 0u64..6_000, 1 => 30_000u64..200_000].prop_map(Action::Tick),
     ]
+}
+
+/// The leases that an attaching consumer claims. It has only some of them, and the ranges can overlap.
+fn held_leases() -> impl Strategy<Value = Vec<LeaseRange>> {
+    let range = (0u64..12, 0u64..30, 1u32..3);
+    let range = range.prop_map(|(first, more, attempt)| LeaseRange { first, last: first + more, attempt });
+    proptest::collection::vec(range, 0..3)
 }

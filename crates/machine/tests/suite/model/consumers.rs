@@ -3,7 +3,7 @@
 use crate::model::pair::SUBSCRIPTIONS;
 use crate::model::shard::{Model, check_credit, static_name};
 use crate::model::subscription::MessageState;
-use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRun, SubscriptionKind};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, LeaseRun, SubscriptionKind};
 use quorate_types::{ConsumerId, Reason, SessionId};
 
 #[derive(Clone, Debug, Default)]
@@ -39,7 +39,8 @@ impl Model {
         &mut self,
         id: ConsumerId,
         name: &str,
-        new: ModelConsumer,
+        mut new: ModelConsumer,
+        held: &[LeaseRange],
     ) -> Result<Answer, Reason> {
         if !new.is_passive() {
             check_credit(u32::try_from(new.credit).unwrap())?;
@@ -64,14 +65,35 @@ impl Model {
 
         let former_order = former.map(|former| self.consumers[&former].attach_order);
         if let Some(former) = former {
+            new.granted = self.move_leases((former, id), held);
+            new.held_several = new.granted > 0 && self.consumers[&former].held_several;
             self.detach(former, u64::MAX);
         }
 
         let queue = self.subscription_mut(subscription)?;
         queue.attach_count += 1;
         let attach_order = former_order.unwrap_or(queue.attach_count);
+        let kept = new.granted;
         self.consumers.insert(id, ModelConsumer { subscription, attach_order, ..new });
-        Ok(Answer::Done)
+        Ok(if kept == 0 { Answer::Done } else { Answer::Resumed { kept } })
+    }
+
+    /// Gives the leases in `held` to another consumer, and returns their number.
+    fn move_leases(&mut self, (from, to): (ConsumerId, ConsumerId), held: &[LeaseRange]) -> u64 {
+        let messages = &mut self.subscriptions.get_mut(self.consumers[&from].subscription).unwrap().messages;
+        let mut moved = 0;
+        for range in held {
+            for (position, message) in (0..).zip(messages.iter_mut()) {
+                if let MessageState::Leased { consumer, attempt, nth, .. } = &mut message.state
+                    && (*consumer, *attempt) == (from, range.attempt)
+                    && (range.first..=range.last).contains(&position)
+                {
+                    (*consumer, *nth) = (to, moved);
+                    moved += 1;
+                }
+            }
+        }
+        moved
     }
 
     /// The consumer of the subscription that has the same identity. Refuses an outdated epoch.
@@ -121,6 +143,7 @@ impl Model {
             offset: message.offset,
             count: 1,
             attempt: attempts + 1,
+            revocations: message.revocations,
             granted_before: consumer.granted,
         };
 

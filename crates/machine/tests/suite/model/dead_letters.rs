@@ -141,10 +141,15 @@ impl Model {
                 }
                 messages += 1;
                 let queue = self.subscription_mut(name)?;
+                let MessageState::Dead { reason, .. } = queue.messages[position].state else {
+                    unreachable!()
+                };
                 queue.messages[position].state = MessageState::Vacant;
                 queue.messages.push(Message {
                     state: MessageState::Ready { attempts: 0 },
                     expires: 0,
+                    revocations: 0,
+                    redriven: Some(reason),
                     ..message
                 });
             }
@@ -169,6 +174,7 @@ impl Model {
                     matches!(message.state, MessageState::Ready { .. } | MessageState::Delayed { .. });
                 let letter = self.provenance.get(&(message.topic, message.offset));
                 let origin = letter.and_then(|letter| letter.deaths.first()).map(|(by, ..)| *by);
+                let redriven = letter.and_then(|letter| letter.deaths.first()).map(|(_, reason, ..)| *reason);
                 let is_other_existing =
                     |queue: &&'static str| *queue != name && self.subscriptions.contains_key(queue);
                 let Some(origin) = origin.filter(|queue| waits && is_other_existing(queue)) else { continue };
@@ -180,7 +186,13 @@ impl Model {
                 }
                 messages += 1;
                 self.set_state(name, usize::try_from(position).unwrap(), MessageState::Purged);
-                let message = Message { state: MessageState::Ready { attempts: 0 }, expires: 0, ..message };
+                let message = Message {
+                    state: MessageState::Ready { attempts: 0 },
+                    expires: 0,
+                    revocations: 0,
+                    redriven,
+                    ..message
+                };
                 self.subscription_mut(origin)?.messages.push(message);
             }
         }

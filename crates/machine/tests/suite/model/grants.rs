@@ -30,6 +30,7 @@ impl Model {
                 "position {}",
                 run.position + i
             );
+            assert_eq!(message.revocations, run.revocations);
             let nth = run.granted_before + i;
             message.state = MessageState::Leased { consumer, attempt: run.attempt, nth, until };
         }
@@ -55,7 +56,9 @@ impl Model {
     fn is_isolated(&self, id: ConsumerId) -> bool {
         let holder = &self.consumers[&id];
         let max = attempts_before_isolation(&self.subscriptions[holder.subscription].config);
-        self.held(id, holder).iter().any(|(_, _, _, attempt, _)| *attempt > max)
+        let messages = &self.subscriptions[holder.subscription].messages;
+        let revocations = |position: &u64| messages[usize::try_from(*position).unwrap()].revocations;
+        self.held(id, holder).iter().any(|(position, _, _, attempt, _)| attempt - revocations(position) > max)
     }
 
     /// Whether the subscription's kind and the consumer priorities allow grants to this consumer, provided that it has
@@ -98,7 +101,7 @@ impl Model {
             .min_by_key(|at| queue.rank(*at));
         let next = next.filter(|at| !queue.is_held_back(*at) && !self.is_isolated(id))?;
         let max = attempts_before_isolation(&queue.config);
-        let alone = matches!(queue.messages[next].state, MessageState::Ready { attempts } if attempts >= max);
+        let alone = matches!(queue.messages[next].state, MessageState::Ready { attempts } if attempts - queue.messages[next].revocations >= max);
         (!alone || self.held(id, &self.consumers[&id]).is_empty()).then_some(next)
     }
 

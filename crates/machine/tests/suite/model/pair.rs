@@ -54,7 +54,7 @@ impl Pair {
         driver.bodies = backlog::BODIES;
         let mut pair = Self { driver, model: Model::default(), session, boot: 1, variant, sent: Vec::new() };
         pair.model.replies.insert(session, Vec::new());
-        let attach = Action::Attach(1, 0, (4, 0), (1, 1));
+        let attach = Action::Attach(1, 0, (4, 0), (1, 1), Vec::new());
         let start = [
             Action::CreateTopic(0, 0),
             Action::CreateTopic(1, 0),
@@ -261,13 +261,14 @@ impl Pair {
                 subscription: sub(SUBSCRIPTIONS[s % 2]),
                 selector: common::selector(FILTERS[f % FILTERS.len()]),
             }),
-            Action::Attach(c, s, (credit, priority), (number, epoch)) => Op::Shard(ShardOp::Attach {
+            Action::Attach(c, s, (credit, priority), (number, epoch), held) => Op::Shard(ShardOp::Attach {
                 consumer: consumer(*c),
                 subscription: sub(SUBSCRIPTIONS[s % 2]),
                 credit: *credit,
                 priority: *priority,
                 identity: common::identity(*number, *epoch),
                 mode: ConsumerMode::Normal,
+                held: held.clone(),
             }),
             Action::Credit(c, credit) => {
                 Op::Shard(ShardOp::SetCredit { consumer: consumer(*c), credit: *credit })
@@ -385,10 +386,19 @@ impl Pair {
             Some((last, None)) if sequence > last + 1 => Err(Reason::SequenceGap),
             Some(_) => {
                 (self.model.now, self.model.entry) = (self.driver.time, log_id);
-                let expected = self.model.perform(&step.envelope.op);
+                let expected =
+                    self.model.perform(&self.model.atomic_for_producer(session, &step.envelope.op));
                 self.model.finish_entry();
                 self.model.producers.touch(session, self.driver.time);
-                self.model.replies.entry(session).or_default().push(reply.clone());
+                let is_producer =
+                    self.model.producers.by_name.values().any(|producer| producer.session() == session);
+                let is_refused = match &expected {
+                    Ok(Answer::Published { outcomes, .. }) => outcomes.iter().all(Result::is_err),
+                    other => other.is_err(),
+                };
+                if !(is_producer && is_refused) {
+                    self.model.replies.entry(session).or_default().push(reply.clone());
+                }
                 expected
             }
         };

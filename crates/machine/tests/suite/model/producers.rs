@@ -2,7 +2,7 @@
 
 use crate::model::pair::PRODUCERS;
 use crate::model::shard::{Model, static_name};
-use quorate_machine::{Answer, ProducerInstance, Reply};
+use quorate_machine::{Answer, Commit, Op, ProducerInstance, Reply, ShardOp};
 use quorate_types::{ProducerName, Reason, SessionId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -86,6 +86,18 @@ impl Model {
         Ok(Answer::ProducerOpened { session, epoch, last_sequence: self.replies[&session].len() as u64 })
     }
 
+    /// A producer's publish to several topics is applied as a commit.
+    pub(crate) fn atomic_for_producer(&self, session: SessionId, op: &Op) -> Op {
+        let is_producer = self.producers.by_name.values().any(|producer| producer.session() == session);
+        match op {
+            Op::Shard(ShardOp::Publish(publishes)) if is_producer && publishes.count() > 1 => {
+                let commit = Commit { settles: Vec::new(), publishes: publishes.clone(), must_store: false };
+                ShardOp::Commit(Box::new(commit)).into()
+            }
+            _ => op.clone(),
+        }
+    }
+
     pub(crate) fn delete_producer(&mut self, name: &ProducerName) -> Result<Answer, Reason> {
         let name = static_name(&PRODUCERS, name.as_str());
         let producer = self.producers.by_name.remove(name).ok_or(Reason::ProducerNotFound)?;
@@ -95,6 +107,13 @@ impl Model {
     }
 
     pub(crate) fn expire_producers(&mut self) {
+        // A producer that is more than 5 s overdue has missed an outage.
+        for producer in self.producers.by_name.values_mut() {
+            if producer.last_active + producer.timeout + 5_000 < self.now {
+                producer.last_active = self.now;
+            }
+        }
+
         let is_expired = |p: &Producer| p.last_active + p.timeout <= self.now;
         let names: Vec<&str> =
             self.producers.by_name.iter().filter(|(_, p)| is_expired(p)).map(|(n, _)| *n).collect();

@@ -61,10 +61,12 @@ impl Model {
         let mut requeued = Vec::new();
         for (name, _, s) in parts {
             let ModelSubscription { config, messages, .. } = &self.subscriptions[name];
-            let is_last_attempt =
-                s.verdict != Verdict::Release && config.max_attempts.is_some_and(|max| s.attempt >= max);
+
             for position in (s.first..=s.last).filter(|_| config.kind == SubscriptionKind::KeyShared) {
-                let key = messages[usize::try_from(position).unwrap()].options.key;
+                let message = &messages[usize::try_from(position).unwrap()];
+                let key = message.options.key;
+                let is_last_attempt = s.verdict != Verdict::Release
+                    && config.max_attempts.is_some_and(|max| s.attempt - message.revocations >= max);
                 if !completes(s.verdict) {
                     requeued.extend((key.is_some() && !is_last_attempt).then_some(((name, key), position)));
                 } else if requeued.iter().any(|(of, earlier)| *of == (name, key) && *earlier < position) {
@@ -90,7 +92,7 @@ impl Model {
                     self.dead_letter_or_drop(queue, position, s.attempt, DeathReason::Rejected)
                 }
                 Verdict::Nack => {
-                    let delay = backoff(&self.subscriptions[queue].config, s.attempt);
+                    let delay = self.backoff_of(queue, position, s.attempt);
                     self.fail(queue, position, s.attempt, delay);
                 }
                 Verdict::NackAfter { delay_ms } => {
@@ -179,7 +181,7 @@ impl Model {
                 })
                 .collect();
             for (_, position, attempt) in expired {
-                let delay = backoff(&self.subscriptions[name].config, attempt);
+                let delay = self.backoff_of(name, position, attempt);
                 let MessageState::Leased { consumer, .. } = self.subscriptions[name].messages[position].state
                 else {
                     continue;
@@ -210,6 +212,7 @@ impl Model {
             for message in messages.iter_mut().skip(position + 1).filter(|m| m.options.key == key) {
                 if let MessageState::Leased { attempt: attempts, .. } = message.state {
                     message.state = MessageState::Ready { attempts };
+                    message.revocations += 1;
                 }
             }
         }
@@ -231,8 +234,14 @@ impl Model {
         }
     }
 
+    fn backoff_of(&self, queue: &str, position: usize, deliveries: u32) -> u64 {
+        let ModelSubscription { config, messages, .. } = &self.subscriptions[queue];
+        backoff(config, deliveries - messages[position].revocations)
+    }
+
     fn fail(&mut self, queue: &'static str, position: usize, attempts: u32, delay: u64) {
-        if self.subscriptions[queue].config.max_attempts.is_some_and(|max| attempts >= max) {
+        let used = attempts - self.subscriptions[queue].messages[position].revocations;
+        if self.subscriptions[queue].config.max_attempts.is_some_and(|max| used >= max) {
             return self.dead_letter_or_drop(queue, position, attempts, DeathReason::MaxAttempts);
         }
         self.requeue(queue, position, attempts, delay);

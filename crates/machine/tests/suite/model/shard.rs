@@ -60,6 +60,8 @@ pub(crate) struct Model {
     pub(crate) timestamps: BTreeMap<(TopicId, u64), u64>,
     /// Messages that their topic no longer retained at the time of a seek.
     pub(crate) unretained: BTreeSet<(TopicId, u64)>,
+    /// Scheduled messages that were cancelled.
+    pub(crate) cancelled: BTreeSet<(TopicId, u64)>,
     pub(crate) provenance: BTreeMap<(TopicId, u64), ExpectedProvenance>,
     /// The highest revision at which the shard was closed or opened, and whether it is closed.
     pub(crate) closing: (u64, bool),
@@ -125,10 +127,10 @@ impl Model {
                 self.delete_if_unused(topic);
                 Ok(Answer::Done)
             }
-            &ShardOp::Attach { consumer, ref subscription, credit, priority, identity, mode } => {
+            &ShardOp::Attach { consumer, ref subscription, credit, priority, identity, mode, ref held } => {
                 let new =
                     ModelConsumer { credit: credit.into(), priority, identity, mode, ..Default::default() };
-                self.attach(consumer, subscription.as_str(), new)
+                self.attach(consumer, subscription.as_str(), new, held)
             }
             ShardOp::MakePassive { consumer } => self.make_passive(*consumer),
             ShardOp::Pull { consumer } => self.pull(*consumer),
@@ -297,7 +299,7 @@ impl Model {
         let (queue, state) = self.subscriptions.iter_mut().find(|(_, q)| q.id == subscription).unwrap();
         assert_eq!(state.cursors[name], from);
         for offset in from..to {
-            if self.unretained.contains(&(topic, offset)) {
+            if self.unretained.contains(&(topic, offset)) || self.cancelled.contains(&(topic, offset)) {
                 state.cursors.insert(name, offset + 1);
             } else {
                 state.advance_cursor(topic, name, &stored[usize::try_from(offset).unwrap()], (ttl, now));
@@ -362,6 +364,7 @@ impl Model {
             subscriptions += u32::from(!copies.is_empty());
             copies.iter_mut().for_each(|message| message.state = MessageState::Purged);
         }
+        self.cancelled.extend((subscriptions > 0).then_some((topic, offset)));
         if subscriptions > 0 { Ok(Answer::Cancelled { subscriptions }) } else { Err(Reason::NotScheduled) }
     }
 

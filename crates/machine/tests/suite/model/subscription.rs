@@ -62,6 +62,10 @@ pub(crate) struct Message {
     pub(crate) options: MessageOptions,
     /// Expiry time in milliseconds, or 0 for never.
     pub(crate) expires: u64,
+    /// Deliveries that were revoked for key order, and so are not attempts.
+    pub(crate) revocations: u32,
+    /// Why the message was a dead letter, if it was redriven.
+    pub(crate) redriven: Option<DeathReason>,
 }
 
 impl Message {
@@ -72,6 +76,8 @@ impl Message {
             state: MessageState::Vacant,
             options: MessageOptions::default(),
             expires: 0,
+            revocations: 0,
+            redriven: None,
         }
     }
 }
@@ -229,14 +235,15 @@ impl StoredMessage {
     pub(crate) fn to_message(&self, (topic, offset): (TopicId, u64), ttl: Option<u64>, now: u64) -> Message {
         let MessageOptions { ttl_ms, deliver_at, delay_ms, .. } = self.options;
         let due = deliver_at.get().max(self.at + delay_ms);
-        let ttl = [Some(ttl_ms).filter(|ms| *ms > 0), ttl].into_iter().flatten().min();
+        let own_start = if delay_ms == 0 && deliver_at.get() > 0 { deliver_at.get() } else { due };
+        let ends = [(ttl_ms > 0).then_some(own_start + ttl_ms), ttl.map(|ttl| due + ttl)];
         let state = if due > now {
             MessageState::Delayed { attempts: 0, due }
         } else {
             MessageState::Ready { attempts: 0 }
         };
-        let expires = ttl.map_or(0, |ttl| due.max(self.at) + ttl);
-        Message { topic, offset, state, options: self.options, expires }
+        let expires = ends.into_iter().flatten().min().unwrap_or(0);
+        Message { topic, offset, state, options: self.options, expires, ..Message::vacant() }
     }
 }
 

@@ -89,7 +89,8 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                 credit,
                 priority,
                 identity: common::identity(who, epoch),
-                mode: ConsumerMode::Normal
+                mode: ConsumerMode::Normal,
+                held: Vec::new()
             })
         ),
         consumer().prop_map(|consumer| Op::Shard(ShardOp::MakePassive { consumer })),

@@ -359,6 +359,7 @@ impl ScenarioRunner {
                     priority,
                     identity,
                     mode: ConsumerMode::Normal,
+                    held: Vec::new(),
                 });
                 return Some(self.driver.step(session, op));
             }

@@ -118,7 +118,8 @@ impl VirtualHost {
         })?;
 
         let identity = Some(ConsumerIdentity { token, epoch: 0 });
-        let request = AttachRequest { subscription: queue.clone(), credit, priority, identity, mode };
+        let request =
+            AttachRequest { subscription: queue.clone(), credit, priority, identity, mode, held: Vec::new() };
 
         match Arc::clone(&self.consumer_scope).attach(request).await {
             Ok(consumer) => Ok(Attachment {

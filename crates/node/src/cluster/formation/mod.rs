@@ -7,6 +7,7 @@ mod fuzz;
 
 pub(crate) use decide::{Decision, PeerList, PeerState, decide};
 
+use crate::cluster::callers::Callers;
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::peer_pool::PeerPool;
 use futures::future::join_all;
@@ -28,9 +29,17 @@ const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A peer that does not answer within this time counts as unreachable.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The nodes that a node without a cluster asks.
+#[derive(Clone, Copy)]
+pub(crate) struct Candidates<'a> {
+    /// The configured peers, with this node.
+    pub(crate) peer_list: &'a PeerList,
+    pub(crate) callers: &'a Callers,
+    /// Whether the node may form a new cluster with the configured peers. Otherwise it waits to join theirs.
+    pub(crate) may_form: bool,
+}
+
 /// Waits until this node belongs to a cluster, and records the cluster in the identity file (durable on return).
-///
-/// If `may_form` is true, the node may form a new cluster with the listed peers. Otherwise it waits to join theirs.
 ///
 /// If the call is cancelled or fails, `identity` may name a cluster that is not on disk yet. Read the identity again
 /// before another call.
@@ -40,7 +49,7 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) async fn find_cluster(
     identity: &mut Identity,
     me: &NodeRecord,
-    (peer_list, may_form): (&PeerList, bool),
+    Candidates { peer_list, callers, may_form }: Candidates<'_>,
     disk: &dyn Disk,
     pool: &PeerPool,
     entropy: &dyn Entropy,
@@ -50,7 +59,7 @@ pub(crate) async fn find_cluster(
         if let Some(cluster) = identity.cluster {
             return Ok(cluster);
         }
-        let reports = identify_all(me, peer_list, pool).await;
+        let reports = identify_all(me, &callers.with(peer_list), pool).await;
         match decide(me, peer_list, may_form, &reports) {
             Decision::Wait(reason) => {
                 if reason != logged_reason {

@@ -10,6 +10,7 @@ use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::{Kind, Spans, Traces};
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesOrdered, StreamExt};
+use quorate_consensus::spawn_supervised;
 use quorate_machine::{Envelope, Reply, entry};
 use quorate_types::{Reason, Refusal, Rope};
 use std::sync::Arc;
@@ -103,7 +104,7 @@ impl Batcher {
             flushing: None,
             in_flight: FuturesOrdered::new(),
         };
-        tokio::spawn(task.run(stop));
+        spawn_supervised("batcher", task.run(stop));
         let budget = Arc::new(Semaphore::new(options.bytes_max));
         Self { tx, budget, budget_bytes: options.bytes_max, proposer, traces }
     }

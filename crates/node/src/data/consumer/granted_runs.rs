@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 #[derive(Debug, Default)]
 pub(super) struct GrantedRuns {
     runs: VecDeque<LeaseRun>,
-    /// Number of granted messages, counted from the first, that must not be read because their release was submitted.
-    /// The replica lists them as leased until it applies the release.
+    /// Number of granted messages, counted from the first, that must not be read although the replica lists them as
+    /// leased. Their release was submitted, or the client has them from its former attachment.
     released: u64,
 }
 
@@ -89,7 +89,7 @@ pub(super) fn part_after(run: LeaseRun, granted: u64) -> Option<LeaseRun> {
 /// Whether `next` directly continues `last`, so that the two runs can be merged.
 fn is_continuation(last: &LeaseRun, next: &LeaseRun) -> bool {
     last.topic == next.topic
-        && last.attempt == next.attempt
+        && (last.attempt, last.revocations) == (next.attempt, next.revocations)
         && last.offset + last.count == next.offset
         && last.position + last.count == next.position
         && last.granted_before + last.count == next.granted_before

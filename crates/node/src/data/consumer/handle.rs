@@ -24,6 +24,8 @@ pub(crate) struct Consumer {
     registration: Registration,
     channel: Arc<ConsumerChannel>,
     runs: GrantedRuns,
+    /// Number of messages that the consumer kept from its former attachment.
+    kept: u64,
     listed: ListedConsumer,
     _counted: ConsumerGuard,
     _open_stream: OpenStream,
@@ -44,6 +46,8 @@ pub(crate) struct DeliveryRun {
     pub(crate) first_position: u64,
     /// The delivery attempt, from 1.
     pub(crate) attempt: u32,
+    /// Number of earlier attempts that do not count, because another message failed.
+    pub(crate) revocations: u32,
     /// Number of messages that were granted to the consumer before the first one.
     pub(crate) granted_before: u64,
     pub(crate) messages: MessageRun,
@@ -74,6 +78,7 @@ impl Consumer {
             _counted: scope.gateway.metrics().consumer(),
             _open_stream: open_stream,
             runs: GrantedRuns::default(),
+            kept: 0,
             scope,
             registration,
             channel,
@@ -155,6 +160,7 @@ impl Consumer {
                 let delivery = DeliveryRun {
                     first_position: run.position + skipped,
                     attempt: run.attempt,
+                    revocations: run.revocations,
                     granted_before: run.granted_before + skipped,
                     messages: message_run,
                 };
@@ -185,7 +191,19 @@ impl Consumer {
 
     /// Sets the value of [`Self::sent`]. When the consumer detaches, later messages keep their delivery attempt.
     pub(crate) fn set_sent(&mut self, sent: u64) {
-        self.registration.sent = sent;
+        self.registration.sent = sent.max(self.kept);
+    }
+
+    /// Number of messages that the consumer kept from its former attachment.
+    pub(crate) fn kept(&self) -> u64 {
+        self.kept
+    }
+
+    /// Records that the client already has the first `kept` granted messages, so that they are not sent again.
+    pub(super) fn set_kept(&mut self, kept: u64) {
+        self.kept = kept;
+        self.runs.release(kept);
+        self.set_sent(kept);
     }
 
     /// Returns whether any sent message is still leased to the consumer, according to the local replica.

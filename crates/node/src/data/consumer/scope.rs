@@ -7,7 +7,7 @@ use crate::data::forwarder::{Operation, Submitted, wait_for_answer};
 use crate::data::gateway::{Gateway, LocalGroup, ShardLocation};
 use crate::data::quotas;
 use crate::net::{Admission, ConsumerDetails};
-use quorate_machine::{ConsumerIdentity, ConsumerMode, Op, ShardOp};
+use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, Op, ShardOp};
 use quorate_types::{ConsumerId, NamespaceName, Reason, Refusal, SessionId, SubscriptionName};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -49,6 +49,8 @@ pub(crate) struct AttachRequest {
     /// Identifies the consumer across connections, and in commits.
     pub(crate) identity: Option<ConsumerIdentity>,
     pub(crate) mode: ConsumerMode,
+    /// The leases of its former attachment that the consumer still holds.
+    pub(crate) held: Vec<LeaseRange>,
 }
 
 impl ConsumerScope {
@@ -83,7 +85,7 @@ impl ConsumerScope {
     /// The shard's refusal; `QUOTA_EXCEEDED` at the limit on streams; `UNAVAILABLE` if the node is draining;
     /// `OVERLOADED` or `NO_QUORUM` after the operation timeout.
     pub(crate) async fn attach(self: Arc<Self>, request: AttachRequest) -> Result<Consumer, Refusal> {
-        let AttachRequest { subscription, credit, priority, identity, mode } = request;
+        let AttachRequest { subscription, credit, priority, identity, mode, held } = request;
         let group = self.local_group.forwarder.group();
         let deadline = self.gateway.deadline();
 
@@ -103,17 +105,18 @@ impl ConsumerScope {
             priority,
             identity,
             mode,
+            held,
         });
         let pending = self.submit_when_room(op, deadline).await?;
         registration.record_submitted();
 
         let answer = wait_for_answer(pending, deadline, group).await;
-        if let Err(refusal) = answer.reply {
+        if let Err(refusal) = &answer.reply {
             // After a retryable refusal, such as a timeout, the attach may still be committed.
             if !refusal.is_retryable() {
                 registration.record_refused();
             }
-            return Err(refusal);
+            return Err(refusal.clone());
         }
 
         let id = ConsumerId { session: answer.session, number };
@@ -129,7 +132,11 @@ impl ConsumerScope {
             remote: self.client.remote,
             last_ack: Arc::clone(&channel.last_ack),
         };
-        Ok(Consumer::new(self, details, registration, channel, open_stream))
+        let mut consumer = Consumer::new(self, details, registration, channel, open_stream);
+        if let Ok(Answer::Resumed { kept }) = answer.reply {
+            consumer.set_kept(kept);
+        }
+        Ok(consumer)
     }
 
     pub(super) async fn submit_when_room(&self, op: Op, deadline: Instant) -> Submitted {

@@ -30,6 +30,7 @@ mod tests {
             offset: position,
             count: 10,
             attempt: 1,
+            revocations: 0,
             granted_before,
         };
 

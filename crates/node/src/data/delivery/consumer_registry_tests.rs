@@ -17,6 +17,7 @@ fn run(granted_before: u64, count: u64) -> LeaseRun {
         offset: 1_000 + granted_before,
         count,
         attempt: 1,
+        revocations: 0,
         granted_before,
     }
 }

@@ -9,6 +9,7 @@ use super::replica::Replica;
 use crate::data::forwarder::{Answer, Forwarder, Operation, Submitted};
 use parking_lot::Mutex;
 use quorate_consensus::GroupEvent;
+use quorate_consensus::spawn_supervised;
 use quorate_machine::{Effect, Op, ShardOp};
 use quorate_types::{ConsumerId, NodeId, Reason, Refusal, simulation};
 use std::collections::BTreeMap;
@@ -55,7 +56,7 @@ impl Delivery {
             replica,
             forwarder,
         });
-        tokio::spawn(Arc::clone(&delivery).run(stop));
+        spawn_supervised("delivery", Arc::clone(&delivery).run(stop));
         delivery
     }
 

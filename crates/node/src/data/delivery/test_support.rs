@@ -102,6 +102,7 @@ pub(crate) fn run(granted_before: u64, count: u64) -> LeaseRun {
         offset: 0,
         count,
         attempt: 1,
+        revocations: 0,
         granted_before,
     }
 }

@@ -9,6 +9,7 @@ use super::link::Routes;
 use super::task::Task;
 use crate::cluster::identity::BootCounter;
 use crate::observe::metrics::DataMetrics;
+use quorate_consensus::spawn_supervised;
 use quorate_machine::{Op, RenderedReply};
 use quorate_types::{GroupId, NodeId, Reason, Refusal, Rope, SessionId};
 use std::sync::Arc;
@@ -168,7 +169,10 @@ impl Forwarder {
             renew: renew.clone(),
             pending_operations: Arc::clone(&pending_operations),
         };
-        tokio::spawn(Task::new(parts, rx, session_tx, renew.subscribe(), pending_operations).run(stop));
+        spawn_supervised(
+            "forwarder",
+            Task::new(parts, rx, session_tx, renew.subscribe(), pending_operations).run(stop),
+        );
         handle
     }
 

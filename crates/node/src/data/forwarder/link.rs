@@ -4,6 +4,7 @@
 
 use crate::data::batcher::{Batcher, LinkResponse, Outcome, ReplyTo, Submission};
 use quorate_consensus::Leadership;
+use quorate_consensus::spawn_supervised;
 use quorate_machine::Envelope;
 use quorate_types::{BootId, Refusal, Rope, Voter};
 use tokio::sync::{mpsc, watch};
@@ -81,7 +82,7 @@ impl Link {
                 batcher.submit(Submission { envelope, fragment, reply }).await;
             }
         };
-        Self { requests, _task: TaskGuard(tokio::spawn(task)) }
+        Self { requests, _task: TaskGuard(spawn_supervised("forwarding link", task)) }
     }
 
     /// Sends an operation after all earlier ones.

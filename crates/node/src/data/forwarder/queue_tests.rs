@@ -253,6 +253,7 @@ fn an_attach_belongs_to_the_session_in_which_it_is_sent() {
             priority: 0,
             identity: None,
             mode: ConsumerMode::Normal,
+            held: Vec::new(),
         }),
     );
     let (id, envelope, _) = queue.send_next().unwrap();

@@ -5,6 +5,7 @@ use super::link::{Link, LinkEvents, Request, Route, Routes, TaskGuard, link_lost
 use crate::cluster::peer_pool::PeerPool;
 use crate::data::batcher::{Batcher, Outcome};
 use futures::StreamExt;
+use quorate_consensus::spawn_supervised;
 use quorate_consensus::{Group, Leadership};
 use quorate_machine::{Machine, RenderedReply, entry};
 use quorate_types::{BootId, ClusterId, Reason, Refusal, Voter};
@@ -71,7 +72,7 @@ impl Routes for GroupRoutes {
             let refusal = relay_responses(opened, link, &events).await.err().unwrap_or_else(link_lost);
             drop(events.broken.send((link, refusal)));
         };
-        Ok(Link { requests, _task: TaskGuard(tokio::spawn(task)) })
+        Ok(Link { requests, _task: TaskGuard(spawn_supervised("forwarding link", task)) })
     }
 }
 

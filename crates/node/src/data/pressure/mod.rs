@@ -3,7 +3,8 @@
 //! Each node measures its own resources in the background and reports them in its heartbeats. If a group's leader is
 //! short of disk or memory, or no majority of voters has enough, the leader says so in its heartbeat responses, and
 //! every node refuses publishes to that group. A node that is short of disk or memory also refuses all publishes that
-//! arrive through it. Consuming and settling continue, because they free space.
+//! arrive through it. Consuming and settling continue, because they free space. So do commits that settle
+//! messages, until the shortage is *critical*.
 
 mod watermark;
 
@@ -39,6 +40,8 @@ pub(crate) struct Shortage {
     pub(crate) memory: bool,
     /// The disk is slow. This causes no refusals, but another node would be a better leader.
     pub(crate) slow: bool,
+    /// Half of the disk space or memory that was left at the threshold is used up too.
+    pub(crate) critical: bool,
 }
 
 impl Shortage {
@@ -81,6 +84,7 @@ pub(crate) struct Pressure {
 struct State {
     disk: Watermark,
     ram: Watermark,
+    is_critical: bool,
     free_bytes: u64,
     memory_use: MemoryUse,
     /// The number of log syncs and their total time in microseconds, at the last measurement.
@@ -99,7 +103,12 @@ impl State {
 
     fn own(&self) -> Shortage {
         let slow = self.slow_until.is_some_and(|until| Instant::now() < until);
-        Shortage { disk: self.disk.is_tripped(), memory: self.ram.is_tripped(), slow }
+        Shortage {
+            disk: self.disk.is_tripped(),
+            memory: self.ram.is_tripped(),
+            slow,
+            critical: self.is_critical,
+        }
     }
 
     /// Marks the disk as slow if the log's syncs since the last measurement took too long.
@@ -198,7 +207,12 @@ impl Pressure {
             let short_count = voters.iter().filter(|node| resource(state.of_node(**node))).count();
             (voters.contains(&me) && resource(state.of_node(me))) || voters.len() <= 2 * short_count
         };
-        Shortage { disk: lacks(|s| s.disk), memory: lacks(|s| s.memory), slow: false }
+        Shortage {
+            disk: lacks(|s| s.disk),
+            memory: lacks(|s| s.memory),
+            slow: false,
+            critical: lacks(|s| s.critical),
+        }
     }
 
     /// Checks that this node may accept publishes to a group. Consuming and settling are never refused for a shortage,
@@ -233,6 +247,19 @@ impl Pressure {
         Ok(())
     }
 
+    /// Like [`Self::check`], for a commit that also settles messages. Without such commits, a worker could not drain the
+    /// backlog that causes the shortage.
+    ///
+    /// # Errors
+    /// `DISK_LOW` or `MEMORY_HIGH` if the shortage is critical.
+    pub(crate) fn check_settling_commit(&self, group: GroupId) -> Result<(), Refusal> {
+        let is_critical = self.may_block.load(Ordering::Relaxed) && {
+            let state = self.state.lock();
+            state.is_critical || state.leaders.get(&group).is_some_and(|leader| leader.critical)
+        };
+        if is_critical { self.check(group) } else { Ok(()) }
+    }
+
     /// Records a measurement of this node, `me`, and updates its shortages.
     fn record_measurement(&self, me: NodeId, free_bytes: Option<u64>, memory_use: MemoryUse) {
         self.update_state(|state| {
@@ -242,9 +269,13 @@ impl Pressure {
                 state.disk.check_min(free, self.watermarks.disk_free_bytes_min);
             }
             state.memory_use = memory_use;
+            state.is_critical =
+                state.disk.is_tripped() && state.free_bytes < self.watermarks.disk_free_bytes_min / 2;
             if let Some(max) = self.watermarks.memory_max(memory_use) {
                 state.ram.check_max(memory_use.used_bytes, max);
+                state.is_critical |= memory_use.used_bytes > max.midpoint(memory_use.limit_bytes.max(max));
             }
+
             let own = state.own();
             insert_or_clear(&mut state.nodes, me, own);
             if own != previous {

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const NOTHING: Shortage = Shortage { disk: false, memory: false, slow: false };
+const NOTHING: Shortage = Shortage { disk: false, memory: false, slow: false, critical: false };
 const DISK: Shortage = Shortage { disk: true, ..NOTHING };
 const MEMORY: Shortage = Shortage { memory: true, ..NOTHING };
 

@@ -22,6 +22,7 @@ use crate::observe::metrics::DataMetrics;
 use bytes::Bytes;
 use exporter::Exporter;
 use opentelemetry_proto::tonic::trace::v1 as otlp;
+use quorate_consensus::spawn_supervised;
 use quorate_types::{Clock, ClusterId, Entropy, NodeId, Rope, TraceParent};
 use quorate_wire::{ChannelOptions, headers};
 pub(crate) use span::{Kind, Span, Spans};
@@ -69,7 +70,10 @@ impl Traces {
             }
         };
         let (export_queue, receiver) = mpsc::channel(QUEUED_SPANS_MAX);
-        tokio::spawn(Exporter::new(channel, config.node, cluster, metrics.clone()).run(receiver, stop));
+        spawn_supervised(
+            "trace exporter",
+            Exporter::new(channel, config.node, cluster, metrics.clone()).run(receiver, stop),
+        );
         Self(Some(Arc::new(Inner {
             node: config.node,
             sample_threshold: sample_threshold(config.trace.per_million),

@@ -105,7 +105,7 @@ async fn change_shard<Q: ShardChange>(
             // The client sent no sequence number, so the gateway numbers the operation in this node's session.
             None => Origin::Unnumbered,
             Some(v1::RequestId { session, sequence }) => Origin::Session {
-                session: session::from_client(location.group, session)?,
+                session: session::from_client(gateway.cluster(), location.group, session)?,
                 sequence: sequence.saturating_add(index),
             },
         };

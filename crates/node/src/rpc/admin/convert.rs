@@ -9,20 +9,25 @@ use quorate_machine::{
     Owner, Pause, ProducerView, Routing, SubscriptionConfig, SubscriptionKind, SubscriptionView,
     TopicBindingView, TopicConfig, TopicView, WhenFull,
 };
+use quorate_types::ClusterId;
 use quorate_types::{Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
 use quorate_wire::v1::{self, backoff::Kind};
 
 /// Length of `Subscription.first_bindings`: enough for a row of a list to show where messages come from.
 pub(super) const FIRST_BINDINGS_MAX: usize = 4;
 
-pub(crate) fn producer_to_proto(location: ShardLocation, producer: &ProducerView) -> v1::Producer {
+pub(crate) fn producer_to_proto(
+    cluster: ClusterId,
+    location: ShardLocation,
+    producer: &ProducerView,
+) -> v1::Producer {
     v1::Producer {
         name: producer.name.to_string(),
         epoch: producer.epoch,
         last_sequence: producer.last_sequence,
         last_seen_ms: producer.last_active.get(),
         timeout_ms: millis(producer.timeout),
-        session: session::for_client(location.group, producer.session),
+        session: session::for_client(cluster, location.group, producer.session),
         group: location.group.get(),
         shard: location.place.shard,
     }

@@ -90,7 +90,11 @@ single_operations! {
         |r| ShardOp::Purge { subscription: subscription(&r.subscription)?, before: r.before_position },
         |answer| v1::PurgeSubscriptionResponse { messages: purged_messages(answer)? };
     SeekSubscriptionRequest:
-        |r| ShardOp::Seek { subscription: subscription(&r.subscription)?, to: parse_seek(r.to.as_ref())? },
+        |r| {
+            let subscription = subscription(&r.subscription)?;
+            let to = parse_seek(r.to.as_ref())?;
+            if r.dry_run { ShardOp::PreviewSeek { subscription, to } } else { ShardOp::Seek { subscription, to } }
+        },
         |answer| v1::SeekSubscriptionResponse { messages: purged_messages(answer)? };
     RedriveDeadLettersRequest:
         |r| ShardOp::ResolveDeadLetters {

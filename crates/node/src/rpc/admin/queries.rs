@@ -83,7 +83,8 @@ pub(crate) async fn fetch_producers(
     request: &v1::ListProducersRequest,
 ) -> Result<v1::ListProducersResponse, Refusal> {
     let local = |location, machine: &Machine| {
-        let messages = machine.producers().map(|producer| producer_to_proto(location, &producer));
+        let messages =
+            machine.producers().map(|producer| producer_to_proto(gateway.cluster(), location, &producer));
         let (producers, has_more) = page(messages, |producer| &producer.name, &request.after, request.limit);
         Ok(v1::ListProducersResponse { producers, has_more })
     };
@@ -108,7 +109,9 @@ pub(crate) async fn fetch_producer(
     let name = wire::producer(&request.producer)?;
     let local = |location, machine: &Machine| {
         let view = machine.producer(&name).ok_or_else(|| OpError::ProducerNotFound(name.clone()))?;
-        Ok(v1::DescribeProducerResponse { producer: Some(producer_to_proto(location, &view)) })
+        Ok(v1::DescribeProducerResponse {
+            producer: Some(producer_to_proto(gateway.cluster(), location, &view)),
+        })
     };
     let remote = |mut admin: RemoteAdmin, shard| async move {
         admin.describe_producer(v1::DescribeProducerRequest { shard, ..request.clone() }).await

@@ -3,6 +3,7 @@
 //! A backup is a sequence of *parts*: a header, rows of state, log entries with their payloads, the remaining rows, and
 //! a trailer with a hash of the content.
 
+pub(crate) mod check;
 pub(super) mod parts;
 pub(super) mod restore;
 

@@ -4,6 +4,7 @@
 pub(crate) mod connections;
 pub(crate) mod drain;
 mod problems;
+mod recover;
 pub(crate) mod reports;
 pub(crate) mod stats;
 mod status;

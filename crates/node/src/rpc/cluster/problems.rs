@@ -14,6 +14,8 @@ const TIME_AHEAD_MS_MAX: u64 = 5_000;
 /// A certificate that expires within seven days is reported, as in the alert `QuorateCertificateExpires`.
 const CERTIFICATE_REMAINING_MS_MIN: u64 = 7 * 24 * 3_600_000;
 
+const DIVERGED_ADVICE: &str = "the node that differs may have the only copy of confirmed messages, so it keeps its data. Stop it and run `quorate cluster rebuild` there: see docs/operations/recovery.md";
+
 /// All problems of the cluster, most severe first.
 pub(crate) fn problems(status: &StatusResponse, now: Millis) -> Vec<Problem> {
     if status.nodes.is_empty() {
@@ -23,6 +25,7 @@ pub(crate) fn problems(status: &StatusResponse, now: Millis) -> Vec<Problem> {
         return vec![problem(Severity::Critical, "NOT_JOINED", text, advice)];
     }
     let mut problems: Vec<Problem> = status.nodes.iter().flat_map(node_problems).collect();
+    problems.extend(status.nodes.iter().flat_map(data_problems));
     problems.extend(status.nodes.iter().filter_map(|node| expiring_certificate(node, now)));
     let nodes_by_id: BTreeMap<u64, &Node> = status.nodes.iter().map(|node| (node.id, node)).collect();
     problems.extend(status.groups.iter().flat_map(|group| group_problems(group, &nodes_by_id)));
@@ -81,16 +84,40 @@ fn node_problems(node: &Node) -> Vec<Problem> {
         let advice = "consume or purge messages, shorten retention, or give the node a larger disk; until then, publishes through this node and to groups that need it are refused";
         problems.push(problem(Severity::Critical, "DISK_LOW", text, advice));
     }
-    if node.damaged_entries > 0 {
-        let text = format!("{} entries are damaged on the disk of node {id}", node.damaged_entries);
-        let advice = "start all other nodes, so that the entries can be repaired from their copies. Then check the disk of this node";
-        problems.push(problem(Severity::Warning, "LOG_DAMAGED", text, advice));
-    }
     if node.memory_high {
         let (used, limit) = (node.memory_used_bytes / 1_000_000, node.memory_limit_bytes / 1_000_000);
         let text = format!("node {id} uses {used} MB of its {limit} MB memory limit");
         let advice = "publish less, let consumers catch up, or give the node more memory; until then, publishes through this node and to groups that need it are refused";
         problems.push(problem(Severity::Critical, "MEMORY_HIGH", text, advice));
+    }
+    problems
+}
+
+/// Reports damaged entries and diverged replicas.
+fn data_problems(node: &Node) -> Vec<Problem> {
+    let id = node.id;
+    let mut problems = Vec::new();
+
+    let repairable = node.damaged_entries.saturating_sub(node.lost_entries);
+    if repairable > 0 {
+        let text = format!("{repairable} entries are damaged on the disk of node {id}");
+        let advice = "start all other nodes, so that the entries can be repaired from their copies. Then check the disk of this node";
+        problems.push(problem(Severity::Warning, "LOG_DAMAGED", text, advice));
+    }
+    if node.lost_entries > 0 {
+        let text = format!(
+            "{} entries are damaged on the disk of node {id}, and no node has a copy: reads of their messages fail",
+            node.lost_entries
+        );
+        let advice = "check the disk. To give up the content of these messages and keep all others, stop the node and run `quorate cluster recover`: see docs/operations/recovery.md";
+        problems.push(problem(Severity::Critical, "ENTRIES_LOST", text, advice));
+    }
+    if !node.diverged_groups.is_empty() {
+        let text = format!(
+            "node {id} has stopped serving groups {}, because its state differs from that of the other replicas",
+            join_ids(&node.diverged_groups)
+        );
+        problems.push(problem(Severity::Critical, "STATE_DIFFERS", text, DIVERGED_ADVICE));
     }
     problems
 }
@@ -114,11 +141,18 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
     };
     let is_target_voter = |replica: &&Replica| group.target_voters.contains(&replica.node);
     let voting = group.replicas.iter().filter(is_target_voter).filter(is_voting).count();
-    let (replicas, majority) = (group.target_voters.len(), group.target_voters.len() / 2 + 1);
+    let replicas = group.target_voters.len();
+
+    // After a recovery and during a move, the voters are not the target voters yet.
+    let voters = if group.voters.is_empty() { &group.target_voters } else { &group.voters };
+    let answering = voters.iter().filter(|node| has_voting_replica(group, **node)).count();
+    let majority = voters.len() / 2 + 1;
+
     let mut problems = Vec::new();
-    if voting < majority {
+    if answering < majority {
         let text = format!(
-            "{name} has no majority: {voting} of its {replicas} voters answer, and {majority} are needed; its data is unavailable, but not lost"
+            "{name} has no majority: {answering} of its {} voters answer, and {majority} are needed; its data is unavailable, but not lost",
+            voters.len()
         );
         problems.push(problem(Severity::Critical, "NO_MAJORITY", text, no_majority_advice(group, nodes)));
     } else if !group.replicas.iter().any(|replica| replica.role() == Role::Leader) {
@@ -132,7 +166,7 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
         let text = format!(
             "{name} has {voting} of {replicas} replicas (not on {}): it can tolerate {} more failures",
             join_ids(&missing),
-            voting - majority
+            answering - majority
         );
         let is_restarting = missing.iter().all(|node| nodes.get(node).is_some_and(|n| n.draining));
         let severity = if is_restarting { Severity::Notice } else { Severity::Warning };
@@ -175,7 +209,14 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
 /// Advice for a group without a majority. If a majority of its nodes still have their data, they must be restarted.
 /// Recovery from a minority or from a backup is advised only if at least half of the voters have lost their data.
 fn no_majority_advice(group: &Group, nodes: &BTreeMap<u64, &Node>) -> String {
-    let has_lost = |node: &u64| nodes.get(node).is_some_and(|node| node.data_lost);
+    // A node that has rejoined with an empty disk runs the replica, but is not the voter that the group knows.
+    let has_rejoined = |node: u64| {
+        group
+            .replicas
+            .iter()
+            .any(|replica| replica.node == node && replica.role() == Role::Learner && replica.last_index == 0)
+    };
+    let has_lost = |node: &u64| has_rejoined(*node) || nodes.get(node).is_some_and(|node| node.data_lost);
     let (lost, intact_nodes): (Vec<u64>, Vec<u64>) = group.target_voters.iter().copied().partition(has_lost);
     if intact_nodes.len() > group.target_voters.len() / 2 {
         let missing_nodes: Vec<u64> =
@@ -184,6 +225,9 @@ fn no_majority_advice(group: &Group, nodes: &BTreeMap<u64, &Node>) -> String {
     }
     let last_resort = match intact_nodes.as_slice() {
         [] => "restore a backup".to_owned(),
+        _ if group.id != 0 && lost.iter().copied().all(has_rejoined) => {
+            format!("run `quorate cluster recover --group {}`", group.id)
+        }
         intact_nodes => {
             format!("stop node {}, and run `quorate cluster recover` there", join_ids(intact_nodes))
         }
@@ -212,8 +256,7 @@ fn state_mismatch(group: &Group, name: &str) -> Option<Problem> {
     let (index, _) = hashes.into_iter().find(|(_, hashes)| hashes.len() > 1)?;
     let text =
         format!("replicas of {name} have different states after entry {index}: this must never happen");
-    let advice = "stop the node that differs, move its data directory aside and restart it. Then report a bug, with the old and the new directory";
-    Some(problem(Severity::Critical, "STATE_DIFFERS", text, advice))
+    Some(problem(Severity::Critical, "STATE_DIFFERS", text, DIVERGED_ADVICE))
 }
 
 fn mixed_versions(status: &StatusResponse) -> Option<Problem> {

@@ -83,6 +83,13 @@ impl Reports {
         self.replica(node, group).is_some_and(|replica| roles.iter().any(|role| *role as u32 == replica.role))
     }
 
+    /// Whether a node answers, and its data directory is a voter of the group.
+    pub(crate) fn is_voting(&self, node: NodeId, group: GroupId) -> bool {
+        let is_candidate =
+            self.replica(node, group).is_some_and(|replica| replica.role == v1::Role::Candidate as u32);
+        is_candidate || self.is_leader_or_follower(node, group)
+    }
+
     /// The node that leads a group. If several nodes claim to, the one with the highest term.
     pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
         let leads = |node: &NodeId| {
@@ -114,6 +121,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
             state_hash: replica.state_hash,
             machine_version: replica.machine_version,
             time_ahead_ms: millis(status.time_ahead(&group)),
+            voters: replica.members.voting_nodes().into_iter().map(NodeId::get).collect(),
             dead_letters_full: group.read(subscriptions_full_of_dead_letters),
         }
     });
@@ -126,6 +134,8 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
         memory_limit_bytes: memory.limit_bytes,
         memory_high: shortage.memory,
         damaged_entries: status.storage.log().damaged().len() as u64,
+        lost_entries: status.storage.stats().lost_entries,
+        diverged_groups: status.registry.diverged().borrow().iter().map(|group| group.get()).collect(),
         replicas: replicas.collect(),
         machine_version: Machine::VERSION,
         not_ready_reason: status.drain_wait.describe(status.unready_reason()),

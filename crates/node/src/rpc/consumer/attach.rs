@@ -3,11 +3,12 @@
 
 use super::connection::Connection;
 use super::outbox::Outbox;
+use super::settle;
 use crate::auth::{CachedCaller, WatchedCaller};
 use crate::data::consumer::{AttachRequest, Consumer, ConsumerClient, ConsumerScope};
 use crate::data::delivery::MessageForm;
 use crate::data::gateway::{CREDIT_DEFAULT, Gateway};
-use quorate_machine::{ConsumerIdentity, ConsumerMode, ConsumerToken};
+use quorate_machine::{ConsumerIdentity, ConsumerMode, ConsumerToken, LeaseRange};
 use quorate_types::{Permission, Reason, Refusal};
 use quorate_wire as wire;
 use quorate_wire::v1::{self, consume_request::Request, consume_response::Response};
@@ -54,9 +55,10 @@ pub(super) async fn serve(
     };
 
     let node = gateway.me().node.get();
-    outbox.send(Response::Attached(v1::Attached { consumer: consumer.id().to_string(), node, credit })).await;
+    let attached = v1::Attached { consumer: consumer.id().to_string(), node, credit, kept: consumer.kept() };
+    outbox.send(Response::Attached(attached)).await;
 
-    Connection::new(consumer, caller, outbox, request.messages_max).serve(requests).await;
+    Connection::new(consumer, caller, outbox, &request).serve(requests).await;
 }
 
 /// A consumer whose attach has been committed by the shard.
@@ -79,6 +81,7 @@ async fn attach(
     let credit_cap = u32::try_from(request.messages_max).unwrap_or(u32::MAX);
     let credit = if credit_cap == 0 { credit } else { credit.min(credit_cap) };
     let identity = identity(request)?;
+    let held = held_leases(request)?;
 
     let location = gateway.shard(&request.namespace, request.shard).await?;
     let namespace = wire::namespace(&request.namespace)?;
@@ -90,6 +93,7 @@ async fn attach(
         priority: request.priority,
         identity,
         mode: ConsumerMode::Normal,
+        held,
     };
     Ok(Attached { consumer: scope.attach(attach).await?, credit })
 }
@@ -113,6 +117,20 @@ fn identity(request: &v1::Attach) -> Result<Option<ConsumerIdentity>, Refusal> {
         return Ok(None);
     }
     Ok(Some(ConsumerIdentity { token: parse_consumer_token(&request.identity)?, epoch: request.epoch }))
+}
+
+/// The leases that the consumer wants to keep.
+fn held_leases(request: &v1::Attach) -> Result<Vec<LeaseRange>, Refusal> {
+    if request.identity.is_empty() && (request.keep_leases || !request.held.is_empty()) {
+        return Err(Refusal::invalid("only a consumer with an identity can keep its leases: set identity"));
+    }
+    settle::check_count(request.held.len())?;
+
+    Ok(request
+        .held
+        .iter()
+        .map(|&v1::LeaseRange { first, last, attempt }| LeaseRange { first, last, attempt })
+        .collect())
 }
 
 /// Parses the token that identifies a consumer across connections.

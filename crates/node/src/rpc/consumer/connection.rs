@@ -14,7 +14,7 @@ use quorate_wire::{REASON_KEY, refusal_of};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::oneshot::{self, error::TryRecvError};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::Streaming;
 
 /// Limits of one response, in bytes and messages. Large enough to be efficient, and small enough to keep latency low. A
@@ -47,7 +47,15 @@ pub(super) struct Connection {
     is_credit_zeroed: bool,
     /// The client has closed its side of the stream.
     is_input_closed: bool,
+    /// The consumer keeps its leases for a while if the connection breaks.
+    keeps_leases: bool,
     traced: TracedMessages,
+}
+
+/// How a stream ended, if not with an error.
+enum End {
+    Finished,
+    Disconnected,
 }
 
 /// Whether deliveries are sent.
@@ -61,8 +69,12 @@ enum Flow {
 }
 
 impl Connection {
-    /// Creates a connection that ends after `messages_max` messages. 0 means no limit.
-    pub(super) fn new(consumer: Consumer, caller: WatchedCaller, outbox: Outbox, messages_max: u64) -> Self {
+    pub(super) fn new(
+        consumer: Consumer,
+        caller: WatchedCaller,
+        outbox: Outbox,
+        attach: &v1::Attach,
+    ) -> Self {
         Self {
             consumer,
             caller,
@@ -72,9 +84,10 @@ impl Connection {
             pending_credit: None,
             pending_extension: None,
             flow: Flow::Sending,
-            remaining: if messages_max == 0 { u64::MAX } else { messages_max },
+            remaining: if attach.messages_max == 0 { u64::MAX } else { attach.messages_max },
             is_credit_zeroed: false,
             is_input_closed: false,
+            keeps_leases: attach.keep_leases,
             traced: TracedMessages::default(),
         }
     }
@@ -87,20 +100,41 @@ impl Connection {
         if self.outbox.tx.is_closed() {
             self.consumer.set_sent(self.outbox.written());
         }
-        if let Err(refusal) = end {
-            self.outbox.end(self.consumer.gateway().status(&refusal));
+        match end {
+            Ok(End::Disconnected) if self.keeps_leases => self.wait_for_reconnect().await,
+            Ok(End::Disconnected | End::Finished) => {}
+            Err(refusal) => self.outbox.end(self.consumer.gateway().status(&refusal)),
         }
+    }
+
+    /// Keeps the sent messages leased until the consumer attaches again, or for the session timeout.
+    async fn wait_for_reconnect(mut self) {
+        self.zero_credit();
+        let Self { mut consumer, outbox, .. } = self;
+        drop(outbox);
+        if !consumer.holds_sent_messages() {
+            return;
+        }
+
+        let limit = consumer.gateway().liveness().session_timeout();
+        let waiting = async {
+            // A grant can still arrive until the new credit is applied.
+            while consumer.release_unsent().await.is_ok() && consumer.ready().await.is_ok() {}
+        };
+        // However the wait ends, the consumer is detached now.
+        let _ = timeout(limit, waiting).await;
     }
 
     /// # Errors
     /// The refusal with which this node ends the stream.
-    async fn run(&mut self, mut requests: Streaming<v1::ConsumeRequest>) -> Result<(), Refusal> {
+    async fn run(&mut self, mut requests: Streaming<v1::ConsumeRequest>) -> Result<End, Refusal> {
         loop {
             if self.remaining == 0 || self.flow == Flow::Stopped {
                 self.zero_credit();
             }
             if self.is_finished() {
-                return Ok(());
+                // A cancelled call also looks like the end of the input.
+                return Ok(if self.outbox.tx.is_closed() { End::Disconnected } else { End::Finished });
             }
 
             let may_read = self.may_read_request();
@@ -111,7 +145,7 @@ impl Connection {
             tokio::select! {
                 biased;
                 refusal = self.consumer.closed() => return Err(refusal),
-                () = self.outbox.tx.closed() => return Ok(()),
+                () = self.outbox.tx.closed() => return Ok(End::Disconnected),
                 changed = self.caller.changed() => {
                     changed?;
                     self.check_permission()?;
@@ -131,10 +165,10 @@ impl Connection {
                     // An error with a reason code is this node's refusal to read the request. Any other error is
                     // treated as a disconnect of the client.
                     Err(status) if status.metadata().contains_key(REASON_KEY) => return Err(refusal_of(&status)),
-                    Err(_) => return Ok(()),
+                    Err(_) => return Ok(End::Disconnected),
                 },
                 slot = self.outbox.tx.clone().reserve_owned(), if has_output => {
-                    let Ok(slot) = slot else { return Ok(()) };
+                    let Ok(slot) = slot else { return Ok(End::Disconnected) };
                     if let Some(outgoing) = self.next_response().await? {
                         drop(slot.send(outgoing));
                     }
@@ -197,6 +231,7 @@ impl Connection {
             deliveries.push(v1::Delivery {
                 first_position: run.first_position,
                 attempt: run.attempt,
+                revocations: run.revocations,
                 run: Some(run.messages.run),
             });
         }

@@ -18,6 +18,7 @@ guarded! {
     drain(DrainRequest) -> DrainResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => ClusterService::drain;
     undrain(UndrainRequest) -> UndrainResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => ClusterService::undrain;
     remove_node(RemoveNodeRequest) -> RemoveNodeResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => ClusterService::remove_node;
+    recover_group(RecoverGroupRequest) -> RecoverGroupResponse: |m| [Global(Administer)], Some(format!("group {}", m.group)) => ClusterService::recover_group;
     list_connections(ListConnectionsRequest) -> ListConnectionsResponse: |m| [to_list_connections(m)], None => ClusterService::list_connections;
     close_connection(CloseConnectionRequest) -> CloseConnectionResponse: |m| [Global(Administer)], Some(m.id.clone()) => ClusterService::close_connection;
 }

@@ -3,6 +3,7 @@
 
 pub(super) mod forward;
 
+use crate::cluster::callers::Callers;
 use crate::cluster::formation::{PeerList, format_peer_list, record_from_proto, record_to_proto};
 use crate::cluster::identity::Identity;
 use crate::cluster::liveness::has_fresh_quorum;
@@ -10,9 +11,9 @@ use crate::data::inboxes::Inboxes;
 use crate::data::pressure::Shortage;
 use crate::rpc::admin::listing;
 use crate::rpc::cluster::connections::list_local;
-use crate::rpc::cluster::reports::report;
+use crate::rpc::cluster::reports::{collect_reports, report};
 use crate::rpc::cluster::stats::stats_to_proto;
-use crate::rpc::node_status::NodeStatus;
+use crate::rpc::node_status::{NodeStatus, placed_groups};
 use crate::rpc::{Responses, RpcResult};
 use forward::forward;
 use quorate_consensus::Group;
@@ -33,6 +34,7 @@ pub(crate) struct PeersService {
     /// asks in between does not mistake this node for an empty one.
     identity: Arc<OnceLock<Identity>>,
     serving: Arc<OnceLock<Serving>>,
+    pub(crate) callers: Callers,
 }
 
 /// The components that serve peer calls once this node belongs to a cluster.
@@ -43,7 +45,13 @@ pub(crate) struct Serving {
 
 impl PeersService {
     pub(crate) fn new(me: NodeRecord, peer_list: PeerList) -> Self {
-        Self { me, peer_list: Arc::new(peer_list), identity: Arc::default(), serving: Arc::default() }
+        Self {
+            me,
+            peer_list: Arc::new(peer_list),
+            identity: Arc::default(),
+            serving: Arc::default(),
+            callers: Callers::default(),
+        }
     }
 
     /// Makes `Identify` report this node's cluster, if the identity names one.
@@ -58,6 +66,16 @@ impl PeersService {
     pub(crate) fn serve(&self, serving: Serving) {
         // A node joins a cluster only once.
         drop(self.serving.set(serving));
+    }
+
+    /// Remembers the sender of a refused heartbeat, if the heartbeat was meant for this node.
+    fn record_caller(&self, request: &peer::HeartbeatRequest) {
+        let Some(peer::Link { source: Some(source), target: Some(target), .. }) = &request.link else {
+            return;
+        };
+        if voter(target).node == self.me.node {
+            self.callers.record(voter(source).node, request.peer_address.clone());
+        }
     }
 
     fn serving(&self) -> Result<&Serving, Status> {
@@ -94,6 +112,19 @@ fn check_link(local: &NodeStatus, link: Option<&peer::Link>) -> Result<NodeId, R
     Ok(source.node)
 }
 
+/// Checks that each shard on `node` has a leader on another node. Otherwise the shard may still need that node's copy.
+async fn check_can_rebuild(local: &NodeStatus, node: NodeId) -> Result<(), Refusal> {
+    let reports = collect_reports(local).await;
+    let groups = local.state.read(|system| placed_groups(system, node)).unwrap_or_default();
+
+    let Some(group) = groups.into_iter().find(|group| reports.leader(*group).is_none()) else {
+        return Ok(());
+    };
+    let text =
+        format!("group {group} has no leader without node {node}, so it may still need that node's data");
+    Err(Refusal::new(Reason::QuorumAtRisk, text))
+}
+
 fn refuse(reason: Reason, text: impl Into<String>) -> Status {
     status_of(&Refusal::new(reason, text))
 }
@@ -127,6 +158,10 @@ impl Peers for PeersService {
         }
         let record = request.node.as_ref().and_then(record_from_proto);
         let node = record.ok_or_else(|| refuse(Reason::InvalidArgument, "the request names no node"))?;
+        if request.rebuild {
+            check_can_rebuild(local, node.node).await.map_err(|r| status_of(&r))?;
+        }
+
         let deadline = local.gateway.deadline();
         let zone_changed = local.state.read(|s| s.zone(node.node) != request.zone).unwrap_or_default();
         let op = if request.join || zone_changed {
@@ -150,11 +185,15 @@ impl Peers for PeersService {
         request: Request<peer::HeartbeatRequest>,
     ) -> RpcResult<peer::HeartbeatResponse> {
         let request = request.into_inner();
-        let (local, from) = self.admit(request.link.as_ref())?;
+        let (local, from) =
+            self.admit(request.link.as_ref()).inspect_err(|_| self.record_caller(&request))?;
         local.gateway.liveness().record_heartbeat(from, request.machine_version);
         simulation::record(|| Fact::HeartbeatReceived { by: self.me.node, node: from });
         let (disk, memory, slow) = (request.disk_low, request.memory_high, request.disk_slow);
-        local.gateway.pressure().record_node(from, Shortage { disk, memory, slow });
+        local
+            .gateway
+            .pressure()
+            .record_node(from, Shortage { disk, memory, slow, critical: request.shortage_critical });
         let requested_groups =
             request.groups.iter().filter_map(|g| local.registry.group(GroupId::new(g.group)));
         Ok(Response::new(peer::HeartbeatResponse {
@@ -242,6 +281,22 @@ impl Peers for PeersService {
         response.map(Response::new).map_err(|r| status_of(&r))
     }
 
+    async fn state_hashes(
+        &self,
+        request: Request<peer::StateHashesRequest>,
+    ) -> RpcResult<peer::StateHashesResponse> {
+        let request = request.into_inner();
+        let (local, _) = self.admit(request.link.as_ref())?;
+
+        let with_hash = |entry: peer::StateHash| {
+            let state = local.registry.group(GroupId::new(entry.group))?.hash_at(entry.index)?;
+            Some(peer::StateHash { hash: state.hash, ..entry })
+        };
+        Ok(Response::new(peer::StateHashesResponse {
+            entries: request.entries.into_iter().filter_map(with_hash).collect(),
+        }))
+    }
+
     async fn report(&self, request: Request<peer::ReportRequest>) -> RpcResult<peer::ReportResponse> {
         let (local, _) = self.admit(request.into_inner().link.as_ref())?;
         Ok(Response::new(report(local)))
@@ -263,5 +318,6 @@ fn led_group(local: &NodeStatus, group: &Group, from: NodeId) -> Option<peer::Le
         has_session: group.read(|m| m.node_sessions().iter().any(|s| s.node == from)),
         disk_low: shortage.disk,
         memory_high: shortage.memory,
+        shortage_critical: shortage.critical,
     })
 }

@@ -11,6 +11,8 @@ pub(super) struct RequestInfo {
     pub(super) sequence: u64,
     /// See [`has_publishes`].
     pub(super) has_publishes: bool,
+    /// Whether the request is a commit that settles messages.
+    pub(super) has_settlements: bool,
     /// Number of messages to all topics.
     pub(super) messages: u64,
     /// Encoded size of these messages.
@@ -22,7 +24,14 @@ impl RequestInfo {
         let sum = |(count, bytes), message: &Bytes| (count + 1, bytes + message.len() as u64);
         let (messages, message_bytes) = all_messages(request).fold((0, 0), sum);
         let v1::PublishRequest { session, sequence, .. } = *request;
-        Self { session, sequence, has_publishes: has_publishes(request), messages, message_bytes }
+        Self {
+            session,
+            sequence,
+            has_publishes: has_publishes(request),
+            has_settlements: settlement_count(request) > 0,
+            messages,
+            message_bytes,
+        }
     }
 }
 

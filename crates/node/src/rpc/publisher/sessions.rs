@@ -63,7 +63,7 @@ pub(crate) async fn open_producer(
 fn register_session(gateway: &Gateway, group: GroupId, session: SessionId) -> (u64, String) {
     gateway.record_client_session(group, session);
     let leader = gateway.leader_client_address(group).unwrap_or_default();
-    (session::for_client(group, session), leader)
+    (session::for_client(gateway.cluster(), group, session), leader)
 }
 
 pub(crate) async fn close_session(
@@ -72,7 +72,9 @@ pub(crate) async fn close_session(
 ) -> Result<v1::CloseSessionResponse, Refusal> {
     let namespace_shards = gateway.shards(&request.namespace).await?;
     let group = shard_of_session(&namespace_shards, request.session)?.group;
-    let op = Op::Session(SessionOp::CloseSession { session: session::from_client(group, request.session)? });
+    let op = Op::Session(SessionOp::CloseSession {
+        session: session::from_client(gateway.cluster(), group, request.session)?,
+    });
     gateway.call(group, op, gateway.deadline()).await?;
     Ok(v1::CloseSessionResponse {})
 }

@@ -21,7 +21,7 @@ pub(super) struct Submitted {
 /// Submits an encoded request to the shard of its route. Requests of one task reach the shard in the order of these calls.
 ///
 /// If `encoded` is a refusal and the request belongs to a client's session, an operation without effect is submitted
-/// instead, so that the request's sequence number is used up.
+/// instead, so that the request's sequence number is used up. A producer keeps its number.
 ///
 /// # Errors
 /// Nothing was submitted. The refusal in `encoded` if the request has no session, or `SESSION_NOT_FOUND` if no client
@@ -35,14 +35,16 @@ pub(super) async fn submit(
     encoded: Result<Encoded, Refusal>,
 ) -> Result<Submitted, Refusal> {
     let group = route.shard.group;
-    if info.has_publishes {
+    if info.has_publishes && info.has_settlements {
+        gateway.pressure().check_settling_commit(group)?;
+    } else if info.has_publishes {
         gateway.pressure().check(group)?;
     }
     let replica = match &mut route.replica {
         Some(replica) => replica,
         unknown => unknown.insert(gateway.serving_group(group)?),
     };
-    let session = session::from_client(group, info.session)?;
+    let session = session::from_client(gateway.cluster(), group, info.session)?;
     if session != SessionId::NONE && session != route.checked_session {
         gateway.check_client_session(replica, session, gateway.deadline()).await?;
         route.checked_session = session;

@@ -397,6 +397,7 @@ fn delivery_op(name: &str, args: &[&str], session: SessionId) -> Option<Op> {
             priority: priority(options),
             identity: identity(options),
             mode: lifetime::consumer_mode(options),
+            held: Vec::new(),
         }),
         ("make-passive", [n]) => ShardOp::MakePassive { consumer: consumer(n) }.into(),
         ("pull", [n]) => ShardOp::Pull { consumer: consumer(n) }.into(),

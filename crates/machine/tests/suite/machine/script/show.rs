@@ -51,6 +51,7 @@ fn reply(reply: &Reply) -> String {
             format!("pulled {}, {remaining} remain", run(pulled))
         }
         Ok(Answer::Pulled { run: None, .. }) => "nothing to pull".to_owned(),
+        Ok(Answer::Resumed { kept }) => format!("kept {kept}"),
         Ok(Answer::Purged { messages }) => format!("purged {messages}"),
         Ok(Answer::Cancelled { subscriptions }) => format!("cancelled in {subscriptions} subscriptions"),
         Ok(Answer::NamespaceCreated { id, groups, revision }) => {

@@ -1,0 +1,34 @@
+//! `quorate cluster rebuild`: makes a stopped node replace its data with that of the other nodes.
+
+use crate::failure::Failure;
+use crate::output::Output;
+use clap::Args;
+use quorate_node::{Config, Environment, request_rebuild};
+use serde_json::json;
+use std::path::PathBuf;
+
+const DETAILS: &str = "\
+Use this command after `cluster status` has reported STATE_DIFFERS for a node. Stop that node, run the command on its
+machine, and start the node again. Once the other nodes have agreed, it moves its data to a subdirectory aside-N and
+copies all data from them. Nothing is deleted.";
+
+#[derive(Args, Debug)]
+#[command(after_help = DETAILS)]
+pub(crate) struct RebuildArgs {
+    /// Data directory of the node, which must be stopped.
+    #[arg(long, value_name = "PATH", env = "QUORATE_DATA_DIR")]
+    data_dir: PathBuf,
+}
+
+pub(super) async fn run(args: RebuildArgs, output: Output) -> Result<(), Failure> {
+    if !args.data_dir.is_dir() {
+        return Err(Failure::Usage(format!("{} is not a directory", args.data_dir.display())));
+    }
+    let environment = Environment::production(&args.data_dir, &Config::default())?;
+    let node = request_rebuild(&environment).await.map_err(|error| Failure::Usage(error.to_string()))?;
+
+    let text = format!(
+        "start node {node} now. It moves its data to a subdirectory, and copies all data from the other nodes."
+    );
+    output.result(text, &json!({ "node": node.get() }))
+}

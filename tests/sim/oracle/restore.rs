@@ -1,0 +1,77 @@
+//! Invariant: every state that a run reaches can be backed up and restored, and the copy equals the original.
+
+use super::Violation;
+use quorate_client::{BackupReader, BackupSource, BackupWriter, Client, v1};
+use quorate_types::simulation;
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::time::Duration;
+
+const NAME: &str = "restore";
+const ORIGINAL: &str = "default";
+/// A storage failure that was injected earlier can still stop a node, and with it one attempt.
+const ATTEMPTS: u32 = 3;
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A topic or a subscription, without the fields that depend on its group or its consumers.
+#[derive(Debug, PartialEq)]
+enum Entity {
+    Topic(Box<v1::Topic>),
+    Subscription(Box<v1::Subscription>),
+}
+
+/// Restores a backup of the idle cluster into a new namespace, and compares the two.
+pub(crate) async fn check(client: Client) -> Result<(), Violation> {
+    let mut last_error = String::new();
+    for attempt in 0..ATTEMPTS {
+        match missing_in_copy(&client, &format!("copy{attempt}")).await {
+            Ok(None) => {
+                simulation::reached("backup restored and compared");
+                return Ok(());
+            }
+            Ok(Some(difference)) => return Err(Violation::new(NAME, difference)),
+            Err(error) => last_error = error.to_string(),
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    Err(Violation::new(NAME, format!("the backup cannot be restored: {last_error}")))
+}
+
+/// Describes the first topic or subscription that differs in the copy.
+async fn missing_in_copy(client: &Client, copy: &str) -> Result<Option<String>, Box<dyn Error>> {
+    let before = entities(client, ORIGINAL).await?;
+    back_up_and_restore(client, copy).await?;
+    let restored = entities(client, copy).await?;
+
+    // Messages and IDs expire even in an idle cluster, so only what has not changed can be compared.
+    let after = entities(client, ORIGINAL).await?;
+    let missing = before.iter().find(|entity| after.contains(entity) && !restored.contains(entity));
+    Ok(missing.map(|entity| format!("{entity:?} is not in the copy, which has {restored:?}")))
+}
+
+async fn back_up_and_restore(client: &Client, copy: &str) -> Result<(), Box<dyn Error>> {
+    let mut writer = BackupWriter::begin(Vec::new(), "simulation", 0).await?;
+    client.back_up(ORIGINAL, BackupSource::Majority, &mut writer, |_| ()).await?;
+    let (_, backup) = writer.end().await?;
+
+    let mut reader = BackupReader::begin(backup.as_slice()).await?;
+    let names = BTreeMap::from([(ORIGINAL.to_owned(), copy.to_owned())]);
+    client.restore(&mut reader, &names, |_| ()).await?;
+    Ok(())
+}
+
+async fn entities(client: &Client, namespace: &str) -> Result<Vec<Entity>, Box<dyn Error>> {
+    let client = client.namespace(namespace);
+    let mut entities = Vec::new();
+
+    for topic in client.topics().await? {
+        let topic = v1::Topic { group: 0, shards: Vec::new(), ..topic };
+        entities.push(Entity::Topic(Box::new(topic)));
+    }
+    for subscription in client.subscriptions().await? {
+        let v1::Subscription { name, config, counters, dead_letters, pause, .. } = subscription;
+        let kept = v1::Subscription { name, config, counters, dead_letters, pause, ..Default::default() };
+        entities.push(Entity::Subscription(Box::new(kept)));
+    }
+    Ok(entities)
+}

@@ -1,0 +1,79 @@
+//! Scenarios in which a consumer loses its connection during a long job.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use crate::one_core;
+use quorate_client::{Client, Commit, Consumer, ConsumerOptions, Message, PublisherOptions, v1};
+use quorate_sim::Scenario;
+use std::cell::Cell;
+use std::rc::Rc;
+
+async fn consume_three_jobs(client: &Client) -> Consumer {
+    client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
+    client.create_subscription("s", v1::SubscriptionConfig::default(), &[("t", "#")]).await.unwrap();
+    let jobs = ["acked", "committed", "prefetched"].map(Message::new);
+    client.publisher(PublisherOptions::default()).publish_batch("t", jobs).await.unwrap();
+
+    client.consume("s", ConsumerOptions { keep_leases: true, ..ConsumerOptions::default() }).await.unwrap()
+}
+
+/// Takes two jobs, reports its node in `working_on`, and finishes the jobs after it has attached again.
+async fn finish_jobs_after_reconnect(client: Client, working_on: Rc<Cell<Option<u64>>>) {
+    let mut consumer = consume_three_jobs(&client).await;
+    let acked = consumer.next().await.unwrap().unwrap();
+    let committed = consumer.next().await.unwrap().unwrap();
+    let mut attachment = consumer.attachment();
+    working_on.set(Some(attachment.borrow().node));
+
+    attachment.wait_for(|attachment| attachment.generation > 1).await.unwrap();
+
+    acked.ack().await.unwrap();
+    client.publisher(PublisherOptions::default()).commit(Commit::new().ack(&committed)).await.unwrap();
+    let next = consumer.next().await.unwrap().unwrap();
+    assert_eq!((next.offset, next.attempt), (2, 2), "only the prefetched job is redelivered");
+}
+
+#[test]
+fn long_job_survives_the_death_of_its_node() {
+    let _core = one_core();
+    Scenario::run(
+        1,
+        |_| {},
+        |scenario| {
+            let node = Rc::new(Cell::new(None));
+            let working_on = Rc::clone(&node);
+            let worker = scenario.spawn(None, |client| finish_jobs_after_reconnect(client, working_on));
+            scenario.wait_until(|_| node.get().is_some());
+
+            scenario.kill(node.get().unwrap());
+
+            scenario.finish(&worker);
+        },
+    );
+}
+
+/// Closes the connections of all consumers from the side of their nodes.
+async fn cut_consumer_connections(client: Client) {
+    let request = v1::ListConnectionsRequest { subscription: "s".to_owned(), ..Default::default() };
+    for connection in client.list_connections(request).await.unwrap().connections {
+        client.close_connection(&connection.id).await.unwrap();
+    }
+}
+
+#[test]
+fn long_job_survives_a_cut_connection() {
+    let _core = one_core();
+    Scenario::run(
+        2,
+        |_| {},
+        |scenario| {
+            let node = Rc::new(Cell::new(None));
+            let working_on = Rc::clone(&node);
+            let worker = scenario.spawn(None, |client| finish_jobs_after_reconnect(client, working_on));
+            scenario.wait_until(|_| node.get().is_some());
+
+            scenario.run_client(cut_consumer_connections);
+
+            scenario.finish(&worker);
+        },
+    );
+}

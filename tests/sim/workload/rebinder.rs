@@ -1,0 +1,54 @@
+//! A client that replaces a subscription's header filter while it publishes. It checks that every confirmed message is
+//! routed, although its binding is removed right after the confirm.
+
+use super::Shared;
+use super::rounds::{RoundResult, Rounds};
+use crate::rng::Rng;
+use quorate_client::{Client, Headers, Message, PublisherOptions, Start, v1};
+use quorate_types::simulation;
+use std::rc::Rc;
+use std::time::Duration;
+
+const HEADER: &str = "version";
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) async fn run(shared: Rc<Shared>) {
+    Rounds { feature: "rebind", runs_percent: 40, wait_ms: (200, 2_000) }.run(&shared, replace_filters).await;
+}
+
+async fn replace_filters(client: &Client, name: &str, rng: &mut Rng) -> RoundResult {
+    client.create_topic(name, v1::TopicConfig::default()).await.ok()?;
+    client.create_subscription(name, v1::SubscriptionConfig::default(), &[]).await.ok()?;
+
+    let publisher = client.publisher(PublisherOptions::default());
+    let mut confirmed = 0;
+    for version in 0..rng.between(1, 4) {
+        let version = version.to_string();
+        let filter = Headers::all([(HEADER, version.clone())]);
+        client.bind_headers(name, name, ("#", &filter), Start::Latest).await.ok()?;
+
+        let count = rng.between(1, 20);
+        let batch = (0..count).map(|_| Message::new("x").header(HEADER, version.clone()));
+        publisher.publish_batch(name, batch).await.ok()?;
+        confirmed += count;
+
+        client.unbind_headers(name, name, ("#", &filter)).await.ok()?;
+    }
+
+    let routed = routed_after_backfill(client, name).await?;
+    if routed != confirmed {
+        return Some(Err(format!("{confirmed} messages were confirmed, but {routed} were routed")));
+    }
+    simulation::reached("messages of removed bindings routed");
+    Some(Ok(()))
+}
+
+/// Waits until the topic has nothing left to route. Returns how many messages its subscription has received.
+async fn routed_after_backfill(client: &Client, name: &str) -> Option<u64> {
+    while client.describe_topic(name).await.ok()?.topic?.unrouted > 0 {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+
+    let subscription = client.describe_subscription(name).await.ok()?.subscription?;
+    Some(subscription.counters?.routed)
+}
