@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "28b4c1ed72b1ef8e6572e7a5a88288393f71cf5d";
+pub(crate) const OLDER_COMMIT: &str = "1cf8a4f32812f8838bb7b1ba9c2dbabe22ab4f74";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
