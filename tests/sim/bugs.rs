@@ -14,7 +14,6 @@ pub const BUGS: &[&str] = &[
     "retire a segment that is still in use",
     "an unreadable sector stops the node",
     "write rows ahead of the log",
-    "overlook the lost end of the log",
     // Consensus.
     "forget the vote",
     "vote with an empty disk",

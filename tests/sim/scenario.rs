@@ -131,6 +131,11 @@ impl Scenario {
         self.world.cluster.node(node_index(node)).disk.clone()
     }
 
+    /// Tells the simulator that a node's disk is damaged, so the node may fail.
+    pub fn expect_damage(&mut self, node: u64) {
+        self.world.mark_corrupted(node_index(node));
+    }
+
     /// Advances the simulation by `time`.
     ///
     /// # Panics

@@ -6,7 +6,7 @@ use crate::one_core;
 use quorate_client::{
     Client, Headers, Message, Publisher, PublisherOptions, ReadFrom, ReadOptions, Start, v1,
 };
-use quorate_node::Config;
+use quorate_node::{Config, ConsensusOptions};
 use quorate_sim::Scenario;
 use quorate_types::GroupId;
 use std::collections::BTreeSet;
@@ -192,4 +192,52 @@ fn publishers_survive_recovery(scenario: &mut Scenario) -> bool {
 #[test]
 fn messages_confirmed_after_a_recovery_are_stored() {
     check("session IDs are reused after a recovery", |_| {}, publishers_survive_recovery);
+}
+
+/// Confirms messages while node 3 is down. Node 2 then loses them from the end of its log, and starts with node 3
+/// before node 1, which has the only copy.
+fn lose_the_end_of_a_log(scenario: &mut Scenario) {
+    scenario.advance(Duration::from_secs(1));
+    scenario.kill(3);
+    let files = scenario.disk(2).files();
+    let (segment, _, last_write) =
+        files.into_iter().filter(|(path, ..)| path.ends_with(".seg")).max().unwrap();
+    scenario.run_client(publish_large_messages);
+
+    scenario.kill(1);
+    scenario.kill(2);
+    scenario.expect_damage(2);
+    scenario.disk(2).truncate_file(&segment, usize::try_from(last_write).unwrap()).unwrap();
+
+    scenario.start(2);
+    scenario.start(3);
+    scenario.advance(Duration::from_secs(5));
+    scenario.start(1);
+    scenario.wait_until(|scenario| (1..=3).all(|node| scenario.is_ready(node)));
+}
+
+/// Keeps the whole log in one segment, and writes no checkpoint that could reveal its loss.
+fn log_only(config: &mut Config) {
+    config.storage.segment_bytes = 1 << 20;
+    config.consensus =
+        ConsensusOptions { checkpoint_interval: Duration::from_secs(3_600), ..ConsensusOptions::default() };
+}
+
+#[test]
+fn node_that_lost_the_end_of_its_log_does_not_vote() {
+    let _core = one_core();
+    Scenario::run(1, log_only, |scenario| {
+        lose_the_end_of_a_log(scenario);
+        assert_eq!(scenario.run_client(stored_payloads).len(), usize::from(MESSAGES));
+    });
+}
+
+#[test]
+#[should_panic(expected = "leader completeness")]
+fn overlooked_end_of_the_log_is_detected() {
+    let _core = one_core();
+    Scenario::run(1, log_only, |scenario| {
+        scenario.enable_bug("overlook the lost end of the log");
+        lose_the_end_of_a_log(scenario);
+    });
 }
