@@ -18,7 +18,7 @@ async fn run_json(cluster: &Cluster, arguments: &[&str]) -> Result<(Option<i32>,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn command_output_matches_what_happens_to_messages() -> Result<()> {
+async fn commands_report_the_real_outcome_of_messages() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     message_id_covers_one_message_and_duplicates_are_reported(&cluster).await?;
     mandatory_applies_to_producers(&cluster).await?;

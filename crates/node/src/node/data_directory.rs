@@ -108,7 +108,7 @@ pub enum RebuildError {
 /// subdirectory. Returns the node's ID. Durable on return.
 ///
 /// # Errors
-/// [`RebuildError`]. Nothing was changed.
+/// [`RebuildError`]. The data directory is unchanged.
 pub async fn request_rebuild(environment: &Environment) -> Result<NodeId, RebuildError> {
     let disk = &*environment.disk;
     let identity =

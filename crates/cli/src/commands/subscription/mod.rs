@@ -231,7 +231,7 @@ pub(crate) async fn run(
         }
         SubscriptionCommand::Seek { subscription: name, to, yes } => {
             if !yes {
-                seek::check_nothing_is_deleted(&client, &name, to.clone()).await?;
+                seek::refuse_deletion(&client, &name, to.clone()).await?;
             }
             seek::run(&client, &name, to, args.timeout, output).await
         }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Refuses a seek that would remove unsettled messages and not deliver them again.
-pub(super) async fn check_nothing_is_deleted(client: &Client, name: &str, to: SeekTo) -> Result<(), Failure> {
+pub(super) async fn refuse_deletion(client: &Client, name: &str, to: SeekTo) -> Result<(), Failure> {
     let deleted = client.preview_seek(name, to).await?;
     if deleted == 0 {
         return Ok(());
