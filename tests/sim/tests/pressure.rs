@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use crate::one_core;
-use quorate_client::{Client, Commit, ConsumerOptions, Message, PublishError, PublisherOptions, Reason, v1};
+use quorate_client::{
+    Client, Commit, ConsumerOptions, Headers, Message, PublishError, PublisherOptions, Reason, Start, v1,
+};
 use quorate_sim::Scenario;
 use quorate_types::GroupId;
 use std::time::Duration;
@@ -79,6 +81,40 @@ fn worker_can_commit_until_a_memory_shortage_is_critical() {
         (1..=3).for_each(|node| scenario.set_memory_used(node, 1_000 << 20));
         scenario.advance(Duration::from_secs(3));
         assert!(is_refused(scenario.run_client(commit_one)));
+    };
+    Scenario::run(1, |_| {}, script);
+}
+
+async fn routed(client: Client) -> u64 {
+    client.subscriptions().await.unwrap()[0].counters.unwrap().routed
+}
+
+#[test]
+fn replay_advances_only_for_a_waiting_consumer_while_memory_is_short() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        scenario.run_client(async |client: Client| {
+            let config = v1::TopicConfig { retention_ms: Some(3_600_000), ..v1::TopicConfig::default() };
+            client.create_topic("t", config).await.unwrap();
+
+            let publisher = client.publisher(PublisherOptions::default());
+            publisher.publish("t", Message::new("x").header("mark", "x")).await.unwrap();
+        });
+        (1..=3).for_each(|node| scenario.set_memory_used(node, TOO_MUCH_MEMORY));
+        scenario.advance(Duration::from_secs(3));
+
+        scenario.run_client(async |client: Client| {
+            let filter = Headers::all([("mark", "x")]);
+            client.create_subscription("s", v1::SubscriptionConfig::default(), &[]).await.unwrap();
+            client.bind_headers("t", "s", ("#", &filter), Start::Earliest).await.unwrap();
+        });
+        scenario.advance(Duration::from_secs(3));
+        assert_eq!(scenario.run_client(routed), 0);
+
+        scenario.run_client(async |client: Client| {
+            let mut consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
+            assert_eq!(consumer.next().await.unwrap().unwrap().offset, 0);
+        });
     };
     Scenario::run(1, |_| {}, script);
 }

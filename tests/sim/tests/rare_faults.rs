@@ -241,3 +241,33 @@ fn overlooked_end_of_the_log_is_detected() {
         lose_the_end_of_a_log(scenario);
     });
 }
+
+#[test]
+fn follower_that_lost_acknowledged_entries_catches_up_under_the_same_leader() {
+    let _core = one_core();
+    Scenario::run(1, log_only, |scenario| {
+        let shard = GroupId::new(1);
+        scenario.advance(Duration::from_secs(1));
+        let leader = scenario.leader(shard).unwrap();
+        let follower = leader % 3 + 1;
+
+        let files = scenario.disk(follower).files();
+        let (segment, _, length) =
+            files.into_iter().filter(|(path, ..)| path.ends_with(".seg")).max().unwrap();
+        scenario.run_client(publish_large_messages);
+
+        scenario.kill(follower);
+        scenario.expect_damage(follower);
+        scenario.disk(follower).truncate_file(&segment, usize::try_from(length).unwrap()).unwrap();
+        scenario.start(follower);
+        scenario.wait_until(|scenario| scenario.is_ready(follower));
+        scenario.advance(Duration::from_secs(10));
+
+        // Without the third node, a confirm needs the follower.
+        scenario.kill(follower % 3 + 1);
+        scenario.run_client(async |client: Client| {
+            client.publisher(PublisherOptions::default()).publish("t", Message::new("last")).await.unwrap();
+        });
+        assert_eq!(scenario.run_client(stored_payloads).len(), usize::from(MESSAGES) + 1);
+    });
+}

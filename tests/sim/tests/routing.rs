@@ -220,6 +220,33 @@ fn unroutable_mandatory_message_is_refused_alone_but_fails_its_whole_commit() {
     Scenario::run(4, |_| {}, script);
 }
 
+#[test]
+fn mandatory_message_whose_headers_match_no_binding_is_refused() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        scenario.run_client(async |client: Client| {
+            let wanted = Headers::all([("mark", "x")]);
+            client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
+            client.create_subscription("s", v1::SubscriptionConfig::default(), &[]).await.unwrap();
+            client.bind_headers("t", "s", ("#", &wanted), Start::Latest).await.unwrap();
+
+            let publisher = client.publisher(PublisherOptions { mandatory: true, ..PublisherOptions::default() });
+            let mut confirmations = Vec::new();
+            for number in 0..10 {
+                confirmations.push(publisher.send("t", message(number)).await.unwrap());
+            }
+
+            for (number, confirmation) in (0_u64..).zip(confirmations) {
+                let outcome = confirmation.await;
+                let is_refused =
+                    matches!(&outcome, Err(PublishError::Refused(refusal)) if refusal.reason == Reason::Unroutable);
+                assert_eq!(is_refused, !number.is_multiple_of(2), "{number}: {outcome:?}");
+            }
+        });
+    };
+    Scenario::run(4, |_| {}, script);
+}
+
 #[track_caller]
 fn assert_refused(result: Result<(), CallError>, reason: Reason) {
     assert!(matches!(&result, Err(CallError::Refused(refusal)) if refusal.reason == reason), "{result:?}");

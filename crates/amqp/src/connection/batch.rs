@@ -137,6 +137,7 @@ impl Batch {
             block::append_fragment(&mut fragments, &bodies);
 
             builder.push(&PublishView {
+                unmatched: None,
                 topic: publish.topic.as_str(),
                 runs: Runs::Listed(&runs),
                 fragment_bytes: to_u32(fragments.len()) - publish.fragment_start,

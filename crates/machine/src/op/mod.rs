@@ -79,6 +79,15 @@ impl Op {
         publishes.into_iter().flat_map(Publishes::iter)
     }
 
+    /// The publishes of a publish or a commit, so that the leader can replace them before it proposes the operation.
+    pub fn publishes_mut(&mut self) -> Option<&mut Publishes> {
+        match self {
+            Self::Shard(ShardOp::Publish(publishes)) => Some(publishes),
+            Self::Shard(ShardOp::Commit(commit)) => Some(&mut commit.publishes),
+            _ => None,
+        }
+    }
+
     /// Number of bytes of the entry's block (see [`crate::block`]) that belong to this operation.
     pub fn fragment_bytes(&self) -> u64 {
         let Self::Shard(op) = self else { return 0 };

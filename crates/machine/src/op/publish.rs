@@ -76,6 +76,7 @@ impl Publish {
             message_bytes_max: self.message_bytes_max,
             create_topic: self.create_topic,
             mandatory: self.mandatory,
+            unmatched: None,
         });
     }
 }

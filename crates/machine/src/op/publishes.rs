@@ -7,6 +7,7 @@
 //!
 //! ```text
 //! publish = [topic length u8][flags u8][fragment length u32][largest message u32][length of runs u32][topic][runs]
+//!           [unmatched u32, only with flag 4]
 //! run     = [subject length u8][count u32][subject][options]
 //! ```
 //! Lengths are in bytes, and all numbers are little-endian. [`MessageOptions`] defines the encoding of the options.
@@ -17,7 +18,7 @@
 
 use crate::message::options::MessageOptions;
 use crate::op::Publish;
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use thiserror::Error;
@@ -28,6 +29,7 @@ const RUN_HEADER_BYTES: usize = 5;
 const PUBLISH_BYTES_TYPICAL: usize = 128;
 const CREATE_TOPIC: u8 = 1;
 const MANDATORY: u8 = 2;
+const HAS_UNMATCHED: u8 = 4;
 
 /// An ordered list of encoded publishes.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +40,7 @@ pub struct Publishes {
     count: u64,
     messages: u64,
     fragment_bytes: u64,
+    has_mandatory: bool,
 }
 
 /// Builds [`Publishes`] by encoding one publish at a time.
@@ -69,9 +72,11 @@ pub struct PublishView<'a> {
     /// setting).
     pub create_topic: bool,
     /// Whether to refuse the entire publish (`UNROUTABLE`) if one of its messages reaches no subscription, either
-    /// directly or through forwarding. Header conditions of bindings are ignored, because `apply` does not read
-    /// messages.
+    /// directly or through forwarding.
     pub mandatory: bool,
+    /// In a mandatory publish, the number of the first message whose headers match none of the bindings that its subject
+    /// matches. `apply` does not read messages, so the leader sets this ([`crate::Shard::first_unmatched_message`]).
+    pub unmatched: Option<u32>,
 }
 
 /// Consecutive messages with the same subject and options.
@@ -124,6 +129,11 @@ impl Publishes {
         self.fragment_bytes
     }
 
+    /// Whether one of the publishes is mandatory.
+    pub fn has_mandatory(&self) -> bool {
+        self.has_mandatory
+    }
+
     /// The size that is checked against the limit: the number of messages or of publishes, whichever is greater. A
     /// publish without messages also causes work.
     pub(crate) fn size(&self) -> u64 {
@@ -139,6 +149,7 @@ impl Publishes {
         self.count += 1;
         self.messages = self.messages.saturating_add(publish.count());
         self.fragment_bytes += u64::from(publish.fragment_bytes);
+        self.has_mandatory |= publish.mandatory;
     }
 }
 
@@ -151,10 +162,13 @@ impl PublishesBuilder {
             u8::try_from(text.len()).unwrap_or(u8::MAX)
         };
         let create = if publish.create_topic { CREATE_TOPIC } else { 0 };
+        let mandatory = if publish.mandatory { MANDATORY } else { 0 };
+        let has_unmatched = if publish.unmatched.is_some() { HAS_UNMATCHED } else { 0 };
+
         let bytes = &mut self.bytes;
         bytes.reserve(PUBLISH_BYTES_TYPICAL);
         bytes.put_u8(length_byte(publish.topic));
-        bytes.put_u8(create | if publish.mandatory { MANDATORY } else { 0 });
+        bytes.put_u8(create | mandatory | has_unmatched);
         bytes.put_u32_le(publish.fragment_bytes);
         bytes.put_u32_le(publish.message_bytes_max);
         let length_position = bytes.len();
@@ -169,6 +183,11 @@ impl PublishesBuilder {
         }
         let length = u32::try_from(bytes.len() - begin).unwrap_or(u32::MAX);
         bytes[length_position..][..size_of::<u32>()].copy_from_slice(&length.to_le_bytes());
+
+        if let Some(number) = publish.unmatched {
+            bytes.put_u32_le(number);
+        }
+
         self.totals.add_to_totals(publish);
     }
 
@@ -184,7 +203,8 @@ fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
     let ([topic, flags, numbers @ ..], tail) = rest.split_first_chunk::<PUBLISH_HEADER_BYTES>()?;
     let [f0, f1, f2, f3, m0, m1, m2, m3, runs @ ..] = numbers;
     let (topic, tail) = tail.split_at_checked(usize::from(*topic))?;
-    let (runs, tail) = tail.split_at_checked(u32::from_le_bytes(*runs) as usize)?;
+    let (runs, mut tail) = tail.split_at_checked(u32::from_le_bytes(*runs) as usize)?;
+    let unmatched = if flags & HAS_UNMATCHED == 0 { None } else { Some(tail.try_get_u32_le().ok()?) };
     *rest = tail;
     Some(PublishView {
         topic: std::str::from_utf8(topic).ok()?,
@@ -193,6 +213,7 @@ fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
         message_bytes_max: u32::from_le_bytes([*m0, *m1, *m2, *m3]),
         create_topic: flags & CREATE_TOPIC != 0,
         mandatory: flags & MANDATORY != 0,
+        unmatched,
     })
 }
 

@@ -8,6 +8,9 @@
 //! With a header filter, every published message waits for a scan before that subscription receives it. Scanning
 //! therefore starts as soon as a scan is pending. One *step* runs the scans of several subscriptions and proposes their
 //! results together, so that they share one log entry.
+//!
+//! The state machine limits each replay, but not their sum. So while the group is short of memory, the leader advances
+//! only the replays whose consumers have nothing to do.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::data::delivery::{MessageReader, MessageSource};
@@ -16,6 +19,7 @@ use quorate_machine::{Match, MessageOptions, Op, Scan, ShardOp};
 use quorate_types::{Reason, Refusal, Rope, SubscriptionId, TopicId, simulation};
 use quorate_wire as wire;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Maximum number of messages per scan, so that other subscriptions do not wait long.
 const SCAN_MESSAGES_MAX: u64 = 10_000;
@@ -23,6 +27,9 @@ const SCAN_MESSAGES_MAX: u64 = 10_000;
 const READ_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of scans that are proposed together.
 const STEP_SCANS_MAX: usize = 64;
+
+/// The pause after a step that has postponed all its scans.
+const POSTPONE_TIME: Duration = Duration::from_millis(10);
 
 /// The topic and subscription of the last scan. The next step continues after them.
 type LastScan = Option<(TopicId, SubscriptionId)>;
@@ -32,8 +39,12 @@ pub(super) async fn run(term: &LeaderTerm) {
     let mut scan_pending = term.group.scan_pending();
     let (mut reader, mut last_scan) = (MessageReader::new(Arc::clone(&term.messages)), None);
     while scan_pending.wait_for(|is_pending| *is_pending).await.is_ok() && !term.has_ended() {
-        term.run_step(step(term, &mut reader, &mut last_scan)).await;
+        let has_proposed = term.run_step(step(term, &mut reader, &mut last_scan)).await;
         reader.release();
+
+        if has_proposed == Some(false) && term.is_short_of_memory() {
+            tokio::time::sleep(POSTPONE_TIME).await;
+        }
     }
 }
 
@@ -42,6 +53,12 @@ async fn step(term: &LeaderTerm, reader: &mut MessageReader, last_scan: &mut Las
     let (mut proposals, mut bytes_read) = (Vec::new(), 0);
     for scan in scans.unwrap_or_default() {
         *last_scan = Some((scan.topic, scan.subscription));
+        if term.is_short_of_memory()
+            && term.group.read(|m| m.shard().is_some_and(|shard| shard.can_postpone(&scan)))
+        {
+            continue;
+        }
+
         let (op, bytes) = run_scan(&*term.messages, reader, scan).await?;
         bytes_read += bytes;
         proposals.push(Proposal { op, fragment: Rope::new() });

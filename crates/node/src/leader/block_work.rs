@@ -36,6 +36,11 @@ impl LeaderTerm {
         !self.group.leadership().borrow().is_leader_in(self.number) || self.gateway.stopping().is_cancelled()
     }
 
+    /// Returns whether this node, or the nodes that a majority of the group needs, use too much memory.
+    pub(super) fn is_short_of_memory(&self) -> bool {
+        self.gateway.pressure().is_short_of_memory(self.group.id())
+    }
+
     /// Runs `step`, which reads messages, and proposes its operations concurrently. Returns whether there were any.
     /// After a failure it pauses and returns `None`. Some of the operations may have been applied even then.
     pub(super) async fn run_step(&self, step: impl Future<Output = StepResult>) -> Option<bool> {

@@ -159,6 +159,15 @@ impl Shard {
         pending.filter_map(|(topic, subscription)| self.scan_for(topic, subscription)).collect()
     }
 
+    /// Whether a scan belongs to a replay that no consumer is waiting for. Such a scan only adds to the state.
+    pub fn can_postpone(&self, scan: &Scan) -> bool {
+        let backfill = self.backfill((scan.topic, scan.subscription));
+        let is_replay = backfill.is_some_and(|backfill| backfill.ready_runs_max.is_some());
+        let is_starved = |s: &Subscription| s.counters.ready == 0 && !s.consumers.is_empty();
+
+        is_replay && !self.subscriptions.get(&scan.subscription).is_some_and(is_starved)
+    }
+
     /// Whether any scan is pending.
     pub fn has_scan(&self) -> bool {
         !self.pending_scans.is_empty()

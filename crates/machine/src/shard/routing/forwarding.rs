@@ -147,7 +147,8 @@ impl Shard {
         publish: &PublishView<'_>,
         routing: Option<&RoutingPlan>,
     ) -> Result<(), OpError> {
-        let routed = routing.map(RoutingPlan::routed);
+        let unmatched = publish.unmatched.map(|number| MessageRange { start: number.into(), count: 1 });
+        let routed = routing.map(|routing| difference(&routing.routed(), unmatched.as_slice()));
         let Some((index, subject)) = first_message_outside(publish, routed) else { return Ok(()) };
         simulation::reached("mandatory publish refused");
         Err(OpError::Unroutable { topic: publish.topic.to_owned(), index, subject })

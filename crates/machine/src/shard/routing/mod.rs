@@ -14,6 +14,7 @@ mod append;
 pub(super) mod backfill;
 pub(super) mod copies;
 mod forwarding;
+mod header_check;
 pub(super) mod range_set;
 pub(super) mod subject_index;
 mod topic_graph;

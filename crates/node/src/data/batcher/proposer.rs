@@ -5,8 +5,8 @@ use crate::cluster::leader_clock::LeaderClock;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_consensus::{Group, ProposeError};
-use quorate_machine::{Op, Reply};
-use quorate_types::{Millis, NodeId, Reason, Refusal};
+use quorate_machine::{Op, Publishes, Reply};
+use quorate_types::{Millis, NodeId, Reason, Refusal, Rope};
 use tokio::sync::oneshot;
 
 /// An entry that was proposed to Raft.
@@ -29,6 +29,9 @@ pub(crate) trait Proposer: Send + Sync + 'static {
     /// Returns how many operations from the start of `ops` fit into an entry with `steps_max` steps of work
     /// ([`quorate_types::Limits::steps_max`]). May block while an entry is being applied.
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize;
+
+    /// Marks the mandatory publishes with a message whose headers match no binding. `fragments` has their messages.
+    fn check_headers(&self, publishes: &mut Publishes, fragments: &Rope);
 
     /// Returns the leader's timestamp for the next entry.
     fn timestamp(&self) -> Millis;
@@ -66,6 +69,14 @@ impl Proposer for GroupProposer {
 
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize {
         self.group.read(|machine| machine.operations_within(ops, steps_max))
+    }
+
+    fn check_headers(&self, publishes: &mut Publishes, fragments: &Rope) {
+        self.group.read(|machine| {
+            if let Some(shard) = machine.shard() {
+                super::header_check::mark_unmatched(shard, publishes, fragments);
+            }
+        });
     }
 
     fn timestamp(&self) -> Millis {

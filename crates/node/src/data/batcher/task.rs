@@ -239,6 +239,11 @@ impl Task {
             [_] => 1,
             ops => self.proposer.operations_within(ops, self.options.entry_steps_max).max(1),
         };
+
+        for (publishes, fragments) in self.builder.mandatory_publishes(count) {
+            self.proposer.check_headers(publishes, fragments);
+        }
+
         let EntryContents { ops, fragments, waiters } = self.builder.take(count, self.options.entry_max());
         let bytes = entry::encode_parts(self.proposer.timestamp(), &ops, &fragments);
         let has_block = !fragments.is_empty();

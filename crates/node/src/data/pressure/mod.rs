@@ -247,6 +247,14 @@ impl Pressure {
         Ok(())
     }
 
+    /// Returns whether this node, or the nodes that a majority of the group needs, use too much memory.
+    pub(crate) fn is_short_of_memory(&self, group: GroupId) -> bool {
+        self.may_block.load(Ordering::Relaxed) && {
+            let state = self.state.lock();
+            state.own().memory || state.leaders.get(&group).is_some_and(|leader| leader.memory)
+        }
+    }
+
     /// Like [`Self::check`], for a commit that also settles messages. Without such commits, a worker could not drain the
     /// backlog that causes the shortage.
     ///

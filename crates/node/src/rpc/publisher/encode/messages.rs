@@ -60,7 +60,15 @@ impl Encoder<'_> {
         // only after `ShardOp::OpenShard` has given it its shard number.
         let create_topic = self.limits.auto_create_topics && self.shard.is_home_of(topic);
         let runs = Runs::Listed(runs);
-        Ok(PublishView { topic, runs, fragment_bytes, message_bytes_max, create_topic, mandatory })
+        Ok(PublishView {
+            topic,
+            runs,
+            fragment_bytes,
+            message_bytes_max,
+            create_topic,
+            mandatory,
+            unmatched: None,
+        })
     }
 
     fn check_message_size(&self, index: usize, message: &Bytes) -> Result<u32, Refusal> {

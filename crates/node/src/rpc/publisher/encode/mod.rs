@@ -108,6 +108,7 @@ const EMPTY_PUBLISH: PublishView<'static> = PublishView {
     message_bytes_max: 0,
     create_topic: false,
     mandatory: false,
+    unmatched: None,
 };
 
 /// An operation that only uses up a sequence number. It takes the place of a request that [`encode`] has refused, so

@@ -1,0 +1,55 @@
+//! Helps the leader to check the headers of a mandatory publish, which the state machine cannot read.
+
+use super::range_set::{MessageRange, difference, union};
+use crate::op::publishes::PublishView;
+use crate::shard::{RoutingPlan, Shard};
+use quorate_types::Selector;
+
+impl Shard {
+    /// Whether a message that is published to this topic may meet a binding that compares headers.
+    pub fn may_compare_headers(&self, topic: &str) -> bool {
+        self.find_topic(topic).is_some_and(|topic| topic.forwards() || !topic.backfills.is_empty())
+    }
+
+    /// Finds the first message of a publish that reaches no subscription, although its subject matches a binding.
+    ///
+    /// `matches` says whether the message with a number matches a selector. It is called only for messages that
+    /// depend on their headers, and at most `comparisons_max` times. The messages after that count as matched.
+    pub fn first_unmatched_message(
+        &self,
+        publish: &PublishView<'_>,
+        comparisons_max: usize,
+        mut matches: impl FnMut(u32, &Selector) -> bool,
+    ) -> Option<u32> {
+        let mut steps_left = comparisons_max as u64;
+        let routing =
+            self.route_within(self.topic_names.get(publish.topic)?, publish.runs, &mut steps_left)?;
+
+        let certain = routing.topics.iter().flat_map(|reached| reached.certain_routes());
+        let certain = union(certain.map(|route| route.messages).collect());
+        let uncertain = difference(&routing.routed(), &certain);
+
+        let mut comparisons = 0;
+        let mut numbers = uncertain.iter().flat_map(|range| range.start..range.end());
+
+        numbers.find_map(|number| {
+            let number = u32::try_from(number).ok()?;
+            let is_matched = self.selectors_on_the_way(&routing, number).any(|selector| {
+                comparisons += 1;
+                comparisons > comparisons_max || matches(number, selector)
+            });
+
+            (!is_matched).then_some(number)
+        })
+    }
+
+    /// The selectors of all bindings of the topics that receive a message.
+    fn selectors_on_the_way(&self, routing: &RoutingPlan, number: u32) -> impl Iterator<Item = &Selector> {
+        let contains = move |range: &MessageRange| (range.start..range.end()).contains(&number.into());
+        let reached = routing.topics.iter().filter(move |reached| reached.received.iter().any(contains));
+
+        reached
+            .filter_map(|reached| self.topics.get(&reached.topic))
+            .flat_map(|topic| topic.bindings.values().flat_map(|selectors| selectors.keys()))
+    }
+}
