@@ -44,6 +44,8 @@ impl Proposer for SlowLeader {
         self.machine.lock().operations_within(ops, steps_max)
     }
 
+    fn check_headers(&self, _: &mut quorate_machine::Publishes, _: &quorate_types::Rope) {}
+
     fn timestamp(&self) -> Millis {
         Millis::new(1)
     }
