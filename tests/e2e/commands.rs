@@ -137,7 +137,7 @@ async fn rejected_message_stays_until_it_is_redriven(cluster: &Cluster) -> Resul
     assert_eq!(json[0]["redriven"], 1);
     let (_, consumed) = run_json(cluster, &["consume", "parcels", "--count", "1", "--reject"]).await?;
     assert_eq!((&consumed[0]["payload"], &consumed[0]["attempt"]), (&Value::from("a vase"), &Value::from(1)));
-    let (_, json) = run_json(cluster, &["discard", "parcels", "--number", "1"]).await?;
+    let (_, json) = run_json(cluster, &["discard", "parcels", "--number", "1", "--yes"]).await?;
     assert_eq!(json[0]["discarded"], 1);
     Ok(())
 }
@@ -195,7 +195,7 @@ async fn dead_letter_numbers_require_a_shard(cluster: &Cluster) -> Result<()> {
     for command in ["discard", "redrive"] {
         assert_eq!(sharded(&[command, "clicks", "--number", "0"]).await?.0, Some(2), "{command}");
     }
-    let (_, json) = sharded(&["discard", "clicks", "--number", "0", "--shard", "1"]).await?;
+    let (_, json) = sharded(&["discard", "clicks", "--number", "0", "--shard", "1", "--yes"]).await?;
     assert_eq!(json[0]["discarded"], 1);
     let (_, remaining) = sharded(&["discard", "clicks", "--dry-run"]).await?;
     assert_eq!((remaining.len(), &remaining[0]["shard"]), (1, &Value::from(0)));

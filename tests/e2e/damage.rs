@@ -253,8 +253,14 @@ async fn replica_that_differs_after_a_disk_was_rolled_back_stops_and_keeps_its_d
     cluster.nodes[0].kill().await?;
 
     let directory = cluster.nodes[0].directory.clone();
-    let rebuild = run(&["cluster", "rebuild", "--data-dir", &directory.display().to_string()]).await?;
-    ensure!(rebuild.code == Some(0), "{rebuild:?}");
+    let path = directory.display().to_string();
+    let rebuild = ["cluster", "rebuild", "--data-dir", &path, "--cancel"];
+    for (arguments, is_requested) in [(&rebuild[..4], true), (&rebuild[..], false), (&rebuild[..4], true)] {
+        let output = run(arguments).await?;
+        ensure!(output.code == Some(0), "{output:?}");
+        ensure!(directory.join("log.damaged").exists() == is_requested, "{arguments:?}");
+    }
+
     cluster.nodes[0].start()?;
     cluster.wait_ready().await?;
     cluster.wait_converged().await?;

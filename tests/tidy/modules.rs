@@ -1,4 +1,4 @@
-//! Enforces the dependency order of the folders in the crates `node` and `dashboard`. Without it, any module could import
+//! Enforces the dependency order of the folders in the crates `node`, `cli` and `dashboard`. Without it, any module could import
 //! any other, and none could be understood alone.
 
 use crate::source::{Scope, Source, Violation};
@@ -23,6 +23,7 @@ const FOLDERS: &[(&str, &[&str])] = &[
             "node",
         ],
     ),
+    ("cli", &["config", "output", "process", "connect", "prove", "commands", "app", "main.rs"]),
     ("dashboard", &["view", "monitor", "diagnosis", "visit", "pages", "actions", "server"]),
 ];
 

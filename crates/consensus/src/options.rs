@@ -23,9 +23,8 @@ pub struct ConsensusOptions {
     pub checkpoint_interval: Duration,
     /// Bytes of applied log that trigger a checkpoint. Roughly limits the replay after a restart. Default 16 MiB.
     pub checkpoint_bytes: u64,
-    /// Changed rows that trigger a checkpoint. Default 4,096. Each row takes up to two records in the store, which
-    /// needs about 4 KiB of memory per record while writing. A checkpoint is already due at 512 rows, unless the
-    /// previous one was too recent.
+    /// Changed rows that trigger a checkpoint. Default 16,384. An active topic with one subscription changes four rows,
+    /// however many messages it receives. A checkpoint is already due at 512 rows, unless the previous one was too recent.
     pub checkpoint_rows: usize,
     /// Bytes of applied log that trigger a snapshot. Default 64 MiB, the size of one log segment file. If four
     /// times the last snapshot is more, that amount applies, and [`Self::snapshot_entries`] grows by the same factor.
@@ -49,8 +48,8 @@ pub struct ConsensusOptions {
     pub transfer_timeout: Duration,
     /// Maximum bytes of log retained for a follower that is receiving a snapshot. Default 1 GiB.
     pub transfer_log_bytes: u64,
-    /// The leader merges small blocks while a group retains the blocks of at least this many entries
-    /// ([`quorate_machine::Shard::find_small_blocks`]). Default 16,384, which takes up to about 40 MB of memory.
+    /// The leader moves the payloads of small log entries into large ones while a group retains at least this many
+    /// ([`quorate_machine::Shard::movable_entries`]). Default 16,384, which takes about 4 MB of memory.
     pub merge_entries_min: u64,
     /// Settings of the channels to peers.
     pub channel: ChannelOptions,
@@ -64,7 +63,7 @@ impl Default for ConsensusOptions {
             election_timeout_max: Duration::from_millis(1_200),
             checkpoint_interval: Duration::from_secs(5),
             checkpoint_bytes: 16 << 20,
-            checkpoint_rows: 4_096,
+            checkpoint_rows: 16_384,
             snapshot_bytes: 64 << 20,
             snapshot_entries: 100_000,
             tail_bytes: 64 << 20,

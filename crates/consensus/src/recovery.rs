@@ -173,7 +173,7 @@ pub async fn copy_to_new_group(
     let last_log_id = Some(raft_log_id(last));
     let meta =
         SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, only_voter(me)) };
-    let rows = machine.image().into_iter().map(|(key, value)| Row { key, value }).collect();
+    let rows = machine.image().into_iter().map(|(key, value)| Row { key, value: value.into() }).collect();
     target.install(codec::encode_snapshot_meta(&meta), last, rows, live_blocks).await.map_err(failed)
 }
 

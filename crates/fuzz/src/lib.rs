@@ -17,7 +17,7 @@ mod target;
 pub use any::InvalidValue;
 pub use bolero;
 pub use effort::{cases, is_full_run};
-pub use memory::{count_allocations, peak_bytes};
+pub use memory::{count_allocations, freed_bytes, peak_bytes};
 pub use run::{InputStats, target_time};
 pub use source::Source;
 pub use target::{Codec, Target};

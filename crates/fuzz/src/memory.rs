@@ -70,6 +70,15 @@ pub fn peak_bytes<T>(work: impl FnOnce() -> T) -> (T, usize) {
     (result, usize::try_from(peak.saturating_sub(baseline)).unwrap_or_default())
 }
 
+/// Drops a value and returns the number of bytes that this frees.
+pub fn freed_bytes<T>(value: T) -> usize {
+    let (before, _) = ALLOCATED.get();
+    drop(value);
+    let (after, _) = ALLOCATED.get();
+
+    usize::try_from(before.saturating_sub(after)).unwrap_or_default()
+}
+
 /// Runs `work` and returns how often it allocated memory or enlarged an allocation on this thread.
 pub fn count_allocations(work: impl FnOnce()) -> usize {
     let before = ALLOCATIONS.get();

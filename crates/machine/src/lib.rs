@@ -15,6 +15,8 @@ pub mod block;
 mod codec;
 mod commands;
 mod config;
+mod context;
+mod expected;
 #[cfg(test)]
 mod fuzz;
 #[cfg(test)]
@@ -23,18 +25,21 @@ mod machine;
 mod message;
 mod op;
 mod op_error;
+mod paged;
 mod rows;
 mod sessions;
 mod shard;
+mod source_entry;
 mod system;
 mod timer_queue;
 
-pub use backup::{
-    ContentHash, EncodedRow, ExtractedEntry, NamespaceRestore, Restore, RestoreEntry, RestoreStep,
-    RestoreToken, ShardBackup, ShardHeader, SourceEntry,
-};
+pub use backup::{ExtractedEntry, ShardBackup};
 pub use codec::entry;
-pub use commands::UnsupportedVersion;
+pub use op::restore::{
+    ContentHash, EncodedRow, NamespaceRestore, Restore, RestoreEntry, RestoreStep, RestoreToken, ShardHeader,
+};
+pub use source_entry::SourceEntry;
+
 pub use config::annotations::{AnnotationChange, Annotations};
 pub use config::backlog::{BacklogLimit, WhenFull};
 pub use config::backoff::Backoff;
@@ -55,21 +60,22 @@ pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBui
 pub use op::settlement::{LeaseRange, Settlement, Verdict};
 pub use op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, ConsumerToken, DeadLetterAction,
-    DeadLetterRange, DeadLetterSource, DeleteConditions, Match, MergeSource, MergedBlock, NodeRecord, Op,
-    ProducerInstance, Publish, PublishRun, RetainedRun, RunLocation, RunRef, SeekTo, SessionOp, ShardOp,
-    Start, SystemOp,
+    DeadLetterRange, DeadLetterSource, DeleteConditions, Match, MovedBlock, MovedFragments, NodeRecord, Op,
+    ProducerInstance, Publish, PublishRun, RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp,
+    ShardOp, Start, SystemOp,
 };
 pub use op_error::{
-    Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, WrongShard,
+    Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, UnsupportedVersion,
+    WrongShard,
 };
-pub use rows::{LoadError, entry_of_block};
+pub use rows::{LoadError, is_page_row};
 pub use sessions::NodeSession;
 pub use sessions::producers::ProducerView;
 pub use shard::{
     BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, MarkView, Pause,
-    PeekPage, PeekStates, PeekedRun, PeekedState, Scan, Shard, ShardStats, SmallBlocks, SparseSearch,
-    SubscriptionState, SubscriptionStats, SubscriptionSummary, SubscriptionView, TopicBindingView,
-    TopicStats, TopicView, TraceRoute, Violation,
+    PeekPage, PeekStates, PeekedRun, PeekedState, Scan, Shard, ShardStats, SparseSearch, SubscriptionState,
+    SubscriptionStats, SubscriptionSummary, SubscriptionView, TopicBindingView, TopicStats, TopicView,
+    TraceRoute, Violation, entries_in_row,
 };
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};

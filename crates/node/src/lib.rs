@@ -26,7 +26,7 @@ pub use config::tls::{ExposureError, TlsConfig};
 pub use config::{AdvertiseConfig, Config, ConfigError, ListenConfig, TraceConfig};
 pub use environment::Environment;
 pub use environment::production::{EnvironmentError, SystemClock};
-pub use node::{Addresses, Failure, Node, RebuildError, StartError, request_rebuild};
+pub use node::{Addresses, Failure, Node, RebuildError, StartError, cancel_rebuild, request_rebuild};
 pub use quorate_consensus::ConsensusOptions;
 pub use quorate_storage::{DiskOpenError, Mirror, StorageOptions};
 pub use quorate_wire::{InProcess, TlsError};

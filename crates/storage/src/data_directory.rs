@@ -22,6 +22,8 @@ const DATA_NAMES: [&str; 8] = [
     snapshot::DIR,
     DEPARTED_GROUPS_FILE,
 ];
+/// The content of the [`DAMAGED_MARKER`] that [`request_rebuild`] writes.
+pub(crate) const REBUILD_REQUEST: &[u8] = b"an operator asked for a rebuild";
 /// The directory of the row store. The implementation of [`crate::OpenStore`] must use this name.
 pub(crate) const STORE_DIR: &str = "store";
 /// The name prefix of row stores that were moved aside.
@@ -102,7 +104,22 @@ pub async fn check_log_exists(disk: &dyn Disk) -> Result<(), OpenError> {
 /// # Errors
 /// Fails if a disk operation fails.
 pub async fn request_rebuild(disk: &dyn Disk) -> Result<()> {
-    file::replace_checked(disk, DAMAGED_MARKER, b"an operator asked for a rebuild").await
+    file::replace_checked(disk, DAMAGED_MARKER, REBUILD_REQUEST).await
+}
+
+/// Withdraws a [`request_rebuild`], and returns whether there was one. A record of real damage stays. Durable on return.
+///
+/// # Errors
+/// Fails if a disk operation fails.
+pub async fn cancel_rebuild(disk: &dyn Disk) -> Result<bool> {
+    let marker = file::read_checked(disk, DAMAGED_MARKER).await?;
+    if marker.as_deref() != Some(REBUILD_REQUEST) {
+        return Ok(false);
+    }
+
+    file::remove_if_exists(disk, DAMAGED_MARKER).await?;
+    disk.sync_dir("").await.map_err(io("syncing", "the data directory"))?;
+    Ok(true)
 }
 
 pub(crate) fn diverged_marker(group: GroupId) -> String {

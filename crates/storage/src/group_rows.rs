@@ -132,10 +132,15 @@ impl GroupRows {
         live_blocks.chain([self.metadata_change(group)]).collect()
     }
 
-    /// Reads all rows, and deletes parts that no longer belong to a row.
-    pub(crate) async fn read_rows(&mut self, store: &dyn Store, group: GroupId) -> Result<Vec<Row>> {
+    /// Reads the rows whose key `is_wanted`, and deletes parts that no longer belong to a row.
+    pub(crate) async fn read_rows(
+        &mut self,
+        store: &dyn Store,
+        group: GroupId,
+        is_wanted: fn(&[u8]) -> bool,
+    ) -> Result<Vec<Row>> {
         let damaged = damaged(group);
-        let mut rows: Vec<Row> = Vec::new();
+        let mut rows: Vec<Pair> = Vec::new();
         let (mut from, to) =
             (Key::Rows(group, self.generation).encode(), Key::Rows(group, self.generation + 1).encode());
         let (mut next_part, mut part_count, mut orphans) = (0, 0, Vec::new());
@@ -155,15 +160,16 @@ impl GroupRows {
                     if let Some(count) = u16::try_from(count).ok().filter(|count| *count > 1) {
                         part_counts.insert(row.clone(), count);
                     }
-                    rows.push(Row { key: row, value: bytes.to_vec() });
-                } else if let Some(current) =
-                    rows.last_mut().filter(|current| current.key == row && u32::from(part) < part_count)
+                    rows.pop_if(|(key, _)| !is_wanted(key));
+                    rows.push((row, bytes.to_vec()));
+                } else if let Some((_, value)) =
+                    rows.last_mut().filter(|(key, _)| *key == row && u32::from(part) < part_count)
                 {
                     if u32::from(part) != next_part || count != part_count {
                         return Err(damaged(Malformed::Length));
                     }
                     next_part += 1;
-                    current.value.extend_from_slice(bytes);
+                    value.extend_from_slice(bytes);
                 } else {
                     orphans.push((key, None));
                 }
@@ -174,7 +180,9 @@ impl GroupRows {
         if !orphans.is_empty() {
             store.apply(orphans).await?;
         }
-        Ok(rows)
+
+        rows.pop_if(|(key, _)| !is_wanted(key));
+        Ok(rows.into_iter().map(|(key, value)| Row { key, value: value.into() }).collect())
     }
 }
 

@@ -35,7 +35,9 @@ mod stats;
 mod storage;
 mod store;
 
-pub use data_directory::{check_log_exists, has_data, request_rebuild, set_aside, unused_aside_name};
+pub use data_directory::{
+    cancel_rebuild, check_log_exists, has_data, request_rebuild, set_aside, unused_aside_name,
+};
 pub use disk::{DeferredWrite, Disk, DiskFile, DiskFuture, DiskOpenError, Mirror, OsDisk, SimDisk};
 pub use envelope::Malformed;
 pub use error::{OpenError, StorageError};

@@ -3,6 +3,7 @@
 //! A *live block* is the message payloads of an applied entry that the state machine still needs. The row store lists
 //! the live blocks, and the log holds their bytes. A group's *purge point* is the last entry that Raft has purged.
 
+use crate::data_directory::REBUILD_REQUEST;
 use crate::departed_groups::{self, DepartedGroups};
 use crate::disk::Disk;
 use crate::envelope::Malformed;
@@ -103,7 +104,7 @@ impl LoadedStore {
             }
             let mut group_rows = GroupRows::load(&**store, group).await?.unwrap_or_default();
             group_rows::keep_generation(&**store, group, group_rows.generation).await?;
-            group_rows.preloaded_rows = Some(group_rows.read_rows(&**store, group).await?);
+            group_rows.preloaded_rows = Some(group_rows.read_rows(&**store, group, |_| true).await?);
             let live_blocks = group_rows::live_blocks(&**store, group).await?;
             rows_by_group.insert(group, (group_rows, live_blocks));
         }
@@ -191,6 +192,10 @@ fn reaches(id: Option<LogId>, target: Option<LogId>) -> bool {
 /// Fails if an earlier run recorded damage. This is necessary because a replay does not read every byte of the log.
 async fn check_damage_marker(disk: &dyn Disk) -> Result<()> {
     let Some(why) = file::read_checked(disk, DAMAGED_MARKER).await? else { return Ok(()) };
+    if why == REBUILD_REQUEST {
+        return Err(corrupt(DAMAGED_MARKER, 0, Malformed::RebuildRequested));
+    }
+
     tracing::warn!(why = %String::from_utf8_lossy(&why), "the previous run found damage in the log");
     Err(corrupt(DAMAGED_MARKER, 0, Malformed::Checksum))
 }

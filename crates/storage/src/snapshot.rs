@@ -26,7 +26,7 @@ pub struct Row {
     /// The key, at most 1 KiB.
     pub key: Vec<u8>,
     /// The value, of any length. The row store splits values of about 64 KiB or more into parts.
-    pub value: Vec<u8>,
+    pub value: Bytes,
 }
 
 /// The contents of a snapshot file.
@@ -161,7 +161,10 @@ fn decode_frame(snapshot: &mut StoredSnapshot, group: GroupId, frame: &Bytes) ->
         }
         ROWS => {
             while !fields.is_empty() {
-                snapshot.rows.push(Row { key: fields.bytes()?.to_vec(), value: fields.bytes()?.to_vec() });
+                snapshot.rows.push(Row {
+                    key: fields.bytes()?.to_vec(),
+                    value: Bytes::copy_from_slice(fields.bytes()?),
+                });
             }
         }
         LIVE => {
@@ -227,7 +230,7 @@ mod tests {
     const G: GroupId = GroupId::new(3);
 
     fn snapshot(index: u64) -> StoredSnapshot {
-        let row = |n: u64| Row { key: n.to_be_bytes().to_vec(), value: vec![7; 1000] };
+        let row = |n: u64| Row { key: n.to_be_bytes().to_vec(), value: vec![7; 1000].into() };
         let last = LogId { term: 2, index };
         StoredSnapshot {
             last,

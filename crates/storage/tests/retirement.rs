@@ -331,3 +331,26 @@ async fn blocks_of_abandoned_transfer_are_released_once_log_passes_them() {
         storage = host.restart(storage, &small_options()).await;
     }
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn only_a_few_segment_files_stay_open() {
+    const SEGMENTS: u64 = 400;
+    let host = Host::real();
+    let mut storage = host.start(&small_options()).await;
+    for index in 0..SEGMENTS {
+        append(&storage.group(GROUP), vec![block(1, index, 16_000)]).await.unwrap();
+    }
+
+    for _ in 0..2 {
+        for index in 0..SEGMENTS {
+            assert_eq!(storage.group(GROUP).entry(index).await.unwrap(), Some(body(1, index, 16_000)));
+        }
+
+        // The count includes the files of the tests that run at the same time.
+        let open_files = std::fs::read_dir("/proc/self/fd").unwrap().count() as u64;
+        assert!(storage.stats().segments >= SEGMENTS / 2 && open_files < SEGMENTS / 2, "{open_files} files");
+        storage = host.restart(storage, &small_options()).await;
+    }
+    storage.close().await;
+}

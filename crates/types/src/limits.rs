@@ -36,8 +36,13 @@ pub struct Limits {
     /// Maximum unsettled messages of one consumer. Default 65,535, the largest prefetch of AMQP.
     pub credit_max: u32,
     /// A replay pauses while its subscription has this many ready runs. Default 100,000. A run is one message, or
-    /// consecutive messages with the same key and options, and takes up to 600 bytes of memory.
+    /// consecutive messages with the same key and options, and takes up to 16 bytes of memory.
     pub replay_runs_max: u32,
+    /// Maximum ready runs at the head of a key-shared subscription whose keys are indexed. Default 100,000. Each takes
+    /// up to 400 bytes of memory. Runs behind this window are not delivered until it has room for them.
+    pub key_window_runs_max: u32,
+    /// Maximum runs or blocks that are packed into one row. Default 256, which is also the highest value.
+    pub page_records_max: u32,
     /// Maximum open sessions in a shard, including those of producers and nodes. Default 100,000.
     pub sessions_max: u32,
     /// Maximum open sessions of one user, or of one address if clients do not authenticate. Default 10,000.
@@ -73,6 +78,11 @@ impl Limits {
     pub const NACK_DELAY_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 }
 
+/// `usual`, unless a simulation uses small pages.
+fn records(usual: u32) -> u32 {
+    u32::try_from(crate::simulation::page_size(usual.into())).unwrap_or(usual)
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Self {
@@ -89,6 +99,8 @@ impl Default for Limits {
             consumers_max: 10_000,
             credit_max: 65_535,
             replay_runs_max: 100_000,
+            key_window_runs_max: records(100_000),
+            page_records_max: records(256),
             sessions_max: 100_000,
             sessions_per_owner_max: 10_000,
             producers_max: 10_000,

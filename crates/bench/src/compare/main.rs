@@ -11,6 +11,7 @@ mod disk;
 mod failover;
 mod faults;
 mod measure;
+mod memory;
 mod peers;
 mod plot;
 mod report;
@@ -43,6 +44,7 @@ Examples:
   compare --rounds 2 amqp
   compare --rounds 1 --brokers quorate,floor --out docs/reference backlog --bytes 5GB
   compare --rounds 1 --brokers quorate backlog --messages 5000000
+  compare --brokers quorate --out docs/reference memory
   compare --brokers quorate,jetstream-always --peers-root /opt/peers --out docs/reference failover
   compare --rounds 0 --out docs/reference    (regenerates the pages from benchmarks.json)";
 
@@ -89,6 +91,10 @@ enum Mode {
     Failover(failover::Plan),
     /// Publish a backlog, then drain it; measure rates, memory and disk usage.
     Backlog(backlog::Plan),
+    /// Measure the memory of a waiting message, the time of a restart and the memory of a backup.
+    ///
+    /// Always runs one round. With the defaults it needs 12 GB of disk space.
+    Memory(memory::Plan),
     /// Compare Quorate's AMQP port with its gRPC port and with RabbitMQ.
     ///
     /// Measures confirmed publishes at window 1,024, the memory of an idle connection, and how fast 64 connections
@@ -125,6 +131,7 @@ async fn measure(args: &Args, mode: Option<Mode>) -> Result<()> {
         }
         Some(Mode::Failover(plan)) => run_failovers(args, plan).await,
         Some(Mode::Backlog(plan)) => run_backlogs(args, plan).await,
+        Some(Mode::Memory(plan)) => run_memory(args, &plan).await,
         Some(Mode::Amqp) => run_amqp(args).await,
         _ if args.paths.against.is_some() => compare_binaries(args).await,
         _ => compare(args).await,
@@ -181,6 +188,28 @@ async fn run_backlogs(args: &Args, plan: backlog::Plan) -> Result<()> {
             }
         }
     }
+    args.report(results)
+}
+
+async fn run_memory(args: &Args, plan: &memory::Plan) -> Result<()> {
+    let mut results = Results::default();
+
+    for &broker in &args.brokers {
+        for &kind in &plan.kinds {
+            if let Some(result) =
+                unwrap_or_report(broker, memory::measure(broker, kind, plan, &args.paths).await)
+            {
+                eprintln!(
+                    "{}, {}: {:.1} bytes for each message",
+                    broker.title(),
+                    kind.title(),
+                    result.bytes_per_message()
+                );
+                results.memory.push(result);
+            }
+        }
+    }
+
     args.report(results)
 }
 

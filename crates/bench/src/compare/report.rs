@@ -69,6 +69,7 @@ pub(crate) fn tables(results: &Results) -> String {
         text += &table(heading, &brokers, rows);
     }
     text + &scenario_tables::backlogs(results)
+        + &scenario_tables::memory(results)
         + &scenario_tables::failovers(results)
         + &scenario_tables::amqp(results)
 }

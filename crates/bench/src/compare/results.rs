@@ -5,6 +5,7 @@ use crate::amqp::AmqpResult;
 use crate::backlog::BacklogResult;
 use crate::brokers::Broker;
 use crate::failover::FailoverResult;
+use crate::memory::MemoryResult;
 use anyhow::{Context, Result};
 use quorate_bench::Report;
 use serde::{Deserialize, Serialize};
@@ -101,6 +102,7 @@ pub(crate) struct Results {
     pub(crate) about: Vec<String>,
     pub(crate) measurements: Vec<Measurement>,
     pub(crate) backlogs: Vec<BacklogResult>,
+    pub(crate) memory: Vec<MemoryResult>,
     pub(crate) failovers: Vec<FailoverResult>,
     pub(crate) amqp: Vec<AmqpResult>,
 }
@@ -117,16 +119,19 @@ impl Results {
     }
 
     /// Merges in the results of a later run. A workload or backlog size that was measured again replaces the old
-    /// results of all brokers, because only numbers from the same run are comparable. Failover results are replaced per
+    /// results of all brokers, because only numbers from the same run are comparable. Failover and memory results are replaced per
     /// broker.
     pub(crate) fn merge(mut self, mut later: Self) -> Self {
         self.measurements.retain(|old| later.measurements.iter().all(|new| new.workload != old.workload));
         self.backlogs.retain(|old| later.backlogs.iter().all(|new| new.size() != old.size()));
         self.failovers.retain(|old| later.failovers.iter().all(|new| new.broker != old.broker));
+        self.memory
+            .retain(|old| later.memory.iter().all(|new| (new.broker, new.kind) != (old.broker, old.kind)));
         later.about.retain(|new| !self.about.contains(new));
         self.about.extend(later.about);
         self.measurements.extend(later.measurements);
         self.backlogs.extend(later.backlogs);
+        self.memory.extend(later.memory);
         self.failovers.extend(later.failovers);
         if !later.amqp.is_empty() {
             self.amqp = later.amqp;
@@ -139,6 +144,7 @@ impl Results {
         let mut commands = Vec::new();
         let all = self.measurements.iter().map(|m| &m.command);
         let all = all.chain(self.backlogs.iter().map(|b| &b.command));
+        let all = all.chain(self.memory.iter().map(|m| &m.command));
         let all = all.chain(self.failovers.iter().map(|f| &f.command));
         for command in all.chain(self.amqp.iter().map(|result| &result.command)) {
             if !commands.contains(&command.as_str()) {

@@ -1,4 +1,4 @@
-//! Renders the results of the backlog, failover and AMQP benchmarks as Markdown tables.
+//! Renders the results of the backlog, memory, failover and AMQP benchmarks as Markdown tables.
 //!
 //! A [`Spread`] is the median and range of a value. The *floor* is a minimal replicated log that serves as a baseline:
 //! [`Broker::Floor`] overwrites its file, and [`Broker::FloorKeeping`] lets the file grow.
@@ -7,6 +7,7 @@ use crate::amqp::AmqpResult;
 use crate::backlog::{BacklogResult, RECLAIM_TIMEOUT, reclaims_disk_space};
 use crate::brokers::Broker;
 use crate::failover::FailoverResult;
+use crate::memory::{Kind, MemoryResult};
 use crate::report::{cell, number_cell, row, table};
 use crate::results::{Results, Spread, distinct};
 
@@ -64,6 +65,49 @@ pub(crate) fn backlogs(results: &Results) -> String {
         text += &table(&heading, &brokers, rows);
     }
     text
+}
+
+/// Renders the table of the memory benchmark.
+pub(crate) fn memory(results: &Results) -> String {
+    let brokers = distinct(results.memory.iter().map(|result| result.broker));
+    let memory_row = |title: &str, kind: Kind, metric: fn(&MemoryResult) -> Option<f64>, decimals| {
+        row(title, &brokers, |broker| {
+            let result = results.memory.iter().find(|result| result.broker == broker && result.kind == kind);
+            number_cell(result.and_then(metric), decimals)
+        })
+    };
+
+    let mut rows =
+        vec![memory_row("waiting messages at the end", Kind::Plain, |m| Some(m.messages as f64), 0)];
+    for kind in distinct(results.memory.iter().map(|result| result.kind)) {
+        let title = kind.title();
+        rows.push(memory_row(
+            &format!("{title}: bytes for each message"),
+            kind,
+            |m| Some(m.bytes_per_message()),
+            1,
+        ));
+        rows.push(memory_row(
+            &format!("{title}: memory of a node, MB"),
+            kind,
+            |m| Some(m.last_bytes / 1e6),
+            0,
+        ));
+    }
+    rows.push(memory_row(
+        "restart with 100 queues: longer than when empty, s",
+        Kind::Alternating,
+        |m| m.restart_seconds,
+        2,
+    ));
+    rows.push(memory_row(
+        "backup of the key-shared queue: added memory, percent",
+        Kind::KeyShared,
+        |m| m.backup_percent,
+        0,
+    ));
+
+    table("Memory of waiting messages of 256 bytes", &brokers, rows)
 }
 
 const FAILOVER_ROWS: [FailoverRow; 7] = [

@@ -1,6 +1,6 @@
 //! The options and the output for the annotations of topics and subscriptions.
 
-use crate::terminal::escape_line;
+use crate::output::terminal::escape_line;
 use clap::Args;
 use std::collections::BTreeMap;
 

@@ -1,12 +1,12 @@
 //! `quorate backup`: writes a copy of namespaces to a file or to standard output.
 
 use super::restore::verify;
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
-use crate::input;
+use crate::connect::clients::ClientArgs;
 use crate::output::Output;
-use crate::partial_file::{partial_path, sync_and_rename};
-use crate::terminal;
+use crate::output::failure::Failure;
+use crate::output::terminal;
+use crate::process::input;
+use crate::process::partial_file::{partial_path, sync_and_rename};
 use clap::Args;
 use futures::TryFutureExt;
 use quorate_client::{

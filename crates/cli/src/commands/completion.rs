@@ -1,9 +1,8 @@
 //! `quorate completion`: prints a tab completion script for a shell.
 
-use crate::args::Cli;
-use crate::failure::Failure;
 use crate::output::Output;
-use clap::{Args, CommandFactory};
+use crate::output::failure::Failure;
+use clap::{Args, Command};
 use clap_complete::Shell;
 
 const EXAMPLES: &str = "\
@@ -19,9 +18,10 @@ pub(crate) struct CompletionArgs {
     shell: Shell,
 }
 
-pub(crate) fn run(args: &CompletionArgs, output: Output) -> Result<(), Failure> {
+/// `command` describes the whole command line.
+pub(crate) fn run(args: &CompletionArgs, mut command: Command, output: Output) -> Result<(), Failure> {
     // clap_complete panics if a write fails, so it writes to memory.
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "quorate", &mut script);
+    clap_complete::generate(args.shell, &mut command, "quorate", &mut script);
     output.bytes(&script)
 }

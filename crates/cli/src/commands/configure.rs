@@ -1,7 +1,7 @@
 //! Shared by `topic configure` and `subscription configure`: options that accept `none`, and the confirmation of a
 //! change that deletes messages.
 
-use crate::failure::Failure;
+use crate::output::failure::Failure;
 use crate::output::{Output, counted};
 use clap::Args;
 use quorate_client::{CallError, ConfigureMode, Reason, Refusal, v1};

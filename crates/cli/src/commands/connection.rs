@@ -1,8 +1,8 @@
 //! `quorate connection`: lists and closes client connections.
 
 use super::time;
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
 use crate::output::{Column, Output};
 use clap::Subcommand;
 use quorate_client::{CallError, Client, v1};

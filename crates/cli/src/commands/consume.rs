@@ -1,11 +1,11 @@
 //! `quorate consume`: prints the messages of a subscription and settles (acks, nacks or rejects) each one.
 
-use crate::clients::{ClientArgs, clients_by_shard};
-use crate::failure::Failure;
-use crate::message_text::{message_document, message_line, raw_line};
+use crate::connect::clients::{ClientArgs, clients_by_shard};
+use crate::connect::peeker::{PAGE_MESSAGES_MAX, Peeker};
 use crate::output::Output;
-use crate::peeker::{PAGE_MESSAGES_MAX, Peeker};
-use crate::signals::Signals;
+use crate::output::failure::Failure;
+use crate::output::message_text::{message_document, message_line, raw_line};
+use crate::process::signals::Signals;
 use clap::Args;
 use quorate_client::{
     CallError, Consumer, ConsumerOptions, Delivery, Message, PeekOptions, SettleFuture, StoredMessage, v1,

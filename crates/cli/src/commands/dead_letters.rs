@@ -6,10 +6,10 @@
 //! locally.
 
 use super::time;
-use crate::clients::{ClientArgs, clients_by_shard};
-use crate::failure::Failure;
+use crate::connect::clients::{ClientArgs, clients_by_shard};
+use crate::connect::peeker::Peeker;
+use crate::output::failure::Failure;
 use crate::output::{Output, counted};
-use crate::peeker::Peeker;
 use clap::Args;
 use quorate_client::{Client, PeekOptions, PeekedMessage, PeekedState, RedriveResult, v1};
 use quorate_types::{Filter, Millis};
@@ -33,9 +33,9 @@ Examples:
 const DISCARD_EXAMPLES: &str = "\
 Examples:
   quorate discard packing --reason rejected --dry-run     show what would be deleted
-  quorate discard packing --number 17
-  quorate discard packing                                 delete all dead letters
-  quorate discard failed --queued                         failed is bound to the dead-letter topic of packing";
+  quorate discard packing --number 17 --yes
+  quorate discard packing --yes                           delete all dead letters
+  quorate discard failed --queued --yes                   failed is bound to the dead-letter topic of packing";
 
 #[derive(Args, Debug)]
 #[command(after_help = REDRIVE_EXAMPLES)]
@@ -59,6 +59,9 @@ pub(crate) struct DiscardArgs {
     /// SUBSCRIPTION is a subscription of the dead-letter topic. Messages that are leased to consumers are not deleted.
     #[arg(long)]
     queued: bool,
+    /// Delete the dead letters, instead of only counting them.
+    #[arg(long, conflicts_with = "dry_run")]
+    yes: bool,
 }
 
 /// The options that select dead letters.
@@ -117,8 +120,20 @@ impl Selection {
             && self.subject.as_ref().is_none_or(|filter| filter.matches(&dead_letter.stored.message.subject))
     }
 
+    /// Counts the selected dead letters on all shards.
+    async fn count(&self, action: Action, output: Output) -> Result<u64, Failure> {
+        let client = self.client.connect().await?;
+        let limit = self.limit.unwrap_or(u64::MAX);
+
+        let mut count = 0;
+        for (shard, client) in clients_by_shard(&client).await? {
+            let selected = self.select(action, (shard, &client), limit - count, output).await?;
+            count += selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
+        }
+        Ok(count)
+    }
+
     /// Returns the numbers of up to `limit` selected dead letters on one shard. In a dry run, also prints each of them.
-    /// If no option needs the messages, returns the ranges of `--number` without reading any message.
     async fn select(
         &self,
         action: Action,
@@ -126,9 +141,6 @@ impl Selection {
         limit: u64,
         output: Output,
     ) -> Result<Vec<v1::DeadLetterRange>, Failure> {
-        if !self.needs_messages() {
-            return Ok(merge_ranges(self.number.clone()));
-        }
         let (mut selected, mut count) = (Vec::new(), 0);
         let position = self.number.iter().map(|(first, _)| *first).min().unwrap_or(0);
         let last = self.number.iter().map(|(_, last)| *last).max().unwrap_or(u64::MAX);
@@ -255,6 +267,13 @@ pub(crate) async fn redrive(args: RedriveArgs, output: Output) -> Result<(), Fai
 pub(crate) async fn discard(args: DiscardArgs, output: Output) -> Result<(), Failure> {
     let name = &args.selection.subscription;
     let action = if args.queued { Action::DiscardQueued } else { Action::Discard };
+    if !args.yes && !args.selection.dry_run {
+        let selected = counted(args.selection.count(action, output).await?, "dead letter");
+        return Err(Failure::Usage(format!(
+            "this would delete {selected} from {name}: add --yes to delete them"
+        )));
+    }
+
     let result = apply_to_selection(&args.selection, action, output).await?;
     let Some(RedriveResult { messages, .. }) = result else { return Ok(()) };
     let mut text = format!("deleted {} from {name}", counted(messages, "dead letter"));
@@ -284,7 +303,11 @@ async fn apply_to_selection(
         )));
     }
     for (shard, client) in shards {
-        let selected = selection.select(action, (shard, &client), remaining, output).await?;
+        let selected = if selection.needs_messages() {
+            selection.select(action, (shard, &client), remaining, output).await?
+        } else {
+            merge_ranges(selection.number.clone())
+        };
         if selection.limit.is_some() {
             remaining -= selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
         }

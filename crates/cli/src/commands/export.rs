@@ -1,15 +1,17 @@
 //! `quorate export`: writes the messages of a topic or subscription as JSON lines.
 
-use crate::clients::{ClientArgs, clients_by_shard};
-use crate::failure::Failure;
-use crate::json_line;
+use super::copies::{TopicTtls, without_ended_ttl};
+use crate::connect::clients::{ClientArgs, clients_by_shard};
+use crate::connect::peeker::Peeker;
+use crate::output::failure::Failure;
+use crate::output::json_line;
+use crate::output::terminal;
 use crate::output::{Output, counted, write_failure};
-use crate::peeker::Peeker;
-use crate::terminal;
 use clap::Args;
 use quorate_client::syntax;
 use quorate_client::{Client, PeekOptions, ReadFrom, ReadOptions, StoredMessage};
-use quorate_types::Millis;
+use quorate_node::SystemClock;
+use quorate_types::{Clock, Millis};
 use serde_json::json;
 use std::io::IsTerminal;
 use std::os::fd::AsFd;
@@ -90,7 +92,9 @@ async fn export_topic(
     let options = ReadOptions { from, limit: args.limit, linearizable: true, key: None };
     let mut reader = client.read(topic, options);
     let mut next_offset = None;
-    while let Some(stored) = reader.next().await.transpose()? {
+    let mut ttls = TopicTtls::new(client);
+    while let Some(mut stored) = reader.next().await.transpose()? {
+        stored.message = ttls.apply(topic, stored.message).await;
         next_offset = Some(stored.offset + 1);
         out.write(topic, stored).await?;
     }
@@ -104,13 +108,17 @@ async fn export_subscription(
     out: &mut Destination,
 ) -> Result<(), Failure> {
     let limit = args.limit.unwrap_or(u64::MAX);
+    let mut ttls = TopicTtls::new(client);
     for (_, client) in clients_by_shard(client).await? {
         let options = PeekOptions { linearizable: true, ..PeekOptions::default() };
         let mut peeker = Peeker::new(client, name, options, limit);
         while out.messages < limit
             && let Some(peeked) = peeker.next().await?
         {
-            out.write(&peeked.topic, peeked.stored).await?;
+            let mut stored = peeked.stored;
+            let message = ttls.apply(&peeked.topic, stored.message).await;
+            stored.message = without_ended_ttl(message, stored.timestamp, SystemClock.now());
+            out.write(&peeked.topic, stored).await?;
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! `quorate health`: queries a node's HTTP health endpoint, for containers that have neither a shell nor curl.
 
-use crate::failure::Failure;
 use crate::output::Output;
+use crate::output::failure::Failure;
 use clap::Args;
 use quorate_client::syntax;
 use quorate_processes::http_get;

@@ -4,13 +4,13 @@
 //! assigns the same numbers, so the cluster recognizes the lines that it has already stored. A refused line keeps its
 //! number, so a repeated import continues with that line.
 
-use super::publish::not_stored;
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
-use crate::input;
-use crate::json_line::{self, LINE_BYTES_MAX};
-use crate::line_ranges::LineRanges;
+use super::publish::{not_stored, storing_depends_on_headers};
+use crate::connect::clients::ClientArgs;
 use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::output::json_line::{self, LINE_BYTES_MAX};
+use crate::output::line_ranges::LineRanges;
+use crate::process::input;
 use clap::Args;
 use quorate_client::{
     Client, Confirmation, Message, Producer, ProducerOptions, PublishError, Sequenced, Shards,
@@ -181,7 +181,8 @@ impl<'a> Importer<'a> {
             let client =
                 if self.shards.is_sharded() { self.client.on_shard(shard) } else { self.client.clone() };
             let (timeout, expiry) = (self.args.client.timeout, self.args.expiry);
-            let options = ProducerOptions { timeout, expiry, ..ProducerOptions::default() };
+            let mandatory = storing_depends_on_headers(&client, &self.args.topic).await;
+            let options = ProducerOptions { timeout, expiry, mandatory, ..ProducerOptions::default() };
             self.producers.insert(shard, (client.producer(&self.args.producer, options).await?, 1));
         }
         let is_new = self.producers.get(&shard).is_some_and(|(p, next)| *next > p.last_sequence());

@@ -5,11 +5,11 @@
 
 use super::choices::{Choices, one_of, word_for};
 use super::time;
-use crate::clients::clients_by_shard;
-use crate::failure::Failure;
-use crate::message_text::{message_document, message_line};
+use crate::connect::clients::clients_by_shard;
+use crate::connect::peeker::Peeker;
 use crate::output::Output;
-use crate::peeker::Peeker;
+use crate::output::failure::Failure;
+use crate::output::message_text::{message_document, message_line};
 use clap::Args;
 use quorate_client::{Client, MessageTrace, PeekOptions, PeekedMessage, PeekedState, TraceRoute, v1};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! The commands of the binary, which `crate::run` dispatches to. Most modules hold the arguments of one command and its
+//! The commands of the binary, which `crate::app::run` dispatches to. Most modules hold the arguments of one command and its
 //! `run` function. `choices`, `configure` and `time` are shared helpers, and `inspect` implements `subscription peek`
 //! and `topic trace`.
 
@@ -11,6 +11,7 @@ pub(crate) mod completion;
 mod configure;
 pub(crate) mod connection;
 pub(crate) mod consume;
+mod copies;
 pub(crate) mod dead_letters;
 pub(crate) mod dev;
 pub(crate) mod export;

@@ -4,10 +4,11 @@
 //! unsettled until it exits, so that the command does not receive it repeatedly.
 
 use super::consume::credit_for;
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
+use super::copies::{TopicTtls, without_ended_ttl};
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
 use crate::output::{Output, counted};
-use crate::signals::Signals;
+use crate::process::signals::Signals;
 use bytes::Bytes;
 use clap::Args;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -110,7 +111,7 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
     };
     let publisher = client.publisher(PublisherOptions::default());
     let mut stats = MoveStats::default();
-    let moving = move_messages(&args, &mut consumer, &publisher, &mut stats);
+    let moving = move_messages(&args, &mut consumer, &publisher, TopicTtls::new(&client), &mut stats);
     let result = signals.cancel_on_signal(moving).await.unwrap_or(Ok(()));
     signals.exit_on_next();
     // Wait for the commits that were already sent. Closing the consumer then requeues all other messages.
@@ -152,6 +153,7 @@ async fn move_messages(
     args: &MoveArgs,
     consumer: &mut Consumer,
     publisher: &Publisher,
+    mut ttls: TopicTtls,
     stats: &mut MoveStats,
 ) -> Result<(), Failure> {
     let mut committing = FuturesUnordered::new();
@@ -181,6 +183,7 @@ async fn move_messages(
                 accepted_count += 1;
                 idle_since = Instant::now();
                 let message = strip_dead_letter_headers(&delivery.message, &args.topic);
+                let message = ttls.apply(&delivery.topic, message).await;
                 let message = with_original_times(message, delivery.timestamp, SystemClock.now());
                 let commit = Commit::new().ack(&delivery).publish(&args.topic, message).must_store();
                 let sent = publisher.send_commit(commit).await;
@@ -207,11 +210,9 @@ fn strip_dead_letter_headers(message: &Message, target_topic: &str) -> Message {
     message
 }
 
-/// Makes the copy become due and expire together with the original. A message that is delivered after its expiry, such as a
-/// dead letter, has no time to live any more, so its copy has none either.
+/// Makes the copy become due and expire together with the original.
 fn with_original_times(message: Message, stored_at: Millis, now: Millis) -> Message {
-    let copy = message.copy_of_stored(stored_at);
-    if copy.deliver_at.after(copy.ttl) <= now { copy.ttl(Duration::ZERO) } else { copy }
+    without_ended_ttl(message.copy_of_stored(stored_at), stored_at, now)
 }
 
 /// Records the outcome of a commit. Returns true if the message was moved.

@@ -1,7 +1,7 @@
 //! `quorate namespace`: creates, lists and deletes namespaces.
 
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
 use crate::output::{Column, Output};
 use clap::Subcommand;
 use quorate_client::v1;

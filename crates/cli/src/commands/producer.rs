@@ -1,8 +1,8 @@
 //! `quorate producer`: lists, shows and deletes producers, which are named publishers with sequence numbers.
 
 use super::time;
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
 use crate::output::{Column, Output};
 use clap::Subcommand;
 use quorate_client::v1;

@@ -1,8 +1,8 @@
 //! `quorate profile`: lists the saved connection settings.
 
-use crate::failure::Failure;
+use crate::connect::profiles::{Profile, Profiles};
+use crate::output::failure::Failure;
 use crate::output::{Output, table};
-use crate::profiles::{Profile, Profiles};
 use clap::Subcommand;
 use serde_json::json;
 

@@ -1,11 +1,11 @@
 //! `quorate prove`: checks the delivery guarantees under load and faults. The test itself is in [`crate::prove`].
 
-use crate::access::{AccessArgs, ClusterTarget};
-use crate::failure::Failure;
+use crate::connect::access::{AccessArgs, ClusterTarget};
 use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::process::signals::Signals;
+use crate::process::temp_cluster::TempCluster;
 use crate::prove::{Nemesis, Report, Trial, TrialOptions};
-use crate::signals::Signals;
-use crate::temp_cluster::TempCluster;
 use clap::Args;
 use quorate_client::OsEntropy;
 use quorate_types::Entropy;

@@ -1,7 +1,7 @@
 //! `quorate quota`: sets, lists and deletes the limits on the publish rate and streams of a namespace or user.
 
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
 use crate::output::{Column, Output};
 use clap::{Args, Subcommand};
 use quorate_client::v1::{self, quota::Scope};

@@ -1,9 +1,9 @@
 //! `quorate read`: prints the retained messages of a topic without consuming them.
 
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
-use crate::message_text::{message_document, message_line, raw_line};
+use crate::connect::clients::ClientArgs;
 use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::output::message_text::{message_document, message_line, raw_line};
 use clap::Args;
 use quorate_client::syntax;
 use quorate_client::{ReadFrom, ReadOptions};

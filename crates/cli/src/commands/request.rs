@@ -1,9 +1,9 @@
 //! `quorate request`: publishes a message and prints the consumer's reply.
 
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
-use crate::message_text::{content_document, raw_line};
+use crate::connect::clients::ClientArgs;
 use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::output::message_text::{content_document, raw_line};
 use clap::Args;
 use quorate_client::Message;
 

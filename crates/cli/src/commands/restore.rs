@@ -1,10 +1,10 @@
 //! `quorate restore`: restores namespaces from a backup, optionally under new names.
 
 use super::backup::shard_lines;
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
-use crate::input;
+use crate::connect::clients::ClientArgs;
 use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::process::input;
 use clap::Args;
 use quorate_client::{BackupItem, BackupReader, FormatError, NamespaceSummary, RestoreError};
 use quorate_node::BackupCheck;

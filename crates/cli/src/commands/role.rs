@@ -1,8 +1,8 @@
 //! `quorate role`: manages roles. A role is a named list of grants, each of which gives permissions on the topics and
 //! subscriptions that match a filter or a regular expression.
 
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
 use crate::output::{Column, Output};
 use clap::Subcommand;
 use quorate_client::{Reason, Refusal, v1};

@@ -1,10 +1,10 @@
 //! `quorate serve`: loads the configuration and runs one node until it is stopped or fails.
 
 use crate::config::{RawSettings, Settings, read};
-use crate::failure::Failure;
 use crate::output::Output;
-use crate::run::block_on;
-use crate::signals::Signals;
+use crate::output::failure::Failure;
+use crate::process::runtime::block_on;
+use crate::process::signals::Signals;
 use clap::Args;
 use quorate_node::{Environment, Node};
 use std::path::PathBuf;
@@ -44,10 +44,6 @@ pub(crate) struct ServeArgs {
 }
 
 pub(crate) fn run(args: ServeArgs, output: Output) -> Result<(), Failure> {
-    let variables = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
-    for name in crate::environment::unknown_variables(variables) {
-        output.note(format!("warning: ignoring the unknown variable {name}; see `quorate serve --help`"));
-    }
     let file = args.config.as_deref().map(read).transpose()?.unwrap_or_default();
     let settings = Settings::resolve(args.settings.or(file))?;
     if args.print_config {
@@ -55,7 +51,7 @@ pub(crate) fn run(args: ServeArgs, output: Output) -> Result<(), Failure> {
     }
     // Check this before any file is created or port is opened.
     settings.node.check_exposure()?;
-    crate::logging::install(&settings.log, settings.node.node.get())?;
+    crate::process::logging::install(&settings.log, settings.node.node.get())?;
     block_on(settings.worker_threads, serve(settings, args.exit_with_parent))
 }
 

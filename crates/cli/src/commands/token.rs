@@ -1,9 +1,9 @@
 //! `quorate token`: creates Ed25519 signing keys, and signs and decodes JSON Web Tokens. Works without a cluster.
 
 use super::time;
-use crate::failure::Failure;
 use crate::output::Output;
-use crate::secrets;
+use crate::output::failure::Failure;
+use crate::process::secrets;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use clap::{Args, Subcommand};

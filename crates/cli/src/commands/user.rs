@@ -1,10 +1,10 @@
 //! `quorate user`: manages users, their passwords and their roles.
 
 use super::role::{format_grant, grant_document};
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
 use crate::output::{Column, Output};
-use crate::secrets;
+use crate::process::secrets;
 use clap::{Args, Subcommand};
 use quorate_client::{Client, v1};
 use serde_json::{Value, json};

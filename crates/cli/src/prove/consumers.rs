@@ -4,8 +4,9 @@
 use super::checker::ObservedDelivery;
 use super::exclusive::ExclusivityCheck;
 use super::history::History;
-use super::payload::{MessageId, SplitMix64};
+use super::payload::MessageId;
 use super::trial::Trial;
+use crate::process::random::SplitMix64;
 use quorate_client::{Client, Consumer, ConsumerOptions, SettleFuture};
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,9 +6,9 @@
 //! messages in order.
 
 use super::trial::Trial;
-use crate::access::ClusterTarget;
-use crate::clients::client_starting_at;
-use crate::failure::Failure;
+use crate::connect::access::ClusterTarget;
+use crate::connect::clients::client_starting_at;
+use crate::output::failure::Failure;
 use quorate_client::{CallError, Client, ReadFrom, ReadOptions};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

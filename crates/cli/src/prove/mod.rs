@@ -21,6 +21,6 @@ mod verdict;
 mod workers;
 
 pub(crate) use nemesis::Nemesis;
-pub(crate) use payload::SplitMix64;
+
 pub(crate) use report::Report;
 pub(crate) use trial::{Trial, TrialOptions};

@@ -4,7 +4,7 @@
 //! killed at once.
 
 use super::faults::{Fault, FaultPlan};
-use crate::failure::Failure;
+use crate::output::failure::Failure;
 use quorate_processes::{LocalCluster, ProcessError};
 use serde::Serialize;
 use std::fs::File;

@@ -1,6 +1,7 @@
 //! The payloads of a trial (one run of `quorate prove`). Each contains the id of its message, followed by pseudo-random
 //! bytes derived from that id, so that any corruption is detected.
 
+use crate::process::random::SplitMix64;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Identifies the payload format. A new format needs a new number.
@@ -54,38 +55,6 @@ impl MessageId {
         let id = Self { publisher: fields.get_u32_le(), sequence: fields.get_u64_le() };
         let expected = id.payload(trial_id, length);
         (expected == payload).then_some(id)
-    }
-}
-
-/// The SplitMix64 generator (Steele, Lea, Flood 2014).
-///
-/// A printed seed must give the same numbers in every version of Quorate. Library generators do not guarantee that.
-#[derive(Clone, Debug)]
-pub(crate) struct SplitMix64(u64);
-
-impl SplitMix64 {
-    /// Creates a generator from a seed.
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    /// Returns the next 64 random bits.
-    pub(crate) fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    /// Returns a number in `0..bound`, or 0 if `bound` is 0. The modulo bias is negligible for small bounds.
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.next_u64() % bound.max(1)
-    }
-
-    /// Returns a number in `low..=high`.
-    pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
-        low + self.below(high.saturating_sub(low) + 1)
     }
 }
 

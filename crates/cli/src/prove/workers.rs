@@ -1,10 +1,10 @@
 //! The workers of `quorate prove --exactly-once`: `quorate move` processes that are killed at random while they move
 //! messages.
 
-use super::payload::SplitMix64;
 use super::trial::Trial;
-use crate::failure::Failure;
-use crate::temp_cluster::current_binary;
+use crate::output::failure::Failure;
+use crate::process::random::SplitMix64;
+use crate::process::temp_cluster::current_binary;
 use quorate_processes::{Command, Process, ProcessError};
 use std::path::Path;
 use std::time::Duration;

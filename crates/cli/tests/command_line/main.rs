@@ -6,6 +6,7 @@ mod help;
 mod messages;
 mod profiles;
 mod signals;
+mod silent_loss;
 #[cfg(target_os = "linux")]
 mod terminal;
 

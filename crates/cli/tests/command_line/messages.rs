@@ -108,7 +108,7 @@ fn pause_holds_messages_and_purge_and_discard_delete_only_selected_ones() {
     dev.run("subscription resume packing");
     assert!(!dev.run("subscription describe packing").contains("paused"));
     dev.run("consume packing --reject --count 2");
-    assert_eq!(dev.run("discard repair --queued --number 0"), "deleted 1 dead letter from repair\n");
+    assert_eq!(dev.run("discard repair --queued --number 0 --yes"), "deleted 1 dead letter from repair\n");
     assert_eq!(dev.run("consume repair --count 1 --raw"), "d\n");
 }
 

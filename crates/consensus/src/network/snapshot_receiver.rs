@@ -8,8 +8,9 @@
 use crate::codec::{self, DecodeError};
 use crate::group::Group;
 use crate::registry::RegistryState;
-use crate::replica::{BlockDropGuard, Image};
+use crate::replica::{BlockDropGuard, Image, live_blocks_of};
 use crate::type_config::{Raft, SnapshotMeta, Vote, log_id};
+use bytes::Bytes;
 use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::LogId;
 use quorate_wire::peer::snapshot_frame::Frame;
@@ -191,7 +192,11 @@ async fn receive_and_install(
         match frame.and_then(|frame| frame.frame).ok_or(ReceiveError::Ended)? {
             Frame::Rows(chunk) => {
                 let received = chunk.rows.into_iter();
-                rows.extend(received.map(|row| Row { key: row.key.into(), value: row.value.into() }));
+                // The state keeps some values, and a part of the frame would keep the whole frame in memory.
+                rows.extend(
+                    received
+                        .map(|row| Row { key: row.key.into(), value: Bytes::copy_from_slice(&row.value) }),
+                );
             }
             Frame::Block(block) => {
                 let id = LogId { term: block.term, index: block.index };
@@ -207,25 +212,28 @@ async fn receive_and_install(
             Frame::Header(_) => return Err(ReceiveError::Incomplete("a second header")),
         }
     };
-    check_complete(storage, &end, rows.len() as u64, blocks)?;
-    target.install(vote, meta, rows, end.live).await
+
+    let live_blocks = live_blocks_of(&rows);
+    check_complete(storage, end, SnapshotEnd { rows: rows.len() as u64, blocks }, &live_blocks)?;
+
+    target.install(vote, meta, rows, live_blocks).await
 }
 
 /// Checks that all rows and blocks that the sender counted have arrived, and that every live block is stored.
 fn check_complete(
     storage: &GroupStorage,
-    end: &SnapshotEnd,
-    rows: u64,
-    blocks: u64,
+    sent: SnapshotEnd,
+    received: SnapshotEnd,
+    live_blocks: &[u64],
 ) -> Result<(), ReceiveError> {
-    if end.rows != rows {
+    if sent.rows != received.rows {
         return Err(ReceiveError::Incomplete("rows are missing"));
     }
-    if end.blocks != blocks {
+    if sent.blocks != received.blocks {
         return Err(ReceiveError::Incomplete("blocks are missing"));
     }
     let held: BTreeSet<u64> = storage.held_blocks(u64::MAX).into_iter().map(|(index, _)| index).collect();
-    if end.live.iter().any(|index| !held.contains(index)) {
+    if live_blocks.iter().any(|index| !held.contains(index)) {
         return Err(ReceiveError::Incomplete("a live block is not stored on this node"));
     }
     Ok(())

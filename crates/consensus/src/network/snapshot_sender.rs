@@ -105,7 +105,7 @@ async fn transfer(
         sender.send(Frame::Rows(chunk)).await?;
     }
     let blocks = sender.send_blocks(image, &peer_blocks).await?;
-    sender.send(Frame::End(SnapshotEnd { rows, blocks, live: image.live_blocks.clone() })).await?;
+    sender.send(Frame::End(SnapshotEnd { rows, blocks })).await?;
     // No idle timeout here: the receiver installs the snapshot in one durable write, which is slow for a large one.
     let peer_vote = match next_reply(&mut replies).await? {
         Reply::Installed(vote) => codec::decode_vote(vote)?,
@@ -130,7 +130,7 @@ fn chunks(image: &Image) -> impl Iterator<Item = SnapshotRows> {
         let mut bytes = 0;
         while let Some(row) = rows.next_if(|_| bytes < FRAME_ROW_BYTES) {
             bytes += row.key.len() + row.value.len();
-            chunk.rows.push(Row { key: row.key.clone().into(), value: row.value.clone().into() });
+            chunk.rows.push(Row { key: row.key.clone().into(), value: row.value.clone() });
         }
         Some(chunk)
     })

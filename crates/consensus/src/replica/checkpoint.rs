@@ -6,6 +6,7 @@
 use super::{Image, Replica, State};
 use crate::codec;
 use crate::options::ConsensusOptions;
+use quorate_machine::Machine;
 use quorate_storage::{Checkpoint, StorageError};
 use quorate_types::NodeId;
 use std::sync::Arc;
@@ -40,24 +41,33 @@ impl Replica {
     /// # Errors
     /// When storage fails, or a panic has left the state half-changed: the node must stop.
     pub(crate) async fn checkpoint(&self) -> Result<(), StorageError> {
-        self.write_changes().await.map(drop)
+        self.write_changes(|_| ()).await.map(drop)
     }
 
-    /// Writes a checkpoint. No other checkpoint is written until the returned guard is dropped.
+    /// Writes a checkpoint. No other checkpoint is written until the returned guard is dropped. Also returns the result of
+    /// `inspect`, which is called with exactly the state that the checkpoint stores.
     ///
     /// Cancel-safe: a task holds the lock until the changes are durable. Otherwise the next caller could read the store without
     /// them, or overtake them with a newer checkpoint, and they would be lost.
-    pub(super) async fn write_changes(&self) -> Result<OwnedMutexGuard<()>, StorageError> {
+    pub(super) async fn write_changes<T>(
+        &self,
+        inspect: impl FnOnce(&Machine) -> T,
+    ) -> Result<(OwnedMutexGuard<()>, T), StorageError> {
         let write_guard = Arc::clone(&self.write_lock).lock_owned().await;
         let started = Instant::now();
-        let Some(checkpoint) = self.lock_unpoisoned()?.take_checkpoint(started) else {
-            return Ok(write_guard);
+
+        let (checkpoint, inspected) = {
+            let mut state = self.lock_unpoisoned()?;
+            (state.take_checkpoint(started), inspect(&state.machine))
         };
+        let Some(checkpoint) = checkpoint else { return Ok((write_guard, inspected)) };
+
         let storage = self.storage.clone();
         let write = tokio::spawn(async move { storage.checkpoint(checkpoint).await.map(|()| write_guard) });
         let write_guard = write.await.unwrap_or(Err(StorageError::Closed))?;
         self.lock().checkpoint_duration = started.elapsed();
-        Ok(write_guard)
+
+        Ok((write_guard, inspected))
     }
 
     /// Returns when the checkpoint interval expires, or `None` if nothing has changed.
@@ -70,9 +80,10 @@ impl Replica {
         let state = self.lock();
         let Some(since) = state.dirty_since else { return false };
         let (age, rows) = (since.elapsed(), state.machine.changed_row_count());
+        let has_paused = age >= state.checkpoint_duration * EARLY_CHECKPOINT_PAUSE_FACTOR;
+
         age >= options.checkpoint_interval
-            || (rows >= EARLY_CHECKPOINT_ROWS
-                && age >= state.checkpoint_duration * EARLY_CHECKPOINT_PAUSE_FACTOR)
+            || (rows >= EARLY_CHECKPOINT_ROWS && has_paused)
             || state.bytes_since_checkpoint >= options.checkpoint_bytes
             || rows >= options.checkpoint_rows
     }

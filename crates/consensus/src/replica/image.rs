@@ -1,7 +1,8 @@
 //! Images: the complete state of a replica as of one entry, for snapshot files, transfers to followers and backups.
 //!
 //! An image is read from the row store right after a checkpoint, so the replica is blocked only while the checkpoint
-//! collects the changed rows. Encoding the image from memory would block it for a time that grows with the state.
+//! collects the changed rows. Encoding the image from memory would block it for a time that grows with the state. The
+//! pages of a backlog are the exception: the replica keeps them encoded, and the image shares their memory.
 //!
 //! The rows reference *blocks*: the message payloads of log entries. An image that is being sent or backed up *pins*
 //! its blocks, so that they stay on disk.
@@ -9,7 +10,8 @@
 use super::{Replica, State};
 use crate::codec;
 use crate::type_config::{SnapshotMeta, log_id};
-use quorate_machine::{LoadError, Machine, entry_of_block};
+use bytes::Bytes;
+use quorate_machine::{LoadError, Machine, entries_in_row, is_page_row};
 use quorate_storage::{Recovered, Row};
 use quorate_types::{GroupId, LogId, simulation};
 use std::io;
@@ -24,9 +26,6 @@ const IMAGE_REUSE_WINDOW: Duration = Duration::from_secs(30);
 
 /// Maximum time for which blocks are retained for a backup, so that a stalled backup cannot fill the disk.
 const BACKUP_RETENTION_MAX: Duration = Duration::from_secs(24 * 3600);
-
-/// Number of rows scanned between two yields to the scheduler.
-const YIELD_ROWS: usize = 1_000;
 
 /// The state of a group as of one entry, for a backup. Its blocks are retained while it is alive, for up to a day.
 ///
@@ -43,7 +42,7 @@ impl FrozenState {
     /// # Errors
     /// [`LoadError`] if the rows are inconsistent, which would be a bug.
     pub fn machine(&self) -> Result<Machine, LoadError> {
-        self.image.machine(self.group)
+        Machine::load_own(self.group, self.image.keys_and_values())
     }
 }
 
@@ -68,7 +67,11 @@ impl Image {
 
     /// Loads a state machine from the rows.
     pub(super) fn machine(&self, group: GroupId) -> Result<Machine, LoadError> {
-        Machine::load(group, self.rows.iter().map(|row| (row.key.clone(), row.value.clone())))
+        Machine::load(group, self.keys_and_values())
+    }
+
+    fn keys_and_values(&self) -> impl Iterator<Item = (Vec<u8>, Bytes)> {
+        self.rows.iter().map(|row| (row.key.clone(), row.value.clone()))
     }
 
     pub(super) fn size_bytes(&self) -> u64 {
@@ -113,16 +116,21 @@ impl Replica {
     /// # Errors
     /// When storage fails, or a panic has left the state half-changed: the node must stop.
     pub(crate) async fn read_state(&self) -> io::Result<(SnapshotMeta, Vec<Row>)> {
-        let write_guard = self.write_changes().await.map_err(io::Error::other)?;
+        let (write_guard, pages) = self.write_changes(Machine::pages).await.map_err(io::Error::other)?;
         let Recovered { applied, meta, mut rows } =
-            self.storage.recovered().await.map_err(io::Error::other)?;
+            self.storage.recovered_part(|key| !is_page_row(key)).await.map_err(io::Error::other)?;
         drop(write_guard);
         let Some(meta) = meta.filter(|_| applied.is_some()) else {
             // No entry had been applied at the time of the checkpoint, so the state is small.
             let state = self.lock();
             return Ok((state.meta(), state.rows()));
         };
+
+        rows.extend(pages.into_iter().map(|(key, value)| Row { key, value }));
+        // Both parts are sorted, so this only merges them.
+        rows.sort_by(|one, other| one.key.cmp(&other.key));
         plant_missing_row_bug(&mut rows);
+
         Ok((codec::decode_snapshot_meta(meta.into()).map_err(io::Error::other)?, rows))
     }
 
@@ -135,13 +143,7 @@ impl Replica {
         // Entries applied during the read may drop blocks that the rows still reference.
         let block_guard = self.prevent_block_drops();
         let (meta, rows) = self.read_state().await?;
-        let mut live_blocks = Vec::new();
-        for rows in rows.chunks(YIELD_ROWS) {
-            live_blocks.extend(rows.iter().filter_map(|row| entry_of_block(&row.key, &row.value)));
-            tokio::task::yield_now().await;
-        }
-        live_blocks.sort_unstable();
-        live_blocks.dedup();
+        let live_blocks = live_blocks_of(&rows);
         let image = Arc::new(Image { rows, live_blocks, pinned_until: Some(until), read_at });
         let mut state = self.lock();
         state.pinned_images.retain(|pin| pin.strong_count() > 0);
@@ -230,6 +232,11 @@ impl Replica {
     }
 }
 
+/// The indexes of the entries whose blocks a state needs, ascending. `rows` must be in key order.
+pub(crate) fn live_blocks_of(rows: &[Row]) -> Vec<u64> {
+    rows.iter().flat_map(|row| entries_in_row(&row.key, &row.value)).collect()
+}
+
 /// Drops a row if the simulator has enabled this deliberate bug, to test that its checks detect it.
 fn plant_missing_row_bug(rows: &mut Vec<Row>) {
     if simulation::bug_enabled("a snapshot leaves out a row") {
@@ -240,7 +247,8 @@ fn plant_missing_row_bug(rows: &mut Vec<Row>) {
 impl State {
     /// Encodes all rows from memory. This blocks the replica, so use it only for a small state or during startup.
     pub(super) fn rows(&self) -> Vec<Row> {
-        let mut rows = self.machine.image().into_iter().map(|(key, value)| Row { key, value }).collect();
+        let mut rows =
+            self.machine.image().into_iter().map(|(key, value)| Row { key, value: value.into() }).collect();
         plant_missing_row_bug(&mut rows);
         rows
     }

@@ -19,7 +19,7 @@ mod tests;
 pub(crate) use checkpoint::BlockDropGuard;
 pub use hash_history::StateHash;
 pub use image::FrozenState;
-pub(crate) use image::{Image, LogRetentionGuard};
+pub(crate) use image::{Image, LogRetentionGuard, live_blocks_of};
 
 use crate::codec;
 use crate::effects::{EffectSink, GroupEvent};
@@ -60,7 +60,7 @@ pub(crate) struct Replica {
     pub(crate) scan_pending: watch::Sender<bool>,
     /// The bytes that compaction by key would free.
     pub(crate) compactable_bytes: watch::Sender<u64>,
-    /// Whether the leader should merge small blocks.
+    /// Whether the leader should merge small log entries.
     pub(crate) needs_merge: watch::Sender<bool>,
     /// Notified when a checkpoint or snapshot may be due.
     pub(crate) maintenance_wakeup: Notify,
@@ -171,7 +171,7 @@ impl Replica {
         let scan_pending = shard.is_some_and(Shard::has_scan);
         let compactable_bytes = shard.map_or(0, Shard::compactable_bytes);
         let needs_merge =
-            shard.is_some_and(|shard| shard.retained_entries() >= self.options.merge_entries_min);
+            shard.is_some_and(|shard| shard.movable_entries() >= self.options.merge_entries_min.max(2));
         let can_delay_commit = shard.is_some_and(|shard| !shard.has_consumers());
         drop(state);
         self.applied.send_replace(applied);
@@ -328,7 +328,7 @@ pub(crate) fn checkpointed_machine(
         return Ok(Machine::new(group));
     }
     let rows = rows.into_iter().map(|row| (row.key, row.value));
-    Machine::load(group, rows).map_err(|source| StartError::Machine { group, source })
+    Machine::load_own(group, rows).map_err(|source| StartError::Machine { group, source })
 }
 
 fn validated_meta(group: GroupId, meta: Vec<u8>) -> Result<SnapshotMeta, StartError> {

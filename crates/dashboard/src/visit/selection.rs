@@ -111,7 +111,8 @@ impl Selection {
     }
 
     pub(crate) fn discard_commands(&self, visit: &Visit) -> Vec<Command> {
-        self.commands(visit, &visit.command("discard", &self.subscription).flag("queued", self.is_queued))
+        let command = visit.command("discard", &self.subscription).flag("queued", self.is_queued);
+        self.commands(visit, &command.flag("yes", true))
     }
 
     /// One command for each shard.

@@ -9,18 +9,12 @@
 //!
 //! Backing up a restored shard therefore reproduces the rows of the original backup.
 //!
-//! The [`ContentHash`] of a backup is the sum of the hashes of its rows. The source shard computes it from the rows
+//! The [`crate::ContentHash`] of a backup is the sum of the hashes of its rows. The source shard computes it from the rows
 //! that it exports, and the restored shard from the rows that it loads. Equal hashes show that the restore is complete.
 
 mod entry;
-mod hash;
 mod restore;
 mod rows;
 
-pub use entry::{ExtractedEntry, SourceEntry};
-pub use hash::ContentHash;
-pub(crate) use restore::RestoreProgress;
-pub use restore::{
-    EncodedRow, NamespaceRestore, Restore, RestoreEntry, RestoreStep, RestoreToken, ShardHeader,
-};
+pub use entry::ExtractedEntry;
 pub use rows::ShardBackup;

@@ -7,23 +7,24 @@
 //! A *topic block* ([`Block`]) records where consecutive messages of a topic are in the log. The *entry's block* is the
 //! payload section of the log entry that is being applied.
 
-use super::ContentHash;
-use super::entry::with_location;
 use super::rows::hashed_form;
 use crate::codec;
+use crate::context::Context;
 use crate::machine::Machine;
 use crate::op::applied::{Answer, Reply};
+use crate::op::restore::{
+    ContentHash, EncodedRow, Restore, RestoreEntry, RestoreProgress, RestoreStep, RestoreToken, ShardHeader,
+};
 use crate::op::{Op, SessionOp, ShardOp};
 use crate::op_error::{OpError, RestoreError, refuse_if};
+use crate::paged::RowSource;
 use crate::rows::{self, LoadError, RowKey};
 use crate::sessions::{Session, SessionKind};
-use crate::shard::{Block, Context, Shard};
-use quorate_types::{Millis, NamespaceId, NamespaceName, SessionId, ShardPlace, TopicId, simulation};
-use serde::{Deserialize, Serialize};
-use std::time::Duration;
+use crate::shard::{Block, Shard};
+use bytes::Bytes;
+use quorate_types::{Millis, SessionId, TopicId, simulation};
 
-/// A random id that distinguishes one restore from all others.
-pub type RestoreToken = [u8; 16];
+use std::time::Duration;
 
 /// A loaded producer's last activity time is set this far into the future, so that it does not expire during the
 /// restore. The last step resets it to the current time.
@@ -31,139 +32,6 @@ const PRODUCER_GRACE_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The most rows in one step, which bounds the work of a log entry.
 const ROWS_MAX: usize = 10_000;
-
-/// One step of a restore on one shard. Answer: [`Answer::Restored`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Restore {
-    /// The restore that this step belongs to.
-    pub token: RestoreToken,
-    /// The number of the step on this shard, from 0. A step that was already applied is answered but not applied again.
-    /// A step that skips a number is refused.
-    pub number: u64,
-    /// The content of the step.
-    pub step: RestoreStep,
-}
-
-/// The content of one restore step.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RestoreStep {
-    /// The first step, which starts the restore. The shard must be empty.
-    Begin(ShardHeader),
-    /// Loads rows of any kind except block rows.
-    Rows(Vec<EncodedRow>),
-    /// Loads block rows. The log entry's block contains their payloads, in the same order.
-    Blocks(Vec<RestoreEntry>),
-    /// The last step, which checks the rows and makes the shard operational.
-    End,
-}
-
-/// The data that a shard needs before it can load the rows of a backup.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShardHeader {
-    /// The number of the source shard, and the shard count of its namespace. The restored shard must have the same.
-    pub place: ShardPlace,
-    /// The log time of the backup. The restored shard's log time is advanced to at least this value.
-    pub now: Millis,
-    /// The last topic id that was assigned.
-    pub last_topic: u64,
-    /// The last subscription id that was assigned.
-    pub last_subscription: u64,
-    /// The last binding number that was assigned.
-    pub last_binding: u64,
-    /// Number of producers in the backup.
-    pub producers: u64,
-}
-
-/// A row of a backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EncodedRow {
-    /// The encoded key.
-    pub key: Vec<u8>,
-    /// The encoded value.
-    pub value: Vec<u8>,
-}
-
-/// Topic blocks that share one contiguous piece of payload.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RestoreEntry {
-    /// The rows of the blocks.
-    pub rows: Vec<EncodedRow>,
-    /// Length of the payload, in bytes.
-    pub fragment_bytes: u32,
-}
-
-/// The operations of the system group for a restore.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NamespaceRestore {
-    /// Creates a namespace that stays closed until its restore is complete. Does nothing if this restore has already
-    /// created it. Answer: [`Answer::NamespaceCreated`].
-    ///
-    /// If another namespace has this name, the operation is refused unless `replaces` identifies that namespace, which
-    /// is then deleted first. The proposer must have closed its shards, as for a deletion.
-    Begin {
-        /// The name of the namespace.
-        namespace: NamespaceName,
-        /// The number of shards.
-        shards: u32,
-        /// The restore that creates the namespace.
-        token: RestoreToken,
-        /// The id of the existing, empty namespace to replace, and the revision at which its shards were closed.
-        replaces: Option<(NamespaceId, u64)>,
-    },
-    /// Opens the namespace after all of its shards have been restored.
-    Open {
-        /// The namespace to open.
-        id: NamespaceId,
-        /// The restore that created the namespace.
-        token: RestoreToken,
-    },
-    /// Aborts the restore and deletes the namespace with all of its data. If that is the `default` namespace, it is
-    /// created again, empty. Refused if the namespace has already been opened.
-    Abort {
-        /// The namespace that is being restored.
-        id: NamespaceId,
-    },
-}
-
-impl Restore {
-    /// Number of bytes of the entry's block that belong to this step.
-    pub(crate) fn fragment_bytes(&self) -> u64 {
-        self.entries().iter().map(|entry| u64::from(entry.fragment_bytes)).sum()
-    }
-
-    /// The approximate memory of the step, in bytes.
-    pub(crate) fn heap_bytes(&self) -> usize {
-        let rows: usize = self.rows().map(|row| size_of_val(row) + row.key.len() + row.value.len()).sum();
-        size_of::<Self>() + size_of_val(self.entries()) + rows
-    }
-
-    fn entries(&self) -> &[RestoreEntry] {
-        if let RestoreStep::Blocks(entries) = &self.step { entries } else { &[] }
-    }
-
-    /// All rows of the step, including the rows of its entries.
-    fn rows(&self) -> impl Iterator<Item = &EncodedRow> {
-        let rows: &[EncodedRow] = if let RestoreStep::Rows(rows) = &self.step { rows } else { &[] };
-        rows.iter().chain(self.entries().iter().flat_map(|entry| &entry.rows))
-    }
-}
-
-/// The progress of a restore on one shard.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RestoreProgress {
-    pub(crate) token: RestoreToken,
-    /// The number of the next step.
-    pub(crate) next_step: u64,
-    /// The last session id before the restore. The restored producers receive the ids that follow it.
-    pub(crate) last_session_before: u64,
-    /// Number of producers that the backup's header declares.
-    pub(crate) producers: u64,
-    /// The hash of the rows that have been loaded so far.
-    pub(crate) hash: ContentHash,
-    pub(crate) is_complete: bool,
-    /// Whether a step had invalid or inconsistent rows. The only way forward is to delete the namespace.
-    pub(crate) is_failed: bool,
-}
 
 impl Machine {
     /// Applies one step of a restore. `fragment` is the byte position of the step's payloads in the entry's block.
@@ -243,11 +111,11 @@ impl Machine {
             | RowKey::Backfill(..)
             | RowKey::MessageIds(..)
             | RowKey::KeyIndex(..)
-            | RowKey::Timestamps(..)
             | RowKey::Superseded(..)
             | RowKey::Cancelled(..)
             | RowKey::Subscription(_)
-            | RowKey::MessagePage(..)
+            | RowKey::ReadyPage(..)
+            | RowKey::DelayedPage(..)
             | RowKey::DeadLetters(..)
             | RowKey::TopicAnnotations(_)
             | RowKey::SubscriptionAnnotations(_)
@@ -261,10 +129,13 @@ impl Machine {
 
     /// Loads a row unchanged and returns its key. The row must not exist yet, and encoding the loaded state must
     /// reproduce the same bytes.
-    fn restore_row_verbatim(&mut self, key: RowKey, value: &[u8]) -> Result<RowKey, OpError> {
+    fn restore_row_verbatim(&mut self, key: RowKey, value: &Bytes) -> Result<RowKey, OpError> {
         refuse_if!(self.row(key).is_some(), conflicting_row(key));
-        self.load_row(key, value).map_err(|error| load_failed(key, &error))?;
-        refuse_if!(self.row(key).as_deref() != Some(value), conflicting_row(key));
+
+        // A page keeps its bytes, which must not be a part of the log entry.
+        self.load_row(key, &Bytes::copy_from_slice(value), RowSource::Foreign)
+            .map_err(|error| load_failed(key, &error))?;
+        refuse_if!(self.row(key).as_deref() != Some(&value[..]), conflicting_row(key));
         Ok(key)
     }
 
@@ -315,6 +186,7 @@ impl Machine {
 
     fn end_restore(&mut self, ctx: &mut Context) -> Result<(), OpError> {
         let shard = self.require_shard()?;
+        shard.check_foreign_rows().map_err(|_| RestoreError::Inconsistent)?;
         shard.finish_loading(|_| false).map_err(|_| RestoreError::Inconsistent)?;
         shard.renew_all(ctx);
 
@@ -370,16 +242,23 @@ impl Shard {
     ) -> Result<Vec<u8>, OpError> {
         let key = RowKey::Block(topic, first);
         let block: Block = rows::decode(key, value).map_err(|error| load_failed(key, &error))?;
-        // The size of a block that refers to another topic's block is only a share of the original publish, and not a
-        // byte range of the payload.
-        let bytes = if block.origin.is_some() { 0 } else { block.bytes };
-        let fits = block.fragment.checked_add(bytes).is_some_and(|end| end <= entry.fragment_bytes);
-        refuse_if!(!fits || entry.fragment_bytes == 0, conflicting_row(key));
+        // The size of a block need not be that of its payloads: it may be a share of another topic's block, or its messages
+        // may have been lost in a recovery.
+        let payload_end_min = block.fragment as usize + crate::block::fragment_bytes(block.count as usize, 0);
+        refuse_if!(payload_end_min > entry.fragment_bytes as usize, conflicting_row(key));
+
+        let topic = self.topics.get_mut(&topic).ok_or_else(|| conflicting_row(key))?;
+        let next_start = topic.blocks.ending_after(first).next().map_or(topic.next_offset, |(next, _)| next);
+        let has_room = first.checked_add(block.count.into()).is_some_and(|end| end <= next_start);
+        refuse_if!(
+            !has_room || !block.is_plausible() || block.bytes_before > topic.appended_bytes,
+            conflicting_row(key)
+        );
+
         let hashed_row = hashed_form(&block);
         let fragment = payload_start.saturating_add(block.fragment);
-        self.load_block(key, (topic, first), with_location(block, ctx.id.index, fragment, ctx.block_bytes))
-            .map_err(|error| load_failed(key, &error))?;
-        ctx.touch(key);
+        topic.insert_block(first, Block { index: ctx.id.index, fragment, ..block }, ctx);
+
         Ok(hashed_row)
     }
 }

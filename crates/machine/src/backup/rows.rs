@@ -2,18 +2,23 @@
 //!
 //! A [`Block`] records where consecutive messages of a topic are in the log. Its row is backed up with the payloads.
 
-use super::entry::with_location;
-use super::{ContentHash, EncodedRow, ShardHeader, SourceEntry};
 use crate::codec::encode_row;
+use crate::context::Context;
 use crate::machine::Machine;
+use crate::op::restore::{ContentHash, EncodedRow, ShardHeader};
 use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
 use crate::sessions::{Session, SessionKind};
-use crate::shard::{Block, Context};
+use crate::shard::Block;
+use crate::shard::Shard;
+use crate::source_entry::SourceEntry;
+use bytes::Bytes;
 use quorate_types::{Limits, LogId, Millis, SessionId};
-use std::collections::BTreeMap;
 
-/// The content of a shard, except for the message payloads. A restore loads `header`, `rows`, `entries` and
+/// A backup looks up the blocks of so many log entries at a time that they have this many blocks, which take 3 MB.
+const BLOCKS_PER_BATCH: u64 = 16_384;
+
+/// The content of a shard, except for the message payloads. A restore loads `header`, `rows`, the entries and
 /// `trailing_rows`, in this order.
 #[derive(Clone, Debug, Default)]
 pub struct ShardBackup {
@@ -23,13 +28,16 @@ pub struct ShardBackup {
     pub header: ShardHeader,
     /// The rows of each producer, then the rows of topics and subscriptions and their dependent rows in key order.
     pub rows: Vec<EncodedRow>,
-    /// The log entries whose payloads are needed, in log order.
-    pub entries: Vec<SourceEntry>,
-    /// Rows that describe blocks, and so must be restored after them: the key index, the timestamps of merged blocks,
-    /// and which blocks have superseded messages.
+    /// Rows that describe blocks, and so must be restored after them: the key index, cancelled messages, and which blocks
+    /// have superseded messages.
     pub trailing_rows: Vec<EncodedRow>,
-    /// The hash of all rows.
-    pub hash: ContentHash,
+    /// The hash of the rows, and of the blocks in the entries that were returned so far.
+    hash: ContentHash,
+    shard: Box<Shard>,
+    /// Entries that were looked up and not yet returned, the next one last.
+    batch: Vec<SourceEntry>,
+    /// The log index at which the next batch starts.
+    next_index: u64,
 }
 
 impl Machine {
@@ -38,8 +46,8 @@ impl Machine {
     ///
     /// Leased messages are requeued and keep their attempt counts. Subscriptions that have an owner are left out.
     ///
-    /// Time and memory grow with the number of rows, so call this on a state machine that was loaded from a copy of the
-    /// rows, not on a live replica.
+    /// The backup shares the pages of the state. Its time grows with the number of rows, so call this on a state
+    /// machine that was loaded from a copy of the rows, not on a live replica.
     #[must_use]
     pub fn into_backup(mut self) -> Option<ShardBackup> {
         let log_id = self.applied()?;
@@ -65,28 +73,25 @@ impl Machine {
         for (number, session) in producers {
             backup.add_producer(number, &session);
         }
-        let shard = self.shard()?;
-        let mut entries: BTreeMap<u64, Vec<(RowKey, Block)>> = BTreeMap::new();
+
+        let shard = self.shard_mut()?;
         for key in shard.row_keys() {
-            match key {
-                RowKey::Consumer(_) | RowKey::ShardStatus | RowKey::Restore => {}
-                RowKey::Block(topic, first) => {
-                    let Some(block) = shard.topics.get(&topic).and_then(|t| t.blocks.get(&first)) else {
-                        continue;
-                    };
-                    backup.hash.add(&key.encode(), &hashed_form(block));
-                    entries.entry(block.index).or_default().push((key, block.clone()));
+            let rows = match key {
+                RowKey::Consumer(_)
+                | RowKey::ShardStatus
+                | RowKey::Restore
+                | RowKey::BlockPage(..)
+                | RowKey::EntryPage(_) => continue,
+                RowKey::KeyIndex(..) | RowKey::Superseded(..) | RowKey::Cancelled(..) => {
+                    &mut backup.trailing_rows
                 }
-                RowKey::KeyIndex(..)
-                | RowKey::Timestamps(..)
-                | RowKey::Superseded(..)
-                | RowKey::Cancelled(..) => {
-                    backup.trailing_rows.extend(hash_row(&mut backup.hash, key, shard.row(key)));
-                }
-                _ => backup.rows.extend(hash_row(&mut backup.hash, key, shard.row(key))),
-            }
+                _ => &mut backup.rows,
+            };
+            let value = shard.page(key).or_else(|| shard.row(key).map(Bytes::from));
+            rows.extend(value.map(|value| hash_row(&mut backup.hash, key, value)));
         }
-        backup.entries = entries.into_iter().map(|(index, blocks)| SourceEntry { index, blocks }).collect();
+
+        *backup.shard = std::mem::take(shard);
         Some(backup)
     }
 
@@ -98,6 +103,36 @@ impl Machine {
 }
 
 impl ShardBackup {
+    /// Returns the next log entry whose payloads are needed, in log order.
+    pub fn next_entry(&mut self) -> Option<SourceEntry> {
+        while self.batch.is_empty() {
+            let mut indexes = Vec::new();
+            let mut blocks = 0;
+            for (index, entry) in self.shard.entries.starting_from(self.next_index) {
+                indexes.push(index);
+                blocks += entry.blocks;
+                if blocks >= BLOCKS_PER_BATCH {
+                    break;
+                }
+            }
+
+            self.next_index = indexes.last()? + 1;
+            self.batch = self.shard.source_entries(&indexes);
+            self.batch.reverse();
+        }
+
+        let entry = self.batch.pop()?;
+        entry.hashed_rows().for_each(|(key, value)| self.hash.add(&key, &value));
+        Some(entry)
+    }
+
+    /// The hash of all rows. Skips the entries that [`Self::next_entry`] has not returned.
+    pub fn finish(&mut self) -> ContentHash {
+        while self.next_entry().is_some() {}
+
+        self.hash
+    }
+
     /// Adds the rows of a producer, with `number` in place of its session id. The restored shard assigns a new session
     /// id.
     fn add_producer(&mut self, number: SessionId, session: &Session) {
@@ -105,22 +140,23 @@ impl ShardBackup {
         let kind = SessionKind::Producer(Box::new(producer.with_first_session(number)));
         let numbered = Session { kind, last_active: Millis::default(), ..session.clone() };
         let key = RowKey::Session(number);
-        self.rows.extend(hash_row(&mut self.hash, key, Some(encode_row(&numbered))));
+        self.rows.push(hash_row(&mut self.hash, key, encode_row(&numbered).into()));
         for (first, page) in session.replies.pages() {
             let key = RowKey::ReplyPage(number, *first);
-            self.rows.extend(hash_row(&mut self.hash, key, Some(encode_row(page))));
+            self.rows.push(hash_row(&mut self.hash, key, encode_row(page).into()));
         }
     }
 }
 
 /// Adds a row to the hash and returns it.
-fn hash_row(hash: &mut ContentHash, key: RowKey, value: Option<Vec<u8>>) -> Option<EncodedRow> {
-    let (key, value) = (key.encode(), value?);
+fn hash_row(hash: &mut ContentHash, key: RowKey, value: Bytes) -> EncodedRow {
+    let key = key.encode();
     hash.add(&key, &value);
-    Some(EncodedRow { key, value })
+
+    EncodedRow { key, value }
 }
 
 /// The form of a block's row that is hashed: without its location in the log.
 pub(super) fn hashed_form(block: &Block) -> Vec<u8> {
-    encode_row(&with_location(block.clone(), 0, 0, 0))
+    encode_row(&Block { index: 0, fragment: 0, ..block.clone() })
 }

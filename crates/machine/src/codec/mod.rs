@@ -29,7 +29,7 @@ pub enum DecodeError {
 
 /// The format version of rows, and of forwarded operations and their replies. It is separate from the version of the
 /// state machine, [`crate::Machine::VERSION`].
-const ROW_VERSION: u8 = 5;
+const ROW_VERSION: u8 = 6;
 
 /// The size limit for decoding one value. A greater length means corruption, and is refused before any memory is
 /// allocated.
@@ -39,7 +39,7 @@ const VALUE_BYTES_MAX: usize = 64 << 20;
 const SMALL_ROW_BYTES: usize = 64;
 
 /// The highest plausible value of a counter. At a million increments per second, reaching it takes over 100,000 years.
-const COUNTER_MAX: u64 = 1 << 62;
+pub(crate) const COUNTER_MAX: u64 = 1 << 62;
 
 fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<VALUE_BYTES_MAX>()
@@ -87,8 +87,20 @@ pub(crate) fn encode_row<T: Serialize>(value: &T) -> Vec<u8> {
 
 /// Decodes what [`encode_row`] wrote.
 pub(crate) fn decode_row<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    read(without_version(bytes)?)
+}
+
+/// Like [`decode_row`], for a row that continues after the value. Also returns the position at which the value ends.
+pub(crate) fn decode_row_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), DecodeError> {
+    let mut rest = without_version(bytes)?;
+    let value = take(&mut rest).ok_or_else(|| DecodeError::Malformed("the row is truncated".to_owned()))?;
+
+    Ok((value, bytes.len() - rest.len()))
+}
+
+fn without_version(bytes: &[u8]) -> Result<&[u8], DecodeError> {
     match bytes.split_first() {
-        Some((&ROW_VERSION, rest)) => read(rest),
+        Some((&ROW_VERSION, rest)) => Ok(rest),
         Some((&found, _)) => Err(DecodeError::Version { found, known: ROW_VERSION }),
         None => Err(DecodeError::Malformed("empty".to_owned())),
     }

@@ -4,10 +4,11 @@
 //! A backfill routes messages after the topic has stored them: old messages after a bind or a seek, and all messages if
 //! the subscription selects by headers, in which case it never ends. Its cursor is the next offset to route.
 
+use crate::context::Context;
 use crate::op::Match;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, OpError};
-use crate::shard::{Context, MessageRange, Shard, are_ordered_within};
+use crate::shard::{MessageRange, Shard, are_ordered_within};
 use quorate_types::{SubscriptionId, TopicId};
 
 impl Shard {

@@ -5,11 +5,13 @@
 //! the backfill also routes all future messages, because the state machine never reads headers.
 
 use crate::config::TopicConfig;
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Binding, Context, RemovedBinding, STEPS_PER_BINDING, Shard, Topic};
+use crate::shard::{Binding, RemovedBinding, STEPS_PER_BINDING, Shard, Topic};
 use quorate_types::{Filter, Selector, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +33,8 @@ impl Shard {
         }
         let default = TopicConfig::default();
         let topic = self.get_or_create_topic(topic.as_str(), create_topic.then_some(&default), ctx)?;
-        let (Some(topic), Some(state)) = (self.topics.get_mut(&topic), self.subscriptions.get_mut(&id))
+        let (Some(topic), Some(state)) =
+            (self.topics.get_mut(&topic).expected(), self.subscriptions.get_mut(&id).expected())
         else {
             return Ok(Answer::Done);
         };
@@ -112,14 +115,14 @@ impl Shard {
         bindings: impl IntoIterator<Item = (Selector, Binding)>,
         ctx: &mut Context,
     ) {
-        let Some(topic) = self.topics.get_mut(&topic_id) else { return };
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        let Some(topic) = self.topics.get_mut(&topic_id).expected() else { return };
+        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
         let cursor = topic.backfills.get(&id).map_or(topic.next_offset, |backfill| backfill.cursor);
 
         for (selector, Binding { number, from }) in bindings {
             let offsets = from.max(cursor)..topic.next_offset;
             if offsets.is_empty() || simulation::bug_enabled("a removed binding ends at once") {
-                subscription.binding_count = subscription.binding_count.saturating_sub(1);
+                subscription.forget_binding(ctx);
             } else {
                 topic.removed_bindings.insert((id, number), RemovedBinding { selector, offsets });
             }
@@ -139,7 +142,7 @@ impl Shard {
     ) -> Reply {
         let id = self.topic_id(from.as_str())?;
         let target = self.target_topic(to, Entity::Topic(from.clone()))?;
-        let Some(source) = self.topics.get(&id) else { return Ok(Answer::Done) };
+        let source = self.named_topic(from.as_str())?;
         self.check_target_on_same_shards((&source.name, &source.config), target)?;
         let bound = source.topic_bindings.get(&target);
         let is_new = |filter: &&Filter| bound.is_none_or(|bound| !bound.contains_key(*filter));
@@ -160,7 +163,7 @@ impl Shard {
         refuse_if!(exceeds_limit(outgoing), Limit::BindingsFromTopic { topic: from.clone(), max });
         refuse_if!(exceeds_limit(incoming), Limit::BindingsToTopic { topic: to.clone(), max });
 
-        let Some(source) = self.topics.get_mut(&id) else { return Ok(Answer::Done) };
+        let Some(source) = self.topics.get_mut(&id).expected() else { return Ok(Answer::Done) };
         for filter in new_filters {
             self.last_binding += 1;
             source.bind_topic(target, filter.clone(), self.last_binding);

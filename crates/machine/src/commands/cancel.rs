@@ -4,29 +4,35 @@
 //! *backfill* routes already stored messages to a subscription: after a bind or a seek, or because it selects by
 //! headers.
 
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::message::finished::Outcome;
 use crate::op::applied::{Answer, Reply};
-use crate::op_error::{OpError, refuse_if};
+use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Context, Shard, Topic};
-use quorate_types::{SubscriptionId, TopicName, simulation};
+use crate::shard::{Shard, Topic};
+use quorate_types::{SubscriptionId, TopicId, TopicName, simulation};
+use std::collections::BTreeSet;
+use std::ops::Range;
 
 impl Shard {
-    /// Removes the message from every subscription in which it is scheduled and has never been delivered. It stays in
-    /// the topic, where readers can still see it, but no seek or new binding routes it again.
+    /// Removes the message from every subscription in which it is scheduled and has never been delivered. It keeps its
+    /// offset, but no read returns it, and no seek or new binding routes it again.
     pub(crate) fn cancel(&mut self, name: &TopicName, offset: u64, ctx: &mut Context) -> Reply {
-        let topic = self.topic_id(name.as_str())?;
-        let first = self.topics.get(&topic).map_or(offset, |topic| topic.block_start(offset));
+        let Topic { id: topic, ref config, .. } = *self.named_topic(name.as_str())?;
+        refuse_if!(config.compacted, Invalid::CancelInCompactedTopic(name.clone()));
 
         // An earlier operation of this entry may have delayed the first message of a subscription.
-        let candidates = self.subscriptions_with_delays.union(&ctx.changed_subscriptions);
-        let mut matches: Vec<(SubscriptionId, Vec<u64>)> = candidates
-            .filter_map(|id| self.subscriptions.get(id))
-            .map(|subscription| (subscription.id, subscription.scheduled_at(topic, first, offset)))
-            .collect();
-        ctx.count_steps(matches.len() as u64);
+        let candidates: Vec<SubscriptionId> =
+            self.subscriptions_with_delays.union(&ctx.changed_subscriptions).copied().collect();
+        ctx.count_steps(candidates.len() as u64);
 
-        matches.retain(|(_, positions)| !positions.is_empty());
+        let candidates = candidates.iter().filter_map(|id| self.subscriptions.get(id));
+        let matches: Vec<(SubscriptionId, Vec<u64>)> = candidates
+            .map(|subscription| (subscription.id, subscription.scheduled_at(topic, offset, ctx)))
+            .filter(|(_, positions)| !positions.is_empty())
+            .collect();
+
         let subscriptions = u32::try_from(matches.len()).unwrap_or(u32::MAX);
         for (id, positions) in matches {
             positions.into_iter().for_each(|position| self.cancel_in_run((id, position), offset, ctx));
@@ -56,10 +62,16 @@ impl Shard {
         Ok(())
     }
 
+    /// The offsets of the cancelled messages of a topic in a range.
+    pub fn cancelled_offsets(&self, topic: TopicId, offsets: Range<u64>) -> BTreeSet<u64> {
+        let state = self.topics.get(&topic).filter(|_| !offsets.is_empty());
+        state.map(|state| state.cancelled.range(offsets).copied().collect()).unwrap_or_default()
+    }
+
     /// Removes the message at `offset` from the delayed run at `position`, and keeps the messages before and after it.
     fn cancel_in_run(&mut self, (id, position): (SubscriptionId, u64), offset: u64, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-        let Some(delayed) = subscription.delayed.get(&position) else { return };
+        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
+        let Some(delayed) = subscription.delayed.get(position) else { return };
         let skipped = offset - delayed.run.offset;
         let Some(run) = subscription.take_from_run(position, (skipped, 1), ctx) else { return };
         ctx.touch_subscription(id);

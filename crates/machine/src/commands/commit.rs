@@ -9,13 +9,14 @@
 use super::publish::{self, ValidatedPublish};
 use super::settle;
 use crate::config::TopicConfig;
-use crate::message::options::KeyHash;
+use crate::context::Context;
+use crate::message::options::{KeyHash, ShortKey};
 use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::publishes::Publishes;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{Commit, CommitSettle, ConsumerToken};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{BacklogProjection, ClaimedKeys, Context, RoutingPlan, Shard};
+use crate::shard::{BacklogProjection, ClaimedKeys, RoutingPlan, Shard};
 use quorate_types::{ConsumerId, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -138,7 +139,7 @@ impl Shard {
 
     /// Refuses a commit that requeues a message and then finishes a later message with the same key.
     fn check_key_order(&self, settlements: &[PendingSettlement<'_>]) -> Result<(), OpError> {
-        let mut first_requeued: BTreeMap<(SubscriptionId, KeyHash), u64> = BTreeMap::new();
+        let mut first_requeued: BTreeMap<(SubscriptionId, ShortKey), u64> = BTreeMap::new();
         for pending in settlements {
             let subscription = self.subscriptions.get(&pending.subscription);
             let Some(subscription) = subscription.filter(|s| s.config.kind.has_sticky_keys()) else {

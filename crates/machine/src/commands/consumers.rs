@@ -6,11 +6,13 @@
 
 use super::kept_leases::KeptLeases;
 use crate::config::SubscriptionKind;
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::op::applied::{Answer, Effect, Reply};
 use crate::op::settlement::LeaseRange;
 use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{Consumer, Context, Shard, Subscription};
+use crate::shard::{Consumer, Shard, Subscription};
 use quorate_types::{ConsumerId, NodeId, SubscriptionId, SubscriptionName, simulation};
 
 /// A consumer that asks to be attached. [`crate::ShardOp::Attach`] describes the fields.
@@ -46,7 +48,7 @@ impl Shard {
             identity.filter(|_| !simulation::bug_enabled("ignore the identity of a reattaching consumer"));
         let former = self.consumer_with_identity(subscription, identity)?;
 
-        let Some(state) = self.subscriptions.get(&subscription) else { return Ok(Answer::Done) };
+        let state = self.named_subscription(name)?;
         self.check_exclusivity(state, mode, former)?;
         let replaced = usize::from(former.is_some_and(|former| state.is_attached(former)));
         let others = state.attached_count() - replaced;
@@ -58,7 +60,9 @@ impl Shard {
         let former_order = former.and_then(|former| Some(self.consumers.get(&former)?.attach_order));
         let kept = former.map(|former| self.take_over(former, id, held, ctx)).unwrap_or_default();
 
-        let Some(state) = self.subscriptions.get_mut(&subscription) else { return Ok(Answer::Done) };
+        let Some(state) = self.subscriptions.get_mut(&subscription).expected() else {
+            return Ok(Answer::Done);
+        };
         state.attach_count += 1;
         let attach_order = former_order.unwrap_or(state.attach_count);
         let mut consumer = Consumer {
@@ -138,7 +142,7 @@ impl Shard {
         held: &[LeaseRange],
         ctx: &mut Context,
     ) -> KeptLeases {
-        let Some(consumer) = self.consumers.get(&former) else { return KeptLeases::default() };
+        let Some(consumer) = self.consumers.get(&former).expected() else { return KeptLeases::default() };
         let subscription = self.subscriptions.get(&consumer.subscription);
         if subscription.is_some_and(|s| s.is_attached(former)) {
             simulation::reached("attached consumer taken over");
@@ -165,7 +169,7 @@ impl Shard {
     /// Makes a consumer passive. It keeps its leases, and leaves the subscription in all other respects.
     pub(crate) fn make_passive(&mut self, id: ConsumerId, ctx: &mut Context) -> Reply {
         let consumer = self.consumers.get_mut(&id).ok_or(OpError::ConsumerNotFound(id))?;
-        let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription) else {
+        let Some(subscription) = self.subscriptions.get_mut(&consumer.subscription).expected() else {
             return Err(OpError::ConsumerNotFound(id));
         };
 

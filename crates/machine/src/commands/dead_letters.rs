@@ -6,12 +6,14 @@
 //!
 //! A *backfill* routes already stored messages to a subscription after a bind or a seek.
 
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::message::finished::Outcome;
 use crate::message::provenance::{Death, DeathReason};
 use crate::op::applied::{Answer, Reply};
 use crate::op::{DeadLetterAction, DeadLetterRange, DeadLetterSource};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{Context, DeadRun, ReadyRun, Shard};
+use crate::shard::{DeadRun, ReadyRun, Shard};
 use quorate_types::{SubscriptionId, SubscriptionName, simulation};
 
 impl Shard {
@@ -92,14 +94,14 @@ impl Shard {
 
     /// How many of the leading messages of the run can be redriven. Excludes messages that a backfill will route again.
     fn redrivable_count(&self, id: SubscriptionId, dead_run: &DeadRun) -> u64 {
-        let Some(topic) = self.topics.get(&dead_run.run.topic) else { return 0 };
+        let Some(topic) = self.topics.get(&dead_run.run.topic).expected() else { return 0 };
         let cursor = topic.backfills.get(&id).map_or(u64::MAX, |backfill| backfill.cursor);
         cursor.saturating_sub(dead_run.run.offset).min(dead_run.run.count)
     }
 
     /// How many of the first `count` messages of the run fit within the backlog limit.
     fn count_fitting_backlog(&self, id: SubscriptionId, run: &ReadyRun, count: u64) -> u64 {
-        let Some(subscription) = self.subscriptions.get(&id) else { return 0 };
+        let Some(subscription) = self.subscriptions.get(&id).expected() else { return 0 };
         let limit = &subscription.config.backlog;
         let messages_left =
             limit.messages_max.map_or(u64::MAX, |max| max.saturating_sub(subscription.backlog()));
@@ -172,14 +174,14 @@ impl Shard {
         &self,
         id: SubscriptionId,
         (first, last): (u64, u64),
-    ) -> Option<(u64, ReadyRun, Option<&Death>)> {
+    ) -> Option<(u64, ReadyRun, Option<Death>)> {
         let subscription = self.subscriptions.get(&id)?;
         // Skip messages that a running purge will remove.
         let first = first.max(subscription.purge_below);
         let (position, run) = subscription.next_unleased(first).filter(|(position, _)| *position <= last)?;
         let count = run.count.min(last - position + 1);
-        let (block, _, count) = self.topics.get(&run.topic)?.split_by_block(run.offset, count).next()?;
-        Some((position, ReadyRun { count, ..run }, block.death()))
+        let part = self.topics.get(&run.topic)?.split_by_block(run.offset, count).next()?;
+        Some((position, ReadyRun { count: part.count, ..run }, part.block.death().cloned()))
     }
 
     /// Appends messages of one block to the queue of their origin. Call this before the other subscription releases
@@ -191,7 +193,7 @@ impl Shard {
         reason: DeathReason,
         ctx: &mut Context,
     ) {
-        let Some(target) = self.subscriptions.get_mut(&origin) else { return };
+        let Some(target) = self.subscriptions.get_mut(&origin).expected() else { return };
         if let Some(topic) = self.topics.get_mut(&run.topic) {
             topic.add_unsettled(topic.block_start(run.offset), run.count, target.tracks_bytes(), ctx);
             target.add_backlog_bytes(Some(topic), (run.offset, run.count));

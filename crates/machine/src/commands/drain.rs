@@ -1,10 +1,10 @@
 //! Acquires and releases the drain slot. A node holds the cluster's single slot while it is about to stop, so that only
 //! one node is drained at a time.
 
+use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::Context;
 use crate::system::{Drain, System};
 use quorate_types::NodeId;
 use std::time::Duration;

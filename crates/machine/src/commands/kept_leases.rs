@@ -1,9 +1,11 @@
 //! Moves the leases that a reconnecting consumer still holds from its former attachment to the new one.
 
 use super::settle::validate;
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::op::settlement::{LeaseRange, Settlement, Verdict};
 use crate::op_error::OpError;
-use crate::shard::{Consumer, Context, Holding, Lease, LeasePart, QueuedRun, Shard, Subscription};
+use crate::shard::{Consumer, Holding, Lease, LeasePart, QueuedRun, Shard, Subscription};
 use quorate_types::ConsumerId;
 
 /// Leases that were taken from a consumer, and belong to nobody until [`KeptLeases::give_to`] is called.
@@ -42,7 +44,7 @@ impl Shard {
         held: &[LeaseRange],
         ctx: &mut Context,
     ) -> KeptLeases {
-        let Some(consumer) = self.consumers.get(&former) else { return KeptLeases::default() };
+        let Some(consumer) = self.consumers.get(&former).expected() else { return KeptLeases::default() };
         let id = consumer.subscription;
         let mut kept = KeptLeases { parts: Vec::new(), holding: consumer.holding };
 

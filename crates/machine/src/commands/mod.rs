@@ -6,7 +6,7 @@ mod backfill;
 mod bindings;
 mod cancel;
 mod commit;
-mod compact;
+
 mod consumers;
 mod dead_letters;
 mod drain;
@@ -22,6 +22,7 @@ mod quotas;
 mod raise_version;
 mod recover_group;
 mod restore_namespace;
+mod rewrite;
 mod seek;
 mod sessions;
 mod settle;
@@ -31,5 +32,3 @@ mod topics;
 mod users;
 
 pub(crate) use consumers::NewConsumer;
-
-pub use raise_version::UnsupportedVersion;

@@ -1,10 +1,10 @@
 //! Moves a group to other nodes. The leader of the system group starts a move, and the move ends when the group's
 //! voters are on the target nodes.
 
+use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::Context;
 use crate::system::System;
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;

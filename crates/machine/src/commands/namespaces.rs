@@ -4,11 +4,12 @@
 //! is a counter that orders concurrent creations and deletions of a namespace. Creating an existing namespace raises
 //! it, which makes a deletion in progress fail.
 
+use crate::context::Context;
 use crate::op::NodeRecord;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Closing, Context, Shard};
+use crate::shard::{Closing, Shard};
 use crate::system::{NamespaceView, Placement, REPLICAS, System};
 use quorate_types::{GroupId, NamespaceId, NamespaceName, ShardPlace, Shards};
 

@@ -2,11 +2,11 @@
 //!
 //! An *incarnation* identifies one data directory of a node: a node that lost its disk starts with a new one.
 
+use crate::context::Context;
 use crate::op::NodeRecord;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::Context;
 use crate::system::{REPLICAS, System};
 use quorate_types::{NamespaceName, NodeId};
 use std::collections::BTreeMap;

@@ -2,8 +2,9 @@
 //!
 //! A pause only stops new leases. Routing, settlements, timeouts and backlog limits work as before.
 
+use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
-use crate::shard::{Context, Pause, Shard};
+use crate::shard::{Pause, Shard};
 use quorate_types::{SubscriptionName, UserName};
 
 impl Shard {

@@ -3,6 +3,7 @@
 //! Operations in a *fenced* session are refused. An *instance* identifies the client that opens the producer, so that a
 //! retry of its request does not fence its own session. The *owner* is the user or address whose limits apply.
 
+use crate::context::Context;
 use crate::machine::Machine;
 use crate::message::options::KeyHash;
 use crate::op::ProducerInstance;
@@ -10,7 +11,6 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Limit, OpError, refuse_if};
 use crate::sessions::SessionKind;
 use crate::sessions::producers::Producer;
-use crate::shard::Context;
 use quorate_types::{ProducerName, simulation};
 use std::time::Duration;
 

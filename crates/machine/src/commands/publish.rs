@@ -6,13 +6,12 @@
 
 use crate::block;
 use crate::config::TopicConfig;
+use crate::context::Context;
 use crate::message::options::KeyHash;
 use crate::op::applied::{Answer, Appended, Reply};
 use crate::op::publishes::{PublishView, Publishes, RunView};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{
-    BacklogProjection, Block, ClaimedKeys, Context, MessageIdRecord, RoutingPlan, Shard, Topic,
-};
+use crate::shard::{BacklogProjection, Block, ClaimedKeys, MessageIdRecord, RoutingPlan, Shard, Topic};
 use quorate_types::{TopicId, simulation};
 use std::time::Duration;
 

@@ -1,8 +1,10 @@
 //! The pull operation, which leases one message to a passive consumer.
 
+use crate::context::Context;
+use crate::context::STEPS_PER_LEASE;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{Context, STEPS_PER_LEASE, Shard};
+use crate::shard::Shard;
 use quorate_types::ConsumerId;
 
 impl Shard {

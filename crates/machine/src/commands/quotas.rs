@@ -1,9 +1,9 @@
 //! Sets and deletes quotas. The system group only stores them, one per [`QuotaTarget`]; the nodes enforce them.
 
+use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::Context;
 use crate::system::System;
 use crate::system::quota::{Quota, QuotaTarget};
 

@@ -3,28 +3,15 @@
 //! The version selects the rules by which all replicas apply operations, so old and new binaries compute the same state
 //! during an upgrade. The leader proposes a newer version once all nodes of the group support it.
 
+use crate::context::Context;
 use crate::machine::Machine;
 use crate::op::Op;
 use crate::op::applied::{Answer, Reply};
 use crate::op::batch::Batch;
+use crate::op_error::UnsupportedVersion;
 use crate::op_error::{Invalid, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::Context;
 use quorate_types::simulation;
-use thiserror::Error;
-
-/// The group uses a version of the state machine that this binary does not support. The replica must stop, because its
-/// state could diverge from that of the other replicas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error(
-    "the group uses version {needed} of the state machine, but this binary supports only up to {known}: run a newer quorate"
-)]
-pub struct UnsupportedVersion {
-    /// The version of the group.
-    pub needed: u32,
-    /// The newest version that this binary supports.
-    pub known: u32,
-}
 
 impl Batch {
     /// Checks that this binary supports every version to which the batch raises the group.

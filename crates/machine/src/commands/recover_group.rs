@@ -2,10 +2,10 @@
 //!
 //! The shard gets a new group. The former voters cannot take part in it, even if they return with their data.
 
+use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::Context;
 use crate::system::{Placement, RecoverySource, System};
 use quorate_types::GroupId;
 

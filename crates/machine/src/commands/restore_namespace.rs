@@ -1,11 +1,13 @@
 //! The system group's part of a restore: creates a namespace that is closed to clients, and later opens it or aborts
 //! the restore.
 
-use crate::backup::{NamespaceRestore, RestoreToken};
+use crate::context::Context;
+use crate::op::restore::NamespaceRestore;
+use crate::op::restore::RestoreToken;
+
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::Context;
 use crate::system::System;
 use quorate_types::{NamespaceId, NamespaceName, Shards, simulation};
 

@@ -4,12 +4,13 @@
 //! the new start on.
 
 use super::bindings::start_offset;
+use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
 use crate::op::{SeekTo, Start};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Context, Mark, Shard, Subscription, Topic};
-use quorate_types::{MarkName, SubscriptionName, TopicId, simulation};
+use crate::shard::{Mark, ReadyRun, Shard, Subscription, Topic};
+use quorate_types::{MarkName, Millis, Selector, SubscriptionName, TopicId, simulation};
 use std::collections::BTreeMap;
 
 impl Shard {
@@ -18,10 +19,10 @@ impl Shard {
     /// Starts the backfill of each topic before the queue is purged. The backfill retains the messages from the new
     /// start on, so currently unsettled messages after that start are delivered again.
     pub(crate) fn seek(&mut self, name: &SubscriptionName, to: &SeekTo, ctx: &mut Context) -> Reply {
-        let id = self.subscription_id(name)?;
-        let Some(subscription) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
-        let starts = self.seek_offsets(subscription, to)?;
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
+        let starts = self.seek_offsets(self.named_subscription(name)?, to)?;
+        let subscription = self.named_subscription_mut(name)?;
+        let id = subscription.id;
+
         let messages = subscription.backlog();
         if messages > 0 {
             simulation::reached("seek with unsettled messages");
@@ -34,32 +35,49 @@ impl Shard {
         for topic in subscription.topics.clone() {
             self.end_backfill((topic, id), ctx);
         }
-        for (topic, start) in starts {
-            self.restart_backfill((topic, id), start, ctx);
+        for (topic, start) in &starts {
+            self.restart_backfill((*topic, id), *start, ctx);
         }
         self.start_purge(id, ctx);
+        for (topic, _) in starts {
+            self.resume_backfill((topic, id), ctx);
+        }
+
         Ok(Answer::Purged { messages })
     }
 
-    /// Counts the unsettled messages that a seek would remove and not deliver again. Changes nothing.
+    /// Counts the unsettled messages that a seek may remove and not deliver again. Changes nothing.
+    ///
+    /// The count is never too low. It can be too high, because the state machine does not know the subjects.
     pub(crate) fn preview_seek(&self, name: &SubscriptionName, to: &SeekTo, ctx: &mut Context) -> Reply {
-        let subscription = self
-            .find_subscription(name.as_str())
-            .ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))?;
-        let starts: BTreeMap<TopicId, u64> = self.seek_offsets(subscription, to)?.into_iter().collect();
+        let subscription = self.named_subscription(name)?;
+        let starts = self.seek_offsets(subscription, to)?;
 
         let mut messages = subscription.backlog();
-        for run in subscription.runs() {
+        if subscription.config.backlog.evicts_oldest() {
+            // The replay turns dead letters into ready messages, and can push any of those out of the backlog.
+            return Ok(Answer::Purged { messages: messages + subscription.counters.dead });
+        }
+
+        let replay =
+            |(id, start)| Some((id, Replay::new(self.topics.get(&id)?, subscription, start, ctx.now)));
+        let replays: BTreeMap<TopicId, Replay> = starts.into_iter().filter_map(replay).collect();
+        for (position, queued) in subscription.runs_from(0) {
             ctx.count_steps(1);
             if ctx.steps_left() == 0 {
-                // The remaining messages count as deleted, so the answer is never too low.
+                // The remaining messages count as deleted.
                 break;
             }
-            let becomes_dead_letter = run.label.redriven.is_some() && subscription.retains_dead_letters();
-            let start =
-                if becomes_dead_letter { 0 } else { starts.get(&run.topic).copied().unwrap_or(u64::MAX) };
-            messages = messages.saturating_sub((run.offset + run.count).saturating_sub(start).min(run.count));
+
+            let run = queued.messages();
+            let kept = match run.label.redriven {
+                Some(_) if subscription.retains_dead_letters() => run.count,
+                Some(_) => 0,
+                None => replays.get(&run.topic).map_or(0, |replay| replay.delivers(position, &run)),
+            };
+            messages = messages.saturating_sub(kept);
         }
+
         Ok(Answer::Purged { messages })
     }
 
@@ -89,17 +107,16 @@ impl Shard {
         name: &MarkName,
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.subscription_id(subscription)?;
-        let Some(state) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
+        let state = self.named_subscription(subscription)?;
         let (existing, max) = (state.marks.get(name), ctx.limits.marks_max);
         let is_full = existing.is_none() && state.marks.len() >= max as usize;
         refuse_if!(is_full, Limit::Marks { subscription: subscription.clone(), max });
         let number = existing.map_or_else(|| state.free_mark_number(), |mark| mark.number);
         let (at, offsets) = (ctx.now, self.oldest_offsets(state, ctx));
-        if let Some(state) = self.subscriptions.get_mut(&id) {
-            state.marks.insert(name.clone(), Mark { number, at, offsets });
-            ctx.touch(RowKey::Mark(id, number));
-        }
+
+        let state = self.named_subscription_mut(subscription)?;
+        state.marks.insert(name.clone(), Mark { number, at, offsets });
+        ctx.touch(RowKey::Mark(state.id, number));
         Ok(Answer::Done)
     }
 
@@ -110,11 +127,44 @@ impl Shard {
         name: &MarkName,
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.subscription_id(subscription)?;
-        let Some(state) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
+        let state = self.named_subscription_mut(subscription)?;
         let mark = state.marks.remove(name).ok_or_else(|| mark_not_found(subscription, name))?;
-        ctx.touch(RowKey::Mark(id, mark.number));
+        ctx.touch(RowKey::Mark(state.id, mark.number));
         Ok(Answer::Done)
+    }
+}
+
+/// The unsettled messages of one topic that a seek is certain to deliver again.
+struct Replay {
+    offset_min: u64,
+    position_min: u64,
+}
+
+impl Replay {
+    fn new(topic: &Topic, subscription: &Subscription, start: u64, now: Millis) -> Self {
+        // The topic's time to live may be shorter than it was when the messages were routed.
+        let ttl_ms = topic.config.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        let first_alive =
+            ttl_ms.map_or(0, |ttl_ms| topic.offset_at(Millis::new(now.get().saturating_sub(ttl_ms))));
+
+        let selectors = topic.bindings.get(&subscription.id).into_iter().flat_map(BTreeMap::keys);
+        let position_min = if selectors.clone().any(Selector::matches_all) {
+            0
+        } else if topic.selections(subscription.id).count() > selectors.count() {
+            // A removed binding is still routing messages.
+            u64::MAX
+        } else {
+            subscription.last_unbind_position
+        };
+
+        Self { offset_min: start.max(first_alive), position_min }
+    }
+
+    /// The number of messages of the run at `position` that are delivered again.
+    fn delivers(&self, position: u64, run: &ReadyRun) -> u64 {
+        let skipped =
+            self.offset_min.saturating_sub(run.offset).max(self.position_min.saturating_sub(position));
+        run.count.saturating_sub(skipped)
     }
 }
 

@@ -2,12 +2,12 @@
 //!
 //! The *owner* of a client session is the user or address whose session limit it counts against.
 
+use crate::context::Context;
 use crate::machine::Machine;
 use crate::message::options::KeyHash;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::sessions::{NodeSession, Session, SessionKind};
-use crate::shard::Context;
 use quorate_types::{BootId, NodeId, SessionId, simulation};
 use std::time::Duration;
 

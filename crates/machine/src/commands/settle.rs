@@ -6,14 +6,15 @@
 //! leases. Messages in the range that the consumer does not hold are counted as stale and left unchanged.
 
 use crate::config::backoff::Backoff;
+use crate::context::Context;
+use crate::context::STEPS_PER_LEASE;
+use crate::expected::Expected;
 use crate::message::finished::Outcome;
 use crate::message::provenance::DeathReason;
 use crate::op::applied::{Answer, Reply, SettleResult};
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
-use crate::shard::{
-    Context, Lease, LeaseEndReason, LeasePart, QueuedRun, STEPS_PER_LEASE, Shard, Subscription,
-};
+use crate::shard::{Lease, LeaseEndReason, LeasePart, QueuedRun, Shard, Subscription};
 use quorate_types::{ConsumerId, Millis, SubscriptionId, simulation};
 use std::ops::Bound::{Excluded, Included};
 use std::time::Duration;
@@ -125,7 +126,7 @@ impl Shard {
             simulation::reached("stale lease refused");
             return 0;
         }
-        let Some(subscription) = self.subscriptions.get_mut(&subscription_id) else { return 0 };
+        let Some(subscription) = self.subscriptions.get_mut(&subscription_id).expected() else { return 0 };
         if settlement.verdict == Verdict::Extend
             && let Some(count) = subscription.already_extended_count(position, settlement, ctx.now)
         {
@@ -161,7 +162,7 @@ impl Shard {
 
     /// Leases the messages to the same consumer again, for a full lease timeout from now.
     fn extend_lease(&mut self, id: SubscriptionId, part: &LeasePart, ctx: &mut Context) -> u64 {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return 0 };
+        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return 0 };
         let lease = Lease { deadline: subscription.config.lease_deadline(ctx.now), ..part.lease };
         subscription.put(part.position, QueuedRun::Leased(lease), ctx);
         if let Some(consumer) = self.consumers.get_mut(&lease.consumer) {

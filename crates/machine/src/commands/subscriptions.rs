@@ -1,16 +1,18 @@
 //! Creates, purges, deletes and configures subscriptions.
 //!
-//! The *backlog* is a subscription's unsettled messages. It is measured one [`Block`] (consecutive messages of a topic in
+//! The *backlog* is a subscription's unsettled messages. It is measured one block (consecutive messages of a topic in
 //! one log entry) at a time. *Steps* are the unit in which [`Context`] limits that work.
 
 use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::backlog::BacklogLimit;
 use crate::config::settings::{ConfigureMode, Deletion, SubscriptionSetting};
 use crate::config::{SubscriptionConfig, SubscriptionKind, TopicConfig};
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::op::DeleteConditions;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, InvalidSetting, Limit, OpError, refuse_if};
-use crate::shard::{Annotated, Block, Context, Shard, Subscription};
+use crate::shard::{Annotated, BlockPart, Shard, Subscription};
 use quorate_types::{Shards, SubscriptionId, SubscriptionName, TopicName};
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ const DEAD_LETTER_TOPIC_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 
 
 /// Steps for each block of a backlog that is measured against a new limit. Dropping a block costs about as much as
 /// ending a lease.
-const STEPS_PER_BLOCK: u64 = crate::shard::STEPS_PER_LEASE;
+const STEPS_PER_BLOCK: u64 = crate::context::STEPS_PER_LEASE;
 
 impl Shard {
     /// Creates a subscription, without bindings. Only renews it if it already exists with the same settings.
@@ -109,8 +111,8 @@ impl Shard {
     /// With `before`, only messages below that position are removed, and the reply does not count messages that an
     /// unfinished purge or seek already covers.
     pub(crate) fn purge(&mut self, name: &SubscriptionName, before: Option<u64>, ctx: &mut Context) -> Reply {
-        let id = self.subscription_id(name)?;
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return Ok(Answer::Done) };
+        let subscription = self.named_subscription_mut(name)?;
+        let id = subscription.id;
 
         // A large purge lasts several entries, and must not cover messages that are routed during that time.
         let end = before.unwrap_or(u64::MAX).min(subscription.next_position);
@@ -118,7 +120,7 @@ impl Shard {
         if before.is_none() {
             messages = subscription.counters.ready + subscription.counters.delayed;
         } else {
-            for count in subscription.unleased_counts(subscription.purge_below, end) {
+            for count in subscription.unleased_counts(subscription.purge_below..end) {
                 ctx.count_steps(1);
                 refuse_if!(ctx.steps_left() == 0, Limit::PurgeWork(name.clone()));
                 messages += count;
@@ -174,14 +176,14 @@ impl Shard {
         mode: ConfigureMode,
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.subscription_id(name)?;
-        let Some(subscription) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
-        let config = subscription.config.with(settings);
+        let subscription = self.named_subscription(name)?;
+        let (id, config) = (subscription.id, subscription.config.with(settings));
         validate(name, &config, self.place.shards)?;
         if let Some(topic) = &config.dead_letter_topic {
             self.ensure_dead_letter_topic(name, topic, false, ctx)?;
         }
-        let Some(subscription) = self.subscriptions.get(&id) else { return Ok(Answer::Done) };
+
+        let subscription = self.named_subscription(name)?;
         ctx.count_steps(u64::from(subscription.binding_count));
         self.check_bindings(subscription, &config)?;
 
@@ -240,13 +242,13 @@ impl Shard {
         };
         let mut bytes = subscription.backlog_bytes;
         if limit.tracks_bytes() && !subscription.tracks_bytes() {
-            for (block, skipped, count) in self.backlog_blocks(subscription) {
+            for part in self.backlog_blocks(subscription) {
                 count_block()?;
-                bytes += block.byte_share(skipped, count);
+                bytes += part.bytes();
             }
         }
         let mut deletion = Deletion::default();
-        for (block, skipped, count) in self.backlog_blocks(subscription) {
+        for BlockPart { block, skipped, count, .. } in self.backlog_blocks(subscription) {
             let messages_left = subscription.backlog() - deletion.messages;
             let excess = limit.exceeded_by(messages_left, bytes.saturating_sub(deletion.bytes));
             let Some((excess_messages, excess_bytes)) = excess.filter(|_| limit.evicts_oldest()) else {
@@ -259,24 +261,20 @@ impl Shard {
         Ok(deletion)
     }
 
-    /// Iterates over the unsettled messages, oldest first. Each item is a block, the number of messages to skip in it,
-    /// and the number of unsettled messages that follow.
-    fn backlog_blocks<'a>(
-        &'a self,
-        subscription: &'a Subscription,
-    ) -> impl Iterator<Item = (&'a Block, u64, u64)> {
+    /// The unsettled messages, oldest first, split by block.
+    fn backlog_blocks<'a>(&'a self, subscription: &'a Subscription) -> impl Iterator<Item = BlockPart<'a>> {
         let runs = subscription.runs().filter_map(|run| Some((self.topics.get(&run.topic)?, run)));
         runs.flat_map(|(topic, run)| topic.split_by_block(run.offset, run.count))
     }
 
     fn replace_config(&mut self, id: SubscriptionId, config: SubscriptionConfig, ctx: &mut Context) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
         if !config.backlog.tracks_bytes() {
             subscription.backlog_bytes = 0;
         } else if !subscription.tracks_bytes() {
             let mut bytes = 0;
             for run in subscription.runs() {
-                let Some(topic) = self.topics.get_mut(&run.topic) else { continue };
+                let Some(topic) = self.topics.get_mut(&run.topic).expected() else { continue };
                 topic.mark_byte_accounted((run.offset, run.count), ctx);
                 bytes += topic.bytes_in_range(run.offset, run.count, u32::MAX);
             }

@@ -2,9 +2,9 @@
 //!
 //! The state machine has no clock of its own, so the leader proposes a tick whenever a deadline has passed.
 
+use crate::context::Context;
 use crate::machine::Machine;
 use crate::op::applied::{Answer, Reply};
-use crate::shard::Context;
 
 impl Machine {
     /// Expires client and producer sessions first. Each uses one unit of the entry's work budget.

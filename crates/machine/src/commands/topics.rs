@@ -3,9 +3,11 @@
 use crate::config::TopicConfig;
 use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::settings::{ConfigureMode, Deletion, TopicSetting};
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
-use crate::shard::{Annotated, Block, Context, Shard, Topic};
+use crate::shard::{Annotated, Block, Shard, Topic};
 use quorate_types::{Limits, Millis, SubscriptionId, TopicId, TopicName};
 use std::time::Duration;
 
@@ -99,9 +101,8 @@ impl Shard {
         mode: ConfigureMode,
         ctx: &mut Context,
     ) -> Reply {
-        let id = self.topic_id(name.as_str())?;
-        let Some(topic) = self.topics.get(&id) else { return Ok(Answer::Done) };
-        let config = topic.config.with(settings);
+        let topic = self.named_topic(name.as_str())?;
+        let (id, config) = (topic.id, topic.config.with(settings));
         validate(name, &config)?;
         if config.alternate_topic != topic.config.alternate_topic {
             self.check_alternate(name, &config, ctx)?;
@@ -126,14 +127,14 @@ impl Shard {
     }
 
     fn replace_topic_config(&mut self, id: TopicId, config: TopicConfig, ctx: &mut Context) {
-        let Some(topic) = self.topics.get_mut(&id) else { return };
+        let Some(topic) = self.topics.get_mut(&id).expected() else { return };
 
         self.alternate_users.remove(topic.config.alternate_topic.as_ref(), id);
         self.alternate_users.add(config.alternate_topic.as_ref(), id);
         topic.message_ids.reconfigure(topic.config.message_id_window, config.message_id_window, ctx.now);
         if config.compacted && !topic.config.compacted {
             // The keys of the existing messages are unknown, so any later tombstone may delete one of them.
-            for first in topic.blocks.keys().copied().collect::<Vec<_>>() {
+            for first in topic.blocks.iter().map(|(first, _)| first).collect::<Vec<_>>() {
                 topic.mark_block_superseded(first, Some(topic.next_offset), ctx);
             }
         }
@@ -244,9 +245,9 @@ impl Topic {
             }
         };
         let mut deletion = Deletion::default();
-        for block in self.blocks.values() {
+        for (_, block) in self.blocks.iter() {
             let ((messages, bytes), (messages_left, bytes_left)) =
-                (retained(&self.config, block), retained(new_config, block));
+                (retained(&self.config, &block), retained(new_config, &block));
             deletion.add(messages.saturating_sub(messages_left).into(), bytes.saturating_sub(bytes_left));
         }
         deletion

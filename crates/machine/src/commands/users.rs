@@ -1,9 +1,9 @@
 //! Creates, changes and deletes users and roles.
 
+use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::Context;
 use crate::system::System;
 use crate::system::users::{PasswordHash, RoleRecord, UserChange, UserRecord};
 use quorate_types::{Permission, RoleName, UserName};

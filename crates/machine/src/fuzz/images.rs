@@ -67,11 +67,11 @@ static BACKUP: LazyLock<(ShardBackup, Vec<Bytes>)> = LazyLock::new(|| {
 });
 
 fn encoded_rows(rows: Rows) -> Vec<EncodedRow> {
-    rows.into_iter().map(|(key, value)| EncodedRow { key, value }).collect()
+    rows.into_iter().map(|(key, value)| EncodedRow { key, value: value.into() }).collect()
 }
 
 fn pairs(rows: &[EncodedRow]) -> Rows {
-    rows.iter().map(|row| (row.key.clone(), row.value.clone())).collect()
+    rows.iter().map(|row| (row.key.clone(), row.value.to_vec())).collect()
 }
 
 /// Restores a shard from the sample backup, after damaging it if `corrupt` is set. Returns whether all steps succeeded.
@@ -95,9 +95,10 @@ fn restore(source: &mut Source<'_>, driver: &mut Driver, corrupt: bool) -> bool 
     });
     let mut payload = Vec::new();
     let mut entries = Vec::new();
-    for entry in &backup.entries {
+    let mut remaining = backup.clone();
+    while let Some(entry) = remaining.next_entry() {
         let index = usize::try_from(entry.index()).unwrap();
-        for cut in entry.clone().extract(&blocks[index]).unwrap() {
+        for cut in entry.extract(&blocks[index]).unwrap() {
             let mut rows = pairs(&cut.rows);
             if corrupt && which == 2 && source.one_in(3) {
                 damage(source, &mut rows);

@@ -2,7 +2,10 @@
 
 use super::BINCODE_BYTES;
 use crate::codec::{DecodeError, decode_row, encode_row};
+use crate::context::Context;
+use crate::paged::{PagedMap, Record, RowSource};
 use crate::rows::{self, RowKey};
+use crate::shard::{Block, DelayedRun, ReadyRun};
 use quorate_fuzz::{Codec, InputStats, InvalidValue, Source, Target, run};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,7 +24,7 @@ macro_rules! with_row_type {
             RowKey::Binding(..) => $function::<rows::topic::BindingRow>($($argument),*),
             RowKey::Block(..) => $function::<crate::shard::Block>($($argument),*),
             RowKey::Subscription(_) => $function::<crate::shard::Subscription>($($argument),*),
-            RowKey::MessagePage(..) => $function::<rows::subscription::MessagePage>($($argument),*),
+            RowKey::Leases(..) => $function::<rows::subscription::LeasePage>($($argument),*),
             RowKey::Consumer(_) => $function::<crate::shard::Consumer>($($argument),*),
             RowKey::Node(_) => $function::<crate::NodeRecord>($($argument),*),
             RowKey::Namespace(_) => $function::<crate::NamespaceView>($($argument),*),
@@ -38,12 +41,14 @@ macro_rules! with_row_type {
             RowKey::TopicBinding(..) => $function::<quorate_types::Filter>($($argument),*),
             RowKey::MessageIds(..) => $function::<rows::topic::IdPage>($($argument),*),
             RowKey::KeyIndex(..) => $function::<rows::topic::KeyPage>($($argument),*),
-            RowKey::Timestamps(..) => $function::<Vec<u8>>($($argument),*),
+            RowKey::BlockPage(..) | RowKey::ReadyPage(..) | RowKey::DelayedPage(..) | RowKey::EntryPage(_) => {
+                $function::<Vec<u8>>($($argument),*)
+            }
             RowKey::Cancelled(..) => $function::<()>($($argument),*),
             RowKey::Superseded(..) => $function::<u64>($($argument),*),
             RowKey::DeadLetters(..) => $function::<rows::subscription::DeadLetterPage>($($argument),*),
             RowKey::TopicAnnotations(_) | RowKey::SubscriptionAnnotations(_) => $function::<crate::Annotations>($($argument),*),
-            RowKey::Restore => $function::<crate::backup::RestoreProgress>($($argument),*),
+            RowKey::Restore => $function::<crate::op::restore::RestoreProgress>($($argument),*),
             RowKey::RestoredNamespace(_) => $function::<crate::RestoreToken>($($argument),*),
             RowKey::User(_) => $function::<crate::UserRecord>($($argument),*),
             RowKey::Role(_) => $function::<crate::RoleRecord>($($argument),*),
@@ -58,7 +63,7 @@ macro_rules! with_row_type {
 
 /// Generates a key of any kind, with ids that are likely to exist.
 pub(super) fn any_key(source: &mut Source<'_>) -> Option<RowKey> {
-    let kind = source.byte() % 35;
+    let kind = source.byte() % 39;
     (0..4_usize).find_map(|ids| {
         let mut bytes = vec![kind];
         (0..ids).for_each(|_| bytes.extend(source.number().to_be_bytes()));
@@ -68,7 +73,41 @@ pub(super) fn any_key(source: &mut Source<'_>) -> Option<RowKey> {
 
 /// Generates a well-formed value for this kind of row.
 pub(super) fn any_value(key: RowKey, source: &mut Source<'_>) -> Result<Vec<u8>, InvalidValue> {
-    with_row_type!(key, arbitrary_row(source))
+    match key {
+        RowKey::BlockPage(..) => arbitrary_page::<Block>(source),
+        RowKey::ReadyPage(..) => arbitrary_page::<ReadyRun>(source),
+        RowKey::DelayedPage(..) => arbitrary_page::<DelayedRun>(source),
+        _ => with_row_type!(key, arbitrary_row(source)),
+    }
+}
+
+/// Generates a page with a few arbitrary records.
+fn arbitrary_page<R: Record + DeserializeOwned>(source: &mut Source<'_>) -> Result<Vec<u8>, InvalidValue> {
+    let mut map = PagedMap::new(0);
+
+    for _ in 0..=source.below(3) {
+        let record: R = source.any()?;
+        let key = map.end().saturating_add(source.byte().into());
+        if record.extent() > 0 && key.checked_add(record.extent()).is_some() {
+            map.insert(key, record, &mut Context::default());
+        }
+    }
+
+    Ok(map.row(0).unwrap_or_default().to_vec())
+}
+
+#[test]
+fn fuzz_page() {
+    run!(|source, seen| {
+        let Ok(mut bytes) = arbitrary_page::<Block>(source) else { return };
+        seen.count_valid();
+        source.damage(&mut bytes);
+
+        let mut map = PagedMap::<Block>::new(0);
+        let is_loaded = map.load(0, bytes.into(), u64::MAX, RowSource::Foreign).is_ok();
+        assert!(map.is_consistent());
+        seen.count_damaged(is_loaded);
+    });
 }
 
 fn arbitrary_row<T: Serialize + DeserializeOwned>(source: &mut Source<'_>) -> Result<Vec<u8>, InvalidValue> {

@@ -2,10 +2,15 @@
 
 use super::Example;
 use super::values::{namespace, node_record};
-use crate::backup::{
-    ContentHash, EncodedRow, NamespaceRestore, Restore, RestoreEntry, RestoreProgress, RestoreStep,
-    ShardHeader,
-};
+use crate::op::restore::ContentHash;
+use crate::op::restore::EncodedRow;
+use crate::op::restore::NamespaceRestore;
+use crate::op::restore::Restore;
+use crate::op::restore::RestoreEntry;
+use crate::op::restore::RestoreProgress;
+use crate::op::restore::RestoreStep;
+use crate::op::restore::ShardHeader;
+
 use crate::op::applied::Answer;
 use crate::op::{ShardOp, SystemOp};
 use crate::rows::RowKey;
@@ -50,7 +55,7 @@ fn quota() -> Quota {
 }
 
 fn encoded_row() -> EncodedRow {
-    EncodedRow { key: vec![4, 0, 0, 0, 0, 0, 0, 0, 1], value: vec![1, 2, 3] }
+    EncodedRow { key: vec![4, 0, 0, 0, 0, 0, 0, 0, 1], value: vec![1, 2, 3].into() }
 }
 
 fn restore_steps() -> [RestoreStep; 4] {

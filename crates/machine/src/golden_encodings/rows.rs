@@ -7,10 +7,12 @@ use super::values::{
 };
 use crate::codec::{decode_row, encode_row};
 use crate::config::{SubscriptionConfig, TopicConfig};
+use crate::context::Context;
 use crate::message::counters::MessageCounters;
 use crate::message::options::{KeyHash, Label};
 use crate::message::provenance::{Death, DeathReason, Provenance};
 use crate::op::{ConsumerIdentity, ConsumerMode};
+use crate::paged::{PagedMap, Record, RowSource};
 use crate::rows::group::Meta;
 use crate::rows::{self, RowKey};
 use crate::sessions::producers::{FencedSession, Producer};
@@ -18,15 +20,17 @@ use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
 use crate::sessions::{Session, SessionKind};
 use crate::shard::{
     Abandonment, Backfill, Block, Closing, Consumer, Copies, DeadLetters, DeadRun, DelayedRun, KeyIndex,
-    LatestEntry, Lease, Mark, MessageIdRecord, MessageIds, Origin, Pause, ReadyRun, SharedCopy, Subscription,
-    Timestamps, Topic,
+    LatestEntry, Lease, Mark, MessageIdRecord, MessageIds, Origin, Pause, ReadyRun, RetainedEntry,
+    SharedCopy, Subscription, Topic,
 };
 use crate::system::{NamespaceView, Placement};
+use bytes::Bytes;
 use quorate_types::{
     BootId, Filter, GroupId, Incarnation, Limits, LogId, MarkName, Millis, NamespaceId, NodeId, ProducerName,
     SessionId, ShardPlace, Shards, SubscriptionId, TopicId, UserName, Voter,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::time::Duration;
 
 const TOPIC: TopicId = TopicId::new(4);
@@ -108,9 +112,7 @@ fn block(origin: Option<Origin>) -> Block {
         has_timed_messages: true,
         byte_accounted: true,
         origin: origin.map(Box::new),
-        entry_bytes: 4_100_000,
-        newest_count: 0,
-        timestamps: None,
+        newest_count: 2,
     }
 }
 
@@ -135,6 +137,22 @@ fn origins() -> [(&'static str, Option<Origin>); 3] {
     [("own", None), ("passed_on", Some(origin(vec![]))), ("dead", Some(origin(vec![death])))]
 }
 
+/// Examples of the key and the row of a packed page with these records.
+fn page<R: Record + Debug + 'static>(
+    owner: u64,
+    records: impl IntoIterator<Item = (u64, R)>,
+) -> impl IntoIterator<Item = Example> {
+    let mut map = PagedMap::new(owner);
+    records.into_iter().for_each(|(key, record)| map.insert(key, record, &mut Context::default()));
+
+    let bytes = map.row(0).unwrap().to_vec();
+    let decode = move |bytes: &[u8]| {
+        let mut loaded = PagedMap::new(owner);
+        loaded.load(0, Bytes::copy_from_slice(bytes), u64::MAX, RowSource::Foreign).map(|()| loaded)
+    };
+    Example::row((R::row_key(owner, 0), ""), map, bytes, decode)
+}
+
 fn topic_rows() -> Vec<Example> {
     let mut all = Vec::new();
     for (name, config, is_deleted) in
@@ -153,11 +171,8 @@ fn topic_rows() -> Vec<Example> {
         let block = block(origin);
         all.extend(Example::plain_row((RowKey::Block(TOPIC, 70_000), name), block));
     }
-    let parts = [(1, 1 << 40), (300, (1 << 40) + 5), (1, 1 << 41)];
-    let times = Timestamps::from_parts(parts.map(|(count, at)| (count, Millis::new(at)))).unwrap();
-    let bytes = encode_row(&times.bytes());
-    let key = RowKey::Timestamps(TOPIC, 70_000);
-    all.extend(Example::row((key, ""), times, bytes, rows::topic::decode_timestamps));
+    all.extend(page(TOPIC.get(), (70_000..).step_by(1_000).zip(origins().map(|(_, origin)| block(origin)))));
+    all.extend(page(0, [(70_000, RetainedEntry { blocks: 2, messages: 300, bytes: 4_100_000 })]));
     all.extend(Example::plain_row((RowKey::Cancelled(TOPIC, 70_001), ""), ()));
     let (key, since) = (RowKey::Superseded(TOPIC, 70_000), 1 << 40);
     all.extend(Example::row((key, ""), since, encode_row(&since), rows::topic::decode_superseding_offset));
@@ -180,12 +195,12 @@ fn topic_rows() -> Vec<Example> {
         routed: 2,
         log_id: LogId { term: 2, index: 70_000 },
     });
-    let page = 70_000 / rows::topic::ids_per_page();
-    let bytes = rows::topic::encode_id_page(&ids, page).unwrap();
+    let number = 70_000 / rows::topic::ids_per_page();
+    let bytes = rows::topic::encode_id_page(&ids, number).unwrap();
     let decoded: rows::topic::IdPage = decode_row(&bytes).unwrap();
     let (first, remembered) = ids.range(0, u64::MAX);
     assert_eq!(decoded, rows::topic::IdPage { first, ids: remembered });
-    all.extend(Example::row((RowKey::MessageIds(TOPIC, page), ""), decoded, bytes, decode_row));
+    all.extend(Example::row((RowKey::MessageIds(TOPIC, number), ""), decoded, bytes, decode_row));
     let of = LatestEntry { key: KeyHash::of(b"customer 7"), tombstone: true };
     let mut newest = KeyIndex::default();
     newest.insert(rows::topic::offsets_per_page() + 300, of);
@@ -205,6 +220,7 @@ fn subscription_rows() -> Vec<Example> {
     full.pause = Some(Pause { user: UserName::parse("ann").ok(), at: Millis::new(1 << 41) });
     full.abandonment = Some(Abandonment::OwnerEnded);
     full.expires_at = Some(Millis::new(1 << 42));
+    full.keys_indexed_below = 300;
     let plain = Subscription::new(SUBSCRIPTION, subscription(), SubscriptionConfig::default());
     for (name, mut subscription) in [("plain", plain), ("full", full)] {
         (subscription.attach_count, subscription.backlog_bytes) = (1 << 40, 1 << 50);
@@ -240,9 +256,9 @@ fn subscription_rows() -> Vec<Example> {
     };
     let delayed = DelayedRun { run, due: Millis::new(1 << 41) };
     let first = rows::subscription::positions_per_page();
-    unsettled.ready.insert(first + 3, run);
+    all.extend(page(SUBSCRIPTION.get(), [(3, run), (1 << 40, ReadyRun { count: 1, ..run })]));
     unsettled.leases.insert(first, lease);
-    unsettled.delayed.insert(first + 300, delayed);
+    all.extend(page(SUBSCRIPTION.get(), [(300, delayed)]));
     let lasting = ReadyRun { label: Label { expires: Millis::default(), ..label() }, ..run };
     let dead = DeadRun {
         run: lasting,
@@ -260,13 +276,13 @@ fn subscription_rows() -> Vec<Example> {
         bytes,
         decode_row::<rows::subscription::DeadLetterPage>,
     ));
-    let bytes = rows::subscription::encode_message_page(&unsettled, 1).unwrap();
-    let page = rows::subscription::MessagePage {
-        ready: vec![(3, run)],
-        leases: vec![(0, lease)],
-        delayed: vec![(300, delayed)],
-    };
-    all.extend(Example::row((RowKey::MessagePage(SUBSCRIPTION, 1), ""), page, bytes, decode_row));
+    let bytes = rows::subscription::encode_lease_page(&unsettled, 1).unwrap();
+    all.extend(Example::row(
+        (RowKey::Leases(SUBSCRIPTION, 1), ""),
+        vec![(0, lease)],
+        bytes,
+        decode_row::<rows::subscription::LeasePage>,
+    ));
     let identity = Some(ConsumerIdentity { token: [7; 16], epoch: 1 << 50 });
     for (name, identity) in [("nameless", None), ("known", identity)] {
         let id = consumer();

@@ -16,8 +16,8 @@ use crate::op::publishes::Publishes;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange,
-    DeadLetterSource, DeleteConditions, Match, MergeSource, MergedBlock, NodeRecord, Op, Publish, PublishRun,
-    RetainedRun, RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
+    DeadLetterSource, DeleteConditions, Match, MovedBlock, MovedFragments, NodeRecord, Op, Publish,
+    PublishRun, RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp, ShardOp, Start, SystemOp,
 };
 use crate::op_error::OpError;
 use crate::sessions::SessionKind;
@@ -58,7 +58,7 @@ pub(super) fn consumer() -> ConsumerId {
 
 pub(super) fn label() -> Label {
     Label {
-        key: KeyHash::of(b"customer 7"),
+        key: KeyHash::of(b"customer 7").into(),
         priority: 9,
         expires: Millis::new(1 << 42),
         due_after_secs: 3_600,
@@ -278,8 +278,8 @@ fn message_ops() -> Vec<ShardOp> {
             to: 70_000,
             matches: vec![Match { offset: 301, count: 2, options: options() }],
         },
-        ShardOp::Compact {
-            blocks: vec![CompactedBlock {
+        ShardOp::Rewrite(vec![
+            Rewrite::Compact(CompactedBlock {
                 topic: TopicId::new(4),
                 first: 300,
                 index: 70_000,
@@ -288,16 +288,14 @@ fn message_ops() -> Vec<ShardOp> {
                     subscription: SubscriptionId::new(5),
                     location: RunLocation::Dead(7),
                 }],
-            }],
-        },
-        ShardOp::MergeBlocks {
-            blocks: vec![MergedBlock {
-                topic: TopicId::new(4),
-                first: 300,
-                parts: vec![MergeSource { index: 70_000, count: 2 }],
-                fragment_bytes: 600,
-            }],
-        },
+            }),
+            Rewrite::Move(MovedFragments {
+                index: 70_000,
+                from: 4_000,
+                bytes: 600,
+                blocks: vec![MovedBlock { topic: TopicId::new(4), first: 300, count: 2 }],
+            }),
+        ]),
     ]
 }
 

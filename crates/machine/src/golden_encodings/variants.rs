@@ -1,6 +1,8 @@
 //! Lists the variants of every enum that is stored or sent, so that a test can check that each has an example.
 
-use crate::backup::{NamespaceRestore, RestoreStep};
+use crate::op::restore::NamespaceRestore;
+use crate::op::restore::RestoreStep;
+
 use crate::config::backlog::WhenFull;
 use crate::config::backoff::Backoff;
 use crate::config::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
@@ -55,7 +57,7 @@ variants! {
     "shard_op" ShardOp {
         CreateTopic ConfigureTopic DeleteTopic CreateSubscription ConfigureSubscription DeleteSubscription RenewSubscription Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
-        ResolveDeadLetters Backfill Compact MergeBlocks CloseShard OpenShard Restore
+        ResolveDeadLetters Backfill Rewrite CloseShard OpenShard Restore
     }
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode BeginDrain EndDrain MoveGroup GroupMoved
@@ -67,9 +69,10 @@ variants! {
         Configured Created Pulled Resumed
     }
     "key" RowKey {
-        Meta Limits Session ReplyPage Topic Binding Block Subscription MessagePage Consumer Node Namespace Placement Backfill ShardStatus Mark
-        ExpiredProducers TopicBinding MessageIds KeyIndex Timestamps Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
+        Meta Limits Session ReplyPage Topic Binding Block Subscription Leases Consumer Node Namespace Placement Backfill ShardStatus Mark
+        ExpiredProducers TopicBinding MessageIds KeyIndex BlockPage Restore RestoredNamespace User Role Quota NodeStatus GroupMove RemovedNode Drain
         FencedProducers Superseded DeadLetters TopicAnnotations SubscriptionAnnotations Cancelled
+        ReadyPage DelayedPage EntryPage
     }
     "effect" Effect { Deliver CloseConsumer DropBlock PlacementChanged RecordAck }
     "origin" Origin { Session Unnumbered }

@@ -3,11 +3,12 @@
 use super::{GroupState, Machine};
 use crate::commands::NewConsumer;
 use crate::config::lifetime::{Lifetime, Owner};
+use crate::context::Context;
 use crate::op::applied::Reply;
 use crate::op::{Op, SessionOp, ShardOp, SystemOp};
 use crate::op_error::{Invalid, OpError, refuse_if};
 use crate::sessions::Sessions;
-use crate::shard::{Context, Shard};
+use crate::shard::Shard;
 use quorate_types::{ConsumerId, NodeId, SessionId, SubscriptionName};
 
 impl Machine {
@@ -160,11 +161,7 @@ impl Machine {
             ShardOp::Backfill { topic, subscription, version, from, to, matches } => self
                 .require_shard()?
                 .backfill_matches((*topic, *subscription), *version, (*from, *to), matches, ctx),
-            ShardOp::Compact { blocks } => self.require_shard()?.compact(blocks, payloads(fragment)?, ctx),
-            ShardOp::MergeBlocks { blocks } => {
-                self.require_shard()?.merge_blocks(blocks, payloads(fragment)?, ctx)
-            }
-
+            ShardOp::Rewrite(rewrites) => self.require_shard()?.rewrite(rewrites, payloads(fragment)?, ctx),
             ShardOp::CloseShard { revision } => self.require_shard()?.close(*revision, ctx),
             ShardOp::OpenShard { revision, place } => self.require_shard()?.open(*revision, *place, ctx),
             ShardOp::Restore(restore) => self.restore(restore, fragment, ctx),
@@ -250,8 +247,7 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         | ShardOp::UnbindTopic { .. }
         | ShardOp::PreviewSeek { .. }
         | ShardOp::Backfill { .. }
-        | ShardOp::Compact { .. }
-        | ShardOp::MergeBlocks { .. }
+        | ShardOp::Rewrite(_)
         | ShardOp::CloseShard { .. }
         | ShardOp::OpenShard { .. }
         | ShardOp::Restore(_) => Ok(()),

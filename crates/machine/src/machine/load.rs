@@ -3,11 +3,15 @@
 
 use super::{GroupState, Machine};
 use crate::codec::encode_row;
-use crate::commands::UnsupportedVersion;
+use crate::op_error::UnsupportedVersion;
+use crate::op_error::refuse_if;
+use crate::paged::RowSource;
 use crate::rows::dirty::DirtyRows;
 use crate::rows::{self, LoadError, RowKey, group::Meta};
 use crate::sessions::producers::Producers;
 use crate::sessions::reply_cache::ReplyPage;
+use crate::shard::Shard;
+use bytes::Bytes;
 use quorate_types::{GroupId, SessionId, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,8 +27,12 @@ impl Machine {
     /// Values normally stay within 64 KiB. A page of a reply cache can be larger, if it holds the reply to an operation
     /// with thousands of settlements or publishes.
     pub fn take_changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-        let dirty = std::mem::take(&mut self.dirty);
-        dirty.into_keys().into_iter().map(|key| (key.encode(), self.row(key))).collect()
+        let keys = std::mem::take(&mut self.dirty).into_keys();
+        if let Some(shard) = self.shard_mut() {
+            keys.iter().for_each(|key| _ = shard.pack(*key));
+        }
+
+        keys.into_iter().map(|key| (key.encode(), self.row(key))).collect()
     }
 
     /// Returns all rows, in key order.
@@ -32,21 +40,49 @@ impl Machine {
         self.keys().into_iter().filter_map(|key| Some((key.encode(), self.row(key)?))).collect()
     }
 
+    /// Returns the rows that hold the blocks and the waiting messages, in key order ([`crate::is_page_row`]).
+    ///
+    /// Right after [`Self::take_changes`], all values share their memory with the state. The call then takes about 0.1 µs
+    /// for each row, and a row has up to 256 messages.
+    pub fn pages(&self) -> Vec<(Vec<u8>, Bytes)> {
+        self.shard().into_iter().flat_map(Shard::pages).map(|(key, row)| (key.encode(), row)).collect()
+    }
+
     /// Rebuilds a state machine from its rows, which may be in any order. The result behaves exactly like the state
-    /// machine that the rows were taken from.
+    /// machine that the rows were taken from. It shares the memory of the [pages](Self::pages).
     ///
     /// # Errors
     /// [`LoadError`] if the state has an unsupported version, or if a row has an unknown key, is malformed, refers to a
     /// missing row or contradicts other rows.
     pub fn load(
         group: GroupId,
-        rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
+        rows: impl IntoIterator<Item = (Vec<u8>, impl Into<Bytes>)>,
+    ) -> Result<Self, LoadError> {
+        Self::load_from(RowSource::Foreign, group, rows)
+    }
+
+    /// Like [`Self::load`], for rows that this node has written and protected with checksums. It reads only the summary
+    /// of each page, so it is fast even for millions of waiting messages.
+    ///
+    /// # Errors
+    /// As for [`Self::load`].
+    pub fn load_own(
+        group: GroupId,
+        rows: impl IntoIterator<Item = (Vec<u8>, impl Into<Bytes>)>,
+    ) -> Result<Self, LoadError> {
+        Self::load_from(RowSource::Own, group, rows)
+    }
+
+    fn load_from(
+        source: RowSource,
+        group: GroupId,
+        rows: impl IntoIterator<Item = (Vec<u8>, impl Into<Bytes>)>,
     ) -> Result<Self, LoadError> {
         let mut machine = Self::new(group);
         let (mut sorted, mut unknown_key) = (BTreeMap::new(), None);
         for (bytes, value) in rows {
             match RowKey::decode(&bytes) {
-                Some(key) => _ = sorted.insert(key, value),
+                Some(key) => _ = sorted.insert(key, value.into()),
                 None => unknown_key = Some(bytes),
             }
         }
@@ -54,7 +90,7 @@ impl Machine {
         // rows are expected and the version is the more useful error.
         let rows_to_load = if unknown_key.is_some() { 1 } else { sorted.len() };
         for (key, value) in sorted.iter().take(rows_to_load) {
-            machine.load_row(*key, value)?;
+            machine.load_row(*key, value, source)?;
         }
         if let Some(unknown_key) = unknown_key {
             return Err(LoadError::Key(unknown_key));
@@ -64,6 +100,10 @@ impl Machine {
         if let GroupState::Shard(shard) = &mut machine.state
             && !shard.is_restoring()
         {
+            if source == RowSource::Foreign {
+                shard.check_foreign_rows()?;
+                refuse_if!(!shard.entries_match_blocks(), LoadError::contradiction(RowKey::EntryPage(0)));
+            }
             shard.finish_loading(|session| machine.sessions.node(session).is_some())?;
         }
         // Without rows the state machine is new, and its first checkpoint must write the initial rows.
@@ -129,7 +169,12 @@ impl Machine {
         }
     }
 
-    pub(crate) fn load_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
+    pub(crate) fn load_row(
+        &mut self,
+        key: RowKey,
+        bytes: &Bytes,
+        source: RowSource,
+    ) -> Result<(), LoadError> {
         let invalid_row = |source| LoadError::value(key, source);
         match key {
             RowKey::Meta => self.load_meta(&rows::group::decode_meta(bytes).map_err(invalid_row)?)?,
@@ -148,6 +193,9 @@ impl Machine {
             RowKey::FencedProducers => self.sessions.producers.fenced = rows::decode(key, bytes)?,
             RowKey::ReplyPage(id, first) => self.load_reply_page(id, first, rows::decode(key, bytes)?)?,
             _ => match &mut self.state {
+                GroupState::Shard(shard) if key.is_packed_page() => {
+                    shard.load_page(key, bytes.clone(), source)?
+                }
                 GroupState::Shard(shard) => shard.load_row(key, bytes)?,
                 GroupState::System(system) => system.load_row(key, bytes)?,
             },

@@ -5,6 +5,7 @@
 //! chain* covers all applied entries and their results, so that replicas can detect divergence.
 
 use crate::codec;
+use crate::context::Context;
 use crate::op::applied::{Answer, Applied, Effect, Reply};
 use crate::op::batch::{Batch, Envelope, Origin};
 use crate::op::{Commit, Op, ShardOp};
@@ -14,7 +15,7 @@ use crate::rows::dirty::DirtyRows;
 use crate::sessions::producers::ProducerView;
 use crate::sessions::reply_cache::EncodedReply;
 use crate::sessions::{NodeSession, Sessions};
-use crate::shard::{Context, Shard, Violation};
+use crate::shard::{Shard, Violation};
 use crate::system::System;
 use hash_chain::AppliedBatch;
 use quorate_types::{GroupId, Limits, LogId, Millis, ProducerName, SessionId, simulation};
@@ -229,7 +230,9 @@ impl Machine {
         let producers = self.sessions.inconsistent_producers();
         let producers =
             producers.map(|id| Violation(format!("the producer index does not match session {id}")));
-        producers.chain(self.shard().map(|shard| shard.check(self.now())).unwrap_or_default()).collect()
+        producers
+            .chain(self.shard().map(|shard| shard.check(self.now(), &self.limits)).unwrap_or_default())
+            .collect()
     }
 
     /// Checks only the invariants that are cheap to check, and returns the violations. [`Self::check`] checks all

@@ -5,11 +5,12 @@
 //! and must be the same on all replicas. A *run* is consecutive messages that are handled together.
 
 use super::Machine;
+use crate::context::STEPS_PER_LEASE;
 use crate::message::options::MessageOptions;
 use crate::op::publishes::{RunView, Runs};
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op::{CommitSettle, ConsumerIdentity, ConsumerMode, Op, ShardOp};
-use crate::shard::{STEPS_PER_BINDING, STEPS_PER_LEASE, STEPS_PER_ROUTE, Shard, Subscription};
+use crate::shard::{STEPS_PER_BINDING, STEPS_PER_ROUTE, Shard, Subscription};
 use quorate_types::{ConsumerId, TopicId};
 
 /// How the steps of routing are estimated.

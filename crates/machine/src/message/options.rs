@@ -36,12 +36,39 @@ pub struct MessageOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeyHash(u64, u64);
 
+/// 48 bits of a [`KeyHash`], which a key-shared subscription stores with each run; 0 if there is no key. A collision only
+/// makes the subscription order two keys as one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ShortKey(u64);
+
+impl ShortKey {
+    pub(crate) const NONE: Self = Self(0);
+
+    pub(crate) fn new(value: u64) -> Self {
+        Self(value)
+    }
+
+    pub(crate) fn get(self) -> u64 {
+        self.0
+    }
+
+    pub(crate) fn is_some(self) -> bool {
+        self != Self::NONE
+    }
+}
+
+impl From<KeyHash> for ShortKey {
+    fn from(key: KeyHash) -> Self {
+        if key.is_some() { Self((key.1 >> 16).max(1)) } else { Self::NONE }
+    }
+}
+
 /// The options that a subscription stores with each run of messages. Options that the subscription does not use are
 /// left at their defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Label {
     /// The key, in key-shared subscriptions.
-    pub(crate) key: KeyHash,
+    pub(crate) key: ShortKey,
     /// The priority, in subscriptions with priorities.
     pub(crate) priority: u8,
     /// The log time at which the messages expire. 0 means never.
@@ -169,7 +196,7 @@ impl MessageOptions {
         let ends =
             own_ttl.map(|ttl| own_start.after(ttl)).into_iter().chain(topic_ttl.map(|ttl| due.after(ttl)));
         let expires = ends.min().unwrap_or_default();
-        Label { key: self.key, priority: self.priority, expires, ..Label::default() }
+        Label { key: self.key.into(), priority: self.priority, expires, ..Label::default() }
             .with_due_time(stored_at, due)
     }
 

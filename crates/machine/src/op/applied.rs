@@ -3,10 +3,10 @@
 //!
 //! A message is *finished* when it leaves a subscription permanently. A *run* is consecutive messages of one topic.
 
-use crate::backup::ContentHash;
 use crate::config::settings::Deletion;
 use crate::message::finished::FinishedRun;
 use crate::op::DeadLetterRange;
+use crate::op::restore::ContentHash;
 use crate::op_error::OpError;
 use quorate_types::{ConsumerId, GroupId, LogId, NamespaceId, NodeId, Refusal, SessionId, TopicId};
 use serde::{Deserialize, Serialize};

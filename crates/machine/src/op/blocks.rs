@@ -1,4 +1,4 @@
-//! Arguments of the operations that report what the leader has read from blocks: compaction, merging and backfill.
+//! Arguments of the operations that report what the leader has read from blocks: rewriting and backfill.
 //! `apply` never reads blocks itself.
 //!
 //! A topic's *block* refers to consecutive messages in one log entry. The *entry's block* is the payload section of the
@@ -8,6 +8,35 @@
 use crate::message::options::MessageOptions;
 use quorate_types::{SubscriptionId, TopicId};
 use serde::{Deserialize, Serialize};
+
+/// One part of [`crate::ShardOp::Rewrite`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rewrite {
+    /// Frees the disk space of the messages that are no longer needed. It has one fragment for each run.
+    Compact(CompactedBlock),
+    /// Frees the memory that a small log entry takes.
+    Move(MovedFragments),
+}
+
+impl Rewrite {
+    /// Number of bytes of the entry's block that belong to this part.
+    pub(crate) fn fragment_bytes(&self) -> u64 {
+        match self {
+            Self::Compact(block) => block.runs.iter().map(|run| u64::from(run.fragment_bytes)).sum(),
+            Self::Move(moved) => moved.bytes.into(),
+        }
+    }
+
+    /// The approximate memory of the part, in bytes.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let lists = match self {
+            Self::Compact(block) => size_of_val(&block.runs[..]) + size_of_val(&block.unsettled[..]),
+            Self::Move(moved) => size_of_val(&moved.blocks[..]),
+        };
+
+        size_of::<Self>() + lists
+    }
+}
 
 /// A block that is replaced by copies of the messages that are still needed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,24 +82,26 @@ pub struct RetainedRun {
     pub fragment_bytes: u32,
 }
 
-/// A block that replaces several consecutive blocks of a topic.
+/// Adjacent fragments of an older log entry that were copied unchanged, and the blocks that refer to them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MergedBlock {
-    /// The topic of the blocks.
-    pub topic: TopicId,
-    /// The offset of the first message.
-    pub first: u64,
-    /// The blocks to merge, in the order of their offsets.
-    pub parts: Vec<MergeSource>,
-    /// Length of the fragment that holds all their messages in the new entry's block, in bytes.
-    pub fragment_bytes: u32,
+pub struct MovedFragments {
+    /// The index of the older entry.
+    pub index: u64,
+    /// The byte position of the first fragment in that entry's block.
+    pub from: u32,
+    /// Length of the fragments, in bytes.
+    pub bytes: u32,
+    /// The blocks whose messages are in the fragments.
+    pub blocks: Vec<MovedBlock>,
 }
 
-/// One of the blocks that are merged into a [`MergedBlock`].
+/// A block of [`MovedFragments`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MergeSource {
-    /// The index of the log entry that holds the block.
-    pub index: u64,
+pub struct MovedBlock {
+    /// The topic of the block.
+    pub topic: TopicId,
+    /// The offset of the block's first message.
+    pub first: u64,
     /// Number of messages in the block.
     pub count: u32,
 }

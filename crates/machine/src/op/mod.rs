@@ -7,19 +7,23 @@ pub(crate) mod applied;
 pub(crate) mod batch;
 mod blocks;
 mod consumer_mode;
+mod content_hash;
 mod dead_letters;
 mod delete_conditions;
 mod identity;
 mod node_record;
 mod publish;
 pub(crate) mod publishes;
+pub(crate) mod restore;
 mod session;
 pub(crate) mod settlement;
 mod shard;
 mod start;
 mod system;
 
-pub use blocks::{CompactedBlock, Match, MergeSource, MergedBlock, RetainedRun, RunLocation, RunRef};
+pub use blocks::{
+    CompactedBlock, Match, MovedBlock, MovedFragments, RetainedRun, Rewrite, RunLocation, RunRef,
+};
 pub use consumer_mode::ConsumerMode;
 pub use dead_letters::{DeadLetterAction, DeadLetterRange, DeadLetterSource};
 pub use delete_conditions::DeleteConditions;
@@ -96,12 +100,7 @@ impl Op {
             ShardOp::Publish(publishes) => publishes.fragment_bytes(),
             ShardOp::Commit(commit) => commit.publishes.fragment_bytes(),
             ShardOp::Restore(restore) => restore.fragment_bytes(),
-            ShardOp::Compact { blocks } => {
-                blocks.iter().flat_map(|block| &block.runs).map(|run| u64::from(run.fragment_bytes)).sum()
-            }
-            ShardOp::MergeBlocks { blocks } => {
-                blocks.iter().map(|block| u64::from(block.fragment_bytes)).sum()
-            }
+            ShardOp::Rewrite(rewrites) => rewrites.iter().map(Rewrite::fragment_bytes).sum(),
             _ => 0,
         }
     }
@@ -123,13 +122,7 @@ impl Op {
             }
             ShardOp::Restore(restore) => restore.heap_bytes(),
             ShardOp::Backfill { matches, .. } => size_of_val(matches.as_slice()),
-            ShardOp::Compact { blocks } => {
-                let lists = |b: &CompactedBlock| size_of_val(&b.runs[..]) + size_of_val(&b.unsettled[..]);
-                blocks.iter().map(|block| size_of_val(block) + lists(block)).sum()
-            }
-            ShardOp::MergeBlocks { blocks } => {
-                blocks.iter().map(|b| size_of_val(b) + size_of_val(&b.parts[..])).sum()
-            }
+            ShardOp::Rewrite(rewrites) => rewrites.iter().map(Rewrite::heap_bytes).sum(),
             // The other operations are rare, but some contain long lists or strings, so their encoded length is used.
             _ => codec::encoded_len(self),
         }

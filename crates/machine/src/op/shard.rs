@@ -6,13 +6,13 @@
 use super::publishes::Publishes;
 use super::settlement::{LeaseRange, Settlement};
 use super::{
-    Commit, CompactedBlock, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange,
-    DeadLetterSource, DeleteConditions, Match, MergedBlock, Op, SeekTo, Start,
+    Commit, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange, DeadLetterSource,
+    DeleteConditions, Match, Op, Rewrite, SeekTo, Start,
 };
-use crate::backup::Restore;
 use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
 use crate::config::{SubscriptionConfig, TopicConfig};
+use crate::op::restore::Restore;
 use quorate_types::{
     ConsumerId, Filter, MarkName, Selector, ShardPlace, SubscriptionId, SubscriptionName, TopicId, TopicName,
     UserName,
@@ -305,19 +305,10 @@ pub enum ShardOp {
         /// The messages in `from..to` that match the selectors, in ascending order.
         matches: Vec<Match>,
     },
-    /// Replaces sparse blocks ([`crate::CompactableBlock`]) with copies of the messages that are still needed, which the
-    /// leader has read. A block is left unchanged if the copies lack a message that is needed when the operation is
-    /// applied.
-    Compact {
-        /// The blocks to replace. The entry's block contains one fragment for each of their runs, in the same order.
-        blocks: Vec<CompactedBlock>,
-    },
-    /// Merges consecutive small blocks of a topic ([`crate::SmallBlocks`]), which the leader has read, into one
-    /// block. Blocks that have changed since they were read are left unchanged.
-    MergeBlocks {
-        /// The merged blocks. The entry's block contains one fragment for each, in the same order.
-        blocks: Vec<MergedBlock>,
-    },
+    /// Makes blocks refer to copies of their messages, which the leader has read, so that their old log entries can be
+    /// deleted. The entry's block contains the copies, in the same order. A block that has changed since it was read is
+    /// left as it is.
+    Rewrite(Vec<Rewrite>),
 
     // The shard as a whole.
     /// Closes an empty shard before its namespace is deleted. A closed shard accepts no new topics or subscriptions.

@@ -3,7 +3,7 @@
 //! The *revision* of a namespace is a counter that orders its concurrent creations and deletions.
 
 use super::{NodeRecord, Op};
-use crate::backup::NamespaceRestore;
+use crate::op::restore::NamespaceRestore;
 use crate::system::RecoverySource;
 use crate::system::quota::{Quota, QuotaTarget};
 use crate::system::users::AccessChange;

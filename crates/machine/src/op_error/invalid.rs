@@ -145,6 +145,12 @@ pub enum Invalid {
     // Consumer modes.
     #[error("consumer {0} cannot pull, because it receives messages by its credit: make it passive first")]
     PullWithCredit(ConsumerId),
+
+    // Scheduled messages.
+    #[error(
+        "topic {0} is compacted, so the message has already replaced the previous value of its key; publish another value instead of cancelling it"
+    )]
+    CancelInCompactedTopic(TopicName),
 }
 
 /// An invalid setting of a subscription, or an invalid combination of settings.

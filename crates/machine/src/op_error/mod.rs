@@ -8,9 +8,11 @@
 
 mod invalid;
 mod limit;
+mod version;
 
 pub use invalid::{Invalid, InvalidMessage, InvalidSetting, RestoreError};
 pub use limit::Limit;
+pub use version::UnsupportedVersion;
 
 use quorate_types::{
     BootId, ConsumerId, Filter, GroupId, MarkName, NamespaceName, NodeId, ProducerName, Reason, Refusal,

@@ -11,8 +11,8 @@ pub(crate) mod subscription;
 pub(crate) mod topic;
 
 use crate::codec::{DecodeError, decode_key, decode_row, encode_key};
-use crate::commands::UnsupportedVersion;
-use crate::shard::Block;
+use crate::op_error::UnsupportedVersion;
+
 use quorate_types::{ConsumerId, GroupId, NamespaceId, NodeId, SessionId, SubscriptionId, TopicId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,13 @@ impl LoadError {
         Self::Value { key: format!("{key:?}"), source }
     }
 
+    pub(crate) fn damaged_page(key: RowKey) -> Self {
+        Self::value(
+            key,
+            DecodeError::Malformed("its records are invalid or do not match its summary".to_owned()),
+        )
+    }
+
     pub(crate) fn dangling(key: RowKey) -> Self {
         Self::Dangling(format!("{key:?}"))
     }
@@ -73,13 +80,12 @@ pub(crate) enum RowKey {
     Topic(TopicId),
     /// A binding, by its number.
     Binding(TopicId, SubscriptionId, u64),
-    /// A [`Block`] of a topic, which locates consecutive messages in the log, by its first offset.
+    /// A block of a topic, by its first offset. Only a backup has this row; a replica has [`Self::BlockPage`].
     Block(TopicId, u64),
     /// The settings and counters of a subscription.
     Subscription(SubscriptionId),
-    /// The ready, leased and delayed runs (consecutive messages) of a subscription that begin in one range of
-    /// positions.
-    MessagePage(SubscriptionId, u64),
+    /// The leases of a subscription that begin in one range of positions.
+    Leases(SubscriptionId, u64),
     /// A consumer.
     Consumer(ConsumerId),
     /// A node of the cluster.
@@ -103,8 +109,8 @@ pub(crate) enum RowKey {
     MessageIds(TopicId, u64),
     /// A page of a compacted topic's key index: the newest message of each key, for one range of offsets.
     KeyIndex(TopicId, u64),
-    /// The timestamps of the messages in a merged block, by the block's first offset.
-    Timestamps(TopicId, u64),
+    /// A page of the blocks of a topic, by its lowest offset.
+    BlockPage(TopicId, u64),
     /// The progress of the restore that created the shard. Absent if the shard was not restored.
     Restore,
     /// The token of the restore of a namespace that is not open yet (system group).
@@ -136,6 +142,12 @@ pub(crate) enum RowKey {
     SubscriptionAnnotations(SubscriptionId),
     /// A scheduled message that was cancelled, by its offset. The value is empty.
     Cancelled(TopicId, u64),
+    /// A page of the ready runs of a subscription, by its lowest position.
+    ReadyPage(SubscriptionId, u64),
+    /// A page of the delayed runs of a subscription, by its lowest position.
+    DelayedPage(SubscriptionId, u64),
+    /// A page of the log entries whose payloads are needed, by its lowest index.
+    EntryPage(u64),
 }
 
 /// Decodes the value of a row that needs no conversion.
@@ -148,15 +160,17 @@ fn page_entries<T>(first: u64, entries: impl Iterator<Item = (u64, T)>) -> Vec<(
     entries.filter_map(|(at, entry)| Some((u16::try_from(at - first).ok()?, entry))).collect()
 }
 
-/// The index of the log entry whose block a row refers to; `None` if the row refers to no block.
-pub fn entry_of_block(key: &[u8], value: &[u8]) -> Option<u64> {
-    match RowKey::decode(key)? {
-        RowKey::Block(..) => decode_row::<Block>(value).ok().map(|block| block.index),
-        _ => None,
-    }
+/// Whether the row with this key is one of those that [`crate::Machine::pages`] returns.
+pub fn is_page_row(key: &[u8]) -> bool {
+    RowKey::decode(key).is_some_and(RowKey::is_packed_page)
 }
 
 impl RowKey {
+    /// Whether the row is a page of a [`PagedMap`](crate::paged::PagedMap).
+    pub(crate) fn is_packed_page(self) -> bool {
+        matches!(self, Self::BlockPage(..) | Self::ReadyPage(..) | Self::DelayedPage(..) | Self::EntryPage(_))
+    }
+
     /// Encodes the key. Encoded keys sort in the same order as the keys.
     pub(crate) fn encode(self) -> Vec<u8> {
         encode_key(&self)
@@ -185,7 +199,7 @@ mod tests {
             RowKey::Block(TopicId::new(1), 255),
             RowKey::Block(TopicId::new(1), 256),
             RowKey::Subscription(SubscriptionId::new(1)),
-            RowKey::MessagePage(SubscriptionId::new(1), 0),
+            RowKey::Leases(SubscriptionId::new(1), 0),
             RowKey::Consumer(consumer),
             RowKey::Node(NodeId::new(1)),
             RowKey::Namespace(NamespaceId::new(1)),
@@ -197,7 +211,7 @@ mod tests {
             RowKey::TopicBinding(TopicId::new(2), TopicId::new(1), 5),
             RowKey::MessageIds(TopicId::new(1), 9),
             RowKey::KeyIndex(TopicId::new(1), 8),
-            RowKey::Timestamps(TopicId::new(1), 255),
+            RowKey::BlockPage(TopicId::new(1), 255),
             RowKey::Restore,
             RowKey::RestoredNamespace(NamespaceId::new(1)),
             RowKey::User(300),
@@ -212,6 +226,9 @@ mod tests {
             RowKey::DeadLetters(SubscriptionId::new(1), 7),
             RowKey::TopicAnnotations(TopicId::new(1)),
             RowKey::SubscriptionAnnotations(SubscriptionId::new(1)),
+            RowKey::ReadyPage(SubscriptionId::new(1), 7),
+            RowKey::DelayedPage(SubscriptionId::new(1), 7),
+            RowKey::EntryPage(7),
         ];
         let bytes: Vec<Vec<u8>> = keys.iter().map(|k| k.encode()).collect();
         assert!(bytes.is_sorted());

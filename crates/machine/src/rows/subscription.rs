@@ -1,15 +1,15 @@
 //! The rows (key-value records of the state) that store a subscription.
 //!
 //! One row has the subscription's settings and counters, and each mark and each consumer has a row of its own. The
-//! queued messages and the dead letters are stored as *runs* (consecutive messages in the same state), which are split
-//! into *pages* of one row each.
+//! leases and the dead letters are split into *pages* of one row each. The ready and the delayed messages are in a
+//! [`PagedMap`](crate::paged::PagedMap), which encodes its own rows.
 
 use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::message::counters::MessageCounters;
-use crate::shard::{DeadLetters, DeadRun, DelayedRun, Lease, Mark, ReadyRun, Subscription};
+use crate::paged::PagedMap;
+use crate::shard::{DeadLetters, DeadRun, Lease, Mark, Subscription};
 use quorate_types::{MarkName, SubscriptionId, simulation};
-use serde::{Deserialize, Serialize};
 
 /// Positions per page. In the worst case each is a separate lease of up to 100 bytes, so the row stays within 64 KiB.
 pub(crate) fn positions_per_page() -> u64 {
@@ -29,13 +29,8 @@ pub(crate) type MarkRow = (MarkName, Mark);
 /// The runs of dead letters that begin in a fixed range of numbers. The numbers are relative to the start of the page.
 pub(crate) type DeadLetterPage = Vec<(u16, DeadRun)>;
 
-/// The runs of the queue that begin in a fixed range of positions. The positions are relative to the start of the page.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MessagePage {
-    pub(crate) ready: Vec<(u16, ReadyRun)>,
-    pub(crate) leases: Vec<(u16, Lease)>,
-    pub(crate) delayed: Vec<(u16, DelayedRun)>,
-}
+/// The leases that begin in a fixed range of positions. The positions are relative to the start of the page.
+pub(crate) type LeasePage = Vec<(u16, Lease)>;
 
 /// Decodes a subscription without its messages, marks and consumers.
 pub(crate) fn decode(id: SubscriptionId, bytes: &[u8]) -> Result<Subscription, DecodeError> {
@@ -44,19 +39,16 @@ pub(crate) fn decode(id: SubscriptionId, bytes: &[u8]) -> Result<Subscription, D
         (row.counters, row.dead_letters.next_number);
     check_counters(&[row.next_position, row.last_rewind_position, row.backlog_bytes, next_dead_letter])?;
     check_counters(&[row.attach_count, routed, redelivered])?;
-    Ok(Subscription { id, ..row })
+    Ok(Subscription { id, ready: PagedMap::new(id.get()), delayed: PagedMap::new(id.get()), ..row })
 }
 
-/// Encodes the page of the queue with this number; `None` if no run begins in it.
-pub(crate) fn encode_message_page(subscription: &Subscription, page: u64) -> Option<Vec<u8>> {
+/// Encodes the page of leases with this number; `None` if no lease begins in it.
+pub(crate) fn encode_lease_page(subscription: &Subscription, page: u64) -> Option<Vec<u8>> {
     let first = page.checked_mul(positions_per_page())?;
-    let positions = || first..=first.saturating_add(positions_per_page() - 1);
-    let row = MessagePage {
-        ready: page_entries(first, subscription.ready.range(positions()).map(|(p, run)| (*p, *run))),
-        leases: page_entries(first, subscription.leases.range(positions()).map(|(p, run)| (*p, *run))),
-        delayed: page_entries(first, subscription.delayed.range(positions()).map(|(p, run)| (*p, *run))),
-    };
-    (row != MessagePage::default()).then(|| encode_row(&row))
+    let leases = subscription.leases.range(first..=first.saturating_add(positions_per_page() - 1));
+    let row: LeasePage = page_entries(first, leases.map(|(position, lease)| (*position, *lease)));
+
+    (!row.is_empty()).then(|| encode_row(&row))
 }
 
 /// Encodes the page of dead letters with this number; `None` if no run begins in it.
@@ -93,8 +85,9 @@ mod tests {
     use crate::message::options::{KeyHash, Label};
     use crate::message::provenance::DeathReason;
     use crate::op::ConsumerIdentity;
-    use crate::shard::{Consumer, Holding, Pause};
+    use crate::shard::{Consumer, Holding, Pause, ReadyRun};
     use quorate_types::{ConsumerId, Millis, NodeId, SessionId, SubscriptionName, TopicId, UserName};
+    use serde::{Deserialize, Serialize};
 
     #[test]
     fn subscription_round_trip() {
@@ -179,7 +172,7 @@ mod tests {
 
     fn label() -> Label {
         Label {
-            key: KeyHash::of(b"k"),
+            key: KeyHash::of(b"k").into(),
             priority: 9,
             expires: Millis::new(1 << 42),
             due_after_secs: u32::MAX,
@@ -190,34 +183,28 @@ mod tests {
     }
 
     #[test]
-    fn message_page_round_trip() {
+    fn lease_page_round_trip() {
         let mut subscription = subscription();
-        let run = ReadyRun { topic: TopicId::new(7), offset: 9, count: 1 << 33, attempts: 2, label: label() };
-        subscription.ready.insert(positions_per_page() + 3, run);
-        subscription.leases.insert(positions_per_page(), lease(5));
-        let delayed = DelayedRun { run, due: Millis::new(1 << 41) };
-        subscription.delayed.insert(2 * positions_per_page(), delayed);
-        let page = decode_row::<MessagePage>(&encode_message_page(&subscription, 1).unwrap()).unwrap();
-        assert_eq!(page, MessagePage { ready: vec![(3, run)], leases: vec![(0, lease(5))], delayed: vec![] });
-        let page = decode_row::<MessagePage>(&encode_message_page(&subscription, 2).unwrap()).unwrap();
-        assert_eq!(page, MessagePage { ready: vec![], leases: vec![], delayed: vec![(0, delayed)] });
+        subscription.leases.insert(positions_per_page() + 3, lease(5));
+
         assert_eq!(
-            (encode_message_page(&subscription, 0), encode_message_page(&subscription, 3)),
-            (None, None)
+            decode_row::<LeasePage>(&encode_lease_page(&subscription, 1).unwrap()),
+            Ok(vec![(3, lease(5))])
         );
+        assert_eq!(encode_lease_page(&subscription, 0), None);
     }
 
     #[test]
-    fn full_message_page_fits_in_a_row() {
+    fn full_lease_page_fits_in_a_row() {
         let mut subscription = subscription();
         subscription.leases.extend((0..positions_per_page()).map(|p| (p, lease(u64::MAX - p))));
-        assert!(encode_message_page(&subscription, 0).unwrap().len() <= 64 << 10);
+        assert!(encode_lease_page(&subscription, 0).unwrap().len() <= 64 << 10);
     }
 
     #[test]
     fn dead_letter_page_round_trip() {
         let label = Label {
-            key: KeyHash::of(b"k"),
+            key: KeyHash::of(b"k").into(),
             priority: 9,
             expires: Millis::default(),
             due_after_secs: u32::MAX,

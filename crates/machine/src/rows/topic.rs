@@ -1,12 +1,12 @@
 //! The rows (key-value records of the state) that store a topic.
 //!
-//! One row has the topic's settings and counters. Each binding and each *block* (the location of consecutive messages
-//! in the log) has a row of its own. The message ids and the key index are split into *pages* of one row each.
+//! One row has the topic's settings and counters. Each binding has a row of its own. The message ids and the key index
+//! are split into *pages* of one row each. The blocks are in a [`PagedMap`](crate::paged::PagedMap), which encodes its own rows.
 
 use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
 use crate::config::TopicConfig;
-use crate::shard::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, Timestamps, Topic};
+use crate::shard::{KeyIndex, LatestEntry, MessageIdRecord, MessageIds, Topic};
 use quorate_types::{Selector, TopicId, TopicName, simulation};
 use serde::{Deserialize, Serialize};
 
@@ -99,13 +99,6 @@ pub(crate) fn encode_id_page(ids: &MessageIds, page: u64) -> Option<Vec<u8>> {
     (!ids.is_empty()).then(|| encode_row(&IdPage { first, ids }))
 }
 
-/// Decodes the timestamps of a block that was merged from several log entries. They have a row of their own, because
-/// most blocks are not merged.
-pub(crate) fn decode_timestamps(bytes: &[u8]) -> Result<Timestamps, DecodeError> {
-    let malformed = || DecodeError::Malformed("the timestamp table is invalid or not ascending".to_owned());
-    Timestamps::from_bytes(decode_row(bytes)?).ok_or_else(malformed)
-}
-
 /// Decodes the offset of the first message that superseded one of a block's messages. In a compacted topic, a message
 /// *supersedes* the previous one with its key. The offset has a row of its own, because most blocks have none.
 pub(crate) fn decode_superseding_offset(bytes: &[u8]) -> Result<u64, DecodeError> {
@@ -163,14 +156,6 @@ mod tests {
         assert!(
             decode(&encode_row(&(Filter::match_all(), Some((MatchRule::All, pairs(1))), 0u64, none))).is_ok()
         );
-    }
-
-    #[test]
-    fn timestamps_round_trip() {
-        let parts = [(1, 1 << 40), (300, (1 << 40) + 5), (1, 1 << 41)];
-        let times = Timestamps::from_parts(parts.map(|(count, at)| (count, Millis::new(at)))).unwrap();
-        assert_eq!(decode_timestamps(&encode_row(&times.bytes())), Ok(times));
-        assert!(decode_timestamps(&encode_row(&vec![1u8, 1])).is_err());
     }
 
     #[test]

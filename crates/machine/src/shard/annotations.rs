@@ -2,9 +2,10 @@
 //!
 //! They have rows of their own, because the row of a topic or subscription is written again after every message.
 
-use super::{Context, Shard};
+use super::Shard;
 use crate::codec::encode_row;
 use crate::config::annotations::{AnnotationChange, Annotations};
+use crate::context::Context;
 use crate::op_error::{Limit, refuse_if};
 use crate::rows::{self, LoadError, RowKey};
 use quorate_types::{Limits, SubscriptionId, TopicId};

@@ -4,13 +4,15 @@
 //! Most checks compute a counter or an index again and compare it with the recorded one. A *run* is consecutive messages of
 //! a subscription in the same state. A *block* is consecutive messages of a topic in one log entry.
 
-use super::{Block, ConfigCounts, Consumer, ReadyRun, Shard, Subscription, Topic};
+use super::subscription::packed_runs::MESSAGES;
+use super::{ConfigCounts, Consumer, Shard, Subscription, Topic};
 use crate::config::SubscriptionKind;
 use crate::message::counters::MessageCounters;
 use crate::op::ConsumerMode;
-use quorate_types::{ConsumerId, Millis};
+use quorate_types::{ConsumerId, Limits, Millis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::ops::Range;
 use thiserror::Error;
 
 /// A violated invariant of the state machine, described for the developer who has to find the bug.
@@ -65,7 +67,7 @@ impl Shard {
     }
 
     /// Checks all invariants at log time `now` by walking the whole state. Checks nothing during a restore.
-    pub fn check(&self, now: Millis) -> Vec<Violation> {
+    pub fn check(&self, now: Millis, limits: &Limits) -> Vec<Violation> {
         if self.is_restoring() {
             return Vec::new();
         }
@@ -83,7 +85,7 @@ impl Shard {
             check_lifetime(subscription, &mut report);
             self.check_backlog_bytes(subscription, &mut report);
             let is_blocked = subscription.grants_are_blocked(now) || subscription.has_deferred_grants;
-            if self.can_grant(subscription) && !is_blocked {
+            if self.can_grant(subscription, limits) && !is_blocked {
                 report("messages are ready although a consumer has credit");
             }
         }
@@ -190,14 +192,11 @@ impl Shard {
             report(&format!("offset {offset} is recorded as cancelled, but is not stored"));
         }
 
-        for (&offset, block) in &topic.blocks {
-            if let Some(timestamps) = &block.timestamps
-                && (!timestamps.matches_block(block.count, block.timestamp) || block.newest_count > 0)
-            {
-                report(&format!("the timestamps of the block at offset {offset} do not match its messages"));
-            }
-            let (actual, recorded) =
-                (self.count_unsettled(topic, offset, block.count.into()), block.unsettled);
+        if !topic.blocks.is_consistent() {
+            report("the pages of its blocks do not match their summaries");
+        }
+        for ((offset, block), actual) in topic.blocks.iter().zip(self.count_unsettled(topic)) {
+            let recorded = block.unsettled;
             if actual != recorded {
                 report(&format!(
                     "block at offset {offset} has {actual} unsettled messages, but records {recorded}"
@@ -224,7 +223,8 @@ impl Shard {
                 report(&format!("no backfill needs the removed binding {number}"));
             }
         }
-        if !key_index_is_consistent(topic) {
+        let lacks_block = topic.superseded.blocks().any(|first| topic.blocks.get(first).is_none());
+        if lacks_block || !topic.key_index.is_consistent() || !topic.key_index_matches_blocks() {
             report("the key index does not match its blocks");
         }
         if !topic.message_ids.is_consistent() {
@@ -238,14 +238,8 @@ impl Shard {
         {
             report(&format!("consumer {} belongs to a subscription that does not exist", consumer.id));
         }
-        let mut entries: BTreeMap<u64, u32> = BTreeMap::new();
-        for block in self.topics.values().flat_map(|topic| topic.blocks.values()) {
-            *entries.entry(block.index).or_default() += 1;
-        }
-        for index in entries.keys().chain(self.blocks_per_entry.keys()) {
-            if entries.get(index) != self.blocks_per_entry.get(index) {
-                report(&format!("the block count of log entry {index} is wrong"));
-            }
+        if !self.entries.is_consistent() || !self.entries_match_blocks() {
+            report("the retained entries do not match the blocks");
         }
         let backfills = self.topics.values().flat_map(|t| t.backfills.keys().map(|id| (t.id, *id)));
         let scans: BTreeSet<_> =
@@ -271,16 +265,40 @@ impl Shard {
         }
     }
 
-    /// Counts the unsettled messages and dead letters among `count` offsets from `first` on, once for each
-    /// subscription.
-    fn count_unsettled(&self, topic: &Topic, first: u64, count: u64) -> u64 {
-        let runs = self.subscriptions.values().flat_map(|s| {
-            let queued = s.runs_by_state().map(|(_, queued)| queued.messages());
-            queued.chain(s.dead_letters.runs().map(|(_, dead_run)| dead_run.run))
-        });
-        let end = first + count;
-        let overlap = |run: ReadyRun| end.min(run.offset + run.count).saturating_sub(run.offset.max(first));
-        runs.filter(|run| run.topic == topic.id).map(overlap).sum()
+    /// Whether the retained entries are those that blocks refer to, and have the right counts.
+    pub(crate) fn entries_match_blocks(&self) -> bool {
+        let mut counts: BTreeMap<u64, [u64; 2]> = BTreeMap::new();
+        for (_, block) in self.topics.values().flat_map(|topic| topic.blocks.iter()) {
+            let [blocks, messages] = counts.entry(block.index).or_default();
+            *blocks += 1;
+            *messages += u64::from(block.count);
+        }
+
+        self.entries.iter().map(|(index, entry)| (index, [entry.blocks, entry.messages])).eq(counts)
+    }
+
+    /// Counts the unsettled messages and dead letters in each block of a topic, once for each subscription.
+    fn count_unsettled(&self, topic: &Topic) -> Vec<u64> {
+        let blocks: Vec<Range<u64>> =
+            topic.blocks.iter().map(|(first, block)| first..first + u64::from(block.count)).collect();
+        let mut counts = vec![0; blocks.len()];
+
+        let runs = self
+            .subscriptions
+            .values()
+            .flat_map(|s| s.runs().chain(s.dead_letters.runs().map(|(_, dead_run)| dead_run.run)));
+        for run in runs.filter(|run| run.topic == topic.id) {
+            let end = run.offset + run.count;
+            let skipped = blocks.partition_point(|block| block.end <= run.offset);
+
+            for (block, count) in
+                blocks.iter().zip(&mut counts).skip(skipped).take_while(|(block, _)| block.start < end)
+            {
+                *count += end.min(block.end) - run.offset.max(block.start);
+            }
+        }
+
+        counts
     }
 }
 
@@ -293,45 +311,41 @@ fn check_lifetime(subscription: &Subscription, report: &mut impl FnMut(&str)) {
     }
 }
 
-/// Whether the newest message of each key is retained, and the counts in the blocks and the topic match the key index.
-fn key_index_is_consistent(topic: &Topic) -> bool {
-    let count_matches = |(first, block): (&u64, &Block)| {
-        topic.key_index.range(*first, first + u64::from(block.count)).count() as u64
-            == u64::from(block.newest_count)
-    };
-    let key_count: u64 = topic.blocks.values().map(|block| u64::from(block.newest_count)).sum();
-    let bytes: u64 = topic.blocks.values().map(Block::newest_bytes).sum();
-    let settled = topic.blocks.iter().filter(|(_, block)| block.unsettled == 0 && block.newest_count == 0);
-    topic.key_index.is_consistent()
-        && topic.blocks.iter().all(count_matches)
-        && (key_count, bytes) == (topic.key_index.count(), topic.newest_bytes)
-        && settled.map(|(first, _)| *first).collect::<BTreeSet<_>>() == topic.settled_blocks
-        && topic.superseded.blocks().all(|first| topic.blocks.contains_key(&first))
-}
-
-/// Checks that the runs add up to the counters, do not overlap, and end no later than the next position, and that the
-/// indexes equal those rebuilt from the runs.
+/// Checks that the runs add up to the counters and do not overlap, and that the indexes equal those rebuilt from the runs.
 fn check_runs(subscription: &Subscription, report: &mut impl FnMut(&str)) {
-    let Subscription { id, name, config, counters, dead_letters, .. } = subscription;
-    let mut rebuilt = Subscription::new(*id, name.clone(), config.clone());
-    subscription.runs_by_state().for_each(|(position, queued)| rebuilt.insert(position, queued));
+    let Subscription { id, name, config, counters, dead_letters, keys_indexed_below, .. } = subscription;
+    if !subscription.ready.is_consistent() || !subscription.delayed.is_consistent() {
+        report("the pages of its runs do not match their summaries");
+    }
+    if !subscription.has_separate_runs() {
+        report("a position is in two runs, or was never routed");
+    }
+
+    let mut rebuilt = Subscription {
+        ready: subscription.ready.clone(),
+        delayed: subscription.delayed.clone(),
+        keys_indexed_below: *keys_indexed_below,
+        ..Subscription::new(*id, name.clone(), config.clone())
+    };
+    subscription.leases.iter().for_each(|(position, lease)| rebuilt.load_lease(*position, *lease));
+    rebuilt.index_loaded_keys();
     rebuilt.dead_letters.next_number = dead_letters.next_number;
     dead_letters.runs().for_each(|(number, dead_run)| rebuilt.dead_letters.insert(number, *dead_run));
-    let MessageCounters { ready, leased, delayed, .. } = rebuilt.counters;
-    let dead: u64 = dead_letters.runs().map(|(_, dead_run)| dead_run.run.count).sum();
-    if (ready, leased, delayed, dead) != (counters.ready, counters.leased, counters.delayed, counters.dead) {
-        report(&format!(
-            "found {ready} ready, {leased} leased, {delayed} delayed and {dead} dead-lettered messages, but the counters are {counters:?}"
-        ));
+
+    let found = MessageCounters {
+        ready: subscription.ready.total(MESSAGES),
+        leased: rebuilt.counters.leased,
+        delayed: subscription.delayed.total(MESSAGES),
+        dead: dead_letters.runs().map(|(_, dead_run)| dead_run.run.count).sum(),
+        ..*counters
+    };
+    if found != *counters {
+        report(&format!("its messages add up to {found:?}, but the counters are {counters:?}"));
     }
-    let mut ranges: Vec<_> = subscription.runs_by_state().map(|(p, run)| (p, run.messages().count)).collect();
-    ranges.sort_unstable();
-    let ends = ranges.iter().map(|(position, count)| position + count);
-    let next = ranges.iter().map(|(position, _)| *position).skip(1).chain([subscription.next_position]);
-    for (_, position) in ends.zip(next).filter(|(end, next)| end > next) {
-        report(&format!("position {position} is in two runs, or was never routed"));
-    }
-    if subscription.indexes != rebuilt.indexes || *dead_letters != rebuilt.dead_letters {
+
+    let has_same_indexes =
+        subscription.keys == rebuilt.keys && subscription.lease_deadlines == rebuilt.lease_deadlines;
+    if !has_same_indexes || *dead_letters != rebuilt.dead_letters {
         report("an index does not match its messages");
     }
 }

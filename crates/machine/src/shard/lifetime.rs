@@ -4,7 +4,9 @@
 //! the operation that removed its last consumer. If more are due than one entry can delete, the leader proposes ticks.
 
 use super::sets::set_member;
-use super::{Annotated, Context, STEPS_PER_LEASE, Shard, Subscription};
+use super::{Annotated, Shard, Subscription};
+use crate::context::Context;
+use crate::context::STEPS_PER_LEASE;
 use crate::op::applied::Effect;
 use crate::op_error::OpError;
 use crate::rows::RowKey;

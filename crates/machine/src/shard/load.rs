@@ -3,11 +3,11 @@
 //! or numbers.
 
 use super::timers::TimerTask;
-use super::{Annotated, Block, Closing, Consumer, Mark, QueuedRun, ReadyRun, Shard};
+use super::{Annotated, Closing, Consumer, Mark, ReadyRun, Shard};
 use crate::codec::encode_row;
 use crate::config::TopicConfig;
 use crate::op_error::refuse_if;
-use crate::rows::subscription::{DeadLetterPage, MarkRow, MessagePage, numbers_per_page, positions_per_page};
+use crate::rows::subscription::{DeadLetterPage, LeasePage, MarkRow, numbers_per_page, positions_per_page};
 use crate::rows::{self, LoadError, RowKey};
 use quorate_types::{SessionId, SubscriptionId, TopicId};
 use std::collections::BTreeSet;
@@ -24,17 +24,13 @@ impl Shard {
                 let entry = topic(from)?.topic_bindings.get(&to)?.iter().find(|(_, n)| **n == number);
                 entry.map(|(filter, _)| encode_row(filter))
             }
-            RowKey::Block(id, first) => topic(id)?.blocks.get(&first).map(encode_row),
-            RowKey::Timestamps(id, first) => {
-                Some(encode_row(&topic(id)?.blocks.get(&first)?.timestamps.as_ref()?.bytes()))
-            }
             RowKey::Superseded(id, first) => topic(id)?.superseded.since(first).as_ref().map(encode_row),
             RowKey::Cancelled(id, offset) => topic(id)?.cancelled.contains(&offset).then(|| encode_row(&())),
             RowKey::Backfill(t, s) => topic(t)?.backfills.get(&s).map(encode_row),
             RowKey::KeyIndex(id, page) => rows::topic::encode_key_page(&topic(id)?.key_index, page),
             RowKey::MessageIds(id, page) => rows::topic::encode_id_page(&topic(id)?.message_ids, page),
             RowKey::Subscription(id) => subscription(id).map(encode_row),
-            RowKey::MessagePage(id, page) => rows::subscription::encode_message_page(subscription(id)?, page),
+            RowKey::Leases(id, page) => rows::subscription::encode_lease_page(subscription(id)?, page),
             RowKey::DeadLetters(id, page) => {
                 rows::subscription::encode_dead_letter_page(&subscription(id)?.dead_letters, page)
             }
@@ -49,7 +45,7 @@ impl Shard {
             RowKey::ShardStatus if self.closing != Closing::default() => {
                 Some(encode_row(&(self.closing, self.place)))
             }
-            _ => None,
+            _ => self.page(key).map(|page| page.to_vec()),
         }
     }
 
@@ -67,9 +63,7 @@ impl Shard {
                 topic.topic_bindings.iter().flat_map(|(to, f)| f.values().map(move |number| (*to, *number)));
             keys.extend(topic_bindings.map(|(to, number)| RowKey::TopicBinding(topic.id, to, number)));
             keys.extend(topic.backfills.keys().map(|s| RowKey::Backfill(topic.id, *s)));
-            keys.extend(topic.blocks.keys().map(|first| RowKey::Block(topic.id, *first)));
-            let merged = topic.blocks.iter().filter(|(_, block)| block.timestamps.is_some());
-            keys.extend(merged.map(|(first, _)| RowKey::Timestamps(topic.id, *first)));
+            keys.extend(topic.blocks.row_keys());
             keys.extend(topic.cancelled.iter().map(|offset| RowKey::Cancelled(topic.id, *offset)));
             keys.extend(topic.superseded.blocks().map(|first| RowKey::Superseded(topic.id, first)));
             keys.extend(topic.key_index.pages().into_iter().map(|page| RowKey::KeyIndex(topic.id, page)));
@@ -77,11 +71,13 @@ impl Shard {
         }
         for subscription in self.subscriptions.values() {
             keys.insert(RowKey::Subscription(subscription.id));
-            keys.extend(subscription.runs_by_state().map(|(position, _)| subscription.page_key(position)));
+            keys.extend(subscription.ready.row_keys().chain(subscription.delayed.row_keys()));
+            keys.extend(subscription.leases.keys().map(|position| subscription.lease_page_key(*position)));
             keys.extend(subscription.marks.values().map(|mark| RowKey::Mark(subscription.id, mark.number)));
             let dead = subscription.dead_letters.runs();
             keys.extend(dead.map(|(number, _)| subscription.dead_letter_page_key(number)));
         }
+        keys.extend(self.entries.row_keys());
         keys.extend(self.annotations.row_keys());
         keys.extend(self.consumers.values().map(Consumer::row_key));
         keys.extend((self.closing != Closing::default()).then_some(RowKey::ShardStatus));
@@ -89,8 +85,7 @@ impl Shard {
         keys
     }
 
-    /// Loads one row. Rows must be loaded in key order, so that a block follows its topic and a consumer its
-    /// subscription.
+    /// Loads a row that is not a packed page. Rows must be loaded in key order, so that a consumer follows its subscription.
     pub(crate) fn load_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
         let invalid_row = |source| LoadError::value(key, source);
         let dangling = || LoadError::dangling(key);
@@ -119,7 +114,7 @@ impl Shard {
                 self.topics.get_mut(&from).ok_or_else(dangling)?.bind_topic(to, filter, number);
                 self.topics.get_mut(&to).ok_or_else(dangling)?.sources.insert(from);
             }
-            RowKey::Block(topic, first) => self.load_block(key, (topic, first), rows::decode(key, bytes)?)?,
+
             RowKey::Subscription(id) => {
                 let subscription = rows::subscription::decode(id, bytes).map_err(invalid_row)?;
                 if !subscription.deleting {
@@ -127,7 +122,7 @@ impl Shard {
                 }
                 self.subscriptions.insert(id, subscription);
             }
-            RowKey::MessagePage(id, page) => self.load_message_page(id, page, bytes)?,
+            RowKey::Leases(id, page) => self.load_leases(id, page, bytes)?,
             RowKey::DeadLetters(id, page) => self.load_dead_letters(id, page, bytes)?,
             RowKey::Consumer(id) => {
                 let consumer = Consumer { id, ..rows::decode(key, bytes)? };
@@ -157,17 +152,12 @@ impl Shard {
         Ok(())
     }
 
-    /// Loads a row that adds to a topic's blocks or indexes: the timestamps of a block, the offset since which it has
-    /// superseded messages, a cancelled message, or a page of keys or message IDs. Refuses all other rows.
+    /// Loads a row that adds to a topic's blocks or indexes: the offset since which a block has superseded messages,
+    /// a cancelled message, or a page of keys or message IDs. Refuses all other rows.
     fn load_topic_detail(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
         let invalid_row = |source| LoadError::value(key, source);
         let dangling = || LoadError::dangling(key);
         let is_valid = match key {
-            RowKey::Timestamps(topic, first) => {
-                let timestamps = rows::topic::decode_timestamps(bytes).map_err(invalid_row)?;
-                let topic = self.topics.get_mut(&topic).ok_or_else(dangling)?;
-                topic.blocks.get_mut(&first).ok_or_else(dangling)?.set_timestamps(timestamps)
-            }
             RowKey::Cancelled(topic, offset) => {
                 rows::decode::<()>(key, bytes)?;
                 let topic = self.topics.get_mut(&topic).filter(|topic| topic.block_at(offset).is_some());
@@ -175,7 +165,7 @@ impl Shard {
             }
             RowKey::Superseded(topic, first) => {
                 let since = rows::topic::decode_superseding_offset(bytes).map_err(invalid_row)?;
-                let topic = self.topics.get_mut(&topic).filter(|topic| topic.blocks.contains_key(&first));
+                let topic = self.topics.get_mut(&topic).filter(|topic| topic.blocks.get(first).is_some());
                 topic.ok_or_else(dangling)?.superseded.insert(first, since)
             }
             RowKey::KeyIndex(topic, page) => {
@@ -191,45 +181,22 @@ impl Shard {
         if is_valid { Ok(()) } else { Err(LoadError::contradiction(key)) }
     }
 
-    /// Loads a block. A restore may supply the blocks of a topic in any order.
-    pub(crate) fn load_block(
-        &mut self,
-        key: RowKey,
-        (topic, first): (TopicId, u64),
-        block: Block,
-    ) -> Result<(), LoadError> {
-        let topic = self.topics.get_mut(&topic).ok_or_else(|| LoadError::dangling(key))?;
-        let previous_end =
-            topic.blocks.range(..=first).next_back().map_or(0, |(first, b)| first + u64::from(b.count));
-        let next_start = topic.blocks.range(first..).next().map_or(topic.next_offset, |(first, _)| *first);
-        let end = first.checked_add(u64::from(block.count)).filter(|end| *end <= next_start);
-        let overlaps = topic.blocks.contains_key(&first) || first < previous_end || end.is_none();
-        refuse_if!(overlaps || block.bytes_before > topic.appended_bytes, LoadError::contradiction(key));
-        *self.blocks_per_entry.entry(block.index).or_default() += 1;
-        topic.insert_block(first, block);
-        Ok(())
-    }
-
-    fn load_message_page(&mut self, id: SubscriptionId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
-        let key = RowKey::MessagePage(id, page);
+    fn load_leases(&mut self, id: SubscriptionId, page: u64, bytes: &[u8]) -> Result<(), LoadError> {
+        let key = RowKey::Leases(id, page);
         let page_start =
             page.checked_mul(positions_per_page()).ok_or_else(|| LoadError::contradiction(key))?;
-        let page: MessagePage = rows::decode(key, bytes)?;
+        let page: LeasePage = rows::decode(key, bytes)?;
         let subscription = self.subscriptions.get_mut(&id).ok_or_else(|| LoadError::dangling(key))?;
-        let ready = page.ready.into_iter().map(|(index, run)| (index, QueuedRun::Ready(run)));
-        let leased = page.leases.into_iter().map(|(index, lease)| (index, QueuedRun::Leased(lease)));
-        let delayed = page.delayed.into_iter().map(|(index, run)| (index, QueuedRun::Delayed(run)));
-        for (index_in_page, queued) in ready.chain(leased).chain(delayed) {
+
+        for (index_in_page, lease) in page {
             let position = page_start.saturating_add(u64::from(index_in_page));
-            let exists = match queued {
-                QueuedRun::Ready(_) => subscription.ready.contains_key(&position),
-                QueuedRun::Leased(_) => subscription.leases.contains_key(&position),
-                QueuedRun::Delayed(_) => subscription.delayed.contains_key(&position),
-            };
-            let is_valid = !exists && fits(position, queued.messages(), subscription.next_position);
+            let is_valid = !subscription.leases.contains_key(&position)
+                && fits(position, lease.to_ready(lease.attempt), subscription.next_position);
             refuse_if!(!is_valid, LoadError::contradiction(key));
-            subscription.insert(position, queued);
+
+            subscription.load_lease(position, lease);
         }
+
         Ok(())
     }
 
@@ -269,6 +236,8 @@ impl Shard {
             refuse_if!(!subscription.counters.is_conserved(), LoadError::contradiction(key));
             let lacks_owner = subscription.owning_session().is_some_and(|session| !is_open(session));
             refuse_if!(lacks_owner, LoadError::dangling(key));
+            subscription.index_loaded_keys();
+
             for (position, lease) in &subscription.leases {
                 match self.consumers.get_mut(&lease.consumer) {
                     Some(holder) if holder.subscription == subscription.id => {
@@ -276,7 +245,7 @@ impl Shard {
                         holder.lease_starts.insert(*position);
                     }
                     _ if subscription.deleting => {}
-                    _ => return Err(LoadError::dangling(subscription.page_key(*position))),
+                    _ => return Err(LoadError::dangling(subscription.lease_page_key(*position))),
                 }
             }
         }
@@ -284,6 +253,19 @@ impl Shard {
         self.compaction = self.rebuild_compaction_index();
         self.lifetimes = self.rebuild_lifetime_index();
         self.schedule_all();
+        Ok(())
+    }
+
+    /// Checks what depends on the records of several pages. This decodes all pages, so it is only for rows from a backup
+    /// or another node.
+    pub(crate) fn check_foreign_rows(&self) -> Result<(), LoadError> {
+        if let Some(subscription) = self.subscriptions.values().find(|s| !s.has_separate_runs()) {
+            return Err(LoadError::contradiction(RowKey::Subscription(subscription.id)));
+        }
+        if let Some(topic) = self.topics.values().find(|topic| !topic.key_index_matches_blocks()) {
+            return Err(LoadError::contradiction(RowKey::Topic(topic.id)));
+        }
+
         Ok(())
     }
 

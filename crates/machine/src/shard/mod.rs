@@ -13,10 +13,12 @@ mod annotations;
 mod check;
 mod closing;
 mod compaction;
-mod context;
+
 mod delivery;
+mod entries;
 mod lifetime;
 mod load;
+mod pages;
 mod placement;
 mod query;
 mod routing;
@@ -25,7 +27,10 @@ mod subscription;
 mod timers;
 mod topic;
 
+use crate::context::Context;
+use crate::op::restore::RestoreProgress;
 use crate::op_error::OpError;
+use crate::paged::PagedMap;
 pub(crate) use annotations::Annotated;
 use annotations::AnnotationStore;
 pub use check::Violation;
@@ -33,9 +38,10 @@ pub(crate) use closing::Closing;
 pub use compaction::CompactableBlock;
 use compaction::CompactionIndex;
 pub(crate) use compaction::key_index::{ClaimedKeys, KeyIndex, LatestEntry};
-pub use compaction::merge_blocks::SmallBlocks;
 pub use compaction::sparse::SparseSearch;
-pub(crate) use context::Context;
+pub(crate) use entries::RetainedEntry;
+pub use pages::entries_in_row;
+
 pub(crate) use delivery::consumer::{Consumer, Holding};
 pub(crate) use delivery::requeue::LeaseEndReason;
 #[cfg(test)]
@@ -57,9 +63,7 @@ pub use routing::backfill::Scan;
 #[cfg(test)]
 pub(crate) use routing::copies::{Copies, SharedCopy};
 pub(crate) use routing::range_set::{MessageRange, NumberedRuns, are_ordered_within, union};
-pub(crate) use routing::{
-    Route, RoutingPlan, STEPS_PER_BINDING, STEPS_PER_LEASE, STEPS_PER_ROUTE, TopicRouting,
-};
+pub(crate) use routing::{Route, RoutingPlan, STEPS_PER_BINDING, STEPS_PER_ROUTE, TopicRouting};
 use subscription::ConfigCounts;
 pub use subscription::Pause;
 pub(crate) use subscription::Subscription;
@@ -73,10 +77,9 @@ pub(crate) use subscription::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 pub(crate) use topic::message_ids::{MessageIdRecord, MessageIds};
 #[cfg(test)]
 pub(crate) use topic::origin::Origin;
-pub(crate) use topic::timestamps::Timestamps;
-pub(crate) use topic::{Binding, Block, RemovedBinding, Topic};
 
-use crate::backup::RestoreProgress;
+pub(crate) use topic::{Binding, Block, BlockPart, RemovedBinding, Topic};
+
 use crate::op::applied::Effect;
 use crate::timer_queue::TimerQueue;
 use quorate_types::{ConsumerId, SessionId, ShardPlace, SubscriptionId, SubscriptionName, TopicId};
@@ -109,8 +112,8 @@ pub struct Shard {
     pub(crate) place: ShardPlace,
     /// The restore that created this shard or is still filling it.
     pub(crate) restoring: Option<RestoreProgress>,
-    /// Number of topic blocks in each log entry, by log index. Derived.
-    pub(crate) blocks_per_entry: BTreeMap<u64, u32>,
+    /// The log entries that topic blocks refer to, by index.
+    pub(crate) entries: PagedMap<RetainedEntry>,
     /// Topics that keep the newest message of each key. Derived.
     compacted_topics: BTreeSet<TopicId>,
     /// Log entries that are worth compacting. Derived.
@@ -144,6 +147,25 @@ impl Shard {
 
     pub(crate) fn subscription_id(&self, name: &SubscriptionName) -> Result<SubscriptionId, OpError> {
         self.subscription_names.get(name).copied().ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))
+    }
+
+    /// The subscription that an operation names.
+    pub(crate) fn named_subscription(&self, name: &SubscriptionName) -> Result<&Subscription, OpError> {
+        self.find_subscription(name.as_str()).ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))
+    }
+
+    /// Like [`Self::named_subscription`], for a change.
+    pub(crate) fn named_subscription_mut(
+        &mut self,
+        name: &SubscriptionName,
+    ) -> Result<&mut Subscription, OpError> {
+        let subscription = self.subscription_names.get(name).and_then(|id| self.subscriptions.get_mut(id));
+        subscription.ok_or_else(|| OpError::SubscriptionNotFound(name.clone()))
+    }
+
+    /// The topic that an operation names.
+    pub(crate) fn named_topic(&self, name: &str) -> Result<&Topic, OpError> {
+        self.find_topic(name).ok_or_else(|| self.topic_not_found(name))
     }
 
     /// The topic with this name, unless it does not exist or was deleted.
@@ -234,38 +256,18 @@ impl Shard {
             self.grant(id, ctx);
             debug_assert!(self.subscriptions.get(&id).is_none_or(|s| s.counters.is_conserved()));
             self.schedule_subscription(id);
+            if let Some(subscription) = self.subscriptions.get_mut(&id) {
+                subscription.shrink_if_idle();
+            }
         }
+
         for id in std::mem::take(&mut ctx.changed_topics) {
             self.prune(id, ctx);
             self.schedule_topic(id);
         }
-        let mut entries = std::mem::take(&mut ctx.entries_with_new_blocks);
-        entries.extend(&ctx.entries_with_removed_blocks);
-        self.release_unused_entries(has_block, ctx);
+
+        let entries = self.update_retained_entries(has_block, ctx);
         self.update_compaction_index(entries, ctx);
-    }
-
-    /// Emits [`Effect::DropBlock`] for log entries that no topic refers to. This must wait until the end of the entry,
-    /// because one operation may remove the last reference and another may add a new one.
-    fn release_unused_entries(&mut self, has_block: bool, ctx: &mut Context) {
-        let mut dropped = BTreeSet::new();
-        if has_block && !self.blocks_per_entry.contains_key(&ctx.id.index) {
-            dropped.insert(ctx.id.index);
-        }
-        for index in std::mem::take(&mut ctx.entries_with_removed_blocks) {
-            let Some(blocks) = self.blocks_per_entry.get_mut(&index) else { continue };
-            *blocks -= 1;
-            if *blocks == 0 {
-                self.blocks_per_entry.remove(&index);
-                dropped.insert(index);
-            }
-        }
-        ctx.effects.extend(dropped.into_iter().map(|index| Effect::DropBlock { index }));
-    }
-
-    /// Indexes of the log entries whose payloads are still needed, in ascending order.
-    pub(crate) fn live_blocks(&self) -> Vec<u64> {
-        self.blocks_per_entry.keys().copied().collect()
     }
 }
 

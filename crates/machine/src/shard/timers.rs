@@ -10,11 +10,11 @@
 
 use super::delivery::requeue::LeaseEndReason;
 use super::sets::set_member;
-use super::{Context, RemovedRun, Shard, Subscription, Topic, consumer_ids};
+use super::{RemovedRun, Shard, Subscription, Topic, consumer_ids};
+use crate::context::Context;
 use crate::message::finished::Outcome;
 use quorate_types::simulation;
 use quorate_types::{Millis, SessionId, SubscriptionId, TopicId};
-use std::collections::BTreeSet;
 
 /// A task in the shard's timer queue. A task that runs out of budget stays due, so the next tick continues it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,11 +38,6 @@ pub(crate) enum TimerTask {
 }
 
 const IMMEDIATELY: Option<Millis> = Some(Millis::new(0));
-
-/// The position with the earliest time, if that time is not after `now`.
-pub(super) fn first_due(times: &BTreeSet<(Millis, u64)>, now: Millis) -> Option<u64> {
-    times.first().filter(|(at, _)| *at <= now).map(|(_, position)| *position)
-}
 
 impl Shard {
     /// When the next timer task, or the next deletion of a subscription, is due; 0 means immediately.
@@ -159,7 +154,7 @@ impl Shard {
 
     fn expire_leases(&mut self, id: SubscriptionId, ctx: &mut Context) {
         while let Some(subscription) = self.subscriptions.get(&id)
-            && let Some(position) = first_due(&subscription.indexes.lease_deadlines, ctx.now)
+            && let Some(position) = subscription.next_lease_end().and_then(|end| end.if_due(ctx.now))
             && ctx.spend()
         {
             simulation::reached("lease timed out");
@@ -173,8 +168,8 @@ impl Shard {
         let mut may_continue = true;
         while may_continue && let Some(subscription) = self.subscriptions.get_mut(&id) {
             let purge_end = subscription.purge_end(false);
-            let ready = subscription.ready.keys().next().copied().filter(|p| *p < purge_end);
-            let delayed = subscription.delayed.keys().next().copied().filter(|p| *p < purge_end);
+            let ready = subscription.ready.first_key().filter(|p| *p < purge_end);
+            let delayed = subscription.delayed.first_key().filter(|p| *p < purge_end);
             let takes_leases = subscription.deleting || subscription.leases_revoked;
             let leased = subscription.leases.keys().next().copied().filter(|_| takes_leases);
             may_continue = if let Some(position) = ready {
@@ -202,7 +197,7 @@ impl Shard {
     /// Purges up to `count` messages of the ready run at `position`, within the entry's budget. Returns `false` if
     /// some remain, or if no ready run starts at `position`.
     fn purge_ready(&mut self, id: SubscriptionId, position: u64, count: u64, ctx: &mut Context) -> bool {
-        let run = self.subscriptions.get(&id).and_then(|s| s.ready.get(&position)).copied();
+        let run = self.subscriptions.get(&id).and_then(|s| s.ready.get(position)).map(|run| *run);
         let Some(run) = run.filter(|_| ctx.spend()) else { return false };
         let count = count.min(run.count);
         let removed = RemovedRun { count, ..(&run).into() };

@@ -2,8 +2,8 @@
 
 use super::System;
 use super::users::{AccessChange, RoleRecord, UserRecord};
+use crate::context::Context;
 use crate::op::applied::Reply;
-use crate::shard::Context;
 use std::collections::BTreeMap;
 
 /// Records by name. Each also has a row number, because row keys are numeric.

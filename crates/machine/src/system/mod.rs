@@ -10,12 +10,12 @@ pub(crate) mod users;
 pub use moves::Move;
 pub(crate) use replica_selection::REPLICAS;
 
-use crate::backup::RestoreToken;
 use crate::codec::encode_row;
+use crate::context::Context;
 use crate::op::NodeRecord;
 use crate::op::applied::Effect;
+use crate::op::restore::RestoreToken;
 use crate::rows::{self, LoadError, RowKey};
-use crate::shard::Context;
 use access::NamedRows;
 use quorate_types::{
     GroupId, Incarnation, Millis, NamespaceId, NamespaceName, NodeId, RoleName, UserName, Voter,

@@ -3,15 +3,15 @@
 mod backfill;
 pub(crate) mod balancing;
 mod block_work;
-mod compaction;
+
 mod cooldown;
 pub(crate) mod handover;
 mod machine_version;
 mod membership;
-mod merging;
+
 mod placement;
 mod rewrite;
-mod sparse_compaction;
+
 mod tasks;
 
 pub(crate) use cooldown::Cooldown;

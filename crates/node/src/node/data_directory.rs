@@ -119,6 +119,14 @@ pub async fn request_rebuild(environment: &Environment) -> Result<NodeId, Rebuil
     Ok(identity.node)
 }
 
+/// Withdraws a [`request_rebuild`] of a stopped node. Returns whether there was one.
+///
+/// # Errors
+/// [`RebuildError`] if a disk operation fails.
+pub async fn cancel_rebuild(environment: &Environment) -> Result<bool, RebuildError> {
+    Ok(quorate_storage::cancel_rebuild(&*environment.disk).await.map_err(IdentityError::Storage)?)
+}
+
 /// Saves the former identity next to the moved data, so that `quorate cluster recover` can still use that data.
 async fn save_former_identity(former: &Identity, disk: &dyn Disk, aside: &str) -> Result<(), StartError> {
     let created = disk.create_dir(aside).await;

@@ -11,7 +11,7 @@ mod startup;
 mod state_check;
 mod store_cleanup;
 
-pub use data_directory::{RebuildError, request_rebuild};
+pub use data_directory::{RebuildError, cancel_rebuild, request_rebuild};
 pub use failure::Failure;
 
 use crate::cluster::identity::IdentityError;

@@ -156,7 +156,7 @@ fn fuzz_checked_file() {
 }
 
 fn snapshot_of(source: &mut Source<'_>) -> StoredSnapshot {
-    let row = |source: &mut Source<'_>| Row { key: source.bytes(9), value: source.bytes(30) };
+    let row = |source: &mut Source<'_>| Row { key: source.bytes(9), value: source.bytes(30).into() };
     StoredSnapshot {
         last: LogId { term: source.number(), index: source.number().min(u64::MAX - 1) },
         meta: source.bytes(20),
@@ -227,7 +227,7 @@ fn fuzz_store_rows() {
             changes.extend(group_rows.row_changes(GROUP, &[u8::try_from(at).unwrap(); 3], Some(&value)));
         }
         store.apply(changes.clone()).await.unwrap();
-        assert!(group_rows.read_rows(&*store, GROUP).await.is_ok());
+        assert!(group_rows.read_rows(&*store, GROUP, |_| true).await.is_ok());
         stats.count_valid();
         let at = source.below(changes.len());
         let (key, value) = changes.swap_remove(at);
@@ -242,6 +242,6 @@ fn fuzz_store_rows() {
             // The damage made the value too large for the store.
             return;
         }
-        stats.count_damaged(group_rows.read_rows(&*store, GROUP).await.is_ok());
+        stats.count_damaged(group_rows.read_rows(&*store, GROUP, |_| true).await.is_ok());
     }));
 }

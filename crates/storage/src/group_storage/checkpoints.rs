@@ -106,10 +106,18 @@ impl GroupStorage {
     /// # Errors
     /// All errors are fatal. Damaged rows are rebuilt at the next start.
     pub async fn recovered(&self) -> Result<Recovered> {
+        self.recovered_part(|_| true).await
+    }
+
+    /// Like [`Self::recovered`], but returns only the rows whose key `is_wanted`. The others take no memory.
+    ///
+    /// # Errors
+    /// As for [`Self::recovered`].
+    pub async fn recovered_part(&self, is_wanted: fn(&[u8]) -> bool) -> Result<Recovered> {
         let mut group_rows = self.group_rows.lock().await;
         let rows = match group_rows.preloaded_rows.take() {
-            Some(rows) => Ok(rows),
-            None => group_rows.read_rows(&*self.shared.store, self.id).await,
+            Some(rows) => Ok(rows.into_iter().filter(|row| is_wanted(&row.key)).collect()),
+            None => group_rows.read_rows(&*self.shared.store, self.id, is_wanted).await,
         };
         let rows = self.shared.stop_if_fatal(rows).await?;
         Ok(Recovered { applied: group_rows.applied, meta: group_rows.meta.clone(), rows })

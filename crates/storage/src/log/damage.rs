@@ -10,11 +10,11 @@ use super::group::Slot;
 use super::read::PendingRead;
 use super::record::{HEADER_LEN, Kind, Location};
 use super::state::{Op, QueuedRecord, State};
-use crate::disk::{DiskFile, unreadable};
+use crate::disk::unreadable;
 use crate::error::{Result, StorageError};
 use bytes::Bytes;
 use quorate_types::{GroupId, LogId, simulation};
-use std::sync::Arc;
+
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -162,15 +162,10 @@ impl Log {
     /// Returns the bytes of a damaged entry as they are on disk, with zeros for unreadable pages. Returns `None` if the
     /// entry is not marked as damaged, its segment is gone, or the read fails.
     pub async fn read_damaged(&self, entry: &DamagedEntry) -> Option<Bytes> {
-        let (file, offset) = self.body_location(entry)?;
-        unreadable::read(&*file, offset, entry.len as usize).await.ok()
-    }
+        let location = *self.state.lock().damaged.get(&(entry.group, entry.id.index))?;
+        let segment = self.open_segment(location.segment).await.ok()??;
 
-    /// Returns the file and the offset of a damaged entry's body.
-    fn body_location(&self, entry: &DamagedEntry) -> Option<(Arc<dyn DiskFile>, u64)> {
-        let state = self.state.lock();
-        let location = state.damaged.get(&(entry.group, entry.id.index))?;
-        Some((Arc::clone(&state.segments.get(&location.segment)?.file), location.offset + HEADER_LEN as u64))
+        unreadable::read(&*segment.file, location.offset + HEADER_LEN as u64, entry.len as usize).await.ok()
     }
 
     /// Replaces a damaged entry with `bytes`, without checking that they are the original bytes. Durable on return.

@@ -50,8 +50,10 @@ impl Log {
 
             let active =
                 state.segments.values().next_back().filter(|active| active.end > 0 && !state.is_salvaged);
-            let Some(active) = active else { return Ok(()) };
-            (active.id, Arc::clone(&active.file), active.end)
+            let Some((active, file)) = active.and_then(|active| Some((active, active.file.clone()?))) else {
+                return Ok(());
+            };
+            (active.id, file, active.end)
         };
 
         match scan_unindexed(&*self.disk, &file, segment, End::Exactly(end), OnDestroyed::Fail).await {

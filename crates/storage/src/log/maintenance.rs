@@ -10,6 +10,7 @@
 
 use super::Log;
 use super::index;
+use super::open_files::OpenSegment;
 use super::record::{Header, Location};
 use super::scan::{End, OnDestroyed, ScannedRecord, read_bodies};
 use super::segment::{DIR, SegmentId, index_path, spare_path};
@@ -33,8 +34,8 @@ const RELOCATE_BATCH_BYTES: u64 = 256 << 10;
 enum Work {
     Retire(u64),
     Zero { segment: SegmentId, from: u64, len: u64 },
-    Index { file: Arc<dyn DiskFile>, segment: SegmentId, end: u64 },
-    Relocate { file: Arc<dyn DiskFile>, segment: SegmentId },
+    Index { segment: SegmentId, end: u64 },
+    Relocate { segment: SegmentId },
 }
 
 pub(crate) struct MaintenanceTask {
@@ -64,8 +65,8 @@ impl MaintenanceTask {
             match self.next_work() {
                 Some(Work::Retire(number)) => self.retire(number).await?,
                 Some(Work::Zero { segment, from, len }) => self.prefill(segment, from, len).await?,
-                Some(Work::Index { file, segment, end }) => self.write_index(&file, segment, end).await?,
-                Some(Work::Relocate { file, segment }) => self.relocate(&file, segment).await?,
+                Some(Work::Index { segment, end }) => self.write_index(segment, end).await?,
+                Some(Work::Relocate { segment }) => self.relocate(segment).await?,
                 None => wakeup.await,
             }
         }
@@ -89,14 +90,14 @@ impl MaintenanceTask {
             return Some(Work::Retire(segment.id.number));
         }
         let other_work = if let Some(segment) = sealed().find(|segment| !segment.is_indexed) {
-            Some(Work::Index { file: Arc::clone(&segment.file), segment: segment.id, end: segment.end })
+            Some(Work::Index { segment: segment.id, end: segment.end })
         } else {
             let mut older = sealed().take(sealed_count.saturating_sub(RELOCATE_SKIP_NEWEST));
             let to_relocate = older.find(|segment| {
                 let is_sparse = segment.live_bytes < segment.end / RELOCATE_LIVE_DIVISOR;
                 !segment.relocation_failed && (segment.is_damaged || is_sparse)
             });
-            to_relocate.map(|segment| Work::Relocate { file: Arc::clone(&segment.file), segment: segment.id })
+            to_relocate.map(|segment| Work::Relocate { segment: segment.id })
         };
         let options = &self.log.options;
         let (_, active) = state.segments.last_key_value()?;
@@ -142,13 +143,16 @@ impl MaintenanceTask {
         Ok(())
     }
 
-    async fn write_index(&self, file: &Arc<dyn DiskFile>, segment: SegmentId, end: u64) -> Result<()> {
+    async fn write_index(&self, segment: SegmentId, end: u64) -> Result<()> {
         let take_index = |segment: &mut Segment| segment.pending_index.take();
         let pending_index = self.log.state.lock().segments.get_mut(&segment.number).and_then(take_index);
         let segment_scan = match pending_index {
             Some(pending_index) => pending_index,
             None => {
-                index::scan_unindexed(&*self.log.disk, file, segment, End::Exactly(end), OnDestroyed::Fail)
+                let Some(OpenSegment { file, .. }) = self.log.open_segment(segment.number).await? else {
+                    return Ok(());
+                };
+                index::scan_unindexed(&*self.log.disk, &file, segment, End::Exactly(end), OnDestroyed::Fail)
                     .await?
             }
         };
@@ -183,11 +187,18 @@ impl MaintenanceTask {
         }
         let (disk, path) = (&self.log.disk, segment.id.path());
         remove_if_exists(&**disk, &index_path(number)).await?;
-        if is_reusable && self.extend_with_zeros(&*segment.file, &path).await? {
+        let file = if is_reusable {
+            Some(disk.open(&path, false).await.map_err(io("opening", &path))?)
+        } else {
+            None
+        };
+        if let Some(file) = file
+            && self.extend_with_zeros(&*file, &path).await?
+        {
             let to = spare_path(number);
             disk.rename(&path, &to).await.map_err(io("renaming", &path))?;
             disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
-            self.log.state.lock().spares.push(Spare { path: to, file: segment.file });
+            self.log.state.lock().spares.push(Spare { path: to, file });
         } else {
             disk.remove(&path).await.map_err(io("removing", &path))?;
             disk.sync_dir(DIR).await.map_err(io("syncing", DIR))?;
@@ -212,7 +223,11 @@ impl MaintenanceTask {
     }
 
     /// Appends the live entries of a segment to the end of the log.
-    async fn relocate(&self, file: &Arc<dyn DiskFile>, id: SegmentId) -> Result<()> {
+    async fn relocate(&self, id: SegmentId) -> Result<()> {
+        let Some(OpenSegment { ref file, .. }) = self.log.open_segment(id.number).await? else {
+            return Ok(());
+        };
+
         let Some(segment_index) = index::read(&*self.log.disk, id).await? else {
             self.log.state.lock().update_segment(id.number, |segment| segment.is_indexed = false);
             return Ok(());

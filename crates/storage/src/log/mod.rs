@@ -15,6 +15,7 @@ pub(crate) mod end_file;
 mod group;
 pub(crate) mod index;
 mod maintenance;
+mod open_files;
 mod read;
 pub(crate) mod record;
 mod replay;

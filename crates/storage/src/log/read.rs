@@ -6,13 +6,13 @@
 //! To *repair* a damaged entry is to rewrite it from the cache or from another replica. See [`Log::repair`].
 
 use super::group::{GroupLog, Slot};
+use super::open_files::OpenSegment;
 use super::record::Location;
 use super::scan::read_bodies;
 use super::{Log, Record};
 use crate::error::{Result, StorageError};
 use bytes::Bytes;
 use quorate_types::{GroupId, LogId};
-use std::sync::Arc;
 
 /// Nearby entries are fetched with one read, up to about this many bytes.
 const READ_BYTES_MAX: u64 = 1 << 20;
@@ -151,9 +151,7 @@ impl Log {
         segment: u64,
         extents: &[(u64, u32)],
     ) -> Result<Option<Vec<Option<Bytes>>>> {
-        let segment_file =
-            self.state.lock().segments.get(&segment).map(|segment| (segment.id, Arc::clone(&segment.file)));
-        let Some((id, file)) = segment_file else { return Ok(None) };
+        let Some(OpenSegment { id, file }) = self.open_segment(segment).await? else { return Ok(None) };
         let bodies = read_bodies(&file, id, extents).await?;
         // Copy each body, so that one small entry does not keep the whole read buffer allocated.
         let detach = |body: Bytes| if extents.len() > 1 { Bytes::copy_from_slice(&body) } else { body };

@@ -361,8 +361,13 @@ async fn read_sealed_segments(
         check_end(previous_end, &segment_scan)?;
         previous_end = (!segment_scan.is_salvaged).then_some((id, segment_scan.end));
         apply_scan(replay, id, &segment_scan)?;
-        let segment =
-            Segment { end: segment_scan.end, is_sealed: true, is_indexed, ..Segment::new(id, file) };
+        let segment = Segment {
+            file: None,
+            end: segment_scan.end,
+            is_sealed: true,
+            is_indexed,
+            ..Segment::new(id, file)
+        };
         replay.segments.insert(id.number, segment);
     }
     Ok(check_end(previous_end, newest_scan)?)

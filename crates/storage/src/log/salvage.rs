@@ -46,7 +46,8 @@ pub(crate) async fn salvage(disk: &dyn Disk) -> Result<Replay, OpenError> {
                 (without_broken_head(records), false)
             }
         };
-        let segment = Segment { end: records.end, is_sealed: true, is_indexed, ..Segment::new(id, file) };
+        let segment =
+            Segment { file: None, end: records.end, is_sealed: true, is_indexed, ..Segment::new(id, file) };
         scanned_segments.push((segment, records));
     }
     let previous = scanned_segments.last().map(|(segment, _)| (segment.id.number, segment.end));
@@ -147,11 +148,10 @@ impl Log {
             .lock_if_usable()?
             .segments
             .values_mut()
-            .filter_map(|segment| {
-                Some((segment.id, Arc::clone(&segment.file), segment.pending_index.take()?))
-            })
+            .filter_map(|segment| Some((segment.id, segment.pending_index.take()?)))
             .collect();
-        for (id, file, records) in unindexed {
+        for (id, records) in unindexed {
+            let file = self.disk.open(&id.path(), false).await.map_err(io("opening", &id.path()))?;
             rewrite_segment(&*file, id, records.end).await?;
             file.sync().await.map_err(io("syncing", &id.path()))?;
             index::write(&*self.disk, id, &records).await?;

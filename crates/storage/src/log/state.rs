@@ -90,7 +90,8 @@ pub(crate) fn fail_callbacks(ops: VecDeque<Op>, error: &StorageError) {
 /// One file of the log.
 pub(crate) struct Segment {
     pub(crate) id: SegmentId,
-    pub(crate) file: Arc<dyn DiskFile>,
+    /// `None` if the file of a sealed segment is closed: see [`super::Log::open_segment`].
+    pub(crate) file: Option<Arc<dyn DiskFile>>,
     /// The offset at which the durable records end.
     pub(crate) end: u64,
     /// Bytes of entries that are still needed. Votes and other metadata do not count, because each new segment repeats
@@ -113,7 +114,7 @@ impl Segment {
     pub(crate) fn new(id: SegmentId, file: Arc<dyn DiskFile>) -> Self {
         Self {
             id,
-            file,
+            file: Some(file),
             end: 0,
             live_bytes: 0,
             is_sealed: false,
@@ -157,6 +158,8 @@ struct CachedEntry {
 pub(crate) struct State {
     pub(crate) groups: BTreeMap<GroupId, GroupLog>,
     pub(crate) segments: BTreeMap<u64, Segment>,
+    /// The sealed segments whose file is open, in the order in which they were opened.
+    pub(super) open_sealed: VecDeque<u64>,
     pub(crate) spares: Vec<Spare>,
     pub(crate) prefill: Prefill,
     queue: VecDeque<Op>,

@@ -323,6 +323,7 @@ impl Writer {
             segment.pending_index =
                 index_records.map(|records| Scan::of_sealed(records, self.tail.end, self.tail.write_number));
         }
+        state.close_later(self.tail.segment.number);
         state.segments.insert(next.number, Segment::new(next, Arc::clone(&file)));
         let last_write_large = state.prefill.last_write_large;
         state.prefill = Prefill { filled_to: file_len, in_progress: false, writing_to: 0, last_write_large };

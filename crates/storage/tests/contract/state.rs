@@ -60,7 +60,7 @@ async fn multi_part_row_survives_restart_and_shrinks_cleanly(host: Host) {
         append(&group, vec![entry(1, applied.index, 10)]).await.unwrap();
         group.checkpoint(Checkpoint { applied, meta: Vec::new(), rows, dropped: Vec::new() }).await.unwrap();
         storage = host.restart(storage, &small_options()).await;
-        let expected = [Row { key: b"w".to_vec(), value: wide }, row("w2", "x")];
+        let expected = [Row { key: b"w".to_vec(), value: wide.into() }, row("w2", "x")];
         assert_eq!(storage.group(GROUP).recovered().await.unwrap().rows, expected, "round {round}");
     }
     let group = storage.group(GROUP);

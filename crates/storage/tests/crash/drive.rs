@@ -23,7 +23,7 @@ pub(crate) async fn observe(group: &GroupStorage, context: &str) -> (LogState, R
         state.entries.insert(index, (term, record.bytes.len(), record.has_block));
     }
     let recovered = group.recovered().await.unwrap();
-    let rows = recovered.rows.into_iter().map(|row| (row.key, row.value)).collect();
+    let rows = recovered.rows.into_iter().map(|row| (row.key, row.value.to_vec())).collect();
     for (index, entry) in &mut state.entries {
         // A checkpoint may have dropped the block, which the model of the log does not track.
         entry.2 |= recovered.applied.is_some_and(|applied| *index <= applied.index) && is_block(*index);
@@ -162,7 +162,7 @@ impl Driver {
         let (rows, confirmed) =
             self.model(|model| (model.current_rows(), model.rows.len() - 1 == model.rows_confirmed));
         let Some(applied) = rows.applied.filter(|_| confirmed) else { return Some(()) };
-        let content = rows.rows.into_iter().map(|(key, value)| Row { key, value }).collect();
+        let content = rows.rows.into_iter().map(|(key, value)| Row { key, value: value.into() }).collect();
         self.group.write_snapshot(vec![7], applied, content).await.ok()?;
         let purged = self.model(|model| {
             let mut state = model.current_log();
@@ -211,7 +211,7 @@ impl Driver {
             self.group.receive_block(id(last.term, *index), body(last.term, *index, 300)).ok()?;
         }
         let rows: Vec<Row> = (0..u8::try_from(rng.below(9)).unwrap())
-            .map(|n| Row { key: vec![b'i', n], value: last.index.to_le_bytes().to_vec() })
+            .map(|n| Row { key: vec![b'i', n], value: last.index.to_le_bytes().to_vec().into() })
             .collect();
         let (log, rows_step) = self.model(|model| {
             let gone: Vec<u64> =
@@ -223,7 +223,7 @@ impl Driver {
                 entries: BTreeMap::new(),
                 ..model.current_log()
             };
-            let content = rows.iter().map(|row| (row.key.clone(), row.value.clone())).collect();
+            let content = rows.iter().map(|row| (row.key.clone(), row.value.to_vec())).collect();
             model.rows.push(Rows { applied: Some(last), rows: content });
             (model.step(state), model.rows.len() - 1)
         });

@@ -12,7 +12,7 @@ const FLIPS: u64 = 20;
 
 /// Checks that the rows were restored from the snapshot and that the log continues from there.
 async fn check_rebuilt(group: &GroupStorage) {
-    let wide = quorate_storage::Row { key: b"b".to_vec(), value: vec![3; 90_000] };
+    let wide = quorate_storage::Row { key: b"b".to_vec(), value: vec![3; 90_000].into() };
     let expected =
         Recovered { applied: Some(id(1, 9)), meta: Some(b"m".to_vec()), rows: vec![row("a", "1"), wide] };
     assert_eq!(group.recovered().await.unwrap(), expected);
@@ -155,7 +155,7 @@ async fn interrupted_removal_is_not_undone_by_rebuild() {
 async fn one_start_recovers_from_any_flipped_bit_in_row_store() {
     // The rows must match either the newest checkpoint or the snapshot exactly.
     let state = |index, meta: &str, a: &str| {
-        let wide = quorate_storage::Row { key: b"b".to_vec(), value: vec![3; 90_000] };
+        let wide = quorate_storage::Row { key: b"b".to_vec(), value: vec![3; 90_000].into() };
         Recovered { applied: Some(id(1, index)), meta: Some(meta.into()), rows: vec![row("a", a), wide] }
     };
     let (newest, rebuilt) = (state(12, "n", "later"), state(9, "m", "1"));

@@ -88,7 +88,7 @@ pub(crate) fn body(term: u64, index: u64, len: usize) -> Bytes {
 }
 
 pub(crate) fn row(key: &str, value: &str) -> Row {
-    Row { key: key.into(), value: value.into() }
+    Row { key: key.into(), value: value.as_bytes().to_vec().into() }
 }
 
 /// Appends records and waits until they are durable.

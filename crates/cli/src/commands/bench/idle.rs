@@ -1,8 +1,8 @@
 //! `quorate bench --idle`: measures the startup time of nodes, and their CPU and memory use while idle.
 
-use crate::failure::Failure;
+use crate::output::failure::Failure;
 use crate::output::{Output, table};
-use crate::temp_cluster::TempCluster;
+use crate::process::temp_cluster::TempCluster;
 use quorate_processes::Usage;
 use serde::Serialize;
 use std::path::Path;

@@ -3,12 +3,12 @@
 mod idle;
 mod overload;
 
-use crate::access::{AccessArgs, ClusterTarget};
-use crate::clients::client_starting_at;
-use crate::failure::Failure;
+use crate::connect::access::{AccessArgs, ClusterTarget};
+use crate::connect::clients::client_starting_at;
+use crate::output::failure::Failure;
 use crate::output::{Output, table};
-use crate::signals::Signals;
-use crate::temp_cluster::TempCluster;
+use crate::process::signals::Signals;
+use crate::process::temp_cluster::TempCluster;
 use clap::Args;
 use quorate_bench::{BenchError, Load, Pace, Progress, Quorate, Report, StageStats, StopCondition, Target};
 use quorate_types::NamespaceName;

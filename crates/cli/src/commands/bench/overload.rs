@@ -1,9 +1,9 @@
 //! `quorate bench --overload`: measures throughput and memory use while a cluster is offered ten times its peak load.
 
 use super::{BenchArgs, measure_load, requested_load, with_cluster};
-use crate::access::ClusterTarget;
-use crate::clients::client_starting_at;
-use crate::failure::Failure;
+use crate::connect::access::ClusterTarget;
+use crate::connect::clients::client_starting_at;
+use crate::output::failure::Failure;
 use crate::output::{Column, Output, table_of};
 use quorate_bench::{FloodStats, Load, Pace, StopCondition};
 use quorate_client::Client;

@@ -1,9 +1,9 @@
 //! `quorate cluster drain` and `undrain`. Draining moves leadership and clients off a node, so that it can be stopped
 //! safely.
 
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
+use crate::connect::clients::ClientArgs;
 use crate::output::Output;
+use crate::output::failure::Failure;
 use clap::Args;
 use quorate_client::{Client, Refusal, v1};
 use quorate_node::WAITING_TO_DRAIN;

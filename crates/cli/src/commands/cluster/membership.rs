@@ -3,7 +3,7 @@
 //! The cluster moves replicas in the background, and these functions poll its status until it has finished. A *group*
 //! is a Raft group: one replicated log, with replicas on several nodes.
 
-use crate::failure::Failure;
+use crate::output::failure::Failure;
 use quorate_client::{Client, v1};
 use serde_json::{Value, json};
 use std::time::Duration;

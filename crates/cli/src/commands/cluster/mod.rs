@@ -6,9 +6,9 @@ mod rebuild;
 mod recover;
 mod status;
 
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
+use crate::connect::clients::ClientArgs;
 use crate::output::Output;
+use crate::output::failure::Failure;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::time::Duration;

@@ -1,16 +1,18 @@
 //! `quorate cluster rebuild`: makes a stopped node replace its data with that of the other nodes.
 
-use crate::failure::Failure;
 use crate::output::Output;
+use crate::output::failure::Failure;
 use clap::Args;
-use quorate_node::{Config, Environment, request_rebuild};
+use quorate_node::{Config, Environment, cancel_rebuild, request_rebuild};
 use serde_json::json;
 use std::path::PathBuf;
 
 const DETAILS: &str = "\
 Use this command after `cluster status` has reported STATE_DIFFERS for a node. Stop that node, run the command on its
 machine, and start the node again. Once the other nodes have agreed, it moves its data to a subdirectory aside-N and
-copies all data from them. Nothing is deleted.";
+copies all data from them. Nothing is deleted.
+
+Rebuild one node at a time. The others agree only while they have a majority without it.";
 
 #[derive(Args, Debug)]
 #[command(after_help = DETAILS)]
@@ -18,6 +20,9 @@ pub(crate) struct RebuildArgs {
     /// Data directory of the node, which must be stopped.
     #[arg(long, value_name = "PATH", env = "QUORATE_DATA_DIR")]
     data_dir: PathBuf,
+    /// Withdraw an earlier request that the other nodes have refused.
+    #[arg(long)]
+    cancel: bool,
 }
 
 pub(super) async fn run(args: RebuildArgs, output: Output) -> Result<(), Failure> {
@@ -25,6 +30,14 @@ pub(super) async fn run(args: RebuildArgs, output: Output) -> Result<(), Failure
         return Err(Failure::Usage(format!("{} is not a directory", args.data_dir.display())));
     }
     let environment = Environment::production(&args.data_dir, &Config::default())?;
+    if args.cancel {
+        let is_cancelled =
+            cancel_rebuild(&environment).await.map_err(|error| Failure::Usage(error.to_string()))?;
+        let text =
+            if is_cancelled { "the node keeps its data: start it now" } else { "no rebuild was requested" };
+        return output.result(text, &json!({ "cancelled": is_cancelled }));
+    }
+
     let node = request_rebuild(&environment).await.map_err(|error| Failure::Usage(error.to_string()))?;
 
     let text = format!(

@@ -3,9 +3,9 @@
 //!
 //! A *group* is a Raft group. Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
-use crate::clients::ClientArgs;
 use crate::commands::time;
-use crate::failure::Failure;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
 use crate::output::{Output, table};
 use clap::Args;
 use quorate_client::v1;

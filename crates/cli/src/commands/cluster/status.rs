@@ -2,7 +2,7 @@
 //!
 //! A *group* is a Raft group. Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
-use crate::failure::Failure;
+use crate::output::failure::Failure;
 use crate::output::table;
 use quorate_client::syntax;
 use quorate_client::v1;

@@ -1,7 +1,7 @@
 //! The certificates and the password of `quorate dev --auth`.
 
-use crate::failure::Failure;
-use crate::secrets;
+use crate::output::failure::Failure;
+use crate::process::secrets;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_client::{Client, ClientOptions, Credentials};

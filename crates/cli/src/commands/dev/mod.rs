@@ -3,10 +3,10 @@
 mod auth;
 mod ports;
 
-use crate::failure::{Failure, describe_process_error};
+use crate::output::failure::{Failure, describe_process_error};
 use crate::output::{Output, counted};
-use crate::signals::Signals;
-use crate::temp_cluster::{READY_TIMEOUT, STOP_TIMEOUT, current_binary};
+use crate::process::signals::Signals;
+use crate::process::temp_cluster::{READY_TIMEOUT, STOP_TIMEOUT, current_binary};
 use auth::AuthFiles;
 use clap::Args;
 use ports::DEFAULT_BASE_PORT;

@@ -2,9 +2,9 @@
 //! to a subscription that match a subject filter and, optionally, headers.
 
 use crate::commands::choices::{Choices, one_of, word_for};
-use crate::failure::Failure;
-use crate::message_text::parse_header;
 use crate::output::Output;
+use crate::output::failure::Failure;
+use crate::output::message_text::parse_header;
 use clap::Args;
 use quorate_client::syntax::format_binding;
 use quorate_client::{Client, Start, v1};

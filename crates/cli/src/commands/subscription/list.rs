@@ -1,9 +1,9 @@
 //! `quorate subscription list`: its filters, and the loop over the pages of the result.
 
 use crate::commands::choices::{Choices, one_of};
-use crate::counters::unsettled;
-use crate::failure::Failure;
 use crate::output::Output;
+use crate::output::counters::unsettled;
+use crate::output::failure::Failure;
 use clap::Args;
 use quorate_client::Client;
 use quorate_client::v1::{self, SubscriptionOrder, SubscriptionState};

@@ -12,9 +12,9 @@ mod show;
 
 use super::choices::{Choices, one_of};
 use super::inspect::{self, PeekArgs};
-use crate::clients::ClientArgs;
-use crate::counters::{counters_of, unsettled};
-use crate::failure::Failure;
+use crate::connect::clients::ClientArgs;
+use crate::output::counters::{counters_of, unsettled};
+use crate::output::failure::Failure;
 use crate::output::{Output, counted};
 use binding::{Binding, MATCH_ALL};
 use clap::{Args, Subcommand};

@@ -3,8 +3,8 @@
 //! After a seek, the cluster routes the retained messages of each bound topic to the subscription again. This is called
 //! a *backfill*.
 
-use crate::counters::{counters_of, unsettled};
-use crate::failure::Failure;
+use crate::output::counters::{counters_of, unsettled};
+use crate::output::failure::Failure;
 use crate::output::{Output, counted};
 use quorate_client::syntax::Command;
 use quorate_client::{Client, SeekTo, v1};
@@ -24,7 +24,7 @@ pub(super) async fn refuse_deletion(client: &Client, name: &str, to: SeekTo) -> 
 
     let deleted = counted(deleted, "unsettled message");
     Err(Failure::Usage(format!(
-        "the seek would delete {deleted} of subscription {name} without delivering them again: add --yes to delete them"
+        "the seek can delete {deleted} of subscription {name} without delivering them again: add --yes to delete them"
     )))
 }
 

@@ -5,7 +5,7 @@ use super::consumer_clients::ConsumerClients;
 use super::{KINDS, backlog};
 use crate::commands::annotations::format_annotations;
 use crate::commands::{choices::word_for, time};
-use crate::failure::Failure;
+use crate::output::failure::Failure;
 use crate::output::{Column, Output};
 use quorate_client::syntax;
 use quorate_client::{Client, v1};

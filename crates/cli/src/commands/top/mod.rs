@@ -3,10 +3,10 @@
 mod rates;
 mod screen;
 
-use crate::clients::ClientArgs;
-use crate::failure::Failure;
+use crate::connect::clients::ClientArgs;
 use crate::output::Output;
-use crate::signals::Signals;
+use crate::output::failure::Failure;
+use crate::process::signals::Signals;
 use clap::Args;
 use quorate_client::v1::NodeStats;
 use rates::Frame;

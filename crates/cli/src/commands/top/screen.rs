@@ -1,9 +1,9 @@
 //! Prints the updates of `top`. On a terminal, each update replaces the previous one.
 
 use super::rates::{Frame, GroupRow, NodeRow, SubscriptionRow, TopicRow};
-use crate::failure::Failure;
+use crate::output::failure::Failure;
+use crate::output::terminal;
 use crate::output::{Column, Output, table, table_of};
-use crate::terminal;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 

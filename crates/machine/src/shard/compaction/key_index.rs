@@ -5,13 +5,14 @@
 //! each. The index is stored in *pages*: rows that each cover [`offsets_per_page`] offsets. A [`Block`] is a range of
 //! the topic's messages in one log entry, and is identified by its first offset.
 
+use crate::context::Context;
 use crate::message::options::{KeyHash, MessageOptions};
 use crate::op::publishes::Runs;
 use crate::op_error::{Limit, OpError};
 use crate::rows::RowKey;
 use crate::rows::topic::offsets_per_page;
 use crate::shard::topic::{Block, Topic};
-use crate::shard::{Context, NumberedRuns, RoutingPlan, Shard, TopicRouting};
+use crate::shard::{NumberedRuns, RoutingPlan, Shard, TopicRouting};
 use quorate_types::{Limits, Millis, TopicId, simulation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -162,16 +163,15 @@ impl Topic {
     fn change_newest_count(&mut self, offset: u64, delta: i32, ctx: &mut Context) {
         ctx.touch(RowKey::KeyIndex(self.id, offset / offsets_per_page()));
         let first = self.block_start(offset);
-        let Some(block) = self.blocks.get_mut(&first) else { return };
-        self.newest_bytes -= block.newest_bytes();
-        block.newest_count = block.newest_count.saturating_add_signed(delta);
-        self.newest_bytes += block.newest_bytes();
-        ctx.compaction_updates.insert((self.id, first, block.index));
-        if block.unsettled > 0 || block.newest_count > 0 {
-            self.settled_blocks.remove(&first);
-        } else {
+        let changed = self.blocks.update(first, ctx, |block| {
+            block.newest_count = block.newest_count.saturating_add_signed(delta);
+            (block.index, block.unsettled == 0 && block.newest_count == 0)
+        });
+        let Some((index, is_settled)) = changed else { return };
+
+        ctx.compaction_updates.insert((self.id, first, index));
+        if is_settled {
             // Only retention and backfills can still need the block.
-            self.settled_blocks.insert(first);
             ctx.changed_topics.insert(self.id);
         }
     }
@@ -219,23 +219,27 @@ impl Topic {
         self.block_at(offset).map(|(_, block)| (offset, block.timestamp.after(self.tombstone_retention())))
     }
 
-    /// Loads a page of the key index; the blocks must already be loaded. Returns `false` if the page contradicts them
-    /// or an earlier page.
+    /// Whether the newest message of each key is retained, and each block has the right count of them.
+    pub(crate) fn key_index_matches_blocks(&self) -> bool {
+        let mut keys = 0;
+        let counts_match = self.blocks.iter().all(|(first, block)| {
+            keys += u64::from(block.newest_count);
+            self.key_index.range(first, first + u64::from(block.count)).count() == block.newest_count as usize
+        });
+
+        counts_match && keys == self.key_index.count()
+    }
+
+    /// Loads a page of the key index. Returns `false` if the page contradicts an earlier page.
     pub(crate) fn load_key_index_page(&mut self, page: u64, row: Vec<(u16, LatestEntry)>) -> bool {
         let Some(begin) = page.checked_mul(offsets_per_page()) else { return false };
         for (index_in_page, entry) in row {
             let Some(offset) = begin.checked_add(u64::from(index_in_page)) else { return false };
-            let Some(first) = self.block_at(offset).map(|(first, _)| first) else { return false };
-            let Some(block) = self.blocks.get_mut(&first) else { return false };
             let is_free = !self.key_index.by_offset.contains_key(&offset);
             let is_in_page = u64::from(index_in_page) < offsets_per_page();
             if !is_in_page || !is_free || self.key_index.insert(offset, entry).is_some() {
                 return false;
             }
-            self.newest_bytes -= block.newest_bytes();
-            block.newest_count += 1;
-            self.newest_bytes += block.newest_bytes();
-            self.settled_blocks.remove(&first);
         }
         true
     }

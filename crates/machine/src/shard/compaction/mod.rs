@@ -10,18 +10,21 @@
 //! [`super::SparseSearch`] finds the sparse entries with unsettled messages.
 
 pub(super) mod key_index;
-pub(super) mod merge_blocks;
+mod moving;
 pub(super) mod sparse;
 pub(super) mod superseded;
 
+use super::entries::RetainedEntry;
 use super::query::view::BlockSlice;
 use super::sets::wrapping_after;
 use super::topic::origin::Origin;
 use super::topic::{Block, Topic};
-use super::{Context, MessageRange, Shard, are_ordered_within, union};
+use super::{MessageRange, Shard, are_ordered_within, union};
 use crate::block::fragment_bytes;
+use crate::context::Context;
 use crate::op::{RetainedRun, RunRef};
-use crate::rows::RowKey;
+use crate::paged::PagedMap;
+
 use quorate_types::{Millis, TopicId, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,18 +83,20 @@ impl CompactionIndex {
         if let Some(block) = block {
             key_only.blocks.insert(id, block.newest_bytes());
             key_only.needed_bytes += block.newest_bytes();
-            key_only.bytes = block.entry_bytes.into();
         }
         if key_only.blocks.is_empty() {
             self.key_only.remove(&index);
         }
     }
 
-    /// Decides whether a log entry is worth compacting. `blocks` is the number of blocks of all topics in that entry.
-    fn update_sparse(&mut self, index: u64, blocks: u32) {
+    /// Decides whether a log entry is worth compacting.
+    fn update_sparse(&mut self, index: u64, entries: &PagedMap<RetainedEntry>) {
         self.unmark_sparse(index);
-        let Some(key_only) = self.key_only.get(&index) else { return };
-        let all_key_only = key_only.blocks.len() as u64 == u64::from(blocks);
+        let Some(key_only) = self.key_only.get_mut(&index) else { return };
+        let entry = entries.get(index).map(|entry| *entry).unwrap_or_default();
+
+        key_only.bytes = entry.bytes.into();
+        let all_key_only = key_only.blocks.len() as u64 == entry.blocks;
         if all_key_only && key_only.needed_bytes.saturating_mul(2) < key_only.bytes {
             self.sparse.insert(index);
             self.wasted_bytes += key_only.bytes - key_only.needed_bytes;
@@ -118,11 +123,11 @@ impl Topic {
         byte_position: u32,
         ctx: &mut Context,
     ) -> u32 {
-        let current = self.blocks.get(&first).filter(|block| block.index == index);
+        let current = self.blocks.get(first).filter(|block| block.index == index);
         let Some(block) = current.filter(|block| !self.must_retain_all(first, block, ctx.now)) else {
             return 0;
         };
-        let parts = self.build_parts((first, block), (runs, unsettled), byte_position, ctx);
+        let parts = self.build_parts((first, &block), (runs, unsettled), byte_position, ctx);
         let Some(parts) = parts.filter(|parts| !parts.is_empty()) else { return 0 };
         let mut superseded_since = self.superseded.since(first);
         if block.unsettled > 0 {
@@ -139,9 +144,9 @@ impl Topic {
         for (offset, part) in parts {
             let since = superseded_since.filter(|_| part.newest_count < part.count);
             self.mark_block_superseded(offset, since, ctx);
-            ctx.touch(RowKey::Block(self.id, offset));
+
             ctx.compaction_updates.insert((self.id, offset, part.index));
-            self.insert_block(offset, part);
+            self.insert_block(offset, part, ctx);
         }
         for gap in ends.into_iter().chain([first]) {
             self.forget_cancelled(gap, ctx);
@@ -167,12 +172,10 @@ impl Topic {
         let mut parts = BTreeMap::new();
         for &RetainedRun { offset, count, fragment_bytes: bytes } in runs {
             let end = offset + u64::from(count);
-            // A merged block has several timestamps, but each part has only one.
-            let piece = self.pieces(offset, end).next().filter(|piece| piece.count == u64::from(count))?;
             let skipped = u32::try_from(offset - first).ok()?;
             let part = Block {
                 bytes_before: block.bytes_before,
-                timestamp: piece.timestamp,
+                timestamp: block.timestamp,
                 has_timed_messages: block.has_timed_messages,
                 byte_accounted: block.byte_accounted,
                 // The copies start a new fragment.
@@ -245,7 +248,7 @@ impl Shard {
     ) -> Option<CompactableBlock> {
         let topic_state = self.topics.get(&topic)?;
         let block =
-            topic_state.blocks.get(&first).filter(|block| !topic_state.must_retain_all(first, block, now))?;
+            topic_state.blocks.get(first).filter(|block| !topic_state.must_retain_all(first, block, now))?;
         let mut needed = self.unsettled_in((topic, first), &unsettled)?;
         // The size of the copies is not known yet. Requiring room for twice their share avoids most proposals that would fail.
         self.backlogs_after_copy((topic, first), &unsettled, |messages| {
@@ -259,25 +262,20 @@ impl Shard {
         Some(CompactableBlock { topic, first, index: block.index, unsettled, slices, bytes })
     }
 
-    /// Number of blocks of all topics in a log entry.
-    fn block_count(&self, index: u64) -> u32 {
-        self.blocks_per_entry.get(&index).copied().unwrap_or(0)
-    }
-
     /// Updates the compaction index for blocks that became or stopped being key-only, and for `entries`, which gained
     /// or lost a block.
-    pub(super) fn update_compaction_index(&mut self, mut entries: BTreeSet<u64>, ctx: &mut Context) {
+    pub(super) fn update_compaction_index(&mut self, mut entries: Vec<u64>, ctx: &mut Context) {
         for (topic, first, index) in std::mem::take(&mut ctx.compaction_updates) {
-            let block = self.topics.get(&topic).and_then(|topic| topic.blocks.get(&first));
+            let block = self.topics.get(&topic).and_then(|topic| topic.blocks.get(first));
             let key_only = block.filter(|block| block.index == index && block.is_key_only());
-            self.compaction.update_block(index, (topic, first), key_only);
-            entries.insert(index);
+            self.compaction.update_block(index, (topic, first), key_only.as_deref());
+            entries.push(index);
         }
         if self.compaction.key_only.is_empty() {
             return;
         }
         for index in entries {
-            self.compaction.update_sparse(index, self.block_count(index));
+            self.compaction.update_sparse(index, &self.entries);
         }
     }
 
@@ -286,11 +284,11 @@ impl Shard {
         let mut rebuilt = CompactionIndex::default();
         for topic in self.topics.values().filter(|topic| !topic.key_index.is_empty()) {
             for (first, block) in topic.blocks.iter().filter(|(_, block)| block.is_key_only()) {
-                rebuilt.update_block(block.index, (topic.id, *first), Some(block));
+                rebuilt.update_block(block.index, (topic.id, first), Some(&block));
             }
         }
         let entries: Vec<u64> = rebuilt.key_only.keys().copied().collect();
-        entries.into_iter().for_each(|index| rebuilt.update_sparse(index, self.block_count(index)));
+        entries.into_iter().for_each(|index| rebuilt.update_sparse(index, &self.entries));
         rebuilt
     }
 }

@@ -6,12 +6,16 @@
 //! Replicas check that the named runs still add up to the block's count.
 
 use crate::op::{RunLocation, RunRef};
-use crate::shard::{Block, CompactableBlock, MessageRange, ReadyRun, Shard, Subscription};
+use crate::paged::Keyed;
+use crate::shard::{Block, CompactableBlock, MessageRange, ReadyRun, Shard, Subscription, Topic};
 use quorate_types::{Millis, SubscriptionId, TopicId};
 use std::collections::BTreeMap;
 
 /// A block's topic and first offset.
 type BlockId = (TopicId, u64);
+
+/// One search collects at most about this many blocks, to bound its memory. The next search finds the others.
+const BLOCKS_MAX: u64 = 100_000;
 
 /// A search for sparse entries in bounded steps. The shard may change between two steps.
 #[derive(Debug)]
@@ -19,30 +23,54 @@ pub struct SparseSearch {
     stored_until: Millis,
     waste_bytes_min: u64,
     phase: Phase,
-    /// Log entries that have unvisited blocks, by index.
-    incomplete: BTreeMap<u64, Candidate>,
-    /// The blocks of each sparse entry.
-    sparse: Vec<Vec<BlockId>>,
+    /// The log entries that may be sparse, by index.
+    candidates: BTreeMap<u64, Candidate>,
     /// The runs that were found for each block of a sparse entry.
-    runs: BTreeMap<BlockId, Vec<RunRef>>,
+    runs: BTreeMap<BlockId, FoundRuns>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Phase {
-    /// Visit the blocks from this one on.
-    Blocks(BlockId),
+    /// List the log entries from this index on.
+    Entries(u64),
+    /// Add up the needed bytes of each entry, from this block on.
+    Measure(BlockId),
+    /// List the blocks of the sparse entries, from this block on.
+    Collect(BlockId),
     /// Visit the runs of subscriptions from this one on.
     Runs(RunRef),
     /// Return the sparse entries.
     Results,
 }
 
-/// The blocks of one log entry that the search has visited so far.
+const FIRST_BLOCK: BlockId = (TopicId::new(0), 0);
+const FIRST_RUN: RunRef = RunRef { subscription: SubscriptionId::new(0), location: RunLocation::Queued(0) };
+
+/// What the search knows about one log entry.
 #[derive(Debug, Default)]
 struct Candidate {
-    blocks: Vec<BlockId>,
+    bytes: u64,
+    block_count: u64,
+    /// An overestimate if a message is unsettled in several subscriptions, or is also the newest of its key.
     needed_bytes: u64,
     has_unsettled: bool,
+    blocks: Vec<BlockId>,
+}
+
+/// The runs that contain messages of one block.
+#[derive(Debug)]
+struct FoundRuns {
+    /// The offset at which the block ends.
+    block_end: u64,
+    runs: Vec<RunRef>,
+}
+
+impl Candidate {
+    fn is_sparse(&self, waste_bytes_min: u64) -> bool {
+        let waste = self.bytes.saturating_sub(self.needed_bytes);
+
+        waste > self.needed_bytes && waste >= waste_bytes_min
+    }
 }
 
 impl SparseSearch {
@@ -52,83 +80,117 @@ impl SparseSearch {
         Self {
             stored_until,
             waste_bytes_min,
-            phase: Phase::Blocks((TopicId::new(0), 0)),
-            incomplete: BTreeMap::new(),
-            sparse: Vec::new(),
+            phase: Phase::Entries(0),
+            candidates: BTreeMap::new(),
             runs: BTreeMap::new(),
         }
     }
 
-    /// Visits about `visits_max` blocks or runs at log time `now`. Returns the blocks to compact, which are often none, or
-    /// `None` when the search has ended.
+    /// Visits about `visits_max` entries, blocks or runs at log time `now`. Returns the blocks to compact, which are often
+    /// none, or `None` when the search has ended.
     pub fn step(&mut self, shard: &Shard, visits_max: usize, now: Millis) -> Option<Vec<CompactableBlock>> {
         self.phase = match self.phase {
-            Phase::Blocks(from) => self.visit_blocks(shard, from, visits_max, now),
-            Phase::Runs(from) if !self.sparse.is_empty() => self.visit_runs(shard, from, visits_max),
-            Phase::Runs(_) | Phase::Results => {
-                let blocks = self.sparse.pop()?.into_iter();
+            Phase::Entries(from) => self.list_entries(shard, from, visits_max),
+            _ if self.candidates.is_empty() => return None,
+            Phase::Measure(from) => self.measure(shard, from, visits_max, now),
+            Phase::Collect(from) => self.collect(shard, from, visits_max),
+            Phase::Runs(from) => self.visit_runs(shard, from, visits_max),
+            Phase::Results => {
+                let blocks = self.candidates.pop_last()?.1.blocks.into_iter();
                 let compactable =
-                    blocks.map(|block| shard.compactable_block(block, self.runs.remove(&block)?, now));
+                    blocks.map(|block| shard.compactable_block(block, self.runs.remove(&block)?.runs, now));
+
                 // Copying only some blocks of an entry would free nothing.
                 return Some(compactable.collect::<Option<_>>().unwrap_or_default());
             }
         };
+
         Some(Vec::new())
     }
 
-    fn visit_blocks(&mut self, shard: &Shard, from: BlockId, visits_max: usize, now: Millis) -> Phase {
-        let blocks = shard.topics.range(from.0..).flat_map(|(id, topic)| {
-            let first = if *id == from.0 { from.1 } else { 0 };
-            topic.blocks.range(first..).map(move |(first, block)| (topic, *first, block))
-        });
-        for (visits, (topic, first, block)) in blocks.enumerate() {
+    fn list_entries(&mut self, shard: &Shard, from: u64, visits_max: usize) -> Phase {
+        for (visits, (index, entry)) in shard.entries.starting_from(from).enumerate() {
             if visits == visits_max {
-                return Phase::Blocks((topic.id, first));
+                return Phase::Entries(index);
             }
-            let waste_bytes_min = self.waste_bytes_min;
-            let is_sparse = |needed_bytes| {
-                let waste = u64::from(block.entry_bytes).saturating_sub(needed_bytes);
-                waste > needed_bytes && waste >= waste_bytes_min
-            };
-            // An overestimate if a message is unsettled in several subscriptions, or is also the newest of its key.
-            let needed_bytes = block.byte_share(0, block.unsettled + u64::from(block.newest_count));
-            if !is_sparse(needed_bytes)
-                || block.timestamp > self.stored_until
-                || topic.must_retain_all(first, block, now)
-            {
-                continue;
-            }
-            let mut entry = self.incomplete.remove(&block.index).unwrap_or_default();
-            entry.blocks.push((topic.id, first));
-            entry.needed_bytes += needed_bytes;
-            entry.has_unsettled |= block.unsettled > 0;
-            if entry.blocks.len() < shard.block_count(block.index) as usize {
-                self.incomplete.insert(block.index, entry);
-            } else if entry.has_unsettled && is_sparse(entry.needed_bytes) {
-                self.runs.extend(entry.blocks.iter().map(|block| (*block, Vec::new())));
-                self.sparse.push(entry.blocks);
+
+            let candidate =
+                Candidate { bytes: entry.bytes.into(), block_count: entry.blocks, ..Candidate::default() };
+            if candidate.is_sparse(self.waste_bytes_min) {
+                self.candidates.insert(index, candidate);
             }
         }
-        Phase::Runs(RunRef { subscription: SubscriptionId::new(0), location: RunLocation::Queued(0) })
+
+        Phase::Measure(FIRST_BLOCK)
+    }
+
+    fn measure(&mut self, shard: &Shard, from: BlockId, visits_max: usize, now: Millis) -> Phase {
+        for (visits, (topic, (first, block))) in shard.blocks_from(from).enumerate() {
+            if visits == visits_max {
+                return Phase::Measure((topic.id, first));
+            }
+            let Some(candidate) = self.candidates.get_mut(&block.index) else { continue };
+
+            candidate.needed_bytes += block.byte_share(0, block.unsettled + u64::from(block.newest_count));
+            candidate.has_unsettled |= block.unsettled > 0;
+
+            let must_stay = block.timestamp > self.stored_until || topic.must_retain_all(first, &block, now);
+            if must_stay || !candidate.is_sparse(self.waste_bytes_min) {
+                self.candidates.remove(&block.index);
+            }
+        }
+
+        let mut blocks = 0;
+        self.candidates.retain(|_, candidate| {
+            let is_chosen = candidate.has_unsettled && blocks < BLOCKS_MAX;
+            if is_chosen {
+                blocks += candidate.block_count;
+            }
+            is_chosen
+        });
+
+        Phase::Collect(FIRST_BLOCK)
+    }
+
+    fn collect(&mut self, shard: &Shard, from: BlockId, visits_max: usize) -> Phase {
+        for (visits, (topic, (first, block))) in shard.blocks_from(from).enumerate() {
+            if visits == visits_max {
+                return Phase::Collect((topic.id, first));
+            }
+
+            if let Some(candidate) = self.candidates.get_mut(&block.index) {
+                candidate.blocks.push((topic.id, first));
+                self.runs.insert(
+                    (topic.id, first),
+                    FoundRuns { block_end: first + u64::from(block.count), runs: Vec::new() },
+                );
+            }
+        }
+
+        Phase::Runs(FIRST_RUN)
     }
 
     fn visit_runs(&mut self, shard: &Shard, from: RunRef, visits_max: usize) -> Phase {
         let mut visits = 0;
+
         for (&id, subscription) in shard.subscriptions.range(from.subscription..) {
-            let first = if id == from.subscription { from.location } else { RunLocation::Queued(0) };
+            let first = if id == from.subscription { from.location } else { FIRST_RUN.location };
+
             for (location, ReadyRun { topic, offset, count, .. }) in subscription.located_runs(first) {
                 let run_ref = RunRef { subscription: id, location };
                 if visits >= visits_max {
                     return Phase::Runs(run_ref);
                 }
                 visits += 1;
-                let first_block = shard.topics.get(&topic).map_or(offset, |topic| topic.block_start(offset));
-                for (_, runs) in self.runs.range_mut((topic, first_block)..(topic, offset + count)) {
-                    runs.push(run_ref);
+
+                let earlier_blocks = self.runs.range_mut((topic, 0)..(topic, offset + count)).rev();
+                for (_, found) in earlier_blocks.take_while(|(_, found)| found.block_end > offset) {
+                    found.runs.push(run_ref);
                     visits += 1;
                 }
             }
         }
+
         Phase::Results
     }
 }
@@ -148,11 +210,22 @@ impl Subscription {
 }
 
 impl Shard {
+    /// The blocks of all topics from this one on.
+    fn blocks_from(
+        &self,
+        (first_topic, first_offset): BlockId,
+    ) -> impl Iterator<Item = (&Topic, Keyed<'_, Block>)> {
+        self.topics.range(first_topic..).flat_map(move |(id, topic)| {
+            let from = if *id == first_topic { first_offset } else { 0 };
+            topic.blocks.starting_from(from).map(move |block| (topic, block))
+        })
+    }
+
     /// The messages of a block in each of these runs. `None` unless the runs contain all of its unsettled messages.
     pub(crate) fn unsettled_in(&self, id: BlockId, runs: &[RunRef]) -> Option<Vec<MessageRange>> {
-        let block = self.topics.get(&id.0)?.blocks.get(&id.1)?;
+        let block = self.topics.get(&id.0)?.blocks.get(id.1)?;
         let unsettled: Vec<MessageRange> =
-            runs.iter().filter_map(|run| self.overlap(id, block, run)).collect();
+            runs.iter().filter_map(|run| self.overlap(id, &block, run)).collect();
         let are_distinct = runs.is_sorted_by(|a, b| a < b);
         (are_distinct && unsettled.iter().map(|range| range.count).sum::<u64>() == block.unsettled)
             .then_some(unsettled)
@@ -169,11 +242,11 @@ impl Shard {
         runs: &[RunRef],
         copy_bytes: impl Fn(MessageRange) -> u64,
     ) -> Option<BTreeMap<SubscriptionId, u64>> {
-        let block = self.topics.get(&id.0)?.blocks.get(&id.1)?;
+        let block = self.topics.get(&id.0)?.blocks.get(id.1)?;
         let mut backlogs = BTreeMap::new();
         for run in runs.iter().filter(|run| matches!(run.location, RunLocation::Queued(_))) {
             let subscription = self.subscriptions.get(&run.subscription).filter(|s| s.tracks_bytes());
-            let Some((subscription, messages)) = subscription.zip(self.overlap(id, block, run)) else {
+            let Some((subscription, messages)) = subscription.zip(self.overlap(id, &block, run)) else {
                 continue;
             };
             let bytes = backlogs.entry(subscription.id).or_insert(subscription.backlog_bytes);

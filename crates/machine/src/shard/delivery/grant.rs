@@ -6,14 +6,16 @@
 //! it holds no message. A *run* is a range of consecutive messages in the same state.
 
 use super::consumer::{Consumer, Holding};
+use super::grant_by_key::grant_by_key;
 use super::requeue::LeaseEndReason;
+use crate::context::Context;
 use crate::op::applied::LeaseRun;
 use crate::rows::RowKey;
-use crate::shard::{Context, Lease, LeasePart, QueuedRun, Shard, Subscription};
-use quorate_types::{ConsumerId, Millis, SubscriptionId, simulation};
+use crate::shard::{Lease, LeasePart, QueuedRun, Shard, Subscription};
+use quorate_types::{ConsumerId, Limits, Millis, SubscriptionId, simulation};
 use std::collections::BTreeMap;
 
-type Consumers = BTreeMap<ConsumerId, Consumer>;
+pub(super) type Consumers = BTreeMap<ConsumerId, Consumer>;
 
 impl Shard {
     /// Leases ready messages within the entry's grant budget. If the budget runs out, a tick continues.
@@ -23,13 +25,10 @@ impl Shard {
         if !subscription.config.kind.has_sticky_keys() {
             grant_in_passes(subscription, &mut self.consumers, ctx);
         } else if turns_in_next_pass(subscription, &self.consumers, ctx.now) > 0 {
-            self.grant_by_key(id, ctx);
+            grant_by_key(subscription, &mut self.consumers, ctx);
         }
 
-        if ctx.grant_budget.is_exhausted()
-            && let Some(subscription) = self.subscriptions.get_mut(&id)
-            && subscription.counters.ready > 0
-        {
+        if ctx.grant_budget.is_exhausted() && subscription.counters.ready > 0 {
             subscription.has_deferred_grants = true;
             ctx.touch(RowKey::Subscription(id));
         }
@@ -51,9 +50,9 @@ impl Shard {
     }
 
     /// Whether a consumer could take a ready message. Ignores whether grants are blocked, for example by a pause.
-    pub(crate) fn can_grant(&self, subscription: &Subscription) -> bool {
+    pub(crate) fn can_grant(&self, subscription: &Subscription, limits: &Limits) -> bool {
         if subscription.config.kind.has_sticky_keys() {
-            return self.can_grant_by_key(subscription);
+            return self.can_grant_by_key(subscription, limits);
         }
 
         let Some(front) = subscription.front() else { return false };
@@ -74,7 +73,7 @@ impl Shard {
         }
 
         let position = if subscription.config.kind.has_sticky_keys() {
-            subscription.indexes.keys.next_grantable(id)?
+            subscription.next_grantable_by_key(id, ctx)?
         } else {
             subscription.front()?
         };

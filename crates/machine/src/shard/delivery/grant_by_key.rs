@@ -2,64 +2,73 @@
 //! messages with the same key go only to that consumer. Messages are granted in *runs*: consecutive messages with the
 //! same key.
 
-use super::grant::lease_run;
-use crate::shard::{Context, Shard, Subscription};
-use quorate_types::{ConsumerId, SubscriptionId};
+use super::consumer::Consumer;
+use super::grant::{Consumers, lease_run};
+use crate::context::Context;
+use crate::shard::{Shard, Subscription};
+use quorate_types::Limits;
 
-impl Shard {
-    /// Leases ready messages to the consumers that have credit and are eligible for them. Higher priorities are served
-    /// first; consumers with equal priority take turns, one run at a time.
-    pub(crate) fn grant_by_key(&mut self, id: SubscriptionId, ctx: &mut Context) {
-        while let Some(subscription) = self.subscriptions.get(&id) {
-            let ready_before = subscription.counters.ready;
-            for mut same_priority in subscription.with_credit.priority_groups(subscription.last_served) {
-                while !same_priority.is_empty() {
-                    let consumer_count = same_priority.len() as u64;
-                    same_priority
-                        .retain(|consumer| self.grant_run_by_key(id, *consumer, consumer_count, ctx));
-                }
-            }
-            // Busy consumers stop at a message that must be delivered alone. They continue once an idle consumer has taken it.
-            let may_continue =
-                |s: &Subscription| s.config.max_attempts.is_some() && s.counters.ready < ready_before;
-            if !self.subscriptions.get(&id).is_some_and(may_continue) {
-                return;
+/// Leases ready messages to the consumers that have credit and are eligible for them. Higher priorities are served
+/// first; consumers with equal priority take turns, one run at a time.
+pub(super) fn grant_by_key(subscription: &mut Subscription, consumers: &mut Consumers, ctx: &mut Context) {
+    loop {
+        let ready_before = subscription.counters.ready;
+
+        for mut same_priority in subscription.with_credit.priority_groups(subscription.last_served) {
+            while !same_priority.is_empty() {
+                let consumer_count = same_priority.len() as u64;
+                same_priority.retain(|id| {
+                    consumers
+                        .get_mut(id)
+                        .is_some_and(|consumer| grant_run(subscription, consumer, consumer_count, ctx))
+                });
             }
         }
+
+        // A consumer may have stopped at a message that must be delivered alone, or at the end of a full key window. It can
+        // continue after others have taken messages.
+        let may_have_stopped =
+            subscription.config.max_attempts.is_some() || subscription.has_runs_beyond_key_window();
+        if !may_have_stopped || subscription.counters.ready == ready_before {
+            return;
+        }
     }
+}
 
-    /// Grants a consumer one run, limited by its credit. A run without a key is divided among `consumer_count`
-    /// consumers. Returns whether the consumer may be granted more.
-    fn grant_run_by_key(
-        &mut self,
-        id: SubscriptionId,
-        consumer_id: ConsumerId,
-        consumer_count: u64,
-        ctx: &mut Context,
-    ) -> bool {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return false };
-        let Some(position) = subscription.indexes.keys.next_grantable(consumer_id) else { return false };
-        let Some(run) = subscription.ready.get(&position).copied() else { return false };
-        let Some(consumer) = self.consumers.get_mut(&consumer_id) else { return false };
+/// Grants a consumer one run, limited by its credit. A run without a key is divided among `consumer_count` consumers.
+/// Returns whether the consumer may be granted more.
+fn grant_run(
+    subscription: &mut Subscription,
+    consumer: &mut Consumer,
+    consumer_count: u64,
+    ctx: &mut Context,
+) -> bool {
+    let Some(position) = subscription.next_grantable_by_key(consumer.id, ctx) else { return false };
+    let Some(run) = subscription.ready.get(position).map(|run| *run) else {
+        debug_assert!(false, "the key window has a run that is not ready");
+        return false;
+    };
 
-        let max = if subscription.must_isolate(position) {
-            u64::from(consumer.outstanding == 0)
-        } else if run.label.key.is_some() {
-            consumer.available_credit()
-        } else {
-            run.count.div_ceil(consumer_count).min(consumer.available_credit())
-        };
+    let max = if subscription.must_isolate(position) {
+        u64::from(consumer.outstanding == 0)
+    } else if run.label.key.is_some() {
+        consumer.available_credit()
+    } else {
+        run.count.div_ceil(consumer_count).min(consumer.available_credit())
+    };
 
-        max > 0
-            && lease_run(subscription, consumer, position, max, ctx) > 0
-            && consumer.available_credit() > 0
-    }
+    max > 0 && lease_run(subscription, consumer, position, max, ctx) > 0 && consumer.available_credit() > 0
+}
 
-    /// Whether a consumer with credit could be granted a message now.
-    pub(crate) fn can_grant_by_key(&self, subscription: &Subscription) -> bool {
+impl Shard {
+    /// Whether a consumer with credit could be granted a message now, or the key window could be extended to find one.
+    pub(crate) fn can_grant_by_key(&self, subscription: &Subscription, limits: &Limits) -> bool {
+        let can_extend =
+            subscription.has_runs_beyond_key_window() && !subscription.is_key_window_full(limits);
+
         subscription.with_credit.priority_groups(None).into_iter().flatten().any(|consumer| {
-            let position = subscription.indexes.keys.next_grantable(consumer);
-            position.is_some_and(|next| !subscription.must_isolate(next) || self.is_idle(consumer))
+            let position = subscription.keys.next_grantable(consumer);
+            position.map_or(can_extend, |next| !subscription.must_isolate(next) || self.is_idle(consumer))
         })
     }
 }

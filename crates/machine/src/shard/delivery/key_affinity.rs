@@ -6,8 +6,9 @@
 //! nothing for its consumer.
 //!
 //! The holder of a key is derived from the leases, so no table of holders has to be stored, rebalanced or limited.
+//! The index has all leases and all runs in backoff, but only the ready runs in the [key window](super::key_window).
 
-use crate::message::options::KeyHash;
+use crate::message::options::ShortKey;
 use crate::shard::sets::set_member;
 use quorate_types::{ConsumerId, simulation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,13 +16,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The key state of one subscription. Runs are identified by their first position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyAffinity {
-    keys: BTreeMap<KeyHash, KeyState>,
+    keys: BTreeMap<ShortKey, KeyState>,
     /// `(holder, position)` of the first ready run of each key that no backoff blocks, and of all ready runs without a
     /// key. Any consumer may be granted a run that has no holder.
     grantable: BTreeSet<(Option<ConsumerId>, u64)>,
     /// The first requeued position of each key since the last [`Self::take_out_of_order`]. Later leases of the key must
     /// be revoked.
-    requeued: BTreeMap<KeyHash, u64>,
+    requeued: BTreeMap<ShortKey, u64>,
+    /// Number of ready runs in the index, with or without a key.
+    ready_count: usize,
 }
 
 /// The runs of one key.
@@ -52,7 +55,9 @@ impl KeyState {
 
 impl KeyAffinity {
     /// Adds or removes a ready run.
-    pub(crate) fn set_ready(&mut self, key: KeyHash, position: u64, is_ready: bool) {
+    pub(crate) fn set_ready(&mut self, key: ShortKey, position: u64, is_ready: bool) {
+        self.ready_count = if is_ready { self.ready_count + 1 } else { self.ready_count - 1 };
+
         if key.is_some() {
             self.change(key, |state| _ = set_member(&mut state.ready, position, is_ready));
         } else {
@@ -60,8 +65,13 @@ impl KeyAffinity {
         }
     }
 
+    /// Number of ready runs in the index.
+    pub(crate) fn ready_count(&self) -> usize {
+        self.ready_count
+    }
+
     /// Adds a lease of `consumer`, or removes the lease if `consumer` is `None`.
-    pub(crate) fn set_leased(&mut self, key: KeyHash, position: u64, consumer: Option<ConsumerId>) {
+    pub(crate) fn set_leased(&mut self, key: ShortKey, position: u64, consumer: Option<ConsumerId>) {
         if key.is_some() {
             self.change(key, |state| {
                 set_member(&mut state.leased, position, consumer.is_some());
@@ -71,14 +81,14 @@ impl KeyAffinity {
     }
 
     /// Adds or removes a run in backoff.
-    pub(crate) fn set_delayed(&mut self, key: KeyHash, position: u64, is_delayed: bool) {
+    pub(crate) fn set_delayed(&mut self, key: ShortKey, position: u64, is_delayed: bool) {
         if key.is_some() {
             self.change(key, |state| _ = set_member(&mut state.delayed, position, is_delayed));
         }
     }
 
     /// Records that the message at `position` was requeued.
-    pub(crate) fn record_requeue(&mut self, key: KeyHash, position: u64) {
+    pub(crate) fn record_requeue(&mut self, key: ShortKey, position: u64) {
         if key.is_some() {
             let first = self.requeued.entry(key).or_insert(position);
             *first = position.min(*first);
@@ -88,7 +98,7 @@ impl KeyAffinity {
     /// Returns the leased runs that must be revoked because an earlier message with the same key was requeued.
     pub(crate) fn take_out_of_order(&mut self) -> Vec<u64> {
         let requeued = std::mem::take(&mut self.requeued);
-        let later_leases = |(key, first): (KeyHash, u64)| {
+        let later_leases = |(key, first): (ShortKey, u64)| {
             let state = self.keys.get(&key);
             state.into_iter().flat_map(move |state| state.leased.range(first..).copied())
         };
@@ -105,7 +115,7 @@ impl KeyAffinity {
     }
 
     /// Applies `change` to the state of a key, and moves the key's index entry to match.
-    fn change(&mut self, key: KeyHash, change: impl FnOnce(&mut KeyState)) {
+    fn change(&mut self, key: ShortKey, change: impl FnOnce(&mut KeyState)) {
         let state = self.keys.entry(key).or_default();
         change(state);
         let (old_entry, new_entry) = (state.indexed, state.index_entry());
@@ -133,9 +143,9 @@ mod tests {
 
     #[test]
     fn key_is_granted_in_order_to_its_holder_and_backoff_blocks_later_messages() {
-        let (a, b) = (KeyHash::of(b"a"), KeyHash::of(b"b"));
+        let (a, b) = (ShortKey::new(1), ShortKey::new(2));
         let mut keys = KeyAffinity::default();
-        [(a, 1), (b, 2), (a, 3), (KeyHash::NONE, 4)]
+        [(a, 1), (b, 2), (a, 3), (ShortKey::NONE, 4)]
             .iter()
             .for_each(|(key, at)| keys.set_ready(*key, *at, true));
         assert_eq!([1, 2].map(|n| keys.next_grantable(consumer(n))), [Some(1), Some(1)]);
@@ -152,20 +162,20 @@ mod tests {
         keys.set_delayed(a, 1, false);
         keys.set_ready(a, 3, false);
         keys.set_leased(b, 2, None);
-        keys.set_ready(KeyHash::NONE, 4, false);
+        keys.set_ready(ShortKey::NONE, 4, false);
         assert_eq!(keys, KeyAffinity::default(), "no state remains for removed runs");
     }
 
     #[test]
     fn leases_after_a_requeued_message_are_out_of_order() {
-        let (a, b) = (KeyHash::of(b"a"), KeyHash::of(b"b"));
+        let (a, b) = (ShortKey::new(1), ShortKey::new(2));
         let mut keys = KeyAffinity::default();
         [(a, 1), (b, 2), (a, 3), (a, 5), (b, 6)]
             .iter()
             .for_each(|(key, at)| keys.set_leased(*key, *at, Some(consumer(1))));
         keys.set_leased(a, 3, None);
         keys.record_requeue(a, 3);
-        keys.record_requeue(KeyHash::NONE, 9);
+        keys.record_requeue(ShortKey::NONE, 9);
         assert_eq!(keys.take_out_of_order(), [5]);
         assert_eq!(keys.take_out_of_order(), [0_u64; 0]);
     }

@@ -4,5 +4,6 @@ pub(super) mod consumer;
 mod grant;
 mod grant_by_key;
 pub(super) mod key_affinity;
+mod key_window;
 pub(super) mod requeue;
 pub(super) mod round_robin;

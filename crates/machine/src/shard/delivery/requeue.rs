@@ -1,9 +1,11 @@
 //! Requeuing: messages whose lease ended without an ack or a reject become ready again, wait for a backoff, or are
 //! dead-lettered after their last attempt.
 
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::message::provenance::DeathReason;
-use crate::shard::timers::first_due;
-use crate::shard::{Context, DelayedRun, Holding, Lease, QueuedRun, Shard};
+
+use crate::shard::{DelayedRun, Holding, Lease, QueuedRun, Shard};
 use quorate_types::SubscriptionId;
 use quorate_types::simulation;
 use std::time::Duration;
@@ -42,7 +44,7 @@ impl Shard {
     ) {
         let sent_count = sent_count.min(lease.count);
         let (failed, unsent) = (lease.part(0, sent_count), lease.part(sent_count, lease.count - sent_count));
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
         // Leases from before a seek are about to be purged and must not be dead-lettered.
         let will_be_purged = subscription.leases_revoked;
         let caused_failure = match reason {
@@ -56,7 +58,7 @@ impl Shard {
         let attempts = lease.label.attempts_used(lease.attempt);
         let is_last = subscription.config.is_last_attempt(attempts) && caused_failure && !will_be_purged;
         if subscription.config.kind.has_sticky_keys() && (sent_count == 0 || !is_last) {
-            subscription.indexes.keys.record_requeue(lease.label.key, position);
+            subscription.keys.record_requeue(lease.label.key, position);
         }
         if sent_count > 0 && !is_last {
             subscription.counters.redelivered += sent_count;
@@ -100,20 +102,20 @@ impl Shard {
         if !subscription.config.kind.has_sticky_keys() {
             return;
         }
-        for position in subscription.indexes.keys.take_out_of_order() {
+        for position in subscription.keys.take_out_of_order() {
             simulation::reached("out-of-order lease revoked");
             self.end_lease(id, position, LeaseEndReason::OutOfOrder, ctx);
         }
         // Requeuing the revoked leases recorded them too, but all later leases of their keys are already revoked.
         if let Some(subscription) = self.subscriptions.get_mut(&id) {
-            subscription.indexes.keys.take_out_of_order();
+            subscription.keys.take_out_of_order();
         }
     }
 
     /// Makes messages ready whose delay has ended, within the entry's budget.
     pub(crate) fn end_delays(&mut self, id: SubscriptionId, ctx: &mut Context) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-        while let Some(position) = first_due(&subscription.indexes.delay_times, ctx.now)
+        while let Some(position) = subscription.next_delay_end().and_then(|end| end.if_due(ctx.now))
             && ctx.spend()
         {
             if let Some(run) = subscription.take_from_run(position, (0, u64::MAX), ctx) {

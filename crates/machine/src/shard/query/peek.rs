@@ -3,12 +3,12 @@
 
 use crate::message::provenance::DeathReason;
 use crate::op_error::{Invalid, OpError};
-use crate::shard::subscription::queue::first_messages_from;
+use crate::shard::subscription::search::{clip, merge};
 use crate::shard::{DeadRun, QueuedRun, ReadyRun, Shard, Subscription};
 use quorate_types::{ConsumerId, Millis, NodeId, SubscriptionName, TopicId, TopicName};
 
 /// The most runs that one peek visits, to bound its cost.
-const RUNS_MAX: u32 = 10_000;
+const RUNS_MAX: usize = 10_000;
 
 /// The message states that a peek includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,43 +101,27 @@ impl Shard {
         limit: u64,
         states: PeekStates,
     ) -> Result<PeekPage, OpError> {
-        let id = self.subscription_id(name)?;
+        let subscription = self.named_subscription(name)?;
         if states.dead && states != PeekStates::DEAD {
             return Err(Invalid::PeekDeadWithOthers.into());
         }
-        let (mut runs, mut position, mut remaining) = (Vec::new(), from, limit);
-        let subscription = self.subscriptions.get(&id);
-        for _ in 0..RUNS_MAX {
-            let Some(mut run) = subscription.and_then(|s| self.next_peeked(s, position, states)) else {
-                return Ok(PeekPage { runs, next: None });
-            };
-            if remaining == 0 {
-                return Ok(PeekPage { runs, next: Some(run.position) });
-            }
-            position = run.position.saturating_add(run.count);
-            if run.count > remaining {
-                (run.count, position) = (remaining, run.position.saturating_add(remaining));
-            }
-            remaining -= run.count;
-            runs.push(run);
-        }
-        Ok(PeekPage { runs, next: Some(position) })
-    }
 
-    /// The first run of messages at or after position `from` that is in one of `states`.
-    fn next_peeked(&self, subscription: &Subscription, from: u64, states: PeekStates) -> Option<PeekedRun> {
         if states.dead {
-            return self.peek_dead(subscription, from, u64::MAX);
+            let first = self.peek_dead(subscription, from, u64::MAX);
+            let next = |run: &PeekedRun| self.peek_dead(subscription, run.position + run.count, u64::MAX);
+            return Ok(fill_page(std::iter::successors(first, next), limit));
         }
-        let unleased_from = from.max(subscription.purge_end(false));
-        let leased_from = from.max(subscription.purge_end(true));
-        let candidates = [
-            (states.ready, first_messages_from(&subscription.ready, QueuedRun::Ready, unleased_from)),
-            (states.leased, first_messages_from(&subscription.leases, QueuedRun::Leased, leased_from)),
-            (states.delayed, first_messages_from(&subscription.delayed, QueuedRun::Delayed, unleased_from)),
-        ];
-        let wanted = candidates.into_iter().filter_map(|(is_wanted, run)| run.filter(|_| is_wanted));
-        wanted.filter_map(|(position, run)| self.peek_queued(position, run)).min_by_key(|run| run.position)
+
+        // A state that is not wanted starts beyond all positions.
+        let start = |is_wanted, is_leased| {
+            if is_wanted { from.max(subscription.purge_end(is_leased)) } else { u64::MAX }
+        };
+        let ready = subscription.ready_ending_after(start(states.ready, false));
+        let delayed = subscription.delayed_ending_after(start(states.delayed, false));
+        let leased = subscription.leases_ending_after(start(states.leased, true));
+
+        let runs = merge(merge(ready, delayed), leased).map(|run| clip(run, start(true, run.1.is_leased())));
+        Ok(fill_page(runs.filter_map(|(position, queued)| self.peek_queued(position, queued)), limit))
     }
 
     /// Describes a run of the queue.
@@ -166,4 +150,26 @@ impl Shard {
         let topic_name = self.topic_name(topic)?.clone();
         Some(PeekedRun { position, topic, topic_name, offset, count, attempts, state })
     }
+}
+
+/// Takes runs until they have `limit` messages.
+fn fill_page(found: impl Iterator<Item = PeekedRun>, limit: u64) -> PeekPage {
+    let mut runs = Vec::new();
+    let mut remaining = limit;
+
+    for run in found {
+        if remaining == 0 || runs.len() == RUNS_MAX {
+            return PeekPage { runs, next: Some(run.position) };
+        }
+        if run.count > remaining {
+            let next = Some(run.position + remaining);
+            runs.push(PeekedRun { count: remaining, ..run });
+            return PeekPage { runs, next };
+        }
+
+        remaining -= run.count;
+        runs.push(run);
+    }
+
+    PeekPage { runs, next: None }
 }

@@ -77,7 +77,7 @@ impl Shard {
             topics: self.oldest_topic_stats(topics_max),
             topics_total: self.topic_names.len(),
             subscriptions_total: self.subscription_names.len(),
-            live_blocks: self.blocks_per_entry.len(),
+            live_blocks: self.entries.len(),
             compactable_bytes: self.compactable_bytes(),
             ..ShardStats::default()
         };
@@ -126,10 +126,10 @@ fn topic_stats(topic: &Topic) -> TopicStats {
     TopicStats {
         name: topic.name.clone(),
         published: topic.next_offset,
-        messages: topic.messages,
-        bytes: topic.bytes,
+        messages: topic.messages(),
+        bytes: topic.bytes(),
         unrouted: topic.unrouted,
-        compacted: topic.config.compacted.then(|| (topic.key_index.count(), topic.newest_bytes)),
+        compacted: topic.config.compacted.then(|| (topic.key_index.count(), topic.newest_bytes())),
         message_ids: topic.message_ids.count(),
     }
 }

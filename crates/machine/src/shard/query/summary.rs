@@ -105,7 +105,7 @@ impl Shard {
 
     /// See [`crate::SubscriptionView::oldest_due`].
     pub(super) fn oldest_due(&self, subscription: &Subscription) -> Option<Millis> {
-        let ready = self.earliest_due(subscription.ready.values().copied());
+        let ready = self.earliest_due(subscription.ready.iter().map(|(_, run)| *run));
         let leased =
             self.earliest_due(subscription.leases.values().map(|lease| lease.to_ready(lease.attempt)));
         ready.into_iter().chain(leased).min()

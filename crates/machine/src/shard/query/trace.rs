@@ -41,6 +41,7 @@ impl Shard {
     ) -> Vec<TraceRoute> {
         let Some(topic_state) = self.topics.get(&topic) else { return Vec::new() };
         let block = topic_state.block_at(offset).map(|(_, block)| block);
+        let block = block.as_deref();
         // The routing subject of a dead letter is the name of the subscription that dead-lettered it.
         let subject = block.and_then(Block::death).map_or(subject, |death| death.subscription.as_str());
         let has_unsettled = block.is_some_and(|block| block.unsettled > 0);
@@ -85,7 +86,7 @@ impl Shard {
         visits_left: &mut u32,
     ) -> (Vec<PeekedRun>, bool) {
         let mut occurrences = Vec::new();
-        for (start, queued) in subscription.runs_from(0) {
+        for (start, queued) in subscription.runs_near_offset(offset) {
             if *visits_left == 0 {
                 return (occurrences, false);
             }

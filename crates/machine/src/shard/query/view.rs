@@ -9,7 +9,7 @@ use crate::message::counters::MessageCounters;
 use crate::message::provenance::Provenance;
 use crate::op::ConsumerMode;
 use crate::op::applied::LeaseRun;
-use crate::shard::topic::Piece;
+use crate::shard::topic::BlockPart;
 use crate::shard::{Consumer, DeadLettersView, Mark, Pause, Shard, Subscription, Topic};
 use quorate_types::{
     ConsumerId, Filter, MarkName, Millis, NodeId, Selector, SubscriptionId, SubscriptionName, TopicId,
@@ -235,21 +235,21 @@ impl Shard {
     /// Locations of the retained messages in `offset..offset + count`, in order of offset.
     pub fn locate(&self, topic: TopicId, offset: u64, count: u64) -> Vec<BlockSlice> {
         let Some(topic) = self.topics.get(&topic) else { return Vec::new() };
-        let end = offset.saturating_add(count);
-        let slice = |Piece { first, block, begin, count, timestamp }: Piece<'_>| {
-            let skipped = u32::try_from(begin - first).ok()?;
+        let slice = |part: BlockPart<'_>| {
+            let block = &part.block;
+            let skipped = u32::try_from(part.skipped).ok()?;
             let origin = block.origin.as_deref().map(|origin| origin.skip(skipped));
             Some(BlockSlice {
                 index: block.index,
                 fragment: block.fragment,
                 slot: origin.as_ref().map_or(skipped, |origin| origin.slot),
-                offset: begin,
-                count: u32::try_from(count).ok()?,
-                timestamp,
+                offset: part.offset(),
+                count: u32::try_from(part.count).ok()?,
+                timestamp: block.timestamp,
                 provenance: origin.map(|origin| Box::new(origin.provenance)),
             })
         };
-        topic.pieces(offset, end).filter_map(slice).collect()
+        topic.split_by_block(offset, count).filter_map(slice).collect()
     }
 
     /// The first retained offset with a timestamp at or after `time`, or the next offset if there is none.
@@ -357,11 +357,11 @@ impl Shard {
             config: topic.config.clone(),
             first_offset: topic.first_offset(),
             next_offset: topic.next_offset,
-            messages: topic.messages,
-            bytes: topic.bytes,
+            messages: topic.messages(),
+            bytes: topic.bytes(),
             unrouted: topic.unrouted,
             keys: topic.key_index.count(),
-            newest_bytes: topic.newest_bytes,
+            newest_bytes: topic.newest_bytes(),
             message_ids: topic.message_ids.count(),
             bindings: subscriptions.flat_map(|subscription| view_bindings(topic, subscription)).collect(),
             topic_bindings: filters.filter_map(topic_binding).collect(),
@@ -392,8 +392,8 @@ impl Shard {
             active: self.active_consumer(subscription),
             counters: subscription.counters,
             backlog_bytes: subscription.tracks_bytes().then_some(subscription.backlog_bytes),
-            oldest_unsettled: subscription.next_run(0).map(|(position, _)| position),
-            oldest_stored: subscription.next_run(0).and_then(|(_, run)| self.stored_at(&run.messages())),
+            oldest_unsettled: subscription.first_run().map(|(position, _)| position),
+            oldest_stored: subscription.first_run().and_then(|(_, run)| self.stored_at(&run.messages())),
             oldest_due: self.oldest_due(subscription),
             holds_dead_letters: self.holds_dead_letters(subscription),
             credit: self.total_credit(subscription),

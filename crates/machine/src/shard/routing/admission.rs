@@ -6,12 +6,13 @@
 //! and the dead letters that they create take up room, as they will when the commit is applied. To *project* is to
 //! compute these changes without making them.
 
+use crate::context::Context;
 use crate::message::provenance::DeathReason;
 use crate::op::publishes::PublishView;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op_error::OpError;
 use crate::shard::subscription::backlog::byte_share;
-use crate::shard::{Block, Context, RemovedRun, Route, RoutingPlan, Shard, Subscription, TopicRouting};
+use crate::shard::{Block, RemovedRun, Route, RoutingPlan, Shard, Subscription, TopicRouting};
 use quorate_types::{ConsumerId, SubscriptionId, simulation};
 use std::collections::BTreeMap;
 

@@ -2,11 +2,13 @@
 
 use super::Route;
 use super::range_set::{MessageRange, NumberedRuns, difference, union};
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::message::options::{Label, MessageOptions};
 use crate::op::applied::{Appended, Discarded};
 use crate::op::publishes::{RunView, Runs};
 use crate::rows::RowKey;
-use crate::shard::{Block, Context, ReadyRun, Shard, Subscription, Topic};
+use crate::shard::{Block, ReadyRun, Shard, Subscription, Topic};
 use quorate_types::{Millis, TopicId, simulation};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -34,7 +36,7 @@ impl Shard {
         ctx: &mut Context,
     ) -> Appended {
         let matched = self.without_cycles(routes, &block);
-        let Some(topic) = self.topics.get_mut(&id) else { return Appended::default() };
+        let Some(topic) = self.topics.get_mut(&id).expected() else { return Appended::default() };
         let routes = topic.without_backfills(&matched);
 
         let tracks_bytes = |route: &Route| {
@@ -48,19 +50,14 @@ impl Shard {
         topic.next_offset += u64::from(count);
         ctx.touch(RowKey::Topic(id));
 
-        let had_settled_blocks = !topic.settled_blocks.is_empty();
-        let entry = block.index;
-        let is_needed = block.unsettled > 0 || topic.retains_settled();
-        if is_needed && topic.append(first_offset, block, &mut ctx.dirty) {
-            *self.blocks_per_entry.entry(entry).or_default() += 1;
-            if entry != ctx.id.index {
-                ctx.entries_with_new_blocks.insert(entry);
-            }
+        let had_settled_blocks = topic.oldest_settled_block().is_some();
+        if block.unsettled > 0 || topic.retains_settled() {
+            topic.append(first_offset, block, ctx);
         }
         topic.index_keys(first_offset, runs, ctx);
 
         // Retention needs to run only if the topic has, or had, retained settled messages.
-        if had_settled_blocks || !topic.settled_blocks.is_empty() {
+        if had_settled_blocks || topic.oldest_settled_block().is_some() {
             ctx.changed_topics.insert(id);
         }
 
@@ -119,7 +116,7 @@ impl Shard {
         let mut numbered_runs = None;
 
         for (id, routes) in Route::by_subscription(routes) {
-            let Some(subscription) = self.subscriptions.get_mut(&id) else { continue };
+            let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { continue };
             let labels_differ = has_timing
                 || (subscription.config.routes_by_options()
                     && *has_options

@@ -19,12 +19,14 @@
 //! routed message in memory, so a replay pauses while the subscription has enough ready messages.
 
 use super::copies::{Copies, LeadingPart};
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::message::options::MessageOptions;
 use crate::rows::RowKey;
-use crate::shard::context::Context;
 use crate::shard::sets::wrapping_after;
 use crate::shard::timers::TimerTask;
-use crate::shard::topic::Piece;
+use crate::shard::topic::BlockPart;
+
 use crate::shard::{ReadyRun, Shard, Subscription, Topic};
 use quorate_types::{Selector, SubscriptionId, TopicId};
 use serde::{Deserialize, Serialize};
@@ -121,11 +123,14 @@ impl Shard {
         let topic = self.topics.get(&pair.0)?;
         let subscription = self.subscriptions.get(&pair.1)?;
 
-        let Some((first, block)) = topic.blocks_in(cursor, topic.next_offset).next() else {
+        let Some((first, block)) = topic.blocks.ending_after(cursor).next() else {
             let is_parked = cursor == topic.next_offset && topic.selects_by_headers(subscription.id);
             return (!is_parked).then_some(BackfillStep::End);
         };
-        if backfill.is_paused(subscription) {
+
+        // The purge of a seek creates dead letters, which the replay must find.
+        let waits_for_purge = backfill.ready_runs_max.is_some() && subscription.leases_revoked;
+        if waits_for_purge || backfill.is_paused(subscription) {
             return None;
         }
 
@@ -189,7 +194,7 @@ impl Shard {
     /// scans in flight. Starts none if `from` is at the end of the topic, unless the subscription selects by headers.
     pub(crate) fn start_backfill(&mut self, pair: BackfillId, from: u64, ctx: &mut Context) {
         let (topic, subscription) = pair;
-        let Some(state) = self.topics.get_mut(&topic) else { return };
+        let Some(state) = self.topics.get_mut(&topic).expected() else { return };
 
         let end = state.next_offset;
         let previous_cursor = state.backfills.get(&subscription).map(|backfill| backfill.cursor);
@@ -227,7 +232,7 @@ impl Shard {
     /// on, including bindings that started later.
     pub(crate) fn restart_backfill(&mut self, pair: BackfillId, from: u64, ctx: &mut Context) {
         let (topic, subscription) = pair;
-        let Some(state) = self.topics.get_mut(&topic) else { return };
+        let Some(state) = self.topics.get_mut(&topic).expected() else { return };
         let bindings = state.bindings.get_mut(&subscription).into_iter().flat_map(BTreeMap::values_mut);
         for binding in bindings.filter(|binding| binding.from != from) {
             ctx.spend();
@@ -287,7 +292,7 @@ impl Shard {
 
     pub(crate) fn move_backfill_cursor(&mut self, pair: BackfillId, to: u64, ctx: &mut Context) {
         let (topic, subscription) = pair;
-        let Some(state) = self.topics.get_mut(&topic) else { return };
+        let Some(state) = self.topics.get_mut(&topic).expected() else { return };
         let Some(backfill) = state.backfills.get_mut(&subscription) else { return };
 
         backfill.cursor = to;
@@ -308,7 +313,7 @@ impl Shard {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
 
         for number in state.forget_removed_bindings(id, offset) {
-            subscription.binding_count = subscription.binding_count.saturating_sub(1);
+            subscription.forget_binding(ctx);
             ctx.touch(RowKey::Binding(topic, id, number));
         }
     }
@@ -324,7 +329,7 @@ impl Shard {
 
     /// Reschedules the backfills that were waiting for the messages just stored from `offset` on.
     pub(crate) fn wake_backfills(&mut self, topic: TopicId, offset: u64) {
-        let Some(state) = self.topics.get(&topic) else { return };
+        let Some(state) = self.topics.get(&topic).expected() else { return };
         let waiting = state.backfills.iter().filter(|(_, backfill)| backfill.cursor >= offset);
         let waiting: Vec<TimerTask> = waiting.map(|(id, _)| TimerTask::Backfill(topic, *id)).collect();
         waiting.into_iter().for_each(|task| self.schedule(task));
@@ -362,10 +367,13 @@ impl Shard {
     ) -> u64 {
         let mut offset = from;
         while offset < end {
-            let Some(topic) = self.topics.get_mut(&topic) else { break };
-            let Some(state) = self.subscriptions.get_mut(&subscription) else { break };
-            let piece = topic.pieces(offset, end).next();
-            let Some(Piece { first, block, begin, count, timestamp }) = piece else { break };
+            let Some(topic) = self.topics.get_mut(&topic).expected() else { break };
+            let Some(state) = self.subscriptions.get_mut(&subscription).expected() else { break };
+            let Some(part) = topic.split_by_block(offset, end - offset).next() else { break };
+            let begin = part.offset();
+            let BlockPart { first, block, count, .. } = part;
+            let timestamp = block.timestamp;
+
             let needs_options = state.config.routes_by_options() && !block.is_dead_letter();
             if ((block.has_timed_messages || needs_options) && options.is_none()) || !ctx.spend() {
                 return begin;
@@ -380,6 +388,10 @@ impl Shard {
                 offset = begin + 1;
                 continue;
             }
+            let options = options.copied().unwrap_or_default();
+            let label = state.relevant_label(options.label(timestamp, topic.config.ttl));
+            let (count, label) = state.dead_letters.replay_label(topic.id, (begin, begin + count), label);
+
             let Some(backfill) = topic.backfills.get(&subscription) else { break };
             let LeadingPart { count, is_received } = backfill.copies.leading_part(begin..begin + count);
             offset = begin + count;
@@ -396,8 +408,6 @@ impl Shard {
                 ctx.spend_many(u32::try_from(count).unwrap_or(u32::MAX));
             }
             topic.add_unsettled(first, count, state.tracks_bytes(), ctx);
-            let options = options.copied().unwrap_or_default();
-            let label = state.relevant_label(options.label(timestamp, topic.config.ttl));
             let run = ReadyRun { topic: topic.id, offset: begin, count, attempts: 0, label };
             state.enqueue(run, options.delivery_time(timestamp), ctx);
             self.remove_rerouted_dead_letters(subscription, (run.topic, begin, offset), ctx);

@@ -11,8 +11,10 @@
 
 use super::range_set::{MessageRange, difference, intersection, union};
 use super::{Route, STEPS_PER_ROUTE, TopicRouting, take_steps};
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::rows::RowKey;
-use crate::shard::{Context, Shard};
+use crate::shard::Shard;
 use quorate_types::{SubscriptionId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -168,7 +170,7 @@ impl Shard {
         let offsets: Vec<Offsets<'_>> = topics.iter().map(|reached| self.offsets_of(reached)).collect();
 
         for (reached, here) in topics.iter().zip(&offsets) {
-            let Some(topic) = self.topics.get_mut(&reached.topic) else { continue };
+            let Some(topic) = self.topics.get_mut(&reached.topic).expected() else { continue };
 
             for &Route { subscription, messages } in &reached.second_copies {
                 let Some(backfill) = topic.backfills.get_mut(&subscription) else { continue };

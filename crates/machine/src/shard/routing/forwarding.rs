@@ -7,14 +7,17 @@
 
 use super::append::{discarded_ranges, keyed_ranges};
 use super::range_set::{MessageRange, difference, intersection, starting_within, union};
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::op::applied::{Appended, Discarded};
 use crate::op::publishes::{PublishView, RunView, Runs};
 use crate::op_error::OpError;
 use crate::shard::Block;
-use crate::shard::topic::Piece;
-use crate::shard::{Context, NumberedRuns, Route, RoutingPlan, Shard, Topic, TopicRouting};
+use crate::shard::topic::BlockPart;
+use crate::shard::{NumberedRuns, Route, RoutingPlan, Shard, Topic, TopicRouting};
 use quorate_types::simulation;
 use quorate_types::{SubscriptionId, TopicName};
+use std::borrow::Cow;
 
 impl Topic {
     /// Whether the topic can forward messages to other topics.
@@ -34,7 +37,7 @@ impl Shard {
         ctx: &mut Context,
     ) -> Appended {
         let Some((first, others)) = routing.topics.split_first() else { return Appended::default() };
-        let Some(state) = self.topics.get(&first.topic) else { return Appended::default() };
+        let Some(state) = self.topics.get(&first.topic).expected() else { return Appended::default() };
         if others.is_empty() {
             return self.append_and_route(first.topic, runs, block, &first.routes, &first.forwarded, ctx);
         }
@@ -69,14 +72,9 @@ impl Shard {
         routes.sort_unstable_by_key(|route| route.messages.start);
 
         for &range in received {
-            let piece = Piece {
-                first,
-                block,
-                begin: first + range.start,
-                count: range.count,
-                timestamp: block.timestamp,
-            };
-            let Some(reference) = piece.reference(from, None, ctx.now) else { continue };
+            let part =
+                BlockPart { first, block: Cow::Borrowed(block), skipped: range.start, count: range.count };
+            let Some(reference) = part.reference(from, None, ctx.now) else { continue };
 
             // The range becomes a block of its own, whose messages are numbered from 0.
             let runs: Vec<RunView<'_>> = runs.in_range(range).map(|(_, run)| run).collect();
@@ -106,7 +104,7 @@ impl Shard {
     ) -> Vec<MessageRange> {
         let mut retained = Vec::new();
         for reached in &routing.topics {
-            let Some(topic) = self.topics.get(&reached.topic) else { continue };
+            let Some(topic) = self.topics.get(&reached.topic).expected() else { continue };
             let received = &reached.received;
             if topic.has_retention() {
                 retained.extend_from_slice(received);

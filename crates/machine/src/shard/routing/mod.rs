@@ -32,9 +32,6 @@ use subject_index::{SearchBuffers, Target};
 /// Measured: about 500 ns against 50 ns.
 pub(crate) const STEPS_PER_ROUTE: u64 = 10;
 
-/// Cost in steps of ending or extending a lease in a settlement.
-pub(crate) const STEPS_PER_LEASE: u64 = 10;
-
 /// Cost in steps of creating or removing one binding.
 pub(crate) const STEPS_PER_BINDING: u64 = 20;
 

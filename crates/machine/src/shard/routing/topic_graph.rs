@@ -5,8 +5,9 @@
 //! the missing topic then cannot exceed a limit, unless it has an alternate topic of its own.
 
 use crate::config::TopicConfig;
+use crate::context::Context;
 use crate::op_error::{Entity, Limit, OpError, refuse_if};
-use crate::shard::{Context, Shard, Topic};
+use crate::shard::{Shard, Topic};
 use quorate_types::{TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -12,10 +12,11 @@
 //! dead letters, or are dropped if it retains none.
 
 use crate::config::backlog::WhenFull;
+use crate::context::Context;
 use crate::message::finished::Outcome;
 use crate::message::provenance::DeathReason;
 use crate::shard::topic::Block;
-use crate::shard::{Context, ReadyRun, RemovedRun, Shard, Subscription, Topic};
+use crate::shard::{ReadyRun, RemovedRun, Shard, Subscription, Topic};
 use quorate_types::{SubscriptionId, simulation};
 
 impl Subscription {
@@ -75,7 +76,7 @@ impl Shard {
                 return;
             }
             let is_repeat = is_repeat || subscription.next_position != end;
-            let Some((position, oldest)) = subscription.next_run(0) else { return };
+            let Some((position, oldest)) = subscription.first_run() else { return };
             let ReadyRun { topic, offset, count, .. } = oldest.messages();
             let block = self.topics.get(&topic).and_then(|topic| topic.block_at(offset));
             let Some((first, block)) = block else { return };

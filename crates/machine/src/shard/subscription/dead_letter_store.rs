@@ -8,11 +8,14 @@
 //! entries continue where it ran out.
 
 use crate::config::DeadLetterLimits;
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::message::finished::Outcome;
+use crate::message::options::Label;
 use crate::message::provenance::DeathReason;
 use crate::rows::RowKey;
 use crate::rows::subscription::numbers_per_page;
-use crate::shard::{Context, ReadyRun, RemovedRun, Shard, Subscription};
+use crate::shard::{ReadyRun, RemovedRun, Shard, Subscription};
 use quorate_types::{Millis, SubscriptionId, SubscriptionName, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,6 +110,23 @@ impl DeadLetters {
         };
         let classes = std::iter::successors(class_from(0), |class| class_from(class + 1));
         classes.filter_map(first_in_class).min().map(|(_, number, count)| (number, count))
+    }
+
+    /// Returns how many of the offsets `from..end` a replay routes next, and with which label. A dead letter loses its
+    /// time to live, as in a redrive. The replay would otherwise replace it with a message that has already expired.
+    pub(crate) fn replay_label(&self, topic: TopicId, (from, end): (u64, u64), label: Label) -> (u64, Label) {
+        if label == label.without_expiry() {
+            return (end - from, label);
+        }
+
+        let numbers = self.next_from_topic(topic, (from, end));
+        match numbers.and_then(|(number, count)| self.next_in(number, number + count - 1)) {
+            None => (end - from, label),
+            Some((_, DeadRun { run, .. })) if run.offset > from => (run.offset - from, label),
+            Some((_, DeadRun { run, reason, .. })) => {
+                (run.count, Label { redriven: Some(reason), ..label.without_expiry() })
+            }
+        }
     }
 
     /// When the oldest dead letter expires.
@@ -217,8 +237,8 @@ impl Shard {
         reason: DeathReason,
         ctx: &mut Context,
     ) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
-        let Some(topic) = self.topics.get(&removed.topic) else { return };
+        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
+        let Some(topic) = self.topics.get(&removed.topic).expected() else { return };
         let bytes = topic.bytes_in_range(removed.offset, removed.count, u32::MAX);
         if subscription.tracks_bytes() {
             subscription.backlog_bytes = subscription.backlog_bytes.saturating_sub(bytes);
@@ -290,7 +310,7 @@ impl Shard {
         (number, count): (u64, u64),
         ctx: &mut Context,
     ) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
+        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
         let Some(dead_run) = subscription.take_dead_letters(number, count, ctx) else { return };
         let run = dead_run.run.redriven(dead_run.reason, self.topics.get(&dead_run.run.topic), ctx.now);
         if subscription.tracks_bytes()

@@ -27,11 +27,10 @@ impl Shard {
     fn is_empty_or_starts_with_dead_letter(&self, subscription: &Subscription) -> bool {
         let Some(run) = subscription.runs().next() else { return true };
         let topic = self.topics.get(&run.topic);
-        let block = topic.and_then(|topic| topic.blocks_in(run.offset, run.offset + 1).next());
+        let Some((_, block)) = topic.and_then(|topic| topic.block_at(run.offset)) else { return false };
+
         // A message that was redriven to the subscription in which it failed is not a dead letter.
-        block
-            .and_then(|(_, block)| block.death())
-            .is_some_and(|death| death.subscription != subscription.name)
+        block.death().is_some_and(|death| death.subscription != subscription.name)
     }
 
     /// Number of messages that are retained in dead-letter topics without a subscription. No subscription counts them.
@@ -40,8 +39,8 @@ impl Shard {
         let topics =
             self.config_counts.dead_letter_users.topics().filter_map(|name| self.find_topic(name.as_str()));
         let starts_with_dead_letter =
-            |topic: &Topic| topic.blocks.values().next().is_some_and(|block| block.death().is_some());
+            |topic: &Topic| topic.blocks.iter().next().is_some_and(|(_, block)| block.death().is_some());
         let counted = topics.filter(|topic| topic.bindings.is_empty() && starts_with_dead_letter(topic));
-        counted.map(|topic| topic.messages).sum()
+        counted.map(|topic| topic.messages()).sum()
     }
 }

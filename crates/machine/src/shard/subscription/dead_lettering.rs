@@ -3,12 +3,14 @@
 //!
 //! A *block* is a topic's record of where consecutive messages are stored in the log.
 
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::message::finished::Outcome;
 use crate::message::options::MessageOptions;
 use crate::message::provenance::{Death, DeathReason};
 use crate::op::publishes::{RunView, Runs};
 use crate::shard::topic::Block;
-use crate::shard::{Context, RemovedRun, RoutingPlan, STEPS_PER_ROUTE, Shard};
+use crate::shard::{RemovedRun, RoutingPlan, STEPS_PER_ROUTE, Shard};
 use quorate_types::simulation;
 use quorate_types::{Millis, Subject, SubscriptionId, TopicId};
 
@@ -26,7 +28,7 @@ impl Shard {
         ctx: &mut Context,
     ) {
         let removed = removed.into();
-        let Some(subscription) = self.subscriptions.get(&id) else { return };
+        let Some(subscription) = self.subscriptions.get(&id).expected() else { return };
         if reason == DeathReason::Expired && !subscription.config.dead_letter_expired {
             return self.finish_messages(id, removed, Outcome::Expired, ctx);
         }
@@ -70,7 +72,7 @@ impl Shard {
         reason: DeathReason,
         ctx: &mut Context,
     ) {
-        let Some(subscription) = self.subscriptions.get(&id) else { return };
+        let Some(subscription) = self.subscriptions.get(&id).expected() else { return };
 
         if subscription.retains_dead_letters() {
             self.retain_dead_letters(id, removed, reason, ctx);
@@ -111,8 +113,8 @@ impl Shard {
         reason: DeathReason,
         now: Millis,
     ) -> Vec<(Subject, Block)> {
-        let Some(subscription) = self.subscriptions.get(&id) else { return Vec::new() };
-        let Some(origin) = self.topics.get(&removed.topic) else { return Vec::new() };
+        let Some(subscription) = self.subscriptions.get(&id).expected() else { return Vec::new() };
+        let Some(origin) = self.topics.get(&removed.topic).expected() else { return Vec::new() };
         // The state machine does not know the original subjects, so dead letters are routed by the subscription's name.
         let subject = Subject::parse(subscription.name.as_str()).unwrap_or_default();
         let death = Death {
@@ -123,8 +125,8 @@ impl Shard {
             at: now,
             topic: origin.name.clone(),
         };
-        let pieces = origin.pieces(removed.offset, removed.offset.saturating_add(removed.count));
-        let blocks = pieces.filter_map(|piece| piece.reference(&origin.name, Some(&death), now));
+        let parts = origin.split_by_block(removed.offset, removed.count);
+        let blocks = parts.filter_map(|part| part.reference(&origin.name, Some(&death), now));
         blocks.map(|block| (subject.clone(), block)).collect()
     }
 }

@@ -2,21 +2,20 @@
 //!
 //! Each log entry may do only a limited amount of work (its *budget*). The leader proposes *ticks* to do the rest.
 
+use crate::context::Context;
 use crate::message::finished::Outcome;
 use crate::message::provenance::DeathReason;
-use crate::shard::timers::first_due;
-use crate::shard::{Context, Shard};
+
+use crate::shard::Shard;
 use quorate_types::{SubscriptionId, simulation};
 
 impl Shard {
     /// Removes expired messages within the entry's budget. Ticks remove the rest.
     pub(crate) fn expire_messages(&mut self, id: SubscriptionId, ctx: &mut Context) {
         while let Some(subscription) = self.subscriptions.get_mut(&id) {
-            let Some(position) = first_due(&subscription.indexes.expiry_times, ctx.now) else { return };
-            if simulation::bug_enabled("deliver expired messages") {
-                subscription.indexes.expiry_times.pop_first();
-                continue;
-            }
+            let Some(position) = subscription.next_expiry().and_then(|expiry| expiry.if_due(ctx.now)) else {
+                return;
+            };
             if !ctx.spend() {
                 return;
             }

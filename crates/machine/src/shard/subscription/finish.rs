@@ -4,10 +4,12 @@
 //! A topic stores its messages in *blocks*, and each block counts its unsettled messages. *Releasing* messages lowers that count,
 //! so that the block can be removed.
 
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::message::finished::{FinishedRun, Outcome};
 use crate::message::options::Label;
 
-use crate::shard::{Context, Lease, ReadyRun, Shard, Subscription};
+use crate::shard::{Lease, ReadyRun, Shard, Subscription};
 use quorate_types::{ConsumerId, SubscriptionId, TopicId};
 
 /// Consecutive messages that were removed from a subscription's queue.
@@ -52,7 +54,8 @@ impl From<&Lease> for RemovedRun {
 
 impl Shard {
     /// Finishes messages that were removed from the queue: updates the counter for `outcome`, releases their blocks and
-    /// records a [`FinishedRun`] event. A purge by a seek can retain some as dead letters: see [`Self::redriven_to_keep`].
+    /// records a [`FinishedRun`] event. A seek turns redriven messages into dead letters again, because its replay may
+    /// not reach them.
     pub(crate) fn finish_messages(
         &mut self,
         id: SubscriptionId,
@@ -73,36 +76,16 @@ impl Shard {
         blocks_max: u32,
         ctx: &mut Context,
     ) -> (u64, u32) {
-        let seeking = self
-            .subscriptions
-            .get(&id)
-            .filter(|s| outcome == Outcome::Purged && s.leases_revoked && !s.deleting);
-        let (Some(subscription), Some(reason)) = (seeking, removed.label.redriven) else {
-            return self.remove_from_backlog((id, removed), outcome, blocks_max, ctx);
-        };
+        let is_seeking = |s: &Subscription| s.leases_revoked && !s.deleting && s.retains_dead_letters();
+        if let Some(reason) = removed.label.redriven
+            && outcome == Outcome::Purged
+            && self.subscriptions.get(&id).is_some_and(is_seeking)
+        {
+            self.retain_dead_letters(id, &removed, reason, ctx);
+            return (removed.count, 1);
+        }
 
-        let kept = self.redriven_to_keep(subscription, &removed);
-        if kept > 0 {
-            self.retain_dead_letters(id, &removed.part(0, kept), reason, ctx);
-        }
-        if kept == removed.count {
-            return (kept, 1);
-        }
-        let rest = removed.part(kept, removed.count - kept);
-        let (purged, blocks) = self.remove_from_backlog((id, rest), outcome, blocks_max, ctx);
-        (kept + purged, blocks)
-    }
-
-    /// Number of leading messages of a redriven run that the current seek does not deliver again. They become dead letters
-    /// again, because a redrive has put them after messages that the seek was meant for.
-    fn redriven_to_keep(&self, subscription: &Subscription, removed: &RemovedRun) -> u64 {
-        if !subscription.retains_dead_letters() {
-            return 0;
-        }
-        let bindings = self.topics.get(&removed.topic).and_then(|topic| topic.bindings.get(&subscription.id));
-        let start =
-            bindings.into_iter().flat_map(|bindings| bindings.values()).map(|binding| binding.from).min();
-        start.unwrap_or(u64::MAX).saturating_sub(removed.offset).min(removed.count)
+        self.remove_from_backlog((id, removed), outcome, blocks_max, ctx)
     }
 
     /// Subtracts the messages from the backlog bytes and releases them. Returns the number of messages finished and of
@@ -133,7 +116,7 @@ impl Shard {
         blocks_max: u32,
         ctx: &mut Context,
     ) -> (u64, u32) {
-        let Some(subscription) = self.subscriptions.get_mut(&id) else { return (0, 0) };
+        let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return (0, 0) };
         let RemovedRun { topic, offset, count, attempts, consumer, .. } = removed;
         let state = self.topics.get_mut(&topic);
         let (count, blocks) = state.map_or((count, 0), |state| state.release(offset, count, blocks_max, ctx));

@@ -6,7 +6,7 @@
 //! within a budget. Offsets normally rise with positions, so a topic's first run is its oldest. That does not hold
 //! after a *rewind* (a backfill or a redrive), so every run below [`Subscription::last_rewind_position`] is scanned.
 
-use crate::shard::context::Context;
+use crate::context::Context;
 use crate::shard::{Shard, Subscription, Topic};
 use quorate_types::{Millis, TopicId};
 use serde::{Deserialize, Serialize};

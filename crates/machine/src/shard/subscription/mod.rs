@@ -15,24 +15,27 @@ mod dead_lettering;
 mod expiry;
 pub(super) mod finish;
 pub(super) mod mark;
+pub(super) mod packed_runs;
 pub(super) mod queue;
 pub(super) mod run;
+pub(super) mod search;
 
-use super::context::Context;
 use super::delivery::consumer::Consumer;
+use super::delivery::key_affinity::KeyAffinity;
 use super::delivery::round_robin::{Rank, RoundRobin};
 use super::lifetime::Abandonment;
-use super::timers::first_due;
 use super::topic::users::TopicUsers;
 use crate::config::SubscriptionConfig;
+use crate::context::Context;
 use crate::message::counters::MessageCounters;
-use crate::message::options::{KeyHash, Label};
+use crate::message::options::{Label, ShortKey};
 use crate::op::ConsumerToken;
+use crate::paged::PagedMap;
 use crate::rows::RowKey;
 use crate::rows::subscription::{positions_per_page, stored_counters};
 use dead_letter_store::DeadLetters;
 use mark::Mark;
-use queue::RunIndexes;
+
 use quorate_types::{
     ConsumerId, MarkName, Millis, SubscriptionId, SubscriptionName, TopicId, UserName, simulation,
 };
@@ -65,6 +68,8 @@ pub(crate) struct Subscription {
     /// The value of `next_position` when the subscription last started a backfill or received redriven messages. Below
     /// this position, a later position may have an earlier offset.
     pub(crate) last_rewind_position: u64,
+    /// The value of `next_position` when a binding last ended. Below this position, a message may match no binding.
+    pub(crate) last_unbind_position: u64,
     /// Dead letters retained in the subscription. They are not part of the queue.
     pub(crate) dead_letters: DeadLetters,
     /// The consumer that received the most recent grant.
@@ -79,18 +84,23 @@ pub(crate) struct Subscription {
     pub(crate) abandonment: Option<Abandonment>,
     /// When the subscription is deleted unless it is used before. `None` while it has a consumer.
     pub(crate) expires_at: Option<Millis>,
+    /// In a key-shared subscription, the ready runs that start below this position are in `keys`.
+    pub(crate) keys_indexed_below: u64,
     /// Ready runs, by first position. Only the methods in `queue.rs` may change the three maps of runs.
     #[serde(skip)]
-    pub(crate) ready: BTreeMap<u64, ReadyRun>,
+    pub(crate) ready: PagedMap<ReadyRun>,
     /// Leases, by first position.
     #[serde(skip)]
     pub(crate) leases: BTreeMap<u64, Lease>,
     /// Delayed runs, by first position.
     #[serde(skip)]
-    pub(crate) delayed: BTreeMap<u64, DelayedRun>,
-    /// Indexes of the runs. Derived.
+    pub(crate) delayed: PagedMap<DelayedRun>,
+    /// Which consumer holds which key, in a key-shared subscription. Derived.
     #[serde(skip)]
-    pub(crate) indexes: RunIndexes,
+    pub(crate) keys: KeyAffinity,
+    /// Deadline and first position of each lease that has a deadline. Derived.
+    #[serde(skip)]
+    pub(crate) lease_deadlines: BTreeSet<(Millis, u64)>,
     /// Attached consumers that are not passive. Derived.
     #[serde(skip)]
     pub(crate) consumers: BTreeSet<ConsumerId>,
@@ -146,12 +156,15 @@ impl Subscription {
             abandonment: None,
             expires_at: None,
             last_rewind_position: 0,
+            last_unbind_position: 0,
             last_served: None,
             attach_count: 0,
-            ready: BTreeMap::new(),
+            keys_indexed_below: 0,
+            ready: PagedMap::new(id.get()),
             leases: BTreeMap::new(),
-            delayed: BTreeMap::new(),
-            indexes: RunIndexes::default(),
+            delayed: PagedMap::new(id.get()),
+            keys: KeyAffinity::default(),
+            lease_deadlines: BTreeSet::new(),
             dead_letters: DeadLetters::default(),
             consumers: BTreeSet::new(),
             passive_consumers: BTreeSet::new(),
@@ -176,7 +189,7 @@ impl Subscription {
 
     /// Whether the time to live of a ready or delayed message has ended, and the message is not yet removed.
     pub(super) fn has_expired_messages(&self, now: Millis) -> bool {
-        first_due(&self.indexes.expiry_times, now).is_some()
+        self.next_expiry().is_some_and(|expiry| expiry.at <= now)
     }
 
     /// The earliest time at which a lease, a delay, a TTL or a dead letter expires. 0 if grants are deferred.
@@ -184,9 +197,17 @@ impl Subscription {
         if self.has_deferred_grants {
             return Some(Millis::new(0));
         }
-        let RunIndexes { lease_deadlines, delay_times, expiry_times, .. } = &self.indexes;
-        let queue = [lease_deadlines, delay_times, expiry_times].map(|times| Some(times.first()?.0));
+
+        let queue =
+            [self.next_lease_end(), self.next_delay_end(), self.next_expiry()].map(|next| Some(next?.at));
         queue.into_iter().chain([self.dead_letters.next_expiry(&self.config.dead_letters)]).flatten().min()
+    }
+
+    /// Records that a binding routes no more messages.
+    pub(crate) fn forget_binding(&mut self, ctx: &mut Context) {
+        self.binding_count = self.binding_count.saturating_sub(1);
+        self.last_unbind_position = self.next_position;
+        ctx.touch(RowKey::Subscription(self.id));
     }
 
     /// Registers an attached consumer.
@@ -219,6 +240,15 @@ impl Subscription {
         }
     }
 
+    /// Frees the nodes that empty maps keep, unless a consumer is likely to fill them again. They take over 1 KB.
+    pub(super) fn shrink_if_idle(&mut self) {
+        if self.consumers.is_empty() && self.leases.is_empty() {
+            self.consumers.clear();
+            self.leases.clear();
+            self.lease_deadlines.clear();
+        }
+    }
+
     /// Whether a consumer is attached, in any mode.
     pub(crate) fn is_attached(&self, id: ConsumerId) -> bool {
         self.consumers.contains(&id) || self.passive_consumers.contains(&id)
@@ -234,9 +264,18 @@ impl Subscription {
         self.standby_order.first().map(|rank| rank.consumer)
     }
 
-    /// The key of the row that stores the run that starts at `position`.
-    pub(crate) fn page_key(&self, position: u64) -> RowKey {
-        RowKey::MessagePage(self.id, position / positions_per_page())
+    /// The key of the row that stores the lease that starts at `position`.
+    pub(crate) fn lease_page_key(&self, position: u64) -> RowKey {
+        RowKey::Leases(self.id, position / positions_per_page())
+    }
+
+    /// Whether no position is in two runs, and all runs end by the next position. Visits every run.
+    pub(crate) fn has_separate_runs(&self) -> bool {
+        let end = self.runs_from(0).try_fold(0, |previous_end, (position, queued)| {
+            (position >= previous_end).then(|| position.saturating_add(queued.messages().count))
+        });
+
+        end.is_some_and(|end| end <= self.next_position)
     }
 
     /// Appends new messages to the queue: delayed if `due` is in the future, otherwise ready. Their label must come
@@ -259,7 +298,7 @@ impl Subscription {
         let Label { key, priority, .. } = label;
         let has_sticky_keys = self.config.kind.has_sticky_keys();
         Label {
-            key: if has_sticky_keys { key } else { KeyHash::NONE },
+            key: if has_sticky_keys { key } else { ShortKey::NONE },
             priority: priority.min(self.config.priority_max),
             ..label
         }

@@ -64,6 +64,11 @@ impl ReadyRun {
         Self { attempts: 0, label: Label { revocations: 0, redriven: Some(reason), ..label }, ..*self }
     }
 
+    /// Whether the run has the message at this offset of a topic.
+    pub(crate) fn contains(&self, topic: TopicId, offset: u64) -> bool {
+        self.topic == topic && offset.checked_sub(self.offset).is_some_and(|skipped| skipped < self.count)
+    }
+
     pub(super) fn is_continued_by(&self, next: &Self) -> bool {
         self.topic == next.topic
             && self.attempts == next.attempts

@@ -4,11 +4,13 @@
 //! soon as it is older than the topic's deduplication *window*. A timer task removes it from memory later. The IDs are
 //! stored in *pages*: rows of up to [`ids_per_page`] records.
 
+use crate::context::Context;
+use crate::expected::Expected;
 use crate::message::options::KeyHash;
 use crate::op::applied::Appended;
 use crate::rows::RowKey;
 use crate::rows::topic::{IdPage, ids_per_page};
-use crate::shard::{Context, Shard, timers::TimerTask};
+use crate::shard::{Shard, timers::TimerTask};
 use quorate_types::{LogId, Millis, TopicId, simulation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -198,7 +200,7 @@ impl Shard {
         appended: &Appended,
         ctx: &mut Context,
     ) {
-        let Some(state) = self.topics.get_mut(&topic) else { return };
+        let Some(state) = self.topics.get_mut(&topic).expected() else { return };
         let Some(window) = state.config.message_id_window else { return };
         // Remove up to two expired IDs for each new one, so that memory does not grow while ticks are late.
         for _ in 0..2 {

@@ -10,118 +10,56 @@
 //! *Derived* fields are not stored in rows; they are rebuilt on load.
 
 mod bindings;
+mod block;
 pub(super) mod message_ids;
 pub(super) mod names;
 pub(super) mod origin;
-pub(super) mod timestamps;
+
 pub(super) mod users;
+
+pub(crate) use block::Block;
 
 use super::compaction::key_index::KeyIndex;
 use super::compaction::superseded::SupersededBlocks;
-use super::context::Context;
 use super::routing::backfill::Backfill;
 use super::routing::subject_index::SubjectIndex;
 use crate::config::TopicConfig;
+use crate::context::Context;
+use crate::paged::{Keyed, PagedMap};
 use crate::rows::RowKey;
-use crate::rows::dirty::DirtyRows;
+use block::{BY_SETTLED, BYTES, MESSAGES, NEWEST_BYTES};
 use message_ids::MessageIds;
-use origin::Origin;
+use std::borrow::Cow;
+
 use quorate_types::{Filter, Millis, Selector, SubscriptionId, TopicId, TopicName};
-use serde::{Deserialize, Serialize};
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use timestamps::Timestamps;
 
 /// The most blocks that one search for the newest messages visits, to bound its cost.
 const BLOCKS_MAX: usize = 10_000;
 
-/// Consecutive messages of one topic whose payloads are adjacent in one log entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Block {
-    /// Index of the log entry.
-    pub(crate) index: u64,
-    /// Byte position of the first fragment in the entry's payloads.
-    pub(crate) fragment: u32,
-    pub(crate) count: u32,
-    pub(crate) bytes: u32,
-    /// Total bytes appended to the topic before this block.
-    pub(crate) bytes_before: u64,
-    pub(crate) timestamp: Millis,
-    /// Number of unsettled messages, counted once for each subscription. Includes a subscription's dead letters.
-    pub(crate) unsettled: u64,
-    /// Some messages have their own delay or TTL, so a backfill has to read them before routing them.
-    pub(crate) has_timed_messages: bool,
-    /// A subscription has counted bytes of this block in its backlog. The block must not be extended or merged, because
-    /// that would change each message's share of the bytes.
-    pub(crate) byte_accounted: bool,
-    /// Set if the messages were dead-lettered or forwarded from another topic.
-    pub(crate) origin: Option<Box<Origin>>,
-    /// Size of all payloads in the log entry. The block keeps all of them on disk.
-    pub(crate) entry_bytes: u32,
-    /// Number of messages that are the newest of their key. Derived.
-    #[serde(skip)]
-    pub(crate) newest_count: u32,
-    /// Per-message timestamps of a merged block; `timestamp` is then that of the newest message. Stored in a separate
-    /// row.
-    #[serde(skip)]
-    pub(crate) timestamps: Option<Box<Timestamps>>,
-}
-
-impl Block {
-    /// Creates a block in the current entry. `fragment` is the byte position of its first fragment.
-    pub(crate) fn new(fragment: u32, count: u32, bytes: u32, ctx: &Context) -> Self {
-        let (index, timestamp, entry_bytes) = (ctx.id.index, ctx.now, ctx.block_bytes);
-        Self { index, fragment, count, bytes, timestamp, entry_bytes, ..Self::default() }
-    }
-
-    /// Splits the block's messages in `begin..end` by timestamp. `first` is the block's first offset.
-    fn pieces(&self, first: u64, (begin, end): (u64, u64)) -> impl Iterator<Item = Piece<'_>> {
-        let whole_block = self.timestamps.is_none().then_some((self.count, self.timestamp));
-        let timestamps = self.timestamps.iter().flat_map(|timestamps| timestamps.iter());
-        let mut next_offset = first;
-        whole_block.into_iter().chain(timestamps).filter_map(move |(count, timestamp)| {
-            let begin = begin.max(next_offset);
-            next_offset += u64::from(count);
-            let end = end.min(next_offset);
-            (begin < end).then(|| Piece { first, block: self, begin, count: end - begin, timestamp })
-        })
-    }
-
-    /// Whether `next` directly follows this block in the same log entry and can be joined with it.
-    fn is_continued_by(&self, next: &Self) -> bool {
-        let is_adjacent = match (&self.origin, &next.origin) {
-            // Compare timestamps too: a compacted copy keeps its original timestamp.
-            (None, None) => {
-                self.timestamp == next.timestamp
-                    && self.fragment.checked_add(self.bytes) == Some(next.fragment)
-            }
-            _ => self.reference_is_continued_by(next),
-        };
-        let byte_accounted = self.byte_accounted || next.byte_accounted;
-        let has_timestamps = self.timestamps.is_some() || next.timestamps.is_some();
-        self.index == next.index
-            && self.has_timed_messages == next.has_timed_messages
-            && !byte_accounted
-            && !has_timestamps
-            && is_adjacent
-    }
-
-    /// Whether the block has messages at or after `backfill_from`, which a backfill still has to route.
-    pub(super) fn is_needed_by_backfill(&self, first: u64, backfill_from: Option<u64>) -> bool {
-        backfill_from.is_some_and(|from| first + u64::from(self.count) > from)
-    }
-}
-
-/// Consecutive messages of a block that have the same timestamp.
-pub(super) struct Piece<'a> {
+/// Consecutive messages of a block.
+pub(crate) struct BlockPart<'a> {
     /// The block's first offset.
-    pub(super) first: u64,
-    pub(super) block: &'a Block,
-    /// Offset of the piece's first message.
-    pub(super) begin: u64,
+    pub(crate) first: u64,
+    pub(crate) block: Cow<'a, Block>,
+    /// Number of the block's messages before the part.
+    pub(crate) skipped: u64,
     /// At least 1.
-    pub(super) count: u64,
-    pub(super) timestamp: Millis,
+    pub(crate) count: u64,
+}
+
+impl BlockPart<'_> {
+    /// Offset of the part's first message.
+    pub(crate) fn offset(&self) -> u64 {
+        self.first + self.skipped
+    }
+
+    /// The part's share of the block's bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.block.byte_share(self.skipped, self.count)
+    }
 }
 
 /// A binding from a topic to a subscription, with one selector.
@@ -165,9 +103,6 @@ pub(crate) struct Topic {
     /// The topic was deleted. It has no bindings and the default settings, and cannot be found by its name. It remains
     /// until the subscriptions have received and settled its messages.
     pub(crate) is_deleted: bool,
-    /// First offsets of blocks that only retention or a backfill still needs: they have no unsettled message and no
-    /// newest message of a key. Derived.
-    pub(crate) settled_blocks: BTreeSet<u64>,
     /// The newest message of each key, in a compacted topic.
     pub(crate) key_index: KeyIndex,
     /// Blocks with superseded messages. Tombstones are retained until these blocks are removed.
@@ -175,15 +110,9 @@ pub(crate) struct Topic {
     /// Offsets of the scheduled messages that were cancelled. No backfill routes them. Each has a row of its own.
     pub(crate) cancelled: BTreeSet<u64>,
     /// Blocks by first offset. Removed blocks leave gaps.
-    pub(crate) blocks: BTreeMap<u64, Block>,
+    pub(crate) blocks: PagedMap<Block>,
     /// Total bytes ever appended.
     pub(crate) appended_bytes: u64,
-    /// Bytes in all retained blocks. Derived.
-    pub(crate) bytes: u64,
-    /// Messages in all retained blocks. Derived.
-    pub(crate) messages: u64,
-    /// Approximate bytes of the newest messages of all keys. Derived.
-    pub(crate) newest_bytes: u64,
     /// IDs of recently published messages, for deduplication.
     pub(crate) message_ids: MessageIds,
     /// Topics that have a binding to this one. Derived.
@@ -211,14 +140,10 @@ impl Topic {
             message_ids: MessageIds::default(),
             sources: BTreeSet::new(),
             removed_bindings: BTreeMap::new(),
-            blocks: BTreeMap::new(),
+            blocks: PagedMap::new(id.get()),
             key_index: KeyIndex::default(),
             superseded: SupersededBlocks::default(),
             cancelled: BTreeSet::new(),
-            newest_bytes: 0,
-            settled_blocks: BTreeSet::new(),
-            bytes: 0,
-            messages: 0,
         }
     }
 
@@ -241,49 +166,54 @@ impl Topic {
         self.has_retention() || !self.backfills.is_empty() || self.is_compacted()
     }
 
-    /// Appends a block, or extends the newest block if the new one directly follows it in the same log entry. Returns
-    /// `true` if a block was added.
-    pub(crate) fn append(&mut self, first: u64, mut block: Block, dirty: &mut DirtyRows) -> bool {
-        block.bytes_before = self.appended_bytes;
-        self.appended_bytes += u64::from(block.bytes);
-        if let Some((&start, last)) = self.blocks.iter_mut().next_back()
-            && last.is_continued_by(&block)
-            && start + u64::from(last.count) == first
-            && let Some(count) = last.count.checked_add(block.count)
-        {
-            self.bytes += u64::from(block.bytes);
-            self.messages += u64::from(block.count);
-            self.newest_bytes -= last.newest_bytes();
-            (last.count, last.bytes) = (count, last.bytes.saturating_add(block.bytes));
-            self.newest_bytes += last.newest_bytes();
-            last.unsettled += block.unsettled;
-            if last.unsettled > 0 {
-                self.settled_blocks.remove(&start);
-            }
-            dirty.insert(RowKey::Block(self.id, start));
-            return false;
-        }
-        self.insert_block(first, block);
-        dirty.insert(RowKey::Block(self.id, first));
-        true
+    /// Number of messages in all retained blocks.
+    pub(crate) fn messages(&self) -> u64 {
+        self.blocks.total(MESSAGES)
     }
 
-    /// Adds a block and updates the derived fields. Does not mark its row as changed.
-    pub(super) fn insert_block(&mut self, first: u64, block: Block) {
-        self.bytes += u64::from(block.bytes);
-        self.messages += u64::from(block.count);
-        if block.newest_count > 0 {
-            self.newest_bytes += block.newest_bytes();
-        } else if block.unsettled == 0 {
-            self.settled_blocks.insert(first);
-        }
-        self.blocks.insert(first, block);
+    /// Bytes in all retained blocks.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.blocks.total(BYTES)
+    }
+
+    /// Approximate bytes of the newest messages of all keys.
+    pub(crate) fn newest_bytes(&self) -> u64 {
+        self.blocks.total(NEWEST_BYTES)
+    }
+
+    /// First offset of the oldest block that only retention or a backfill still needs: it has no unsettled message and no
+    /// newest message of a key.
+    pub(crate) fn oldest_settled_block(&self) -> Option<u64> {
+        self.blocks.first_by(BY_SETTLED).map(|settled| settled.key)
+    }
+
+    /// Appends a block, or extends the newest block if the new one directly follows it in the same log entry.
+    pub(crate) fn append(&mut self, first: u64, mut block: Block, ctx: &mut Context) {
+        block.bytes_before = self.appended_bytes;
+        self.appended_bytes += u64::from(block.bytes);
+
+        let last = first.checked_sub(1).and_then(|last| self.block_at(last));
+        let Some((start, _)) = last.filter(|(_, last)| last.is_continued_by(&block)) else {
+            return self.insert_block(first, block, ctx);
+        };
+
+        ctx.count_blocks(block.index, 0, block.count.into());
+        self.blocks.update(start, ctx, |last| {
+            last.count += block.count;
+            last.bytes = last.bytes.saturating_add(block.bytes);
+            last.unsettled += block.unsettled;
+        });
+    }
+
+    /// Adds a block, which must not overlap another one.
+    pub(crate) fn insert_block(&mut self, first: u64, block: Block, ctx: &mut Context) {
+        ctx.count_blocks(block.index, 1, block.count.into());
+        self.blocks.insert(first, block, ctx);
     }
 
     /// The block that contains `offset`, with its first offset.
-    pub(crate) fn block_at(&self, offset: u64) -> Option<(u64, &Block)> {
-        let (&first, block) = self.blocks.range(..=offset).next_back()?;
-        (first + u64::from(block.count) > offset).then_some((first, block))
+    pub(crate) fn block_at(&self, offset: u64) -> Option<Keyed<'_, Block>> {
+        self.blocks.containing(offset)
     }
 
     /// First offset of the block that contains `offset`, or `offset` itself if no block contains it.
@@ -301,74 +231,79 @@ impl Topic {
         ctx: &mut Context,
     ) -> (u64, u32) {
         let end = offset.saturating_add(count);
-        let (mut released, mut visited) = (count, 0);
-        let mut emptied = Vec::new();
-        for (&first, block) in self.blocks.range_mut(self.block_start(offset)..end) {
-            let begin = offset.max(first);
+        let mut next = offset;
+        let mut visited = 0;
+
+        while next < end {
+            let Some(part) = self.split_by_block(next, end - next).next() else { break };
             if visited == blocks_max {
-                released = begin - offset;
-                break;
+                return (part.offset() - offset, visited);
             }
             visited += 1;
-            let overlap = end.min(first + u64::from(block.count)) - begin;
-            block.unsettled = block.unsettled.saturating_sub(overlap);
-            ctx.touch(RowKey::Block(self.id, first));
-            if block.is_key_only() {
-                ctx.compaction_updates.insert((self.id, first, block.index));
-            } else if block.unsettled == 0 {
-                emptied.push(first);
-            }
-        }
-        for first in emptied {
+            next = part.offset() + part.count;
+
+            let BlockPart { first, count: released, .. } = part;
+            let Block { index, unsettled, newest_count, .. } = *part.block;
+            let unsettled = unsettled.saturating_sub(released);
+
             // A deleted topic is pruned at the end of the entry, which also removes it after its last block.
-            if self.retains_settled() || self.is_deleted {
-                self.settled_blocks.insert(first);
-                ctx.changed_topics.insert(self.id);
-            } else {
+            if unsettled == 0 && newest_count == 0 && !self.retains_settled() && !self.is_deleted {
                 self.remove_messages(first, ctx);
+                continue;
+            }
+
+            self.blocks.update(first, ctx, |block| block.unsettled = unsettled);
+            if unsettled == 0 && newest_count > 0 {
+                ctx.compaction_updates.insert((self.id, first, index));
+            } else if unsettled == 0 {
+                ctx.changed_topics.insert(self.id);
             }
         }
-        (released, visited)
+
+        (count, visited)
     }
 
     /// Bytes of the `count` messages starting at `offset`, counting at most `blocks_max` blocks.
     pub(crate) fn bytes_in_range(&self, offset: u64, count: u64, blocks_max: u32) -> u64 {
-        let parts = self.split_by_block(offset, count).take(blocks_max as usize);
-        parts.map(|(block, skipped, count)| block.byte_share(skipped, count)).sum()
+        self.split_by_block(offset, count).take(blocks_max as usize).map(|part| part.bytes()).sum()
     }
 
-    /// Splits the retained messages among the `count` starting at `offset` by block. Each item is a block, the number
-    /// of its messages before the range, and the number of its messages in the range.
-    pub(crate) fn split_by_block(&self, offset: u64, count: u64) -> impl Iterator<Item = (&Block, u64, u64)> {
+    /// Splits the retained messages among the `count` starting at `offset` by block.
+    pub(crate) fn split_by_block(&self, offset: u64, count: u64) -> impl Iterator<Item = BlockPart<'_>> {
         let end = offset.saturating_add(count);
-        self.blocks_in(offset, end).map(move |(first, block)| {
+        let mut blocks = self.blocks.ending_after(offset);
+        let mut next = offset;
+
+        // Unlike `take_while`, this does not decode the block after the last part.
+        std::iter::from_fn(move || {
+            let (first, block) = (next < end).then(|| blocks.next())?.filter(|(first, _)| *first < end)?;
             let begin = offset.max(first);
-            (block, begin - first, end.min(first + u64::from(block.count)) - begin)
+            next = end.min(first + u64::from(block.count));
+
+            Some(BlockPart { first, block, skipped: begin - first, count: next - begin })
         })
     }
 
     /// Records that `count` stored messages of a block were routed to a subscription. `byte_accounted` is set if that
     /// subscription counts backlog bytes.
     pub(crate) fn add_unsettled(&mut self, first: u64, count: u64, byte_accounted: bool, ctx: &mut Context) {
-        let Some(block) = self.blocks.get_mut(&first) else { return };
-        block.unsettled += count;
-        block.byte_accounted |= byte_accounted;
-        self.settled_blocks.remove(&first);
-        if block.newest_count > 0 {
-            ctx.compaction_updates.insert((self.id, first, block.index));
+        let keyed_entry = self.blocks.update(first, ctx, |block| {
+            block.unsettled += count;
+            block.byte_accounted |= byte_accounted;
+            (block.newest_count > 0).then_some(block.index)
+        });
+
+        if let Some(index) = keyed_entry.flatten() {
+            ctx.compaction_updates.insert((self.id, first, index));
         }
-        ctx.touch(RowKey::Block(self.id, first));
     }
 
-    /// Records that a subscription counts the bytes of these messages, so that their blocks are no longer extended or
-    /// merged.
+    /// Records that a subscription counts the bytes of these messages, so that their blocks are no longer extended.
     pub(crate) fn mark_byte_accounted(&mut self, (offset, count): (u64, u64), ctx: &mut Context) {
-        let end = offset.saturating_add(count);
-        for (first, block) in self.blocks.range_mut(self.block_start(offset)..end) {
-            if !block.byte_accounted {
-                block.byte_accounted = true;
-                ctx.touch(RowKey::Block(self.id, *first));
-            }
+        let unmarked = self.split_by_block(offset, count).filter(|part| !part.block.byte_accounted);
+
+        for first in unmarked.map(|part| part.first).collect::<Vec<_>>() {
+            self.blocks.update(first, ctx, |block| block.byte_accounted = true);
         }
     }
 
@@ -423,60 +358,41 @@ impl Topic {
     /// The result depends on the state only, never on the current time. Timer tasks run in the order of these times,
     /// which must be the same on a replica that loaded a snapshot.
     pub(crate) fn next_prunable(&self, backfill_from: Option<u64>) -> Option<(u64, Millis)> {
-        let first = *self.settled_blocks.first()?;
-        let block = self.blocks.get(&first)?;
-        let due = self.retention_end(&self.config, block)?;
+        let first = self.oldest_settled_block()?;
+        let block = self.blocks.get(first)?;
+        let due = self.retention_end(&self.config, &block)?;
         (!block.is_needed_by_backfill(first, backfill_from)).then_some((first, due))
     }
 
     /// Removes a block and updates the derived fields.
     pub(super) fn remove(&mut self, first: u64, ctx: &mut Context) {
-        let Some(block) = self.blocks.remove(&first) else { return };
-        self.settled_blocks.remove(&first);
+        let Some(block) = self.blocks.remove(first, ctx) else { return };
+        ctx.count_blocks(block.index, -1, -i64::from(block.count));
+
         if block.newest_count > 0 {
-            self.newest_bytes -= block.newest_bytes();
             ctx.compaction_updates.insert((self.id, first, block.index));
-        }
-        self.bytes -= u64::from(block.bytes);
-        self.messages -= u64::from(block.count);
-        ctx.touch(RowKey::Block(self.id, first));
-        if block.timestamps.is_some() {
-            ctx.touch(RowKey::Timestamps(self.id, first));
         }
         if self.superseded.remove(first).is_some() {
             ctx.touch(RowKey::Superseded(self.id, first));
             // Tombstones may have been waiting for this block to be removed.
             ctx.changed_topics.insert(self.id);
         }
-        ctx.entries_with_removed_blocks.push(block.index);
-    }
-
-    /// The retained blocks that overlap `offset..end`.
-    pub(crate) fn blocks_in(&self, offset: u64, end: u64) -> impl Iterator<Item = (u64, &Block)> {
-        let from = self.block_start(offset);
-        self.blocks.range(from..end.max(from)).map(|(first, block)| (*first, block))
-    }
-
-    /// The retained messages in `offset..end`, split by block and timestamp.
-    pub(super) fn pieces(&self, offset: u64, end: u64) -> impl Iterator<Item = Piece<'_>> {
-        self.blocks_in(offset, end).flat_map(move |(first, block)| block.pieces(first, (offset, end)))
     }
 
     /// Log time at which the message at `offset` was stored. `None` if it is not retained.
     pub(crate) fn stored_at(&self, offset: u64) -> Option<Millis> {
-        let (first, block) = self.block_at(offset)?;
-        block.pieces(first, (offset, offset + 1)).next().map(|piece| piece.timestamp)
+        self.block_at(offset).map(|(_, block)| block.timestamp)
     }
 
     /// The oldest retained offset, or `next_offset` if no message is retained.
     pub(crate) fn first_offset(&self) -> u64 {
-        self.blocks.first_key_value().map_or(self.next_offset, |(first, _)| *first)
+        self.blocks.first_key().unwrap_or(self.next_offset)
     }
 
     /// Offset of the oldest of the newest `count` retained messages. Searches at most [`BLOCKS_MAX`] blocks.
     pub(crate) fn offset_of_newest(&self, count: u64) -> u64 {
         let (mut begin, mut remaining) = (self.next_offset, count);
-        for (first, block) in self.blocks.iter().rev().take(BLOCKS_MAX) {
+        for (first, block) in self.blocks.iter_backwards().take(BLOCKS_MAX) {
             let (retained, end) = (u64::from(block.count), first + u64::from(block.count));
             if remaining == 0 {
                 break;
@@ -493,15 +409,13 @@ impl Topic {
         let (mut low, mut high) = (self.first_offset(), self.next_offset);
         while low < high {
             let middle = low + (high - low) / 2;
-            match self.blocks.range(self.block_start(middle)..).next() {
+            match self.blocks.ending_after(middle).next() {
                 Some((first, block)) if block.timestamp < time => low = first + u64::from(block.count),
                 _ => high = middle,
             }
         }
-        let first_block = self.blocks.range(self.block_start(low)..).next();
-        let count_older =
-            |block: &Block| block.timestamps.as_ref().map_or(0, |timestamps| timestamps.count_before(time));
-        first_block.map_or(self.next_offset, |(first, block)| first + count_older(block))
+
+        self.blocks.ending_after(low).next().map_or(self.next_offset, |(first, _)| first)
     }
 }
 
@@ -513,22 +427,8 @@ mod tests {
         let mut topic = Topic::new(TopicId::new(1), TopicName::parse("t").unwrap(), TopicConfig::default());
         for &(first, count, timestamp) in blocks {
             let timestamp = Millis::new(timestamp);
-            let block = Block {
-                index: first,
-                fragment: 0,
-                count,
-                bytes: 1,
-                bytes_before: 0,
-                timestamp,
-                unsettled: 1,
-                has_timed_messages: false,
-                byte_accounted: false,
-                origin: None,
-                entry_bytes: 1,
-                newest_count: 0,
-                timestamps: None,
-            };
-            topic.append(first, block, &mut DirtyRows::default());
+            let block = Block { index: first, count, timestamp, unsettled: 1, ..Block::default() };
+            topic.append(first, block, &mut Context::default());
             topic.next_offset = first + u64::from(count);
         }
         topic
@@ -553,7 +453,8 @@ mod tests {
     #[test]
     fn offset_in_a_gap_finds_the_next_block() {
         let topic = topic(&[(2, 3, 10), (9, 4, 20)]);
-        let found = |from, to| topic.blocks_in(from, to).map(|(first, _)| first).collect::<Vec<_>>();
+        let found =
+            |from, to| topic.split_by_block(from, to - from).map(|part| part.first).collect::<Vec<_>>();
         assert_eq!(found(0, 100), [2, 9]);
         assert_eq!(found(4, 9), [2]);
         assert_eq!(found(5, 9), [] as [u64; 0]);

@@ -5,8 +5,10 @@
 //! The messages' *provenance* (their original topic and offset, and each time that they were dead-lettered) is stored
 //! with the block and added when they are read.
 
-use super::{Block, Piece};
+use super::{Block, BlockPart};
+use crate::codec;
 use crate::message::provenance::{Death, Provenance};
+use crate::paged::Table;
 use quorate_types::{Millis, SubscriptionName, TopicName};
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +29,33 @@ impl Origin {
         Self { slot: self.slot.saturating_add(skipped), provenance }
     }
 
+    /// Converts the origin of a block with this timestamp to fields of a page. The first is never 0.
+    ///
+    /// The names and the deaths go into the page's table. Their times are made relative to the timestamp, so that
+    /// messages with the same history share one value.
+    pub(super) fn to_fields(&self, timestamp: Millis, table: &mut Table) -> [u64; 4] {
+        let Provenance { topic, offset, stored, deaths } = &self.provenance;
+        let deaths: Vec<Death> =
+            deaths.iter().map(|death| Death { at: before(timestamp, death.at), ..death.clone() }).collect();
+
+        let mut history = Vec::new();
+        codec::append(&mut history, &(topic, deaths));
+
+        [1 + table.index_of(history), self.slot.into(), *offset, before(timestamp, *stored).get()]
+    }
+
+    /// Undoes [`Self::to_fields`].
+    pub(super) fn from_fields(fields: [u64; 4], timestamp: Millis, table: &[&[u8]]) -> Option<Self> {
+        let [history, slot, offset, age] = fields;
+        let mut history = *table.get(usize::try_from(history.checked_sub(1)?).ok()?)?;
+
+        let (topic, mut deaths): (TopicName, Vec<Death>) = codec::take(&mut history)?;
+        deaths.iter_mut().for_each(|death| death.at = before(timestamp, death.at));
+
+        let provenance = Provenance { topic, offset, stored: before(timestamp, Millis::new(age)), deaths };
+        Some(Self { slot: slot.try_into().ok()?, provenance })
+    }
+
     /// Whether `next` describes the messages that directly follow `count` messages of this origin.
     fn is_continued_by(&self, next: &Self, count: u32) -> bool {
         let (provenance, next_provenance) = (&self.provenance, &next.provenance);
@@ -36,18 +65,23 @@ impl Origin {
     }
 }
 
-impl Piece<'_> {
+/// Converts a time to its distance before `timestamp`, or that distance back to the time.
+fn before(timestamp: Millis, time: Millis) -> Millis {
+    Millis::new(timestamp.get().wrapping_sub(time.get()))
+}
+
+impl BlockPart<'_> {
     /// Builds a block for another topic that refers to these messages of `topic`. `death` is set if they are being
     /// dead-lettered.
     pub(crate) fn reference(&self, topic: &TopicName, death: Option<&Death>, now: Millis) -> Option<Block> {
-        let block = self.block;
-        let skipped = u32::try_from(self.begin - self.first).ok()?;
+        let block = &*self.block;
+        let skipped = u32::try_from(self.skipped).ok()?;
         let count = u32::try_from(self.count).ok()?;
         let mut origin = match block.origin.as_deref() {
             // The block is itself a reference: keep the original topic and offset, and add to its history.
             Some(before) => before.skip(skipped),
             None => {
-                let (topic, offset, stored) = (topic.clone(), self.begin, self.timestamp);
+                let (topic, offset, stored) = (topic.clone(), self.offset(), block.timestamp);
                 let provenance = Provenance { topic, offset, stored, deaths: Vec::new() };
                 Origin { slot: skipped, provenance }
             }
@@ -66,7 +100,7 @@ impl Piece<'_> {
             // Dead letters lose their own delay and TTL.
             has_timed_messages: block.has_timed_messages && origin.provenance.deaths.is_empty(),
             origin: Some(Box::new(origin)),
-            entry_bytes: block.entry_bytes,
+
             ..Block::default()
         })
     }

@@ -1,6 +1,6 @@
 //! Helpers for all tests of the state machine: the [`Driver`], and builders for names and operations.
 //!
-//! Some builders imitate the leader's background tasks (backfill scans, compaction, merging of blocks), which read
+//! Some builders imitate the leader's background tasks (backfill scans, compaction, moving of blocks), which read
 //! payloads from the log and then propose an operation.
 #![allow(dead_code, unreachable_pub, missing_docs, reason = "shared test helpers, not a public API")]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
@@ -14,9 +14,9 @@ use bytes::{Bytes, BytesMut};
 use quorate_machine::{
     Annotations, Answer, Appended, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock,
     CompactedBlock, ConfigureMode, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterSource,
-    Effect, Envelope, KeyHash, LeaseRun, Match, MergedBlock, MessageOptions, NodeRecord, Op, Origin, Publish,
-    PublishRun, PublishView, Publishes, PublishesBuilder, Reply, RetainedRun, Scan, SessionOp, ShardOp,
-    SmallBlocks, SparseSearch, Start, SubscriptionConfig, TopicConfig,
+    Effect, Envelope, KeyHash, LeaseRun, Match, MessageOptions, NodeRecord, Op, Origin, Publish, PublishRun,
+    PublishView, Publishes, PublishesBuilder, Reply, RetainedRun, Rewrite, Scan, SessionOp, ShardOp,
+    SparseSearch, Start, SubscriptionConfig, TopicConfig,
 };
 use quorate_machine::{ConsumerMode, DeleteConditions, block};
 use quorate_types::{
@@ -217,45 +217,34 @@ fn build_compaction(driver: &Driver, compactable: Vec<CompactableBlock>) -> Opti
             RetainedRun { offset: slice.offset, count: slice.count, fragment_bytes }
         };
         let runs = slices.iter().map(&mut run).collect();
-        blocks.push(CompactedBlock { topic, first, index, runs, unsettled });
+        blocks.push(Rewrite::Compact(CompactedBlock { topic, first, index, runs, unsettled }));
     }
-    let envelope = Envelope { origin: Origin::Unnumbered, op: Op::Shard(ShardOp::Compact { blocks }) };
-    (!fragments.is_empty()).then(|| Step { envelope, fragment: fragments.freeze() })
+
+    rewrite_step(blocks, fragments)
 }
 
-/// The leader's proposal to merge groups of at least `parts_min` small blocks, or `None` if there is no such group.
-pub fn merge_proposal(driver: &Driver, parts_min: usize) -> Option<Step> {
-    build_merge(driver, parts_min, false)
-}
-
-/// Like [`merge_proposal`], but pads each merged block to the total size of its parts, so that the byte share of each
-/// message does not change.
-pub fn padded_merge_proposal(driver: &Driver, parts_min: usize) -> Option<Step> {
-    build_merge(driver, parts_min, true)
-}
-
-fn build_merge(driver: &Driver, parts_min: usize, pad: bool) -> Option<Step> {
-    let (groups, end) = driver.state().find_small_blocks(None, parts_min, usize::MAX);
-    assert_eq!(end, None);
+/// The leader's proposal to move the oldest small entries, up to about `blocks_max` blocks. `None` if there are fewer than
+/// two such entries.
+pub fn move_proposal(driver: &Driver, blocks_max: u64) -> Option<Step> {
+    let entries =
+        Some(driver.state().entries_to_move(0, 1 << 20, blocks_max)).filter(|entries| entries.len() > 1)?;
     let mut fragments = BytesMut::new();
-    let mut blocks = Vec::new();
-    for SmallBlocks { topic, first, parts, slices, bytes, .. } in groups {
-        let read = |slice: &BlockSlice| {
-            let (_, batch) = &driver.log[usize::try_from(slice.index).unwrap()];
-            block::bodies(&batch.block, slice.fragment, slice.slot, slice.count).unwrap()
-        };
-        let bodies: Vec<Bytes> = slices.iter().flat_map(read).collect();
-        let before = fragments.len();
-        block::append_fragment(&mut fragments, &bodies);
-        if pad {
-            fragments.resize(before + usize::try_from(bytes).unwrap(), 0);
-            let length = u32::try_from(bytes).unwrap().to_le_bytes();
-            fragments[before..before + 4].copy_from_slice(&length);
+    let mut rewrites = Vec::new();
+
+    for entry in entries {
+        let (_, batch) = &driver.log[usize::try_from(entry.index()).unwrap()];
+        for (moved, bytes) in entry.into_moves(&batch.block).unwrap() {
+            fragments.extend_from_slice(&bytes);
+            rewrites.push(Rewrite::Move(moved));
         }
-        let fragment_bytes = u32::try_from(fragments.len() - before).unwrap();
-        blocks.push(MergedBlock { topic, first, parts, fragment_bytes });
     }
-    let envelope = Envelope { origin: Origin::Unnumbered, op: Op::Shard(ShardOp::MergeBlocks { blocks }) };
+
+    rewrite_step(rewrites, fragments)
+}
+
+fn rewrite_step(rewrites: Vec<Rewrite>, fragments: BytesMut) -> Option<Step> {
+    let envelope = Envelope { origin: Origin::Unnumbered, op: ShardOp::Rewrite(rewrites).into() };
+
     (!fragments.is_empty()).then(|| Step { envelope, fragment: fragments.freeze() })
 }
 

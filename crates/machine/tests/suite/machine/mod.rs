@@ -2,15 +2,17 @@
 
 mod access;
 mod annotations;
+mod backlog_memory;
 mod compaction;
 mod dead_letters;
 mod events;
 mod forwarding;
+mod key_window;
 mod large_operations;
 mod lifetimes;
 mod membership;
-mod merge_blocks;
 mod message_ids;
+mod move_blocks;
 mod namespaces;
 mod quotas;
 mod replays;

@@ -133,7 +133,7 @@ fn restore_cannot_be_completed_after_a_step_failed_midway() {
     step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header)).unwrap();
     // The topic's row is loaded before the unknown row is refused. A shard with only that topic would be consistent.
     let mut rows: Vec<EncodedRow> = backup.rows.into_iter().filter(|row| row.key[0] == 4).collect();
-    rows.push(EncodedRow { key: vec![99], value: vec![1] });
+    rows.push(EncodedRow { key: vec![99], value: vec![1].into() });
     assert_eq!(reason(step(&mut target, TOKEN, 1, RestoreStep::Rows(rows))), Reason::InvalidArgument);
     target.machine = target.reloaded();
     assert_eq!(reason(step(&mut target, TOKEN, 1, RestoreStep::End)), Reason::InvalidArgument);
@@ -169,7 +169,7 @@ fn duplicate_and_invalid_rows_are_refused() {
     };
     let duplicates = RestoreStep::Rows(backup.rows.clone());
     assert_eq!(reason(step(&mut with_rows(), TOKEN, 2, duplicates)), Reason::InvalidArgument);
-    let row = |key: &[u8], value: &[u8]| EncodedRow { key: key.to_vec(), value: value.to_vec() };
+    let row = |key: &[u8], value: &[u8]| EncodedRow { key: key.to_vec(), value: value.to_vec().into() };
     // The row with the time and the hash chain, a row of an unknown kind, and a producer with an unannounced number.
     for wrong in [row(&[0], &[1]), row(&[99], &[1]), row(&[2, 0, 0, 0, 0, 0, 0, 0, 9], &[1])] {
         assert_eq!(
@@ -179,7 +179,7 @@ fn duplicate_and_invalid_rows_are_refused() {
     }
     // A block that extends beyond the fragment of its step.
     let mut target = with_rows();
-    let entry = backup.entries.into_iter().next().unwrap();
+    let entry = backup.clone().next_entry().unwrap();
     let block = blocks[usize::try_from(entry.index()).unwrap()].clone();
     let cut = entry.extract(&block).unwrap().remove(0);
     let short = quorate_machine::RestoreEntry { rows: cut.rows, fragment_bytes: 3 };
@@ -192,6 +192,59 @@ fn duplicate_and_invalid_rows_are_refused() {
     let replies =
         target.apply(&[Step { envelope: Envelope { origin: Origin::Unnumbered, op }, fragment }]).replies;
     assert_eq!(replies[0].as_ref().unwrap_err().reason(), Reason::InvalidArgument);
+}
+
+#[test]
+fn damaged_page_is_refused_and_names_its_row() {
+    let (backup, _) = make_backup();
+    let page = backup.rows.iter().position(|row| quorate_machine::is_page_row(&row.key)).unwrap();
+    let intact = backup.rows[page].value.to_vec();
+
+    // The format version, the number of records, a total, and the length of the row.
+    let with_byte = |index: usize| [&intact[..index], &[intact[index] + 1], &intact[index + 1..]].concat();
+    for damaged in [
+        with_byte(0),
+        with_byte(1),
+        with_byte(6),
+        intact[..intact.len() - 1].to_vec(),
+        [&intact[..], &[0]].concat(),
+    ] {
+        let mut rows = backup.rows.clone();
+        rows[page].value = damaged.into();
+
+        let mut target = Driver::new(SHARD);
+        step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
+        let refused = step(&mut target, TOKEN, 1, RestoreStep::Rows(rows));
+        assert_eq!(refused, Err(RestoreError::UnreadableRow(backup.rows[page].key.clone()).into()));
+    }
+}
+
+#[test]
+fn block_whose_payloads_were_lost_in_a_recovery_can_be_restored() {
+    let (mut backup, _) = make_backup();
+    let mut target = Driver::new(SHARD);
+    step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
+    step(&mut target, TOKEN, 1, RestoreStep::Rows(backup.rows.clone())).unwrap();
+
+    // The placeholder is shorter than the lost messages.
+    let lost = backup.next_entry().unwrap().extract_lost(b"?").remove(0);
+    let entry = quorate_machine::RestoreEntry {
+        rows: lost.rows,
+        fragment_bytes: lost.payload.len().try_into().unwrap(),
+    };
+    let op = ShardOp::Restore(Box::new(Restore {
+        token: TOKEN,
+        number: 2,
+        step: RestoreStep::Blocks(vec![entry]),
+    }))
+    .into();
+    target
+        .run_step(&Step { envelope: Envelope { origin: Origin::Unnumbered, op }, fragment: lost.payload })
+        .0
+        .unwrap();
+
+    step(&mut target, TOKEN, 3, RestoreStep::End).unwrap();
+    assert_eq!(target.state().restored_hash(&TOKEN), Some(backup.finish()));
 }
 
 #[test]

@@ -38,8 +38,8 @@ pub(crate) enum Action {
     Scan(u64),
     /// The leader compacts the blocks that are worth compacting.
     Compact,
-    /// The leader merges groups of at least this many small blocks.
-    Merge(usize),
+    /// The leader moves about this many blocks of small entries.
+    Move(u64),
     Unbind(usize, usize, usize),
     /// Consumer number, subscription, (credit, priority), (identity or 0 for none, epoch).
     Attach(u64, usize, (u32, i32), (u8, u64), Vec<LeaseRange>),
@@ -196,7 +196,7 @@ pub(crate) fn any_action() -> impl Strategy<Value = Action> {
         3 => (n(), n(), n(), prop::option::of(0u64..20)).prop_map(|(t, s, f, start)| Action::Bind(t, s, f, start)),
         3 => (1u64..12).prop_map(Action::Scan),
         3 => Just(Action::Compact),
-        6 => (2usize..5).prop_map(Action::Merge),
+        6 => (2u64..20).prop_map(Action::Move),
         1 => (n(), n(), n()).prop_map(|(t, s, f)| Action::Unbind(t, s, f)),
         6 => (consumer_number(), n(), (credit(), -1i32..2), (0u8..3, 0u64..3), held_leases())
             .prop_map(|(c, s, credit, identity, held)| Action::Attach(c, s, credit, identity, held)),

@@ -50,7 +50,11 @@ pub(crate) struct Pair {
 
 impl Pair {
     pub(crate) fn new(variant: usize) -> Self {
-        let (mut driver, session) = Driver::shard();
+        let mut driver = Driver::with_limits(
+            common::SHARD,
+            quorate_types::Limits { page_records_max: 4, ..Default::default() },
+        );
+        let session = driver.hello(1, 1);
         driver.bodies = backlog::BODIES;
         let mut pair = Self { driver, model: Model::default(), session, boot: 1, variant, sent: Vec::new() };
         pair.model.replies.insert(session, Vec::new());
@@ -147,8 +151,8 @@ impl Pair {
                 let Some(step) = common::compaction_proposal(&self.driver).or_else(sparse) else { return };
                 self.apply_rewrite(&step);
             }
-            Action::Merge(parts_min) => {
-                let Some(step) = common::padded_merge_proposal(&self.driver, *parts_min) else { return };
+            Action::Move(blocks_max) => {
+                let Some(step) = common::move_proposal(&self.driver, *blocks_max) else { return };
                 self.apply_rewrite(&step);
             }
             Action::Clear => {
@@ -333,7 +337,7 @@ impl Pair {
             | Action::Tick(_)
             | Action::Scan(_)
             | Action::Compact
-            | Action::Merge(_)
+            | Action::Move(_)
             | Action::OpenProducer(..)
             | Action::Produce(..) => Op::Tick,
         };

@@ -55,7 +55,7 @@ impl Model {
                 _ => {}
             }
         }
-        let mut messages = self.dead_letter_redriven(name, &topics, &starts);
+        let mut messages = self.dead_letter_redriven(name);
         let queue = self.subscription_mut(name)?;
         for message in queue.messages.iter_mut().filter(|m| m.state.is_unsettled()) {
             message.state = MessageState::Purged;
@@ -73,14 +73,9 @@ impl Model {
         Ok(Answer::Purged { messages })
     }
 
-    /// Turns the redriven messages that a seek does not deliver again into dead letters.
+    /// Turns the redriven messages into dead letters.
     /// Ready messages are first, then delayed, then leased. Returns their number.
-    fn dead_letter_redriven(
-        &mut self,
-        name: &'static str,
-        bound: &[(TopicId, &'static str)],
-        starts: &[u64],
-    ) -> u64 {
+    fn dead_letter_redriven(&mut self, name: &'static str) -> u64 {
         let queue = &self.subscriptions[name];
         let redriven = |(position, message): (usize, &Message)| {
             let reason = message.redriven?;
@@ -90,11 +85,7 @@ impl Model {
                 MessageState::Leased { attempt, .. } => (2, attempt),
                 _ => return None,
             };
-            let is_replayed = bound
-                .iter()
-                .zip(starts)
-                .any(|((topic, _), start)| *topic == message.topic && *start <= message.offset);
-            let is_kept = !is_replayed && queue.config.dead_letters.messages_max > 0;
+            let is_kept = queue.config.dead_letters.messages_max > 0;
             is_kept.then_some((rank, position, attempts, reason))
         };
         let mut redriven: Vec<_> = queue.messages.iter().enumerate().filter_map(redriven).collect();

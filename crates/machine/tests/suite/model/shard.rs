@@ -354,6 +354,10 @@ impl Model {
     /// Removes a scheduled message from every subscription in which it waits for its first delivery.
     fn cancel(&mut self, name: &str, offset: u64) -> Result<Answer, Reason> {
         let topic = self.topics.get(name).ok_or(Reason::TopicNotFound)?.0;
+        if self.compacted.contains(name) {
+            return Err(Reason::InvalidArgument);
+        }
+
         let mut subscriptions = 0;
         for queue in self.subscriptions.values_mut() {
             let scheduled = |m: &&mut Message| {

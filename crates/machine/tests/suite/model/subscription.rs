@@ -221,9 +221,21 @@ impl ModelSubscription {
     ) {
         let offset = self.cursors[topic];
         if self.wants(topic, offset, message) {
-            let same = |m: &&mut Message| (m.topic, m.offset) == (id, offset) && m.state.is_dead();
+            let mut copy = message.to_message((id, offset), ttl, now);
+            let death = |m: &Message| match m.state {
+                MessageState::Dead { number, reason, .. } if (m.topic, m.offset) == (id, offset) => {
+                    Some((number, reason))
+                }
+                _ => None,
+            };
+            let first_death = self.messages.iter().filter_map(death).min_by_key(|(number, _)| *number);
+            if let Some((_, reason)) = first_death.filter(|_| copy.expires > 0) {
+                (copy.expires, copy.redriven) = (0, Some(reason));
+            }
+
+            let same = |m: &&mut Message| death(m).is_some();
             self.messages.iter_mut().filter(same).for_each(|m| m.state = MessageState::Purged);
-            self.messages.push(message.to_message((id, offset), ttl, now));
+            self.messages.push(copy);
             self.copies.skip_alternatives(Location { topic, offset });
         }
         self.cursors.insert(topic, offset + 1);

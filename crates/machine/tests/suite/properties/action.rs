@@ -40,11 +40,11 @@ pub(crate) enum Action {
     CompactSparse,
     PrepareSparse,
     StaleCompact,
-    /// The leader merges groups of at least this many small blocks. `PrepareMerge` only reads them, for a later
-    /// `StaleMerge`.
-    Merge(usize),
-    PrepareMerge(usize),
-    StaleMerge,
+    /// The leader moves about this many blocks of small entries. `PrepareMove` only reads them, for a later
+    /// `StaleMove`.
+    Move(u64),
+    PrepareMove(u64),
+    StaleMove,
     Unbind(usize, usize, usize),
     Purge(usize),
     PurgeBefore(usize, u64),
@@ -123,9 +123,9 @@ pub(crate) fn any_action() -> impl Strategy<Value = Action> {
         2 => Just(Action::PrepareSparse),
         4 => (index(), index(), any::<u16>()).prop_map(|(s, kind, mask)| Action::ConfigureSubscription(s, kind, mask)),
         2 => Just(Action::StaleCompact),
-        6 => (2usize..5).prop_map(Action::Merge),
-        2 => (2usize..5).prop_map(Action::PrepareMerge),
-        2 => Just(Action::StaleMerge),
+        6 => (2u64..20).prop_map(Action::Move),
+        2 => (2u64..20).prop_map(Action::PrepareMove),
+        2 => Just(Action::StaleMove),
         1 => (index(), index(), index()).prop_map(|(t, s, f)| Action::Unbind(t, s, f)),
         1 => index().prop_map(Action::Purge),
         1 => (index(), 0u64..30).prop_map(|(s, position)| Action::PurgeBefore(s, position)),

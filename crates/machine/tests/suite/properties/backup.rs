@@ -19,10 +19,10 @@ pub(crate) fn backup_and_restore(
 ) -> (Driver, Option<ContentHash>) {
     let mut target = Driver::with_limits(SHARD, limits(transitions_max));
     target.hello(1, 1);
-    let backup = source.machine.clone().into_backup().unwrap();
-    let mut steps = vec![(RestoreStep::Begin(backup.header), Bytes::new())];
+    let mut backup = source.machine.clone().into_backup().unwrap();
+    let mut steps = vec![(RestoreStep::Begin(backup.header.clone()), Bytes::new())];
     steps.extend(backup.rows.chunks(rows_max).map(rows));
-    for entry in backup.entries {
+    while let Some(entry) = backup.next_entry() {
         let (_, batch) = &source.log[usize::try_from(entry.index()).unwrap()];
         steps.extend(entry.extract(&batch.block).unwrap().chunks(rows_max).map(blocks));
     }
@@ -37,7 +37,7 @@ pub(crate) fn backup_and_restore(
         target.check();
         last_hash = Some(hash);
     }
-    assert_eq!(last_hash, Some(backup.hash));
+    assert_eq!(last_hash, Some(backup.finish()));
     assert_eq!(target.state().restored_hash(&TOKEN), last_hash);
     (target, last_hash)
 }

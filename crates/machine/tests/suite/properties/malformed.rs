@@ -6,9 +6,9 @@ use crate::properties::runner::{SUBJECTS, TOPICS};
 use proptest::prelude::*;
 use quorate_machine::{
     Batch, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity, ConsumerMode, Envelope,
-    KeyHash, Match, MergeSource, MergedBlock, MessageOptions, Op, Origin, Publish, PublishRun, Publishes,
-    RetainedRun, RunLocation, RunRef, SeekTo, SessionOp, Settlement, ShardOp, Start, SubscriptionSetting,
-    SystemOp, TopicConfig,
+    KeyHash, Match, MessageOptions, MovedBlock, MovedFragments, Op, Origin, Publish, PublishRun, Publishes,
+    RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp, Settlement, ShardOp, Start,
+    SubscriptionSetting, SystemOp, TopicConfig,
 };
 use quorate_types::{
     BootId, ConsumerId, Millis, NodeId, SessionId, ShardPlace, Shards, Subject, SubscriptionId, TopicId,
@@ -155,23 +155,24 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                 let unsettled = [RunLocation::Queued(first), RunLocation::Dead(index)]
                     .map(|location| RunRef { subscription, location })
                     .to_vec();
-                Op::Shard(ShardOp::Compact {
-                    blocks: vec![CompactedBlock {
-                        topic: TopicId::new(topic),
-                        first,
-                        index,
-                        runs,
-                        unsettled,
-                    }],
-                })
+                Op::Shard(ShardOp::Rewrite(vec![Rewrite::Compact(CompactedBlock {
+                    topic: TopicId::new(topic),
+                    first,
+                    index,
+                    runs,
+                    unsettled,
+                })]))
             }),
         (number(), number(), prop::collection::vec((number(), 0u32..9), 0..4), 0u32..60).prop_map(
-            |(topic, first, parts, fragment_bytes)| {
-                let parts = parts.into_iter().map(|(index, count)| MergeSource { index, count }).collect();
-                let topic = TopicId::new(topic);
-                Op::Shard(ShardOp::MergeBlocks {
-                    blocks: vec![MergedBlock { topic, first, parts, fragment_bytes }],
-                })
+            |(topic, index, blocks, bytes)| {
+                let block = |(first, count)| MovedBlock { topic: TopicId::new(topic), first, count };
+                let blocks = blocks.into_iter().map(block).collect();
+                Op::Shard(ShardOp::Rewrite(vec![Rewrite::Move(MovedFragments {
+                    index,
+                    from: 0,
+                    bytes,
+                    blocks,
+                })]))
             }
         ),
         number().prop_map(|s| Op::Session(SessionOp::ExpireNode { session: SessionId::new(s) })),

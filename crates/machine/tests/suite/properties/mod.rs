@@ -107,7 +107,7 @@ proptest! {
         let cut = cut % runner.driver.log.len();
         let mut prefix = new_machine(&scenario);
         replay(&mut prefix, &runner.driver.log[..cut]);
-        let mut loaded = Machine::load(SHARD, prefix.image()).unwrap();
+        let mut loaded = Machine::load_own(SHARD, prefix.image()).unwrap();
         prop_assert_eq!(loaded.image(), prefix.image());
         prop_assert_eq!(loaded.next_due(), prefix.next_due());
         prop_assert_eq!(loaded.live_blocks(), prefix.live_blocks());
@@ -125,7 +125,7 @@ proptest! {
     ) {
         let runner = run_scenario(&scenario);
         let (mut restored, hash) = backup::backup_and_restore(&runner.driver, rows_max, transitions_max);
-        prop_assert_eq!(restored.machine.clone().into_backup().map(|copy| copy.hash), hash);
+        prop_assert_eq!(restored.machine.clone().into_backup().map(|mut copy| copy.finish()), hash);
         let unsettled = |driver: &Driver| -> Vec<_> {
             let of = |s: &quorate_machine::SubscriptionView| {
                 let counters = s.counters;

@@ -38,6 +38,8 @@ pub(crate) fn limits(transitions_max: u32) -> Limits {
         producers_max: 2,
         message_ids_max: 4,
         keys_max: 4,
+        key_window_runs_max: 2,
+        page_records_max: 4,
         ..Limits::default()
     }
 }
@@ -137,8 +139,8 @@ pub(crate) struct ScenarioRunner {
     last_scan: Option<Op>,
     /// The compaction that the leader prepared last.
     prepared_compaction: Option<Step>,
-    /// The merge that the leader prepared last.
-    prepared_merge: Option<Step>,
+    /// The move that the leader prepared last.
+    prepared_move: Option<Step>,
 }
 
 impl ScenarioRunner {
@@ -153,7 +155,7 @@ impl ScenarioRunner {
             producers: Vec::new(),
             last_scan: None,
             prepared_compaction: None,
-            prepared_merge: None,
+            prepared_move: None,
         };
         let start = [
             Action::Hello(1),
@@ -296,12 +298,12 @@ impl ScenarioRunner {
                 return None;
             }
             Action::StaleCompact => return self.prepared_compaction.clone(),
-            Action::Merge(parts_min) => return common::merge_proposal(&self.driver, *parts_min),
-            Action::PrepareMerge(parts_min) => {
-                self.prepared_merge = common::merge_proposal(&self.driver, *parts_min);
+            Action::Move(blocks_max) => return common::move_proposal(&self.driver, *blocks_max),
+            Action::PrepareMove(blocks_max) => {
+                self.prepared_move = common::move_proposal(&self.driver, *blocks_max);
                 return None;
             }
-            Action::StaleMerge => return self.prepared_merge.clone(),
+            Action::StaleMove => return self.prepared_move.clone(),
             Action::StaleScan => return lead(self.last_scan.clone()?),
             Action::ExpireNode(pick) => {
                 return lead(Op::Session(SessionOp::ExpireNode { session: self.session(*pick)? }));

@@ -58,7 +58,8 @@ impl BlockReader {
         Ok(Some(copy_if_sparse(bodies, block.len())))
     }
 
-    async fn block(&mut self, index: u64) -> Result<Option<Bytes>, Refusal> {
+    /// Returns the payloads of a log entry, or `None` if they were deleted.
+    pub(crate) async fn block(&mut self, index: u64) -> Result<Option<Bytes>, Refusal> {
         if let Some((last_index, block)) = &self.last_block
             && *last_index == index
         {

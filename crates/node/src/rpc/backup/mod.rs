@@ -13,7 +13,7 @@ use crate::rpc::Responses;
 use crate::rpc::backup::parts::{entries_parts, header_part, rows_parts, trailer_part};
 use futures::stream::try_unfold;
 use quorate_consensus::{FrozenState, Group};
-use quorate_machine::{SourceEntry, entry};
+use quorate_machine::{ShardBackup, entry};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::v1::{self, backup_part::Part};
 use std::collections::VecDeque;
@@ -36,19 +36,18 @@ pub(super) async fn export(
     }
     let frozen = local_group.group.freeze().await.map_err(storage_failed)?;
     let machine = frozen.machine().map_err(storage_failed)?;
-    let shard_backup = machine.into_backup().ok_or_else(|| {
+    let mut shard_backup = machine.into_backup().ok_or_else(|| {
         Refusal::new(Reason::NotReady, "the shard is not open yet, or is being restored: try again")
     })?;
-    tracing::info!(group = %location.group, at = %shard_backup.log_id, content = %shard_backup.hash, "started a backup");
+    tracing::info!(group = %location.group, at = %shard_backup.log_id,  "started a backup");
+
+    let rows = rows_parts(std::mem::take(&mut shard_backup.rows));
     let backup = BackupStream {
         gateway: gateway.clone(),
         group: local_group.group,
         _frozen: frozen,
-        parts: once(header_part(&shard_backup)).chain(rows_parts(shard_backup.rows)).collect(),
-        entries: shard_backup.entries.into(),
-        trailing_parts: rows_parts(shard_backup.trailing_rows)
-            .chain([trailer_part(shard_backup.hash)])
-            .collect(),
+        parts: once(header_part(&shard_backup)).chain(rows).collect(),
+        source: Some(shard_backup),
     };
     Ok(Box::pin(try_unfold(backup, |mut backup| async move {
         let part = backup.next().await.map_err(|refusal| backup.gateway.status(&refusal))?;
@@ -64,10 +63,8 @@ struct BackupStream {
     _frozen: FrozenState,
     /// The parts that are ready to be sent.
     parts: VecDeque<Part>,
-    /// The log entries whose payloads have not been read yet.
-    entries: VecDeque<SourceEntry>,
-    /// The parts that are sent after the entries.
-    trailing_parts: VecDeque<Part>,
+    /// Provides the remaining entries and the rows after them. `None` once all of them are in `parts`.
+    source: Option<ShardBackup>,
 }
 
 impl BackupStream {
@@ -77,19 +74,26 @@ impl BackupStream {
             let text = "the node is stopping: restart the backup on another node";
             return Err(Refusal::new(Reason::Unavailable, text));
         }
-        if self.parts.is_empty() && !self.entries.is_empty() {
+
+        if self.parts.is_empty() {
             self.parts = self.read_entries().await?;
         }
-        Ok(self.parts.pop_front().or_else(|| self.trailing_parts.pop_front()))
+        if let Some(mut source) = self.source.take_if(|_| self.parts.is_empty()) {
+            let trailer = trailer_part(source.finish());
+            self.parts = rows_parts(source.trailing_rows).chain([trailer]).collect();
+        }
+
+        Ok(self.parts.pop_front())
     }
 
+    /// Reads the next few entries. Returns no part if none is left.
     async fn read_entries(&mut self) -> Result<VecDeque<Part>, Refusal> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for _ in 0..BATCH_ENTRIES_MAX {
             if bytes >= BATCH_BYTES {
                 break;
             }
-            let Some(source) = self.entries.pop_front() else { break };
+            let Some(source) = self.source.as_mut().and_then(ShardBackup::next_entry) else { break };
             let index = source.index();
             let read = self.group.entry(index).await.map_err(storage_failed)?;
             // The replica installed a snapshot since the backup began, or the backup took longer than the payloads are

@@ -74,7 +74,7 @@ fn split_into_parts<T>(items: Vec<T>, size: impl Fn(&T) -> (usize, usize)) -> Ve
 }
 
 fn rows_to_proto(rows: Vec<EncodedRow>) -> Vec<v1::BackupRow> {
-    rows.into_iter().map(|row| v1::BackupRow { key: row.key.into(), value: row.value.into() }).collect()
+    rows.into_iter().map(|row| v1::BackupRow { key: row.key.into(), value: row.value }).collect()
 }
 
 /// Converts a part to its restore step and the payloads for the log entry's block.
@@ -117,7 +117,7 @@ fn parse_header(head: &v1::BackupHeader) -> Result<ShardHeader, Refusal> {
 }
 
 fn parse_rows(rows: Vec<v1::BackupRow>) -> Vec<EncodedRow> {
-    rows.into_iter().map(|row| EncodedRow { key: row.key.into(), value: row.value.into() }).collect()
+    rows.into_iter().map(|row| EncodedRow { key: row.key.into(), value: row.value }).collect()
 }
 
 /// Parses the token that identifies a restore.
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn parts_round_trip_to_restore_steps() {
-        let row = |n: u8, bytes: usize| EncodedRow { key: vec![n; 9], value: vec![n; bytes] };
+        let row = |n: u8, bytes: usize| EncodedRow { key: vec![n; 9], value: vec![n; bytes].into() };
         let rows: Vec<EncodedRow> = (0..9).map(|n| row(n, PART_BYTES / 4)).collect();
         let parts: Vec<Part> = rows_parts(rows.clone()).collect();
         assert!(parts.len() > 2);
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn rows_per_part_are_limited() {
-        let rows = vec![EncodedRow { key: vec![1], value: vec![2] }; 2 * PART_ROWS + 1];
+        let rows = vec![EncodedRow { key: vec![1], value: vec![2].into() }; 2 * PART_ROWS + 1];
         assert_eq!(rows_parts(rows).count(), 3);
     }
 

@@ -96,11 +96,11 @@ pub(super) async fn read(
         reader: MessageReader::new(local_group.delivery.replica()).for_client(admission),
         gateway: gateway.clone(),
         topic: view.id,
-        compacted: view.config.compacted.then(|| CompactedTopic {
-            local_group,
-            removed: removed(&view),
-            name: view.name.clone(),
-        }),
+        compacted: view
+            .config
+            .compacted
+            .then(|| CompactedTopic { removed: removed(&view), name: view.name.clone() }),
+        local_group,
         end: view.next_offset,
         remaining: if request.limit == 0 { u64::MAX } else { request.limit },
         key: request.key.clone(),
@@ -138,6 +138,7 @@ fn start(local_group: &LocalGroup, topic: &TopicView, from: Option<From>) -> Res
 struct ReadCursor {
     reader: MessageReader,
     gateway: Gateway,
+    local_group: LocalGroup,
     topic: TopicId,
     /// The next offset to scan.
     next: u64,
@@ -155,7 +156,6 @@ struct ReadCursor {
 
 /// Lets a read of a compacted topic detect that messages were removed.
 struct CompactedTopic {
-    local_group: LocalGroup,
     name: TopicName,
     /// The number of removed messages when [`ReadCursor::end`] was set.
     removed: u64,
@@ -171,10 +171,21 @@ impl ReadCursor {
     /// replaced by one beyond the old end, and the read would then miss that key entirely.
     fn include_replacements(&mut self) {
         let Some(compacted) = &mut self.compacted else { return };
-        let view = compacted.local_group.group.read(|machine| machine.shard()?.topic(&compacted.name));
+        let view = self.local_group.group.read(|machine| machine.shard()?.topic(&compacted.name));
         if let Some(view) = view.filter(|view| view.id == self.topic && removed(view) != compacted.removed) {
             (self.end, compacted.removed) = (view.next_offset, removed(&view));
         }
+    }
+
+    /// Removes the cancelled messages from the runs of a scan that has ended at `end`.
+    fn without_cancelled(&self, runs: Vec<MessageRun>, end: u64) -> Vec<MessageRun> {
+        let find = |shard: &Shard| shard.cancelled_offsets(self.topic, self.next..end);
+        let cancelled = self.local_group.group.read(|machine| machine.shard().map(find)).unwrap_or_default();
+        if cancelled.is_empty() {
+            return runs;
+        }
+
+        runs.into_iter().flat_map(|run| filter_run(run, |offset, _| !cancelled.contains(&offset))).collect()
     }
 
     /// Returns the next response, or `None` when the read is complete.
@@ -191,6 +202,7 @@ impl ReadCursor {
             let mut scan = self.reader.read(self.topic, self.next, count, RESPONSE_BYTES_MAX).await?;
             self.reader.release();
             self.include_replacements();
+            scan.runs = self.without_cancelled(scan.runs, scan.end);
             self.next = scan.end;
             if scan.runs.is_empty() {
                 self.window = self.window.saturating_mul(2).min(WINDOW_MAX);
@@ -236,12 +248,17 @@ impl ReadCursor {
 
 /// Splits a run into the sub-runs whose messages have this key.
 fn filter_by_key(message_run: MessageRun, key: &[u8]) -> Vec<MessageRun> {
+    // Parsing cannot fail: messages are validated when they are published.
+    filter_run(message_run, |_, message| MessageView::parse(message).is_ok_and(|view| view.key == key))
+}
+
+/// Splits a run into the sub-runs whose messages are wanted. `is_wanted` gets the offset and the encoded message.
+fn filter_run(message_run: MessageRun, is_wanted: impl Fn(u64, &Bytes) -> bool) -> Vec<MessageRun> {
     let mut parts: Vec<MessageRun> = Vec::new();
     let MessageRun { run, provenance, .. } = message_run;
     let v1::Run { topic, first_offset, timestamp_ms, messages } = run;
     for (offset, message) in (first_offset..).zip(messages) {
-        // Parsing cannot fail: messages are validated when they are published.
-        if MessageView::parse(&message).ok().is_none_or(|view| view.key != key) {
+        if !is_wanted(offset, &message) {
             continue;
         }
         let bytes = message.len();

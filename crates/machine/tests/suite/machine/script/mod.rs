@@ -40,8 +40,8 @@
 //! | `compact` | propose the prepared compaction, or else a new one if any block is worth compacting |
 //! | `prepare-compaction` | no entry: prepare a compaction for a later `compact` |
 //! | `prepare-sparse-compaction` | no entry: prepare a compaction of entries with few unsettled messages for a later `compact` |
-//! | `merge` | propose the prepared merge, or else a new one if there are small consecutive blocks |
-//! | `prepare-merge` | no entry: prepare a merge for a later `merge` |
+//! | `move` | propose the prepared move, or else a new one if there are small consecutive blocks |
+//! | `prepare-move` | no entry: prepare a move for a later `move` |
 //! | `reload` | no entry: reload the state machine from its rows |
 //! | `show` | no entry: print the state |
 //! | `peek S [from=N] [limit=N] [ready] [leased] [delayed] [dead]` | no entry: print the messages of a subscription |
@@ -70,7 +70,7 @@ use std::time::Duration;
 pub(crate) struct Script {
     driver: Driver,
     last: Vec<Step>,
-    /// A compaction or merge that the leader has prepared but not yet proposed.
+    /// A compaction or move that the leader has prepared but not yet proposed.
     prepared: Option<Step>,
 }
 
@@ -115,14 +115,16 @@ impl Script {
                 Some(step) => self.last = vec![step],
                 None => return vec!["nothing to compact".to_owned()],
             },
-            ["prepare-merge"] => {
-                self.prepared = common::merge_proposal(&self.driver, 2);
+            ["prepare-move"] => {
+                self.prepared = common::move_proposal(&self.driver, u64::MAX);
                 return Vec::new();
             }
-            ["merge"] => match self.prepared.take().or_else(|| common::merge_proposal(&self.driver, 2)) {
-                Some(step) => self.last = vec![step],
-                None => return vec!["nothing to merge".to_owned()],
-            },
+            ["move"] => {
+                match self.prepared.take().or_else(|| common::move_proposal(&self.driver, u64::MAX)) {
+                    Some(step) => self.last = vec![step],
+                    None => return vec!["nothing to move".to_owned()],
+                }
+            }
             _ => {
                 if let Some(refused) = self.refuse_early_cancel(&words) {
                     return vec![refused];

@@ -1,0 +1,122 @@
+//! The list of commands, and the option `--output`. Each command declares its own arguments next to its code.
+
+use crate::commands::{
+    backup, bench, cluster, completion, connection, consume, dead_letters, dev, export, health, import,
+    move_messages, namespace, producer, profile, prove, publish, quota, read, request, restore, role, serve,
+    subscription, token, top, topic, user,
+};
+use crate::output::COMMON_OPTIONS;
+use crate::output::Format;
+use clap::{Parser, Subcommand};
+
+/// A clustered, durable publish/subscribe broker.
+#[derive(Debug, Parser)]
+#[command(name = "quorate", version, max_term_width = 110)]
+pub(crate) struct Cli {
+    /// Output format.
+    #[arg(short, long, global = true, value_enum, default_value_t = Format::Text, env = "QUORATE_OUTPUT")]
+    #[arg(value_name = "FORMAT", help_heading = COMMON_OPTIONS)]
+    pub(crate) output: Format,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+// A new command also needs a line in the overview in `help`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Run one node.
+    Serve(Box<serve::ServeArgs>),
+    /// Check whether a node is healthy, for containers and scripts.
+    Health(health::HealthArgs),
+    /// Run a three-node cluster on this machine, for development.
+    Dev(dev::DevArgs),
+    /// List the saved connection settings that --profile selects.
+    #[command(subcommand)]
+    Profile(profile::ProfileCommand),
+    /// Print a tab completion script for a shell.
+    Completion(completion::CompletionArgs),
+    /// Describe the common options and the exit statuses.
+    Options,
+    /// Create, list, describe, configure and delete topics.
+    #[command(subcommand)]
+    Topic(topic::TopicCommand),
+    /// Create, list, describe, bind, pause, purge and delete subscriptions.
+    #[command(subcommand)]
+    Subscription(subscription::SubscriptionCommand),
+    /// Create, list and delete namespaces.
+    #[command(subcommand)]
+    Namespace(namespace::NamespaceCommand),
+    /// Limit the publish rate and streams of namespaces and users.
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
+    /// List, show and delete producers.
+    #[command(subcommand)]
+    Producer(producer::ProducerCommand),
+    /// List and close client connections.
+    #[command(subcommand)]
+    Connection(connection::ConnectionCommand),
+    /// Create, change, list and delete users.
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Create, list, show and delete roles, which grant permissions to users.
+    #[command(subcommand)]
+    Role(role::RoleCommand),
+    /// Create signing keys and tokens.
+    #[command(subcommand)]
+    Token(token::TokenCommand),
+    /// Publish a message, the lines of standard input, or a file.
+    Publish(publish::PublishArgs),
+    /// Publish a message and print the consumer's reply.
+    Request(request::RequestArgs),
+    /// Print and ack the messages of a subscription.
+    Consume(consume::ConsumeArgs),
+    /// Move messages from a subscription to a topic, exactly once.
+    Move(move_messages::MoveArgs),
+    /// Deliver the dead letters of a subscription again.
+    Redrive(dead_letters::RedriveArgs),
+    /// Delete the dead letters of a subscription.
+    Discard(dead_letters::DiscardArgs),
+    /// Print the retained messages of a topic without consuming them.
+    Read(read::ReadArgs),
+    /// Show the cluster's status, and add, drain or remove nodes.
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
+    /// Save namespaces to a file while they are in use.
+    Backup(backup::BackupArgs),
+    /// Restore namespaces from a backup.
+    Restore(restore::RestoreArgs),
+    /// Write the messages of a topic or subscription as JSON lines.
+    Export(export::ExportArgs),
+    /// Publish JSON lines, each exactly once.
+    Import(import::ImportArgs),
+    /// Watch the rates of nodes, groups, topics and subscriptions.
+    Top(top::TopArgs),
+    /// Measure throughput and latency.
+    Bench(bench::BenchArgs),
+    /// Kill nodes under load and check that no message is lost.
+    Prove(prove::ProveArgs),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::CommandFactory;
+
+    #[test]
+    fn command_tree_is_consistent() {
+        crate::app::help::command().debug_assert();
+    }
+
+    #[test]
+    fn every_command_and_argument_has_help() {
+        fn check(command: &clap::Command, path: &str) {
+            let path = format!("{path} {}", command.get_name());
+            assert!(command.get_about().is_some(), "{path} has no help text");
+            for argument in command.get_arguments().filter(|a| !a.is_hide_set()) {
+                assert!(argument.get_help().is_some(), "{path}: {} has no help text", argument.get_id());
+            }
+            command.get_subcommands().for_each(|c| check(c, &path));
+        }
+        check(&Cli::command(), "");
+    }
+}

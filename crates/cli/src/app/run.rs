@@ -1,0 +1,92 @@
+//! The entry point: parses the command line, dispatches to the command and turns its result into an exit status.
+
+use crate::app::args::{Cli, Command};
+use crate::app::environment::warn_about_unknown_variables;
+use crate::app::help;
+use crate::app::not_found;
+use crate::app::parse::{Invocation, parse};
+use crate::commands;
+use crate::commands::profile::ProfileCommand;
+use crate::output::Output;
+use crate::output::failure::{Exit, Failure};
+use crate::process::runtime::block_on;
+use clap::CommandFactory;
+use std::pin::Pin;
+use std::process::ExitCode;
+
+/// Parses the command line, runs the command and returns its exit status.
+pub fn main() -> ExitCode {
+    let (cli, invocation) = match parse(std::env::args_os().collect()) {
+        Ok(parsed) => parsed,
+        Err(exit) => return exit.into(),
+    };
+    let output = Output::new(cli.output);
+    match run(cli, &invocation, output) {
+        Ok(()) => Exit::Success.into(),
+        Err(failure) => output.failure(&failure).into(),
+    }
+}
+
+fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure> {
+    // Returns the connection options of a command such as `topic`, whose subcommands get them from
+    // `ClientArgs::add_to`. For those commands, `invocation.client` is always set.
+    let client = || invocation.client.clone().ok_or(Failure::Usage("no node was given".to_owned()));
+    let work: Pin<Box<dyn Future<Output = Result<(), Failure>>>> = match cli.command {
+        // `serve` builds its own runtime, with the configured number of threads.
+        Command::Serve(args) => {
+            warn_about_unknown_variables(output);
+            return commands::serve::run(*args, output);
+        }
+        Command::Token(args) => return commands::token::run(args, output),
+        Command::Profile(ProfileCommand::List) => return commands::profile::list(output),
+        Command::Completion(args) => return commands::completion::run(&args, Cli::command(), output),
+        Command::Options => return output.text(help::common_options()),
+        Command::Health(args) => Box::pin(commands::health::run(args, output)),
+        Command::Dev(args) => Box::pin(commands::dev::run(args, output)),
+        Command::Topic(args) => Box::pin(commands::topic::run(args, client()?, output)),
+        Command::Subscription(args) => Box::pin(commands::subscription::run(args, client()?, output)),
+        Command::Top(args) => Box::pin(commands::top::run(args, output)),
+        Command::Namespace(args) => Box::pin(commands::namespace::run(args, client()?, output)),
+        Command::Quota(args) => Box::pin(commands::quota::run(args, client()?, output)),
+        Command::Producer(args) => Box::pin(commands::producer::run(args, client()?, output)),
+        Command::Connection(args) => Box::pin(commands::connection::run(args, client()?, output)),
+        Command::User(args) => Box::pin(commands::user::run(args, client()?, output)),
+        Command::Role(args) => Box::pin(commands::role::run(args, client()?, output)),
+        Command::Publish(args) => Box::pin(commands::publish::run(args, output)),
+        Command::Request(args) => Box::pin(commands::request::run(args, output)),
+        Command::Consume(args) => Box::pin(commands::consume::run(args, output)),
+        Command::Redrive(args) => Box::pin(commands::dead_letters::redrive(args, output)),
+        Command::Discard(args) => Box::pin(commands::dead_letters::discard(args, output)),
+        Command::Move(args) => Box::pin(commands::move_messages::run(args, output)),
+        Command::Read(args) => Box::pin(commands::read::run(args, output)),
+        Command::Cluster(args) => Box::pin(commands::cluster::run(args, output)),
+        Command::Backup(args) => Box::pin(commands::backup::run(args, output)),
+        Command::Restore(args) => Box::pin(commands::restore::run(args, output)),
+        Command::Export(args) => Box::pin(commands::export::run(args, output)),
+        Command::Import(args) => Box::pin(commands::import::run(args, output)),
+        Command::Bench(args) => Box::pin(commands::bench::run(args, output)),
+        Command::Prove(args) => Box::pin(commands::prove::run(args, output)),
+    };
+    block_on(None, async {
+        match work.await {
+            Ok(()) => Ok(()),
+            Err(failure) => Err(not_found::explain(failure, invocation).await),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::num::NonZeroUsize;
+    use tokio::runtime::Handle;
+
+    #[test]
+    fn runtime_has_the_requested_number_of_threads() {
+        let ran = block_on(NonZeroUsize::new(3), async {
+            assert_eq!(Handle::current().metrics().num_workers(), 3);
+            Ok(())
+        });
+        assert!(ran.is_ok());
+    }
+}

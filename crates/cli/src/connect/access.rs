@@ -1,0 +1,105 @@
+//! The options for TLS and login. Secrets are read from files, because every user of a machine can see a process's arguments.
+
+use crate::output::COMMON_OPTIONS;
+use crate::output::failure::Failure;
+use crate::process::secrets;
+use clap::Args;
+use quorate_client::{ClientFiles, ClientOptions, ClientTls, Credentials, CredentialsError, KeyFiles};
+use std::path::PathBuf;
+
+/// The certificates and credentials of a command.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct AccessArgs {
+    /// Use saved connection settings; see `quorate profile --help`.
+    // `parse` replaces the profile by the options that it stands for.
+    #[arg(id = "access.profile", long = "profile", value_name = "NAME", env = "QUORATE_PROFILE")]
+    #[arg(help_heading = COMMON_OPTIONS)]
+    profile: Option<String>,
+    /// Connect with TLS and trust these certificate authorities (PEM).
+    #[arg(id = "access.ca", long = "ca", value_name = "PATH", env = "QUORATE_CA")]
+    #[arg(help_heading = COMMON_OPTIONS)]
+    pub(crate) ca: Option<PathBuf>,
+    /// Client certificate (PEM).
+    #[arg(id = "access.cert", long = "cert", value_name = "PATH", env = "QUORATE_CERT")]
+    #[arg(help_heading = COMMON_OPTIONS, requires_all = ["access.ca", "access.cert_key"])]
+    pub(crate) cert: Option<PathBuf>,
+    /// Private key of the client certificate (PEM).
+    #[arg(id = "access.cert_key", long = "cert-key", value_name = "PATH")]
+    #[arg(env = "QUORATE_CERT_KEY", help_heading = COMMON_OPTIONS, requires = "access.cert")]
+    pub(crate) cert_key: Option<PathBuf>,
+    /// Log in as this user, with the password from --password-file.
+    #[arg(id = "access.user", long = "user", value_name = "NAME")]
+    #[arg(env = "QUORATE_USER", help_heading = COMMON_OPTIONS, requires = "access.password_file")]
+    pub(crate) user: Option<String>,
+    /// File that contains the password of --user.
+    #[arg(id = "access.password_file", long = "password-file", value_name = "PATH")]
+    #[arg(env = "QUORATE_PASSWORD_FILE", help_heading = COMMON_OPTIONS, requires = "access.user")]
+    pub(crate) password_file: Option<PathBuf>,
+    /// Log in with the token in this file.
+    #[arg(id = "access.token_file", long = "token-file", value_name = "PATH")]
+    #[arg(env = "QUORATE_TOKEN_FILE", help_heading = COMMON_OPTIONS, conflicts_with = "access.user")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Allow sending passwords and tokens to other machines without TLS.
+    #[arg(id = "access.insecure", long = "insecure", env = "QUORATE_INSECURE")]
+    #[arg(help_heading = COMMON_OPTIONS, value_parser = clap::builder::BoolishValueParser::new())]
+    pub(crate) insecure: bool,
+}
+
+impl AccessArgs {
+    /// Returns client options with these certificates and credentials.
+    pub(crate) fn options(&self) -> Result<ClientOptions, Failure> {
+        let mut options = ClientOptions { insecure: self.insecure, ..ClientOptions::default() };
+        if let Some(ca) = &self.ca {
+            let identity =
+                self.cert.clone().zip(self.cert_key.clone()).map(|(cert, key)| KeyFiles { cert, key });
+            options.tls = Some(ClientTls::new(ClientFiles { ca: ca.clone(), identity })?);
+        }
+        let invalid = |error: CredentialsError| Failure::Usage(error.to_string());
+        if let (Some(user), Some(file)) = (&self.user, &self.password_file) {
+            let password = secrets::from_file(file)?;
+            options.credentials = Some(Credentials::password(user, &password).map_err(invalid)?);
+        } else if let Some(file) = &self.token_file {
+            options.credentials = Some(Credentials::token(&secrets::from_file(file)?).map_err(invalid)?);
+        }
+        Ok(options)
+    }
+
+    /// Returns the same options as arguments for a child process.
+    fn arguments(&self) -> Vec<String> {
+        let paths = [
+            ("ca", &self.ca),
+            ("cert", &self.cert),
+            ("cert-key", &self.cert_key),
+            ("password-file", &self.password_file),
+            ("token-file", &self.token_file),
+        ];
+        let paths = paths
+            .into_iter()
+            .filter_map(|(name, path)| Some(format!("--{name}={}", path.as_ref()?.display())));
+        let user = self.user.iter().map(|user| format!("--user={user}"));
+        paths.chain(user).chain(self.insecure.then(|| "--insecure".to_owned())).collect()
+    }
+}
+
+/// The addresses of a cluster, and the TLS settings and credentials for connecting to it.
+#[derive(Clone, Debug)]
+pub(crate) struct ClusterTarget {
+    /// Client addresses of the nodes.
+    pub(crate) nodes: Vec<String>,
+    /// Options for clients in this process.
+    pub(crate) options: ClientOptions,
+    /// The same options as arguments for child processes.
+    pub(crate) arguments: Vec<String>,
+}
+
+impl ClusterTarget {
+    /// Creates a target that uses the certificates and credentials in `access`.
+    pub(crate) fn new(nodes: Vec<String>, access: &AccessArgs) -> Result<Self, Failure> {
+        Ok(Self { nodes, options: access.options()?, arguments: access.arguments() })
+    }
+
+    /// Creates a target for a local cluster without TLS or authentication.
+    pub(crate) fn without_auth(nodes: Vec<String>) -> Self {
+        Self { nodes, options: ClientOptions::default(), arguments: Vec::new() }
+    }
+}

@@ -1,0 +1,10 @@
+//! What a command needs from the operating system: a runtime, signals, files, secrets and child processes.
+
+pub(crate) mod input;
+pub(crate) mod logging;
+pub(crate) mod partial_file;
+pub(crate) mod random;
+pub(crate) mod runtime;
+pub(crate) mod secrets;
+pub(crate) mod signals;
+pub(crate) mod temp_cluster;

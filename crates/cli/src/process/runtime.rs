@@ -1,0 +1,20 @@
+//! Starts the asynchronous runtime of a command.
+
+use crate::output::failure::Failure;
+use std::num::NonZeroUsize;
+
+/// Runs `work` on a new runtime with `threads` worker threads, by default one per core.
+pub(crate) fn block_on(
+    threads: Option<NonZeroUsize>,
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if let Some(threads) = threads {
+        builder.worker_threads(threads.get());
+    }
+    let runtime = builder.enable_all().build().map_err(|source| Failure::Runtime { source })?;
+    let result = runtime.block_on(work);
+    // Do not wait for blocking tasks: a pending read of standard input would delay the exit.
+    runtime.shutdown_background();
+    result
+}

@@ -1,0 +1,107 @@
+//! No command loses messages in silence: it keeps them, asks for `--yes`, or fails.
+
+use crate::dev::Dev;
+use crate::stderr;
+use std::thread::sleep;
+use std::time::Duration;
+
+/// Longer than the time to live that the tests use.
+const AFTER_EXPIRY: Duration = Duration::from_millis(2_100);
+
+/// Starts a node, and runs the commands.
+fn prepare(commands: &[&str]) -> Dev {
+    let dev = Dev::start(&["--nodes=1"]);
+    for command in commands {
+        dev.run(command);
+    }
+    dev
+}
+
+#[track_caller]
+fn assert_refused(dev: &Dev, command: &str, expected: &str) {
+    let output = dev.command(command).output().unwrap();
+    assert!(!output.status.success() && stderr(&output).contains(expected), "{command}: {}", stderr(&output));
+}
+
+#[test]
+fn seek_after_a_change_of_the_filter_keeps_redriven_messages_and_asks_about_the_others() {
+    let dev = prepare(&[
+        "subscription create s t old",
+        "publish t failed --subject old",
+        "consume s --reject --count 1",
+        "redrive s",
+        "publish t waiting --subject old",
+        "subscription configure s --topic t --filter new",
+    ]);
+
+    assert_refused(&dev, "subscription seek s earliest", "1 unsettled message");
+    dev.run("subscription seek s earliest --yes");
+    assert!(dev.run("subscription peek s --state dead").contains("failed"));
+    assert_refused(&dev, "discard s", "1 dead letter");
+}
+
+#[test]
+fn seek_asks_before_its_replay_overflows_the_backlog() {
+    let dev = prepare(&[
+        "topic create t --retention-age 1d",
+        "subscription create s t --backlog-messages-max 1 --when-full drop-oldest",
+        "publish t failed",
+        "consume s --reject --count 1",
+        "publish t done",
+        "consume s --count 1",
+    ]);
+
+    assert_refused(&dev, "subscription seek s earliest", "--yes");
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the node runs on the real clock")]
+fn time_to_live_follows_the_original_in_a_replay_and_an_export() {
+    let dev = prepare(&[
+        "topic create t --ttl 2s",
+        "subscription create s t",
+        "publish t failed",
+        "consume s --reject --count 1",
+        "subscription create other u",
+        "publish u waiting",
+        "topic configure u --ttl 2s",
+    ]);
+    assert!(dev.run("export t").contains(r#""ttl_ms":2000"#));
+    sleep(AFTER_EXPIRY);
+
+    // The first seek replays a dead letter, and the second a redriven message.
+    for _ in 0..2 {
+        dev.run("subscription seek s earliest");
+        let exported = dev.run("export --subscription s");
+        assert!(exported.contains("failed") && !exported.contains("ttl_ms"), "{exported}");
+    }
+    assert_refused(&dev, "subscription seek other earliest", "1 unsettled message");
+}
+
+#[test]
+fn cancelled_message_is_not_exported_and_takes_no_key_with_it() {
+    let dev = prepare(&[
+        "topic create t --retention-age 1d",
+        "subscription create s t",
+        "publish t cancelled --delay 1h",
+        "publish t kept",
+        "topic cancel t 0",
+        "topic create prices --compact",
+        "subscription create cache prices",
+        "publish prices 20 --key book --delay 1h",
+    ]);
+
+    let exported = dev.run("export t");
+    assert!(exported.contains("kept") && !exported.contains("cancelled"), "{exported}");
+    assert_refused(&dev, "topic cancel prices 0", "compacted");
+}
+
+#[test]
+fn message_that_no_header_filter_matches_is_not_reported_as_stored() {
+    let dev = prepare(&["topic create t", "subscription create s", "subscription bind s t --header a=1"]);
+    let lines = crate::write_file(dev.dir(), "lines", "{\"payload\":\"x\"}\n");
+
+    assert_refused(&dev, "publish t x", "UNROUTABLE");
+    assert_refused(&dev, &format!("import t --producer p --file {lines}"), "UNROUTABLE");
+    dev.run("publish t x --header a=1");
+}

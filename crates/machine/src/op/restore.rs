@@ -1,0 +1,143 @@
+//! The arguments and the progress of a restore. A *block* is consecutive messages of a topic in one log entry.
+
+pub use super::content_hash::ContentHash;
+
+use bytes::Bytes;
+use quorate_types::{Millis, NamespaceId, NamespaceName, ShardPlace};
+use serde::{Deserialize, Serialize};
+
+/// A random id that distinguishes one restore from all others.
+pub type RestoreToken = [u8; 16];
+
+/// One step of a restore on one shard. Answer: [`crate::Answer::Restored`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The restore that this step belongs to.
+    pub token: RestoreToken,
+    /// The number of the step on this shard, from 0. A step that was already applied is answered but not applied again.
+    /// A step that skips a number is refused.
+    pub number: u64,
+    /// The content of the step.
+    pub step: RestoreStep,
+}
+
+/// The content of one restore step.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreStep {
+    /// The first step, which starts the restore. The shard must be empty.
+    Begin(ShardHeader),
+    /// Loads rows of any kind except block rows.
+    Rows(Vec<EncodedRow>),
+    /// Loads block rows. The log entry's block contains their payloads, in the same order.
+    Blocks(Vec<RestoreEntry>),
+    /// The last step, which checks the rows and makes the shard operational.
+    End,
+}
+
+/// The data that a shard needs before it can load the rows of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardHeader {
+    /// The number of the source shard, and the shard count of its namespace. The restored shard must have the same.
+    pub place: ShardPlace,
+    /// The log time of the backup. The restored shard's log time is advanced to at least this value.
+    pub now: Millis,
+    /// The last topic id that was assigned.
+    pub last_topic: u64,
+    /// The last subscription id that was assigned.
+    pub last_subscription: u64,
+    /// The last binding number that was assigned.
+    pub last_binding: u64,
+    /// Number of producers in the backup.
+    pub producers: u64,
+}
+
+/// A row of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EncodedRow {
+    /// The encoded key.
+    pub key: Vec<u8>,
+    /// The encoded value.
+    pub value: Bytes,
+}
+
+/// Topic blocks that share one contiguous piece of payload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreEntry {
+    /// The rows of the blocks.
+    pub rows: Vec<EncodedRow>,
+    /// Length of the payload, in bytes.
+    pub fragment_bytes: u32,
+}
+
+/// The operations of the system group for a restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NamespaceRestore {
+    /// Creates a namespace that stays closed until its restore is complete. Does nothing if this restore has already
+    /// created it. Answer: [`crate::Answer::NamespaceCreated`].
+    ///
+    /// If another namespace has this name, the operation is refused unless `replaces` identifies that namespace, which
+    /// is then deleted first. The proposer must have closed its shards, as for a deletion.
+    Begin {
+        /// The name of the namespace.
+        namespace: NamespaceName,
+        /// The number of shards.
+        shards: u32,
+        /// The restore that creates the namespace.
+        token: RestoreToken,
+        /// The id of the existing, empty namespace to replace, and the revision at which its shards were closed.
+        replaces: Option<(NamespaceId, u64)>,
+    },
+    /// Opens the namespace after all of its shards have been restored.
+    Open {
+        /// The namespace to open.
+        id: NamespaceId,
+        /// The restore that created the namespace.
+        token: RestoreToken,
+    },
+    /// Aborts the restore and deletes the namespace with all of its data. If that is the `default` namespace, it is
+    /// created again, empty. Refused if the namespace has already been opened.
+    Abort {
+        /// The namespace that is being restored.
+        id: NamespaceId,
+    },
+}
+
+impl Restore {
+    /// Number of bytes of the entry's block that belong to this step.
+    pub(crate) fn fragment_bytes(&self) -> u64 {
+        self.entries().iter().map(|entry| u64::from(entry.fragment_bytes)).sum()
+    }
+
+    /// The approximate memory of the step, in bytes.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let rows: usize = self.rows().map(|row| size_of_val(row) + row.key.len() + row.value.len()).sum();
+        size_of::<Self>() + size_of_val(self.entries()) + rows
+    }
+
+    fn entries(&self) -> &[RestoreEntry] {
+        if let RestoreStep::Blocks(entries) = &self.step { entries } else { &[] }
+    }
+
+    /// All rows of the step, including the rows of its entries.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = &EncodedRow> {
+        let rows: &[EncodedRow] = if let RestoreStep::Rows(rows) = &self.step { rows } else { &[] };
+        rows.iter().chain(self.entries().iter().flat_map(|entry| &entry.rows))
+    }
+}
+
+/// The progress of a restore on one shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RestoreProgress {
+    pub(crate) token: RestoreToken,
+    /// The number of the next step.
+    pub(crate) next_step: u64,
+    /// The last session id before the restore. The restored producers receive the ids that follow it.
+    pub(crate) last_session_before: u64,
+    /// Number of producers that the backup's header declares.
+    pub(crate) producers: u64,
+    /// The hash of the rows that have been loaded so far.
+    pub(crate) hash: ContentHash,
+    pub(crate) is_complete: bool,
+    /// Whether a step had invalid or inconsistent rows. The only way forward is to delete the namespace.
+    pub(crate) is_failed: bool,
+}

@@ -1,0 +1,97 @@
+//! Moves the payloads of small log entries into one large entry.
+//!
+//! Every node keeps about 200 bytes of memory for each retained log entry, so a backlog of messages that were published
+//! one at a time would be expensive. The leader copies their fragments unchanged, and each block then points to the
+//! copy. Offsets, times, byte shares and origins stay the same, so every block can move.
+
+use crate::context::Context;
+use crate::op::{MovedBlock, MovedFragments};
+use crate::shard::entries::BY_MOVABLE;
+use crate::shard::{Shard, Topic};
+use crate::source_entry::SourceEntry;
+use quorate_types::simulation;
+
+impl Shard {
+    /// The oldest log entries from index `from` on that are worth moving, with their blocks. Stops once they reach
+    /// `bytes_max` or `blocks_max`, but returns at least two entries if there are two.
+    pub fn entries_to_move(&self, from: u64, bytes_max: u64, blocks_max: u64) -> Vec<SourceEntry> {
+        let mut indexes = Vec::new();
+        let mut bytes = 0;
+        let mut blocks = 0;
+
+        for (index, entry) in self.entries.ranked_in(BY_MOVABLE, from) {
+            if indexes.len() >= 2 && (bytes >= bytes_max || blocks >= blocks_max) {
+                break;
+            }
+            indexes.push(index);
+            bytes += u64::from(entry.bytes);
+            blocks += entry.blocks;
+        }
+
+        self.source_entries(&indexes)
+    }
+
+    /// Finds the blocks in these log entries, whose indexes must be ascending. Leaves out entries without blocks.
+    pub(crate) fn source_entries(&self, indexes: &[u64]) -> Vec<SourceEntry> {
+        let Some((first, last)) = indexes.first().zip(indexes.last()) else { return Vec::new() };
+        let mut entries: Vec<SourceEntry> = indexes.iter().map(|index| SourceEntry::new(*index)).collect();
+
+        for topic in self.topics.values() {
+            for (offset, block) in topic.blocks.candidates(*first..last.saturating_add(1)) {
+                if (*first..=*last).contains(&block.index)
+                    && let Ok(found) = indexes.binary_search(&block.index)
+                {
+                    entries[found].add(topic.id, offset, block.into_owned());
+                }
+            }
+        }
+
+        entries.retain(|entry| !entry.is_empty());
+        entries
+    }
+
+    /// Points blocks to the copy of their fragments, which starts at byte `position` of this entry's payloads.
+    pub(crate) fn move_blocks(&mut self, moved: &MovedFragments, position: u32, ctx: &mut Context) {
+        for block in &moved.blocks {
+            if !ctx.spend() {
+                return;
+            }
+            if let Some(topic) = self.topics.get_mut(&block.topic) {
+                topic.move_block(block, moved, position, ctx);
+            }
+        }
+    }
+}
+
+impl Topic {
+    /// Does nothing if the block has changed since the leader read it.
+    fn move_block(
+        &mut self,
+        expected: &MovedBlock,
+        moved: &MovedFragments,
+        position: u32,
+        ctx: &mut Context,
+    ) {
+        let first = expected.first;
+        let Some(block) = self.blocks.get(first) else { return };
+        let is_unchanged = block.index == moved.index && block.count == expected.count;
+        let Some(skipped) =
+            block.fragment.checked_sub(moved.from).filter(|at| is_unchanged && *at < moved.bytes)
+        else {
+            return;
+        };
+
+        if block.newest_count > 0 {
+            ctx.compaction_updates.extend([(self.id, first, moved.index), (self.id, first, ctx.id.index)]);
+        }
+        ctx.count_blocks(moved.index, -1, -i64::from(expected.count));
+        ctx.count_blocks(ctx.id.index, 1, expected.count.into());
+
+        let index = ctx.id.index;
+        self.blocks.update(first, ctx, |block| {
+            block.index = index;
+            block.fragment = position.saturating_add(skipped);
+        });
+        simulation::reached("block moved");
+    }
+}

@@ -1,0 +1,78 @@
+//! The rows of a shard that are pages of a [`PagedMap`](crate::paged::PagedMap): blocks, runs and retained entries.
+
+use super::Shard;
+use super::entries::RetainedEntry;
+use super::subscription::packed_runs::MESSAGES;
+use crate::paged::{RowSource, keys_in_row};
+use crate::rows::{LoadError, RowKey};
+use bytes::Bytes;
+
+impl Shard {
+    /// The row of a page. `None` if it does not exist or `key` is not that of a page.
+    pub(crate) fn page(&self, key: RowKey) -> Option<Bytes> {
+        match key {
+            RowKey::BlockPage(id, bound) => self.topics.get(&id)?.blocks.row(bound),
+            RowKey::ReadyPage(id, bound) => self.subscriptions.get(&id)?.ready.row(bound),
+            RowKey::DelayedPage(id, bound) => self.subscriptions.get(&id)?.delayed.row(bound),
+            RowKey::EntryPage(bound) => self.entries.row(bound),
+            _ => None,
+        }
+    }
+
+    /// The rows of all pages, in key order.
+    pub(crate) fn pages(&self) -> impl Iterator<Item = (RowKey, Bytes)> {
+        let blocks = self.topics.values().flat_map(|topic| topic.blocks.rows());
+        let ready = self.subscriptions.values().flat_map(|subscription| subscription.ready.rows());
+        let delayed = self.subscriptions.values().flat_map(|subscription| subscription.delayed.rows());
+
+        blocks.chain(ready).chain(delayed).chain(self.entries.rows())
+    }
+
+    /// Packs the page with this key. Returns `None` if `key` is not that of a page, or its owner has been removed.
+    pub(crate) fn pack(&mut self, key: RowKey) -> Option<()> {
+        match key {
+            RowKey::BlockPage(id, bound) => self.topics.get_mut(&id)?.blocks.pack(bound),
+            RowKey::ReadyPage(id, bound) => self.subscriptions.get_mut(&id)?.ready.pack(bound),
+            RowKey::DelayedPage(id, bound) => self.subscriptions.get_mut(&id)?.delayed.pack(bound),
+            RowKey::EntryPage(bound) => self.entries.pack(bound),
+            _ => return None,
+        }
+
+        Some(())
+    }
+
+    /// Loads a page after the row of its topic or subscription. The page shares the memory of `row`.
+    pub(crate) fn load_page(&mut self, key: RowKey, row: Bytes, source: RowSource) -> Result<(), LoadError> {
+        let dangling = || LoadError::dangling(key);
+
+        match key {
+            RowKey::BlockPage(id, bound) => {
+                let topic = self.topics.get_mut(&id).ok_or_else(dangling)?;
+                topic.blocks.load(bound, row, topic.next_offset, source)?;
+            }
+            RowKey::ReadyPage(id, bound) => {
+                let subscription = self.subscriptions.get_mut(&id).ok_or_else(dangling)?;
+                subscription.ready.load(bound, row, subscription.next_position, source)?;
+                subscription.counters.ready = subscription.ready.total(MESSAGES);
+            }
+            RowKey::DelayedPage(id, bound) => {
+                let subscription = self.subscriptions.get_mut(&id).ok_or_else(dangling)?;
+                subscription.delayed.load(bound, row, subscription.next_position, source)?;
+                subscription.counters.delayed = subscription.delayed.total(MESSAGES);
+            }
+            RowKey::EntryPage(bound) => self.entries.load(bound, row, u64::MAX, source)?,
+            _ => return Err(LoadError::Key(key.encode())),
+        }
+
+        Ok(())
+    }
+}
+
+/// The indexes of the log entries whose payloads a row marks as needed, in ascending order. The rows of a state name each
+/// of its [live blocks](crate::Machine::live_blocks) once.
+pub fn entries_in_row(key: &[u8], value: &Bytes) -> Vec<u64> {
+    match RowKey::decode(key) {
+        Some(RowKey::EntryPage(_)) => keys_in_row::<RetainedEntry>(value),
+        _ => Vec::new(),
+    }
+}
