@@ -2,10 +2,11 @@
 //! crate's generic code again.
 #![expect(
     clippy::too_many_lines,
-    reason = "the generators and the model have tables with one arm for each action"
+    reason = "the scripts and the model have tables with one arm for each action"
 )]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod actions;
 mod common;
 mod machine;
 mod model;

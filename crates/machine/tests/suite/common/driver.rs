@@ -9,9 +9,9 @@ use super::{
 };
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
-    Answer, Applied, Batch, CommitSettle, Effect, Envelope, FinishedRun, Machine, MessageOptions, Op, Origin,
-    Publish, Reply, SessionOp, SettleResult, Settlement, Shard, ShardOp, Start, SubscriptionView, SystemOp,
-    TopicConfig, TopicView, Verdict,
+    Answer, Applied, Batch, CommitSettle, ConsumerView, Effect, Envelope, FinishedRun, Machine,
+    MessageOptions, Op, Origin, Publish, Reply, SessionOp, SettleResult, Settlement, Shard, ShardOp, Start,
+    SubscriptionView, SystemOp, TopicConfig, TopicView, Verdict,
 };
 use quorate_types::{BootId, ConsumerId, GroupId, Limits, LogId, Millis, NodeId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -286,6 +286,11 @@ impl Driver {
 
     pub fn state(&self) -> &Shard {
         self.machine.shard().unwrap()
+    }
+
+    /// The consumers on nodes 1 to 3.
+    pub fn consumers(&self) -> Vec<ConsumerView> {
+        (1..=3).flat_map(|node| self.state().consumers_on_node(NodeId::new(node))).collect()
     }
 
     pub fn subscription(&self, name: &str) -> SubscriptionView {

@@ -6,7 +6,6 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod driver;
-pub mod lifetime;
 
 pub use driver::{Driver, Step};
 
@@ -15,8 +14,8 @@ use quorate_machine::{
     Annotations, Answer, Appended, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock,
     CompactedBlock, ConfigureMode, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterSource,
     Effect, Envelope, KeyHash, LeaseRun, Match, MessageOptions, NodeRecord, Op, Origin, Publish, PublishRun,
-    PublishView, Publishes, PublishesBuilder, Reply, RetainedRun, Rewrite, Scan, SessionOp, ShardOp,
-    SparseSearch, Start, SubscriptionConfig, TopicConfig,
+    Publishes, Reply, RetainedRun, Rewrite, Scan, SessionOp, ShardOp, SparseSearch, Start,
+    SubscriptionConfig, TopicConfig,
 };
 use quorate_machine::{ConsumerMode, DeleteConditions, block};
 use quorate_types::{
@@ -338,15 +337,6 @@ pub fn appended(reply: &Reply) -> &Appended {
         Ok(Answer::Published { outcomes, .. }) if outcomes.len() == 1 => outcomes[0].as_ref().unwrap(),
         other => panic!("not a publish to one topic: {other:?}"),
     }
-}
-
-/// Makes all publishes of a publish operation mandatory.
-pub fn make_mandatory(op: &mut Op) {
-    let mut builder = PublishesBuilder::default();
-    for publish in op.publishes() {
-        builder.push(&PublishView { mandatory: true, ..publish });
-    }
-    *op = ShardOp::Publish(builder.build()).into();
 }
 
 pub fn redrive(subscription: SubscriptionName, ranges: Vec<DeadLetterRange>) -> Op {

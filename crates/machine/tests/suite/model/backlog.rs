@@ -1,6 +1,6 @@
 //! Backlog limits in the model. The backlog of a subscription is its unsettled messages.
 
-use crate::model::pair::TOPICS;
+use crate::model::case::TOPICS;
 use crate::model::shard::{Model, static_name};
 use crate::model::subscription::{Message, MessageState, ModelSubscription};
 use quorate_machine::{DeathReason, PublishView, SubscriptionConfig, WhenFull};

@@ -2,7 +2,8 @@
 
 use crate::common::sub;
 use crate::model::backlog::MESSAGE_BYTES;
-use crate::model::pair::{Pair, SUBSCRIPTIONS};
+use crate::model::case::SUBSCRIPTIONS;
+use crate::model::pair::Pair;
 use crate::model::requeue::ExpectedProvenance;
 use crate::model::subscription::{Message, MessageState, ModelSubscription};
 use quorate_machine::{

@@ -1,6 +1,6 @@
 //! The consumers of the model: attaching them, their modes, and pulling.
 
-use crate::model::pair::SUBSCRIPTIONS;
+use crate::model::case::SUBSCRIPTIONS;
 use crate::model::shard::{Model, check_credit, static_name};
 use crate::model::subscription::MessageState;
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, LeaseRange, LeaseRun, SubscriptionKind};

@@ -2,7 +2,7 @@
 
 use crate::common;
 use crate::model::backlog::MESSAGE_BYTES;
-use crate::model::pair::{SUBSCRIPTIONS, TOPICS};
+use crate::model::case::{SUBSCRIPTIONS, TOPICS};
 use crate::model::shard::{Model, static_name};
 use crate::model::subscription::{Message, MessageState, ModelSubscription};
 use quorate_machine::{Answer, DeadLetterRange, DeathReason, PublishView};

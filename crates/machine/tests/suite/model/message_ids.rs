@@ -1,6 +1,7 @@
 //! Deduplication by message id in the model, which keeps the original result for each topic and id.
 
-use crate::model::pair::{Pair, TOPICS};
+use crate::model::case::TOPICS;
+use crate::model::pair::Pair;
 use crate::model::shard::{Model, static_name};
 use quorate_machine::{Appended, KeyHash, PublishView};
 use quorate_types::Reason;

@@ -5,8 +5,8 @@
 //! granted a message, and checks that the grant was valid: in order of position, within the credit, and using all
 //! available credit.
 
-mod action;
 mod backlog;
+mod case;
 mod compare;
 mod consumers;
 mod copies;
@@ -22,40 +22,51 @@ mod shard;
 mod subscription;
 mod topics;
 
+use crate::actions::{Action, any_action, delete_everything};
 use crate::common::Step;
-use action::any_action;
+use case::{NAMES, any_case};
 use pair::Pair;
 use proptest::prelude::*;
 use quorate_fuzz::cases;
 use quorate_machine::{Envelope, Origin};
 use quorate_types::SessionId;
 
+/// Generates one action, or rarely the actions that delete everything. The model skips about a tenth of the actions.
+fn next_actions() -> impl Strategy<Value = Vec<Action>> {
+    prop_oneof![
+        220 => any_action(&NAMES).prop_map(|action| vec![action]),
+        1 => Just(delete_everything(&NAMES)),
+    ]
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: cases(1_500), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn shard_agrees_with_the_model(variant in 0usize..48, actions in prop::collection::vec(any_action(), 1..80)) {
-        let mut pair = Pair::new(variant);
-        actions.iter().for_each(|action| pair.act(action));
+    fn shard_agrees_with_the_model(case in any_case(), actions in prop::collection::vec(next_actions(), 1..80)) {
+        let mut pair = Pair::new(case);
+        actions.into_iter().flatten().for_each(|action| pair.act(action));
     }
 
     /// Retries, sequence gaps and requests of closed sessions change nothing. A retry gets the original result, and the
     /// others are refused.
     #[test]
     fn retries_and_gaps_change_nothing(
-        variant in 0usize..48,
-        actions in prop::collection::vec((any_action(), 0usize..100, any::<bool>()), 1..40),
+        case in any_case(),
+        rounds in prop::collection::vec((next_actions(), 0usize..100, any::<bool>()), 1..40),
     ) {
-        let mut pair = Pair::new(variant);
-        for (action, pick, gap) in actions {
-            pair.act(&action);
+        let mut pair = Pair::new(case);
+        for (actions, pick, gap) in rounds {
+            actions.into_iter().for_each(|action| pair.act(action));
+
             let old = pair.sent[pick % pair.sent.len()].clone();
-            pair.send(&old);
+            drop(pair.send(&old));
+
             if gap {
                 let sequence = pair.driver.last_sequence(pair.session) + 2 + pick as u64;
                 let origin = Origin::Session { session: pair.session, sequence };
                 let publish = pair.driver.publish_step(SessionId::NONE, "t", &[("a.x", 1)]);
-                pair.send(&Step { envelope: Envelope { origin, ..publish.envelope }, ..publish });
+                drop(pair.send(&Step { envelope: Envelope { origin, ..publish.envelope }, ..publish }));
             }
         }
     }

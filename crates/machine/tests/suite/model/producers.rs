@@ -1,6 +1,6 @@
 //! Producers in the model. A producer has a name, and keeps the replies to all requests that were sent under it.
 
-use crate::model::pair::PRODUCERS;
+use crate::model::case::PRODUCERS;
 use crate::model::shard::{Model, static_name};
 use quorate_machine::{Answer, Commit, Op, ProducerInstance, Reply, ShardOp};
 use quorate_types::{ProducerName, Reason, SessionId};

@@ -1,7 +1,7 @@
 //! Seeks and marks in the model. A seek moves a subscription to another offset; a mark saves its offsets for a later
 //! seek.
 
-use crate::model::pair::{MARKS, SUBSCRIPTIONS};
+use crate::model::case::{MARKS, SUBSCRIPTIONS};
 use crate::model::shard::{Model, static_name};
 use crate::model::subscription::{Message, MessageState};
 use quorate_machine::{Answer, SeekTo, Start};

@@ -2,9 +2,9 @@
 
 use crate::common;
 use crate::model::backlog;
+use crate::model::case::{FILTERS, SUBSCRIPTIONS, TOPICS};
 use crate::model::consumers::ModelConsumer;
 use crate::model::message_ids::MessageIds;
-use crate::model::pair::{FILTERS, SUBSCRIPTIONS, TOPICS};
 use crate::model::producers::Producers;
 use crate::model::requeue::{ExpectedProvenance, completes};
 use crate::model::subscription::{Message, MessageState, ModelSubscription, is_held};

@@ -1,8 +1,8 @@
 //! Topics, publishing and forwarding in the model. Each message is forwarded individually to a set of topics.
 
 use crate::common;
+use crate::model::case::{FILTERS, SUBSCRIPTIONS, TOPICS};
 use crate::model::copies::Location;
-use crate::model::pair::{FILTERS, SUBSCRIPTIONS, TOPICS};
 use crate::model::requeue::ExpectedProvenance;
 use crate::model::shard::{Model, static_name};
 use crate::model::subscription::ModelSubscription;

@@ -1,8 +1,8 @@
 //! Generates malformed batches, which no correct node would propose. The state machine must not panic on them.
 
+use crate::actions::valid_verdict;
 use crate::common::{self, sub, topic};
-use crate::properties::action::verdict;
-use crate::properties::runner::{SUBJECTS, TOPICS};
+use crate::properties::scenario::{SUBJECTS, TOPICS};
 use proptest::prelude::*;
 use quorate_machine::{
     Batch, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity, ConsumerMode, Envelope,
@@ -21,7 +21,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
     let consumer = move || {
         (number(), number()).prop_map(|(s, number)| ConsumerId { session: SessionId::new(s), number })
     };
-    let settlement = (number(), number(), any::<u32>(), verdict())
+    let settlement = (number(), number(), any::<u32>(), valid_verdict())
         .prop_map(|(first, last, attempt, verdict)| Settlement { first, last, attempt, verdict });
     let settlements = prop::collection::vec(settlement, 0..4).boxed();
     let options = move || {

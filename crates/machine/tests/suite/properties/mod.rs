@@ -3,13 +3,15 @@
 //!
 //! An *image* is the full set of rows of a state machine.
 
-mod action;
 pub(crate) mod backup;
 mod malformed;
 mod runner;
+mod scenario;
 
+use crate::actions::{
+    Action, LeaseChoice, Options, Publication, Run, Sender, plain_subscription_config, valid_verdict,
+};
 use crate::common::{self, Driver, SHARD, delivered, positions};
-use action::{Action, Scenario, scenarios, verdict};
 use bytes::Bytes;
 use malformed::malformed_batch;
 use proptest::prelude::*;
@@ -18,14 +20,9 @@ use quorate_machine::{
     Applied, Batch, Machine, MessageOptions, Op, ShardOp, Start, SubscriptionConfig, TopicConfig, Verdict,
 };
 use quorate_types::{LogId, Millis};
-use runner::{FILTERS, SUBJECTS, ScenarioRunner, limits, new_machine};
+use runner::{limits, new_machine, run_scenario};
+use scenario::{FILTERS, SUBJECTS, Scenario, scenarios};
 use std::collections::BTreeMap;
-
-fn run_scenario((entries, transitions_max, kind): &Scenario) -> ScenarioRunner {
-    let mut runner = ScenarioRunner::new(*transitions_max, *kind);
-    entries.iter().for_each(|actions| runner.apply_entry(actions));
-    runner
-}
 
 fn replay(machine: &mut Machine, log: &[(LogId, Batch)]) -> Vec<Applied> {
     log.iter().map(|(id, batch)| machine.apply(*id, batch)).collect()
@@ -72,25 +69,41 @@ fn advance_backfill(driver: &mut Driver, stored: &[&str], count: u64) {
 /// Regression test: the operation after the commit reused its sequence number and got its reply.
 #[test]
 fn producer_reopened_within_an_entry_continues_after_all_its_operations() {
+    let sender = Sender::Producer(0);
+    let open_producer = Action::OpenProducer { producer: "p2", instance: 2, timeout_ms: 0 };
+    let run = Run { subject: "a.b", count: 1, options: Options::default() };
+    let message = Publication { topic: "t0", runs: vec![run], mandatory: false };
+    let ack = LeaseChoice {
+        consumer: 0,
+        lease: 0,
+        skip: 0,
+        beyond: 0,
+        correct_attempt: true,
+        verdict: Verdict::Ack,
+    };
+
     let entries = vec![
-        vec![Action::Bind(0, 0, 0, None)],
-        vec![Action::Hello(1), Action::OpenProducer(2, 2, 0)],
-        vec![Action::Attach(0, 0, 0, (1, 0), (1, 0))],
+        vec![Action::StartNode { node_id: 1 }, open_producer.clone()],
+        vec![Action::attach("s0", 0, 1)],
         vec![
-            Action::Publish(9, vec![(0, 1)], false),
-            Action::OpenProducer(2, 2, 0),
-            Action::Commit(8, vec![], vec![(0, vec![(0, 1)])]),
+            Action::Publish { sender, publications: vec![message.clone()] },
+            open_producer,
+            Action::Commit { sender, leases: vec![], publications: vec![message], must_store: false },
         ],
-        vec![Action::Commit(8, vec![(0, 0, 0, Verdict::Ack)], vec![])],
-        vec![Action::SettleHeld(0, 0, 0, Verdict::Nack)],
+        vec![Action::Commit { sender, leases: vec![ack], publications: vec![], must_store: false }],
+        vec![Action::SettleHeld { lease: LeaseChoice { verdict: Verdict::Nack, ..ack } }],
     ];
-    run_scenario(&(entries, 10_000, 0)).driver.check();
+    let scenario = Scenario { entries, transitions_max: 10_000, subscription: plain_subscription_config() };
+
+    let counters = run_scenario(&scenario).driver.subscription("s0").counters;
+    assert_eq!(counters.routed, 2);
+    assert_eq!(counters.acked, 1, "the second commit must be applied");
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: cases(10_000), failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// [`ScenarioRunner::apply_entry`] also checks after each entry that no message is lost, leased twice or delivered
+    /// [`run_scenario`] also checks after each entry that no message is lost, leased twice or delivered
     /// after its ack, and that the right blocks are retained.
     #[test]
     fn the_same_log_gives_the_same_bytes(scenario in scenarios()) {
@@ -170,7 +183,7 @@ proptest! {
     /// First deliveries arrive in order of position, whichever messages are requeued in between.
     #[test]
     fn one_consumer_gets_its_messages_in_order(
-        steps in prop::collection::vec((1u32..8, 0usize..9, 0u64..9, verdict()), 1..40), credit in 1u32..12,
+        steps in prop::collection::vec((1u32..8, 0usize..9, 0u64..9, valid_verdict()), 1..40), credit in 1u32..12,
     ) {
         let (mut driver, session) = Driver::shard();
         driver.create_topic(session, "t");

@@ -1,0 +1,210 @@
+//! Strategies for the settings and annotations of topics and subscriptions.
+
+use super::Names;
+use crate::common::{self, topic};
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+use proptest::sample::select;
+use quorate_machine::{
+    AnnotationChange, Annotations, BacklogLimit, Backoff, DeadLetterLimits, Lifetime, Routing,
+    SubscriptionConfig, SubscriptionKind, SubscriptionSetting, TopicConfig, WhenFull,
+};
+use std::ops::Range;
+use std::time::Duration;
+
+const KINDS: &[SubscriptionKind] = &[
+    SubscriptionKind::Shared,
+    SubscriptionKind::Exclusive,
+    SubscriptionKind::Failover,
+    SubscriptionKind::KeyShared,
+];
+const POLICIES: &[WhenFull] = &[WhenFull::RejectPublish, WhenFull::DropOldest, WhenFull::DeadLetterOldest];
+const ANNOTATION_KEYS: &[&str] = &["team", "purpose"];
+const ANNOTATION_VALUES: &[&str] = &["x", "y", "z"];
+
+/// Short enough for leases to expire in a test case.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+fn duration(millis: Range<u64>) -> impl Strategy<Value = Duration> {
+    millis.prop_map(ms)
+}
+
+prop_compose! {
+    pub(super) fn topic_config(names: &'static Names)(
+        retention_age in option::of(duration(1..20_000)),
+        retention_bytes in option::of(1u64..400),
+        ttl in option::weighted(0.25, duration(1..20_000)),
+        alternate_topic in option::weighted(0.6, select(names.topics)),
+        compacted in prop::bool::weighted(0.6),
+        message_id_window in option::weighted(0.6, message_id_window()),
+        routing in prop_oneof![10 => Just(Routing::Filters), 1 => Just(Routing::Name)],
+        delete_when_unused in prop::bool::weighted(0.17),
+    ) -> TopicConfig {
+        TopicConfig {
+            retention_age,
+            retention_bytes,
+            ttl,
+            alternate_topic: alternate_topic.map(topic),
+            compacted,
+            message_id_window,
+            spread_by_key: false,
+            routing,
+            delete_when_unused,
+        }
+    }
+}
+
+fn message_id_window() -> impl Strategy<Value = Duration> {
+    prop_oneof![Just(ms(2_500)), Just(ms(40_000)), duration(1..9_000)]
+}
+
+/// Settings without limits, backoff or a dead-letter topic.
+pub(crate) fn plain_subscription_config() -> SubscriptionConfig {
+    SubscriptionConfig { lease_timeout: Some(LEASE_TIMEOUT), ..common::without_backoff() }
+}
+
+/// Generates settings of which about a fifth are invalid.
+pub(crate) fn subscription_config(names: &'static Names) -> impl Strategy<Value = SubscriptionConfig> {
+    prop_oneof![valid_subscription_config(names), unchecked_subscription_config(names)]
+}
+
+pub(crate) fn valid_subscription_config(names: &'static Names) -> impl Strategy<Value = SubscriptionConfig> {
+    unchecked_subscription_config(names).prop_map(make_valid)
+}
+
+prop_compose! {
+    /// Generates the settings of a subscription that is likely to be deleted automatically. They have few different
+    /// values, so that a subscription is sometimes created again with the same settings.
+    pub(super) fn short_lived_subscription_config(names: &'static Names)(
+        config in prop_oneof![Just(plain_subscription_config()), subscription_config(names)],
+        delete_when_unused in any::<bool>(),
+        expires_after in prop_oneof![8 => Just(None), 8 => Just(Some(ms(4_000))), 1 => Just(Some(Duration::ZERO))],
+    ) -> SubscriptionConfig {
+        SubscriptionConfig { lifetime: Lifetime { owner: None, delete_when_unused, expires_after }, ..config }
+    }
+}
+
+/// Generates new values for about half of the settings.
+pub(super) fn subscription_changes(names: &'static Names) -> impl Strategy<Value = Vec<SubscriptionSetting>> {
+    let count = SubscriptionConfig::default().into_settings().len();
+
+    (valid_subscription_config(names), vec(any::<bool>(), count)).prop_map(|(config, is_changed)| {
+        let settings = config.into_settings().into_iter().zip(is_changed);
+        settings.filter_map(|(setting, is_changed)| is_changed.then_some(setting)).collect()
+    })
+}
+
+prop_compose! {
+    /// Generates each setting independently, so the settings may contradict each other.
+    fn unchecked_subscription_config(names: &'static Names)(
+        lease_timeout in option::weighted(0.85, prop_oneof![Just(LEASE_TIMEOUT), duration(1_000..20_000)]),
+        max_attempts in option::weighted(0.7, 0u32..4),
+        isolate_last_attempt in prop::bool::weighted(0.7),
+        backoff in backoff(),
+        dead_letter_topic in option::weighted(0.55, select(names.topics)),
+        dead_letters in dead_letter_limits(),
+        dead_letter_expired in prop::bool::weighted(0.3),
+        backlog in prop_oneof![2 => Just(BacklogLimit::default()), 3 => backlog_limit()],
+        priority_max in prop_oneof![7 => Just(0), 1 => Just(4), 1 => Just(6), 1 => Just(u8::MAX)],
+        kind in select(KINDS),
+        lifetime in lifetime(),
+    ) -> SubscriptionConfig {
+        SubscriptionConfig {
+            lease_timeout,
+            max_attempts,
+            isolate_last_attempt,
+            backoff,
+            dead_letter_topic: dead_letter_topic.map(topic),
+            dead_letters,
+            dead_letter_expired,
+            backlog,
+            priority_max,
+            kind,
+            lifetime,
+        }
+    }
+}
+
+/// Changes the settings for which the state machine would refuse a subscription.
+fn make_valid(mut config: SubscriptionConfig) -> SubscriptionConfig {
+    if config.max_attempts == Some(0) {
+        config.max_attempts = None;
+    }
+    if config.kind == SubscriptionKind::KeyShared {
+        config.priority_max = 0;
+    }
+    if !config.backlog.is_set() {
+        config.backlog = BacklogLimit::default();
+    }
+
+    let needs_dead_letters = config.dead_letter_topic.is_some()
+        || config.dead_letter_expired
+        || config.backlog.when_full == WhenFull::DeadLetterOldest;
+    if needs_dead_letters {
+        config.dead_letters.messages_max = config.dead_letters.messages_max.max(1);
+    }
+
+    config
+}
+
+fn backoff() -> impl Strategy<Value = Backoff> {
+    prop_oneof![
+        5 => Just(Backoff::None),
+        2 => select(vec![ms(1_000), ms(3_000)]).prop_map(|delay| Backoff::Fixed { delay }),
+        2 => select(vec![ms(1_500), ms(5_000)]).prop_map(|max| Backoff::Linear { step: ms(800), max }),
+        2 => select(vec![ms(3_000), ms(60_000)]).prop_map(|max| Backoff::Exponential { first: ms(500), max }),
+    ]
+}
+
+fn dead_letter_limits() -> impl Strategy<Value = DeadLetterLimits> {
+    let default = DeadLetterLimits::default();
+    let age = prop_oneof![Just(default.age), Just(ms(7_000)), duration(3_000..60_000)];
+    let messages_max = prop_oneof![5 => Just(default.messages_max), 2 => 2u64..4, 1 => Just(1), 2 => Just(0)];
+    let bytes_max = prop_oneof![2 => Just(default.bytes_max), 2 => Just(1_000), 1 => 45u64..90];
+
+    (age, messages_max, bytes_max).prop_map(|(age, messages_max, bytes_max)| DeadLetterLimits {
+        age,
+        messages_max,
+        bytes_max,
+    })
+}
+
+prop_compose! {
+    /// Generates limits that a few messages reach.
+    fn backlog_limit()(
+        messages_max in option::weighted(0.7, 1u64..10),
+        bytes_max in option::weighted(0.55, 25u64..170),
+        when_full in select(POLICIES),
+    ) -> BacklogLimit {
+        BacklogLimit { messages_max, bytes_max, when_full }
+    }
+}
+
+prop_compose! {
+    fn lifetime()(
+        delete_when_unused in prop::bool::weighted(0.04),
+        expires_after in option::weighted(0.05, duration(1_000..20_000)),
+    ) -> Lifetime {
+        Lifetime { owner: None, delete_when_unused, expires_after }
+    }
+}
+
+pub(super) fn annotations() -> impl Strategy<Value = Annotations> {
+    vec((select(ANNOTATION_KEYS), select(ANNOTATION_VALUES)), 0..3)
+        .prop_map(|pairs| pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+}
+
+prop_compose! {
+    /// Generates a change that sets or removes an annotation.
+    pub(super) fn annotation_change()(
+        key in select(ANNOTATION_KEYS),
+        value in option::weighted(0.35, select(ANNOTATION_VALUES)),
+    ) -> AnnotationChange {
+        AnnotationChange { key: key.to_owned(), value: value.map(str::to_owned) }
+    }
+}

@@ -1,0 +1,230 @@
+//! The setup of a model test case, and all restrictions of the model: [`Case::adapt`] skips the actions that the model
+//! does not support, and changes the settings that it cannot follow.
+
+use crate::actions::{Action, Name, Names, Options, Publication, RewriteKind, subscription_config};
+use crate::common;
+use crate::model::shard::Model;
+use proptest::option;
+use proptest::prelude::*;
+use proptest::sample::select;
+use quorate_machine::{Annotations, Routing, SubscriptionConfig, TopicConfig};
+use std::time::Duration;
+
+/// The first two topics receive dead letters, and the other two forward messages. No topic does both, because the model
+/// cannot easily predict the order and provenance of forwarded dead letters.
+pub(crate) const TOPICS: [&str; 4] = ["t", "u", "v", "w"];
+pub(crate) const SUBSCRIPTIONS: [&str; 2] = ["s", "z"];
+pub(crate) const FILTERS: [&str; 7] =
+    ["#", "a.*", "b", "#{all:k=v}", "b{any:k=v&other=x}", "exact:b", "all:b"];
+pub(crate) const MARKS: [&str; 2] = ["m", "n"];
+pub(crate) const PRODUCERS: [&str; 2] = ["p", "q"];
+
+pub(crate) const NAMES: Names = Names {
+    topics: &TOPICS,
+    subscriptions: &SUBSCRIPTIONS,
+    // The last subject is the name of a subscription, for the topic that routes by name.
+    subjects: &["a.x", "b", "s"],
+    filters: &FILTERS,
+    marks: &MARKS,
+    producers: &PRODUCERS,
+    keys: 2,
+    message_ids: 3,
+};
+
+/// The model has only one node.
+pub(crate) const NODE_ID: u64 = 1;
+
+/// The only topic that can be compacted or have a TTL.
+pub(crate) const COMPACTABLE_TOPIC: Name = "t";
+/// The only topic with retention or deduplication. It retains everything, so subscriptions can start in its past.
+const RETAINING_TOPIC: Name = "u";
+/// The only topic that can route by name.
+const NAME_ROUTING_TOPIC: Name = "w";
+const FORWARDING_TOPICS: [Name; 2] = ["v", "w"];
+const NON_FORWARDING_TOPICS: [Name; 2] = ["t", "u"];
+/// The filters that the model supports between topics.
+const PATTERNS: [Name; 3] = ["#", "a.*", "b"];
+
+/// The initial state of a test case, and the settings that stay the same throughout it.
+#[derive(Clone, Debug)]
+pub(crate) struct Case {
+    /// Whether [`COMPACTABLE_TOPIC`] is compacted.
+    pub(crate) compacted: bool,
+    /// The TTL of [`COMPACTABLE_TOPIC`].
+    ttl: Option<Duration>,
+    /// The routing of [`NAME_ROUTING_TOPIC`].
+    routing: Routing,
+    /// Whether the initial topics are deleted with their last binding.
+    delete_when_unused: bool,
+    /// The settings of the first subscription. If they are invalid, the case starts without a subscription.
+    subscription: SubscriptionConfig,
+    /// If set, a message to `v` reaches the first subscription through up to three topics. These are the filters with
+    /// which the subscription is bound to `v` and to `u`.
+    path_filters: Option<[Name; 2]>,
+}
+
+prop_compose! {
+    pub(crate) fn any_case()(
+        compacted in prop::bool::weighted(0.33),
+        ttl in option::of(Just(Duration::from_secs(9))),
+        routing in prop_oneof![2 => Just(Routing::Filters), 1 => Just(Routing::Name)],
+        delete_when_unused in prop::bool::weighted(0.2),
+        subscription in subscription_config(&NAMES),
+        path_filters in option::of([select(NAMES.filters), select(NAMES.filters)]),
+    ) -> Case {
+        Case { compacted, ttl, routing, delete_when_unused, subscription, path_filters }
+    }
+}
+
+impl Case {
+    /// The actions that create the initial state.
+    pub(crate) fn setup(&self) -> Vec<Action> {
+        let config = TopicConfig { delete_when_unused: self.delete_when_unused, ..TopicConfig::default() };
+        let mut actions = TOPICS.map(|topic| Action::create_topic(topic, config.clone())).to_vec();
+
+        actions.extend([
+            Action::create_subscription("s", self.subscription.clone()),
+            Action::bind("t", "s", "#"),
+            Action::attach("s", 1, 4),
+        ]);
+
+        if let Some([direct, forwarded]) = self.path_filters {
+            actions.extend([
+                Action::BindTopic { from: "v", to: "t", filters: vec!["#"] },
+                Action::BindTopic { from: "v", to: "u", filters: vec!["#"] },
+                Action::bind("v", "s", direct),
+                Action::bind("u", "s", forwarded),
+            ]);
+        }
+
+        actions
+    }
+
+    /// Returns a similar action that the model can follow, or `None` if the model does not support this kind of action.
+    pub(crate) fn adapt(&self, mut action: Action, model: &Model) -> Option<Action> {
+        if !self.supports(&action) {
+            return None;
+        }
+
+        match &mut action {
+            Action::CreateTopic { topic, config, annotations } => {
+                *config = self.adapt_topic_config(topic, config);
+                *annotations = Annotations::new();
+            }
+            Action::ConfigureTopic { topic, config } => {
+                // An automatically created dead-letter topic keeps its initial settings.
+                if model.auto_created.contains(*topic) {
+                    *topic = FORWARDING_TOPICS[0];
+                }
+                *config = self.adapt_topic_config(topic, config);
+            }
+            Action::BindTopic { from, filters, .. } => {
+                *from = restrict(from, &TOPICS, &FORWARDING_TOPICS);
+                *filters = vec![restrict(filters[0], &FILTERS, &PATTERNS)];
+            }
+            Action::UnbindTopic { from, filter, .. } => {
+                *from = restrict(from, &TOPICS, &FORWARDING_TOPICS);
+                *filter = restrict(filter, &FILTERS, &PATTERNS);
+            }
+            Action::CreateSubscription { config, annotations, .. } => {
+                self.adapt_subscription_config(config);
+                *annotations = Annotations::new();
+            }
+            Action::Bind { topic, start_offset, create_topic, .. } => {
+                *start_offset = start_offset.filter(|_| *topic == RETAINING_TOPIC);
+                *create_topic = false;
+            }
+            Action::Publish { publications, .. } | Action::Commit { publications, .. } => {
+                publications.iter_mut().for_each(adapt_publication);
+            }
+            // Only these topics have scheduled messages.
+            Action::Cancel { topic, .. } => *topic = restrict(topic, &TOPICS, &NON_FORWARDING_TOPICS),
+            // The model does not check for reversed ranges.
+            Action::Settle { settlements, .. } => {
+                for settlement in settlements.iter_mut().filter(|range| range.last < range.first) {
+                    std::mem::swap(&mut settlement.first, &mut settlement.last);
+                }
+            }
+            _ => {}
+        }
+
+        Some(action)
+    }
+
+    fn supports(&self, action: &Action) -> bool {
+        match action {
+            Action::StartNode { node_id } => *node_id == NODE_ID,
+            // Sparse compaction changes byte shares, which the model cannot follow. Only test cases with a compacted
+            // topic have no byte limits.
+            Action::Rewrite { kind: RewriteKind::SparseCompaction } => self.compacted,
+            // Retries have a model test of their own.
+            Action::Retry { .. } => false,
+            Action::ExpireNode { .. }
+            | Action::OpenClient { .. }
+            | Action::CloseClient { .. }
+            | Action::ConfigureSubscription { .. }
+            | Action::PrepareRewrite { .. }
+            | Action::StaleScan
+            | Action::StaleCompaction
+            | Action::StaleMove => false,
+            _ => true,
+        }
+    }
+
+    fn adapt_topic_config(&self, topic: Name, config: &TopicConfig) -> TopicConfig {
+        let mut adapted =
+            TopicConfig { delete_when_unused: config.delete_when_unused, ..TopicConfig::default() };
+
+        if topic == COMPACTABLE_TOPIC {
+            adapted.compacted = self.compacted;
+            adapted.ttl = self.ttl;
+        }
+        if topic == RETAINING_TOPIC {
+            adapted.retention_bytes = Some(u64::MAX);
+            adapted.message_id_window = config.message_id_window;
+        }
+        if topic == NAME_ROUTING_TOPIC {
+            adapted.routing = self.routing;
+        }
+        if FORWARDING_TOPICS.contains(&topic) {
+            adapted.alternate_topic = config.alternate_topic.clone();
+        }
+
+        adapted
+    }
+
+    fn adapt_subscription_config(&self, config: &mut SubscriptionConfig) {
+        // A topic that forwards messages must not receive dead letters.
+        if let Some(topic) = &mut config.dead_letter_topic
+            && FORWARDING_TOPICS.contains(&topic.as_str())
+        {
+            *topic = common::topic(RETAINING_TOPIC);
+        }
+
+        // Compaction changes a message's share of its block, so the model cannot follow byte limits.
+        if self.compacted {
+            config.dead_letters.bytes_max = u64::MAX;
+
+            if config.backlog.bytes_max.take().is_some() {
+                config.backlog.messages_max.get_or_insert(3);
+            }
+        }
+    }
+}
+
+/// The model has no tombstones, and does not forward messages that have options.
+fn adapt_publication(publication: &mut Publication) {
+    for run in &mut publication.runs {
+        run.options.tombstone = false;
+    }
+
+    if publication.runs.iter().any(|run| run.options != Options::default()) {
+        publication.topic = restrict(publication.topic, &TOPICS, &NON_FORWARDING_TOPICS);
+    }
+}
+
+/// Maps one of `all` names to one of the `allowed` names, as evenly as possible.
+fn restrict(name: Name, all: &[Name], allowed: &[Name]) -> Name {
+    let index = all.iter().position(|other| *other == name).unwrap();
+    allowed[index % allowed.len()]
+}
