@@ -43,12 +43,13 @@ async fn replace_filters(client: &Client, name: &str, rng: &mut Rng) -> RoundRes
     Some(Ok(()))
 }
 
-/// Waits until the topic has nothing left to route. Returns how many messages its subscription has received.
+/// Waits until the subscription's backfill has ended. Returns how many messages the subscription has received.
 async fn routed_after_backfill(client: &Client, name: &str) -> Option<u64> {
-    while client.describe_topic(name).await.ok()?.topic?.unrouted > 0 {
+    loop {
+        let description = client.describe_subscription(name).await.ok()?;
+        if description.backfills.is_empty() {
+            return Some(description.subscription?.counters?.routed);
+        }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-
-    let subscription = client.describe_subscription(name).await.ok()?.subscription?;
-    Some(subscription.counters?.routed)
 }
