@@ -43,6 +43,7 @@ fn survives_outages_longer_than_log_retention() {
 }
 
 #[test]
+#[ignore = "run by `cargo sim`"]
 fn survives_bridge_partitions() {
     run_with_faults(&[(FaultKind::BridgePartition, 500)], 15);
 }
@@ -67,6 +68,7 @@ fn survives_voter_removals_during_leader_transfers() {
 }
 
 #[test]
+#[ignore = "run by `cargo sim`"]
 fn survives_clock_jumps_and_drift() {
     run_with_faults(
         &[(FaultKind::ClockJump, 300), (FaultKind::ClockDrift, 700), (FaultKind::Kill, 2_000)],

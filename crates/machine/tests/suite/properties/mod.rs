@@ -15,7 +15,7 @@ use crate::common::{self, Driver, SHARD, delivered, positions};
 use bytes::Bytes;
 use malformed::malformed_batch;
 use proptest::prelude::*;
-use quorate_fuzz::cases;
+use quorate_fuzz::is_full_run;
 use quorate_machine::{
     Applied, Batch, Machine, MessageOptions, Op, ShardOp, Start, SubscriptionConfig, TopicConfig, Verdict,
 };
@@ -23,6 +23,11 @@ use quorate_types::{LogId, Millis};
 use runner::{limits, new_machine, run_scenario};
 use scenario::{FILTERS, SUBJECTS, Scenario, scenarios};
 use std::collections::BTreeMap;
+
+/// The default run has fewer cases than usual, because a case takes long and there are many properties.
+fn case_count() -> u32 {
+    if is_full_run() { 10_000 } else { 400 }
+}
 
 fn replay(machine: &mut Machine, log: &[(LogId, Batch)]) -> Vec<Applied> {
     log.iter().map(|(id, batch)| machine.apply(*id, batch)).collect()
@@ -101,7 +106,7 @@ fn producer_reopened_within_an_entry_continues_after_all_its_operations() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: cases(10_000), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: case_count(), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// [`run_scenario`] also checks after each entry that no message is lost, leased twice or delivered
     /// after its ack, and that the right blocks are retained.
