@@ -219,7 +219,7 @@ impl Group {
         self.inner.replica.compactable_bytes.subscribe()
     }
 
-    /// Watches whether the shard retains so many small log entries that the leader should merge them.
+    /// Watches whether the shard retains enough small log entries for the leader to merge them.
     pub fn needs_merge(&self) -> watch::Receiver<bool> {
         self.inner.replica.needs_merge.subscribe()
     }

@@ -238,7 +238,7 @@ async fn restart_follower(cluster: &mut Cluster) -> Result<f64> {
     Ok(started_at.elapsed().as_secs_f64())
 }
 
-/// Runs `quorate backup`, and returns the most that the memory of a node grew meanwhile, in percent.
+/// Runs `quorate backup`, and returns the largest growth of a node's memory during the backup, in percent.
 async fn back_up(cluster: &mut Cluster) -> Result<f64> {
     let file = cluster.dir.path().join("backup");
     let arguments = vec![

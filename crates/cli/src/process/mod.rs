@@ -1,4 +1,4 @@
-//! What a command needs from the operating system: a runtime, signals, files, secrets and child processes.
+//! Access to the operating system: a runtime, signals, files, secrets and child processes.
 
 pub(crate) mod input;
 pub(crate) mod logging;

@@ -15,7 +15,7 @@ use crate::source_entry::SourceEntry;
 use bytes::Bytes;
 use quorate_types::{Limits, LogId, Millis, SessionId};
 
-/// A backup looks up the blocks of so many log entries at a time that they have this many blocks, which take 3 MB.
+/// Number of blocks that a backup looks up at a time. They take 3 MB.
 const BLOCKS_PER_BATCH: u64 = 16_384;
 
 /// The content of a shard, except for the message payloads. A restore loads `header`, `rows`, the entries and

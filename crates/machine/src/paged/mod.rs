@@ -91,7 +91,7 @@ impl<R: Record> PagedMap<R> {
         Some(self.pages.first_key_value()?.1.keys()?.start)
     }
 
-    /// The end of the last record; 0 if there is none.
+    /// The end of the last record; 0 if the map is empty.
     pub(crate) fn end(&self) -> u64 {
         self.pages.last_key_value().and_then(|(_, page)| page.keys()).map_or(0, |keys| keys.end)
     }

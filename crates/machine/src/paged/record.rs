@@ -1,4 +1,4 @@
-//! What a [`PagedMap`](super::PagedMap) needs to know about its records.
+//! The interface between a [`PagedMap`](super::PagedMap) and its records.
 
 use crate::rows::RowKey;
 use std::ops::Range;
@@ -43,7 +43,7 @@ pub(crate) trait Record: Clone + PartialEq {
     /// Undoes [`Self::to_fields`]. `None` if the fields describe no valid record.
     fn from_fields(fields: &Fields, table: &[&[u8]]) -> Option<Self>;
 
-    /// Changes the fields of a record to those that the next record probably has. The page advances the key.
+    /// Changes the fields of a record into a prediction of the next record. The page advances the key.
     fn predict_next(fields: &mut Fields);
 }
 

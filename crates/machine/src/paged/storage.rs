@@ -27,7 +27,7 @@ impl<R: Record> PagedMap<R> {
         self.stored_pages().map(|(bound, _)| R::row_key(self.owner, bound))
     }
 
-    /// All rows, in order. Those of packed pages share their memory with the map.
+    /// All rows, in order. The row of a packed page shares its memory with the map.
     pub(crate) fn rows(&self) -> impl Iterator<Item = (RowKey, Bytes)> {
         self.stored_pages().map(|(bound, page)| (R::row_key(self.owner, bound), page.row()))
     }

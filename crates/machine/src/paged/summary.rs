@@ -15,7 +15,7 @@ pub(crate) struct Ranked {
 /// The first record of a page in each order.
 pub(super) type Firsts = [Option<Ranked>; ORDER_COUNT];
 
-/// Everything that a map must know about a page without decoding it.
+/// The facts about a page that a map can use without decoding it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Summary {
     pub(super) len: u16,

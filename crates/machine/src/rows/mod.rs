@@ -160,7 +160,7 @@ fn page_entries<T>(first: u64, entries: impl Iterator<Item = (u64, T)>) -> Vec<(
     entries.filter_map(|(at, entry)| Some((u16::try_from(at - first).ok()?, entry))).collect()
 }
 
-/// Whether the row with this key is one of those that [`crate::Machine::pages`] returns.
+/// Whether [`crate::Machine::pages`] returns the row with this key.
 pub fn is_page_row(key: &[u8]) -> bool {
     RowKey::decode(key).is_some_and(RowKey::is_packed_page)
 }

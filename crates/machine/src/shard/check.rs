@@ -265,7 +265,7 @@ impl Shard {
         }
     }
 
-    /// Whether the retained entries are those that blocks refer to, and have the right counts.
+    /// Whether the retained entries and their counts agree with the blocks.
     pub(crate) fn entries_match_blocks(&self) -> bool {
         let mut counts: BTreeMap<u64, [u64; 2]> = BTreeMap::new();
         for (_, block) in self.topics.values().flat_map(|topic| topic.blocks.iter()) {

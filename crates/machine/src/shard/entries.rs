@@ -7,7 +7,7 @@ use crate::rows::RowKey;
 use crate::shard::Shard;
 use std::ops::Range;
 
-/// An entry of this size or more is never moved: each takes about 200 bytes of memory, which is little for so many bytes.
+/// An entry of this size or more is never moved: each takes about 200 bytes of memory, which is little in comparison.
 const MOVABLE_BYTES_MAX: u32 = 512 << 10;
 /// A smaller entry is moved if it has fewer messages than this, because it then takes over 3 bytes for each.
 const MOVABLE_MESSAGES_MAX: u64 = 64;
@@ -19,7 +19,7 @@ pub(crate) const BY_MOVABLE: usize = 0;
 /// The total that counts the entries that are worth moving.
 const MOVABLE: usize = 0;
 
-/// What the topics of a shard need from one log entry.
+/// A log entry that the topics of a shard still refer to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RetainedEntry {
     /// Number of blocks of all topics, at least 1.

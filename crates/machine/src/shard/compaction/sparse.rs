@@ -46,7 +46,7 @@ enum Phase {
 const FIRST_BLOCK: BlockId = (TopicId::new(0), 0);
 const FIRST_RUN: RunRef = RunRef { subscription: SubscriptionId::new(0), location: RunLocation::Queued(0) };
 
-/// What the search knows about one log entry.
+/// The state of the search for one log entry.
 #[derive(Debug, Default)]
 struct Candidate {
     bytes: u64,

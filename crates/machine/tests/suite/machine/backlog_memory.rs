@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Enough to fill dozens of pages, so that the last, partly filled one does not matter.
 const MESSAGES: u64 = 12_800;
 const BODY: &[u8] = &[0; 256];
-/// What the log of a node keeps in memory for each retained entry, in addition to the state machine.
+/// The memory that the log of a node needs for each retained entry, in addition to the state machine.
 const LOG_BYTES_PER_ENTRY: usize = 200;
 
 /// A topic `t` with a subscription `s` for the subject `a`.
