@@ -26,6 +26,7 @@ const KNOWN: &[(&str, u64)] = &[
     ("a full backlog does not evict", 18),
     ("a full backlog accepts publishes", 15),
     ("a duplicate message ID is not detected", 10),
+    ("a refusal uses up a producer's number", 19),
 ];
 
 /// Returns the first seed that detects the bug.
