@@ -182,6 +182,42 @@ async fn cluster_that_lost_two_of_three_disks_is_recovered_from_the_third() -> R
     cluster.finish().await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn emptied_nodes_rejoin_a_survivor_that_is_not_among_their_peers() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    let confirmed = Arc::new(AtomicU64::new(0));
+    let published = publish(&cluster.client(0)?, "orders", numbered_payloads("p", 100), &confirmed).await?;
+
+    cluster.nodes[2].kill().await?;
+    cluster.add_node()?.start()?;
+    cluster.run_command(&["replace", "3", "4"]).await?;
+    drop(cluster.nodes.remove(2));
+    cluster.wait_converged().await?;
+
+    for node in &mut cluster.nodes {
+        node.kill().await?;
+    }
+    cluster.nodes[0].wipe()?;
+    cluster.nodes[1].wipe()?;
+
+    let directory = cluster.nodes[2].directory.display().to_string();
+    let recovered = run(&["cluster", "recover", "--data-dir", &directory, "--yes"]).await?;
+    ensure!(recovered.code == Some(0), "{recovered:?}");
+
+    cluster.nodes[2].start()?;
+    for node in &mut cluster.nodes[..2] {
+        // Without --join, the two empty nodes could form a new cluster.
+        node.arguments.push("--join".to_owned());
+        node.start()?;
+    }
+    cluster.wait_ready().await?;
+
+    consume(&cluster.client(0)?, "orders", 100).await?.check(&[published])?;
+    cluster.finish().await
+}
+
 /// Starts three nodes and stops the last one. `before_publish` gets the second node while it is stopped. Then the first two
 /// confirm a message and stop.
 async fn message_on_two_of_three_disks(before_publish: impl FnOnce(&Node) -> Result<()>) -> Result<Cluster> {
