@@ -221,7 +221,7 @@ fn unroutable_mandatory_message_is_refused_alone_but_fails_its_whole_commit() {
 }
 
 #[test]
-fn mandatory_message_whose_headers_match_no_binding_is_refused() {
+fn mandatory_message_with_unmatched_headers_is_refused() {
     let _core = one_core();
     let script = |scenario: &mut Scenario| {
         scenario.run_client(async |client: Client| {

@@ -220,7 +220,7 @@ fn damaged_page_is_refused_and_names_its_row() {
 }
 
 #[test]
-fn block_whose_payloads_were_lost_in_a_recovery_can_be_restored() {
+fn block_with_lost_payloads_can_be_restored() {
     let (mut backup, _) = make_backup();
     let mut target = Driver::new(SHARD);
     step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
