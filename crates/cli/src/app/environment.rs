@@ -18,7 +18,7 @@ pub(crate) fn warn_about_unknown_variables(output: Output) {
 
 /// Returns the `names` that start with `QUORATE_` but match no setting, and are probably typos.
 ///
-/// `serve` only warns about them, because an orchestrator may set its own variables. Names like those that Kubernetes
+/// `serve` only warns about them, because an orchestrator may set its own variables. The variables that Kubernetes
 /// sets for a service called `quorate`, such as `QUORATE_SERVICE_HOST` and `QUORATE_PORT`, are not returned.
 fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
     let mut known_names = known_variables(&Cli::command());
