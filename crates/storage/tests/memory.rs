@@ -4,6 +4,9 @@
 use quorate_storage::{Change, SledStore};
 use std::fs;
 
+/// Held by each test, because they measure the same process.
+static PROCESS: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 /// Returns the resident memory of this process in bytes.
 fn resident() -> usize {
     let status = fs::read_to_string("/proc/self/status").unwrap();
@@ -14,6 +17,7 @@ fn resident() -> usize {
 /// Each row of the batch fills a page, so sled replaces one node per row.
 #[tokio::test]
 async fn replaced_sled_nodes_are_freed() {
+    let _process = PROCESS.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let store = SledStore::at(dir.path().join("store")).open().await.unwrap();
     let rows = |count: u64| -> Vec<Change> {
@@ -24,5 +28,31 @@ async fn replaced_sled_nodes_are_freed() {
     store.apply(rows(16_000)).await.unwrap();
     let grown = resident().saturating_sub(before);
     assert!(grown < 120 << 20, "{grown} bytes for 15,000 rows of 1,108");
+    store.close().await.unwrap();
+}
+
+/// A node scans all rows at its start and for each snapshot. The pages of a backlog must not stay in memory a second time.
+#[tokio::test]
+async fn scanned_rows_do_not_stay_in_the_cache() {
+    const ROWS: u64 = 25_000;
+    const ROW_BYTES: usize = 4_000;
+
+    let _process = PROCESS.lock().await;
+    let dir = tempfile::tempdir().unwrap();
+    let store = SledStore::at(dir.path().join("store")).open().await.unwrap();
+    let key = |number: u64| number.to_be_bytes().to_vec();
+
+    for first in (0..ROWS).step_by(1_000) {
+        let rows = (first..first + 1_000).map(|number| (key(number), Some(vec![7; ROW_BYTES])));
+        store.apply(rows.collect()).await.unwrap();
+    }
+
+    let before = resident();
+    for first in (0..ROWS).step_by(200) {
+        assert_eq!(store.scan(key(first), key(first + 200), 1 << 20).await.unwrap().len(), 200);
+    }
+
+    let grown = resident().saturating_sub(before);
+    assert!(grown < 30 << 20, "{grown} bytes for a scan of 100 MB");
     store.close().await.unwrap();
 }

@@ -53,13 +53,14 @@ impl Pages {
         &self,
         key: &'a [u8],
     ) -> impl Iterator<Item = Result<Pair, StoreError>> + use<'a> {
-        let pages = self.0.range(name_up_to(key)..);
-        let rows = pages.flat_map(|page| {
-            match page.map_err(broken).and_then(|(_, page)| Ok(read_page(&page)?.copy_rows())) {
+        let tree = self.0.clone();
+        let rows = self.0.range(name_up_to(key)..).flat_map(move |page| {
+            match page.map_err(broken).and_then(|(name, page)| copy_rows_of(&tree, &name, &page)) {
                 Ok(rows) => rows.into_iter().map(Ok).collect(),
                 Err(error) => vec![Err(error)],
             }
         });
+
         rows.skip_while(move |row| row.as_ref().is_ok_and(|(row_key, _)| row_key.as_slice() < key))
     }
 
@@ -142,6 +143,16 @@ fn name_up_to(key: &[u8]) -> Vec<u8> {
 /// Returns whether `key` is at most the upper bound of the page with this name.
 fn is_within_bound(key: &[u8], name: &[u8]) -> bool {
     name.strip_prefix(&[UP_TO]).is_none_or(|bound| key <= bound)
+}
+
+/// Copies the rows of a page that a scan has reached.
+///
+/// sled evicts from each of its 256 cache shards only at every 64th access, and a scan accesses a tree node only once. So a
+/// scan alone would keep up to 16,384 nodes in memory, whatever the size of the cache. The lookup adds an access for each page.
+fn copy_rows_of(tree: &sled::Tree, name: &[u8], page: &[u8]) -> Result<Vec<Pair>, StoreError> {
+    tree.contains_key(name).map_err(broken)?;
+
+    Ok(read_page(page)?.copy_rows())
 }
 
 fn read_page(encoded: &[u8]) -> Result<Page<'_>, StoreError> {
