@@ -41,6 +41,8 @@ pub(crate) struct RegistryState {
     pub(crate) storage: Storage,
     effects: Arc<dyn EffectSink>,
     running: Mutex<BTreeMap<GroupId, Group>>,
+    /// Notified after a group was added to `running`.
+    started: watch::Sender<()>,
     /// The initial voters of each group, with their addresses. Repair requests damaged entries from these voters if it
     /// cannot read the group's membership from disk.
     pub(crate) initial_voters: Mutex<BTreeMap<GroupId, BTreeMap<Voter, String>>>,
@@ -94,6 +96,7 @@ impl Registry {
             running: Mutex::new(BTreeMap::new()),
             initial_voters: Mutex::default(),
             start_lock: tokio::sync::Mutex::new(false),
+            started: watch::Sender::new(()),
             failed: watch::Sender::new(None),
             diverged: watch::Sender::default(),
         });
@@ -170,6 +173,7 @@ impl Registry {
         let group = Group::new(raft, replica, leadership, newest_leader_tx, stop);
         spawn_supervised("Raft timers", timers::run(group.clone(), Arc::clone(&shared.peers), stopped));
         shared.running.lock().insert(id, group.clone());
+        shared.started.send_replace(());
         drop(start_lock);
         Ok(group)
     }
@@ -182,6 +186,11 @@ impl Registry {
     /// Returns all groups that run on this node, ordered by id.
     pub fn groups(&self) -> Vec<Group> {
         self.shared.running.lock().values().cloned().collect()
+    }
+
+    /// Returns a watch that changes whenever a group starts on this node.
+    pub fn started(&self) -> watch::Receiver<()> {
+        self.shared.started.subscribe()
     }
 
     /// Stops a group's replica and keeps its data on disk. Does nothing if the group is not running.

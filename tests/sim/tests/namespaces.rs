@@ -90,6 +90,30 @@ impl Roles {
 }
 
 #[test]
+fn new_shard_serves_before_the_next_regular_heartbeat() {
+    let _core = one_core();
+    // A node sends a heartbeat every 3 s.
+    let rare_heartbeats =
+        |config: &mut quorate_node::Config| config.session_timeout = Duration::from_secs(30);
+
+    Scenario::run(1, rare_heartbeats, |scenario| {
+        for namespace in ["first", "second"] {
+            let created =
+                scenario.run_client(async move |client| client.create_namespace(namespace, 1).await);
+            let group = GroupId::new(created.unwrap().groups[0]);
+            scenario.wait_until(|scenario| {
+                scenario.leader(group).is_some() && (1..=3).all(|node| scenario.groups(node).contains(&group))
+            });
+
+            let started_at = scenario.now();
+            scenario.wait_until(|scenario| (1..=3).all(|node| scenario.is_ready(node)));
+            let waited = scenario.now() - started_at;
+            assert!(waited < Duration::from_secs(1), "the nodes were ready after {waited:?}");
+        }
+    });
+}
+
+#[test]
 fn client_waits_for_its_namespace_while_the_cluster_forms() {
     let _core = one_core();
     for seed in first_seeds(4) {

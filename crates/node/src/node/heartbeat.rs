@@ -44,6 +44,7 @@ impl Heartbeats {
         // Each peer has at most one heartbeat in flight, so that a silent peer does not delay the others.
         let mut in_flight = FuturesUnordered::new();
         let mut awaited = BTreeSet::new();
+        let mut started = self.registry.started();
         let this = &self;
 
         loop {
@@ -72,6 +73,7 @@ impl Heartbeats {
                     Some(node) = in_flight.next() => {
                         awaited.remove(&node);
                     }
+                    Ok(()) = started.changed() => break,
                     () = sleep_until(if may_deliver_all { regular } else { early }) => break,
                 }
             }
