@@ -24,6 +24,9 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         line("paused", pause_text(pause));
     }
     line("kind", word_for(KINDS, config.kind()).to_owned());
+    if description.key_window_full {
+        line("key window", "FULL: later keys wait until earlier messages are settled".to_owned());
+    }
     line("consumers", subscription.consumers.to_string());
     line("lease timeout", lease_timeout_ms(&config).map_or("none".to_owned(), syntax::format_duration_ms));
     line("unsettled", unsettled_text(&subscription));
@@ -74,6 +77,7 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     }
     let mut document = document(&subscription);
     document["owner"] = description.owner.as_ref().map(owner_document).into();
+    document["key_window_full"] = description.key_window_full.into();
     document["annotations"] = json!(config.annotations);
     document["catching_up"] = description.backfills.iter().map(backfill_document).collect();
     document["marks"] = description.marks.iter().map(mark_document).collect();

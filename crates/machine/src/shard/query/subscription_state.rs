@@ -2,7 +2,7 @@
 
 use crate::config::SubscriptionConfig;
 use crate::shard::Shard;
-use quorate_types::SubscriptionId;
+use quorate_types::{Limits, SubscriptionId};
 
 /// The settings of a subscription, and how much it is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,5 +28,10 @@ impl Shard {
             ready: subscription.ready_after_purge(),
             consumers: u32::try_from(subscription.consumers.len()).unwrap_or(u32::MAX),
         })
+    }
+
+    /// Whether a key-shared subscription has ready messages for which its key window has no room.
+    pub fn is_key_window_full(&self, name: &str, limits: &Limits) -> bool {
+        self.find_subscription(name).is_some_and(|subscription| subscription.is_key_window_full(limits))
     }
 }

@@ -33,6 +33,10 @@ fn held(driver: &Driver, consumer: ConsumerId) -> Vec<u64> {
     driver.state().leases_of(consumer).iter().map(|lease| lease.offset).collect()
 }
 
+fn is_window_full(driver: &Driver) -> bool {
+    driver.state().is_key_window_full("s", driver.machine.limits())
+}
+
 /// Acks everything with one consumer, and returns the offsets in the order of their delivery.
 fn drain(driver: &mut Driver, session: SessionId) -> Vec<u64> {
     let (consumer, _) = driver.attach(session, 9, "s", 1);
@@ -56,6 +60,7 @@ fn key_behind_a_full_window_waits_until_the_window_has_room() {
     driver.machine = driver.reloaded();
     driver.check();
     assert_eq!(held(&driver, idle), [0; 0]);
+    assert!(is_window_full(&driver));
 
     // The slow consumer takes the next message of its second key. It then holds no message of the first key.
     driver.settle_part(slow, 0, 0, Verdict::Ack);
@@ -71,6 +76,7 @@ fn key_within_the_window_passes_the_keys_of_a_busy_consumer() {
 
     let (idle, _) = driver.attach(session, 2, "s", 1);
     assert_eq!(held(&driver, idle), [6]);
+    assert!(!is_window_full(&driver));
 }
 
 #[test]

@@ -212,6 +212,7 @@ pub(crate) fn subscription_details(
         consumers: consumers.iter().map(consumer).collect(),
         backfills: view.backfills.iter().map(backfill).collect(),
         marks: view.marks.iter().map(mark).collect(),
+        ..Default::default()
     }
 }
 

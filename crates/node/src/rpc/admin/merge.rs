@@ -170,6 +170,7 @@ pub(crate) fn subscription_details(
             part.bindings.into_iter().filter(|binding| encoded_bindings.insert(binding.encode_to_vec())),
         );
         merged.owner = merged.owner.or(part.owner);
+        merged.key_window_full |= part.key_window_full;
         merged.consumers.extend(part.consumers);
         merged.backfills.extend(part.backfills);
         for mark in part.marks {

@@ -67,6 +67,8 @@ pub(crate) async fn fetch_subscription(
         {
             config.annotations = annotations::to_proto(shard.subscription_annotations(name.as_str()));
         }
+        details.key_window_full = shard.is_key_window_full(name.as_str(), machine.limits());
+
         Ok(details)
     };
     let remote = |mut admin: RemoteAdmin, shard| async move {
