@@ -75,16 +75,25 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         let state = format!("holds {outstanding} of {credit}, priority {priority}{active}");
         line("consumer", format!("{name} on node {node}: {state}{}", clients.text(consumer)));
     }
+
+    output.result(lines.join("\n"), &description_document(&description, &clients))
+}
+
+fn description_document(description: &v1::DescribeSubscriptionResponse, clients: &ConsumerClients) -> Value {
+    let subscription = description.subscription.clone().unwrap_or_default();
+    let annotations = subscription.config.as_ref().map(|config| config.annotations.clone());
+
     let mut document = document(&subscription);
     document["owner"] = description.owner.as_ref().map(owner_document).into();
     document["key_window_full"] = description.key_window_full.into();
-    document["annotations"] = json!(config.annotations);
+    document["annotations"] = json!(annotations.unwrap_or_default());
     document["catching_up"] = description.backfills.iter().map(backfill_document).collect();
     document["marks"] = description.marks.iter().map(mark_document).collect();
     document["attached"] =
         description.consumers.iter().map(|c| clients.add_fields(c, consumer_document(c))).collect();
     document["bindings"] = bindings_document(&description.bindings);
-    output.result(lines.join("\n"), &document)
+
+    document
 }
 
 fn priorities_text(config: &v1::SubscriptionConfig) -> String {
