@@ -132,7 +132,8 @@ impl GroupRows {
         live_blocks.chain([self.metadata_change(group)]).collect()
     }
 
-    /// Reads the rows whose key `is_wanted`, and deletes parts that no longer belong to a row.
+    /// Reads the rows whose key `is_wanted`, and deletes parts that no longer belong to a row. An unwanted row makes the scan
+    /// skip all keys with the same first byte.
     pub(crate) async fn read_rows(
         &mut self,
         store: &dyn Store,
@@ -153,6 +154,13 @@ impl GroupRows {
             for (key, value) in page {
                 let (row, part) =
                     parse_row_key(group, self.generation, &key).ok_or(damaged(Malformed::Field))?;
+                if !is_wanted(&row) {
+                    let next_kind = row.first().and_then(|kind| kind.checked_add(1));
+                    from = next_kind
+                        .map_or_else(|| to.clone(), |kind| row_key(group, self.generation, &[kind], 0));
+                    break;
+                }
+
                 let (count, bytes) = decode_part(&value).map_err(damaged)?;
                 if part == 0 {
                     check_complete(next_part, part_count).map_err(damaged)?;
@@ -160,7 +168,7 @@ impl GroupRows {
                     if let Some(count) = u16::try_from(count).ok().filter(|count| *count > 1) {
                         part_counts.insert(row.clone(), count);
                     }
-                    rows.pop_if(|(key, _)| !is_wanted(key));
+
                     rows.push((row, bytes.to_vec()));
                 } else if let Some((_, value)) =
                     rows.last_mut().filter(|(key, _)| *key == row && u32::from(part) < part_count)
@@ -176,12 +184,12 @@ impl GroupRows {
             }
         }
         check_complete(next_part, part_count).map_err(damaged)?;
-        self.part_counts = part_counts;
+        self.part_counts.retain(|row, _| !is_wanted(row));
+        self.part_counts.append(&mut part_counts);
         if !orphans.is_empty() {
             store.apply(orphans).await?;
         }
 
-        rows.pop_if(|(key, _)| !is_wanted(key));
         Ok(rows.into_iter().map(|(key, value)| Row { key, value: value.into() }).collect())
     }
 }

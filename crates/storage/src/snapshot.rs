@@ -17,7 +17,8 @@ pub(crate) const DIR: &str = "snapshots";
 const VERSION: u8 = 1;
 /// A new frame begins once the rows or block indexes in a frame reach this size.
 const FRAME_BYTES: usize = 256 << 10;
-/// Frames are buffered and written when the buffer reaches this size.
+/// Frames are buffered, and written and synced when the buffer reaches this size. One sync of a large file would occupy the
+/// disk, and the log's syncs would wait for it.
 const WRITE_BYTES: usize = 1 << 20;
 
 /// One key-value record of state machine state. This crate does not interpret it.
@@ -79,6 +80,7 @@ impl FrameWriter {
         let sealed = frame.seal();
         self.buffer.put_u32_le(u32::try_from(sealed.len()).unwrap_or(u32::MAX));
         self.buffer.put_slice(&sealed);
+
         if self.buffer.len() >= WRITE_BYTES { self.flush().await } else { Ok(()) }
     }
 
@@ -87,7 +89,8 @@ impl FrameWriter {
         let len = bytes.len() as u64;
         self.file.write_at(self.offset, bytes).await.map_err(io("writing", &self.path))?;
         self.offset += len;
-        Ok(())
+
+        self.file.sync().await.map_err(io("syncing", &self.path))
     }
 }
 
@@ -118,7 +121,6 @@ pub(crate) async fn write(disk: &dyn Disk, group: GroupId, snapshot: &StoredSnap
     let (rows, live) = (snapshot.rows.len() as u64, snapshot.live_blocks.len() as u64);
     frames.put(Encoder::new(VERSION).u8(END).u64(rows).u64(live)).await?;
     frames.flush().await?;
-    frames.file.sync().await.map_err(io("syncing", &temp_path))?;
     disk.rename(&temp_path, &path).await.map_err(io("renaming", &temp_path))?;
     disk.sync_dir(DIR).await.map_err(io("syncing", DIR))
 }

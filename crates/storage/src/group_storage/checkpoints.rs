@@ -109,7 +109,9 @@ impl GroupStorage {
         self.recovered_part(|_| true).await
     }
 
-    /// Like [`Self::recovered`], but returns only the rows whose key `is_wanted`. The others take no memory.
+    /// Like [`Self::recovered`], but returns only the rows whose key `is_wanted`. The others are not read.
+    ///
+    /// The first byte of a key is the row's *kind*. `is_wanted` must give the same answer for all rows of a kind.
     ///
     /// # Errors
     /// As for [`Self::recovered`].

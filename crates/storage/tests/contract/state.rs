@@ -7,6 +7,7 @@ use quorate_types::LogId;
 crate::on_both!(
     checkpoint_survives_restart,
     multi_part_row_survives_restart_and_shrinks_cleanly,
+    unwanted_kinds_of_rows_are_skipped,
     an_oversized_key_or_meta_is_refused,
     an_older_checkpoint_does_nothing,
     a_block_outlives_the_log_until_a_checkpoint_drops_it,
@@ -66,6 +67,23 @@ async fn multi_part_row_survives_restart_and_shrinks_cleanly(host: Host) {
     let group = storage.group(GROUP);
     group.checkpoint(checkpoint(id(1, 9), &[("w", None)], &[])).await.unwrap();
     assert_eq!(group.recovered().await.unwrap().rows, [row("w2", "x")]);
+}
+
+async fn unwanted_kinds_of_rows_are_skipped(host: Host) {
+    let storage = host.start(&small_options()).await;
+    let group = storage.group(GROUP);
+    let wide = "x".repeat(200_000);
+    let rows =
+        ["a", "b1", "b2", "c", "c2", "d"].map(|key| (key, Some(if key == "b2" { &*wide } else { "1" })));
+    append(&group, (0..2).map(|index| entry(1, index, 10)).collect()).await.unwrap();
+    group.checkpoint(checkpoint(id(1, 0), &rows, &[])).await.unwrap();
+
+    let part = group.recovered_part(|key| !matches!(key[0], b'b' | b'd')).await.unwrap();
+    assert_eq!(part.rows, [row("a", "1"), row("c", "1"), row("c2", "1")]);
+
+    group.checkpoint(checkpoint(id(1, 1), &[("b2", None), ("c2", None)], &[])).await.unwrap();
+    let all = group.recovered().await.unwrap();
+    assert_eq!(all.rows, [row("a", "1"), row("b1", "1"), row("c", "1"), row("d", "1")]);
 }
 
 async fn an_oversized_key_or_meta_is_refused(host: Host) {
