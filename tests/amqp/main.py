@@ -9,6 +9,7 @@ from pathlib import Path
 
 from cluster import Cluster, Failure
 from failover import COMMANDS, check_failover
+from guide import check_guide
 
 HERE = Path(__file__).resolve().parent
 LOG_LINES_SHOWN = 15
@@ -21,6 +22,7 @@ def parse_arguments():
     checks = parser.add_subparsers(dest="check", required=True)
     checks.add_parser("conformance").add_argument("pattern", nargs="?", default="")
     checks.add_parser("examples").add_argument("languages", nargs="+", choices=COMMANDS)
+    checks.add_parser("guide")
     return parser.parse_args()
 
 
@@ -51,6 +53,8 @@ def main():
         with Cluster(options.binary, directory) as cluster:
             if options.check == "conformance":
                 check_conformance(cluster, options.pattern)
+            elif options.check == "guide":
+                check_guide(cluster)
             else:
                 check_failover(cluster, options.languages)
     except Failure as failure:

@@ -13,6 +13,7 @@ pub mod topology;
 mod connection;
 mod exception;
 mod message;
+mod publish_options;
 mod request;
 
 pub use connection::{Connection, Settings};

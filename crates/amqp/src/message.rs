@@ -1,28 +1,24 @@
 //! The stored form of a message, which is an encoded `quorate.v1.Message` whichever protocol published it.
 //!
-//! The routing key is the `subject`, and the properties are kept as they arrived in `amqp_properties`. The time to live
-//! and the priority are repeated in their own fields, because a leader reads them there when it replays a topic.
+//! The routing key is the `subject`, and the properties are kept as they arrived in `amqp_properties`. The options that
+//! they set are repeated in their own fields, because a leader reads them there when it replays a topic.
 
 use crate::codec::{Properties, TableBuilder, Value};
 use crate::exception::{Exception, ReplyCode};
+use crate::publish_options::{EXPIRATION_MS_MAX, KEY_HEADER, PublishOptions};
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
-use quorate_machine::MessageOptions;
 use quorate_wire::{MessageView, headers};
 use std::fmt::Write;
 
 /// The numbers of the fields of `quorate.v1.Message`.
 const SUBJECT: u32 = 1;
+const KEY: u32 = 2;
 const PAYLOAD: u32 = 4;
 const TTL_MS: u32 = 6;
+const DELAY_MS: u32 = 8;
 const PRIORITY: u32 = 9;
 const AMQP_PROPERTIES: u32 = 10;
-
-/// The longest `expiration` that RabbitMQ accepts: ten years.
-const EXPIRATION_MS_MAX: u64 = 315_360_000_000;
-
-/// The header in which an AMQP consumer finds the key of a message that was published over gRPC.
-const KEY_HEADER: &str = "x-key";
 
 /// The longest header name and message ID that AMQP can represent.
 const SHORT_STRING_BYTES_MAX: usize = 255;
@@ -45,13 +41,19 @@ pub(crate) fn store_routing_key(routing_key: &str, stored: &mut Vec<u8>) -> usiz
 /// Appends the remaining fields. The message is complete when the caller has appended the body.
 pub(crate) fn store_header(
     properties: &[u8],
-    options: &MessageOptions,
+    PublishOptions { options, key }: &PublishOptions,
     body_bytes: u64,
     stored: &mut Vec<u8>,
 ) {
     put_length(AMQP_PROPERTIES, properties.len() as u64, stored);
     stored.put_slice(properties);
 
+    if !key.is_empty() {
+        put_length(KEY, key.len() as u64, stored);
+        stored.put_slice(key);
+    }
+
+    put_number(DELAY_MS, options.delay_ms, stored);
     put_number(TTL_MS, options.ttl_ms, stored);
     put_number(PRIORITY, options.priority.into(), stored);
     put_length(PAYLOAD, body_bytes, stored);
@@ -67,44 +69,6 @@ fn put_number(field: u32, number: u64, stored: &mut Vec<u8>) {
         encode_key(field, WireType::Varint, stored);
         encode_varint(number, stored);
     }
-}
-
-/// Checks the properties of a message that `user` publishes, and returns the options that they set.
-pub(crate) fn options_of(properties: &Properties<'_>, user: &str) -> Result<MessageOptions, Exception> {
-    if let Some(claimed) = properties.user_id.filter(|claimed| *claimed != user.as_bytes()) {
-        let claimed = String::from_utf8_lossy(claimed);
-        return Err(ReplyCode::PreconditionFailed.because(format_args!(
-            "user_id property set to '{claimed}' but authenticated user was '{user}'"
-        )));
-    }
-
-    let mut headers = properties.headers.unwrap_or_default().entries();
-    if headers.any(|header| matches!(header.name, b"CC" | b"BCC")) {
-        return Err(Exception::unsupported("the headers CC and BCC"));
-    }
-
-    Ok(MessageOptions {
-        ttl_ms: properties.expiration.map(parse_expiration).transpose()?.unwrap_or(0),
-        priority: properties.priority.unwrap_or(0),
-        ..MessageOptions::default()
-    })
-}
-
-fn parse_expiration(expiration: &[u8]) -> Result<u64, Exception> {
-    let text = String::from_utf8_lossy(expiration);
-
-    let problem = match text.parse::<i128>() {
-        // A time to live of 0 means none. With 1 ms, a waiting consumer receives the message, as in RabbitMQ.
-        Ok(0) => return Ok(1),
-        Ok(number) => match u64::try_from(number) {
-            Ok(ms) if ms <= EXPIRATION_MS_MAX => return Ok(ms),
-            _ if number < 0 => format!("{{value_negative,{number}}}"),
-            _ => format!("{{value_too_large,{number}}}"),
-        },
-        Err(_) => "no_integer".to_owned(),
-    };
-
-    Err(ReplyCode::PreconditionFailed.because(format_args!("invalid expiration '{text}': {problem}")))
 }
 
 /// A stored message that is about to be sent to a client.
@@ -188,11 +152,14 @@ impl PropertiesBuilder {
 mod tests {
     use super::*;
     use prost::Message as _;
+    use quorate_machine::MessageOptions;
     use quorate_wire::v1;
 
     #[test]
     fn stored_form_is_a_protobuf_message() {
-        let options = MessageOptions { ttl_ms: 300, priority: 200, ..MessageOptions::default() };
+        let options =
+            MessageOptions { ttl_ms: 300, delay_ms: 40, priority: 200, ..MessageOptions::default() };
+        let options = PublishOptions { options, key: b"k".to_vec() };
         let mut stored = Vec::new();
 
         let position = store_routing_key("a.b", &mut stored);
@@ -202,7 +169,9 @@ mod tests {
         let expected = v1::Message {
             subject: "a.b".to_owned(),
             payload: Bytes::from_static(b"body"),
+            key: Bytes::from_static(b"k"),
             ttl_ms: 300,
+            delay_ms: 40,
             priority: 200,
             amqp_properties: Bytes::from_static(b"\x00\x00"),
             ..v1::Message::default()
@@ -239,15 +208,5 @@ mod tests {
             ..Properties::default()
         };
         assert_eq!(Properties::decode(&encoded), Ok(expected));
-    }
-
-    #[test]
-    fn expiration_must_be_a_number_of_at_most_ten_years() {
-        assert_eq!(parse_expiration(b"0"), Ok(1));
-        assert_eq!(parse_expiration(b"315360000000"), Ok(EXPIRATION_MS_MAX));
-
-        for invalid in ["", "1.5", "-1", "315360000001"] {
-            assert!(parse_expiration(invalid.as_bytes()).is_err(), "{invalid:?}");
-        }
     }
 }

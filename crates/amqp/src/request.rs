@@ -1,6 +1,6 @@
 //! The requests of a [`crate::Connection`], and the node's replies.
 
-use crate::topology::{Binding, ExchangeDeclaration, QueueDeclaration};
+use crate::topology::{Binding, ExchangeDeclaration, PublishRules, QueueDeclaration};
 use bytes::Bytes;
 use quorate_machine::{ConsumerToken, ShardOp};
 use quorate_types::{ConsumerId, SubscriptionName, TopicName};
@@ -8,7 +8,6 @@ use std::fmt;
 
 /// Work for the node. The node must start requests in their order: a detach that overtakes an ack requeues the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "the large variant is the most frequent one")]
 pub enum Request {
     /// Check the credentials, then call [`crate::Connection::logged_in`].
     Login(Credentials),
@@ -32,6 +31,13 @@ pub enum Request {
         channel: u16,
         /// The call to perform.
         call: Call,
+    },
+    /// Replace the credit of a consumer, unless it was cancelled. Needs no answer.
+    SetCredit {
+        /// The consumer to change.
+        consumer: ConsumerId,
+        /// The most unacked messages, at least 1.
+        credit: u32,
     },
     /// Detach a consumer that holds no more messages. Needs no answer.
     Detach(ConsumerId),
@@ -94,6 +100,15 @@ pub enum Call {
     /// Attach a consumer, and pass its messages to [`crate::Connection::deliver`] after the reply. Reply:
     /// [`Reply::Attached`].
     Consume(ConsumeRequest),
+    /// Create the queue for the channel's direct replies, and consume from it as for [`Self::Consume`]. Needs no permission.
+    ConsumeReplies {
+        /// The exclusive queue, whose name is a [reply address](crate::topology::is_reply_address).
+        queue: QueueDeclaration,
+        /// The most messages that are on their way to the client.
+        credit: u32,
+    },
+    /// Check that a channel still waits for replies at this address. Needs no permission. Reply: [`Reply::Queue`].
+    InspectReplyAddress(SubscriptionName),
     /// Make a consumer passive, and release the messages that it has not received.
     Cancel(ConsumerId),
     /// Lease the first ready message of a queue to a passive consumer. Reply: [`Reply::Pulled`].
@@ -147,6 +162,8 @@ pub struct PublishTarget {
     /// Whether a full queue can refuse a publish. Each message then needs its own publish, or its neighbours would be
     /// refused with it.
     pub may_be_refused: bool,
+    /// How the exchange's messages get their options.
+    pub rules: PublishRules,
 }
 
 /// The numbers that `queue.declare-ok` reports.
@@ -165,8 +182,8 @@ pub struct AttachedConsumer {
     pub id: ConsumerId,
     /// Names the consumer in commits.
     pub token: ConsumerToken,
-    /// Whether the queue takes unacked messages back after a time. Only gRPC can give a queue this setting.
-    pub has_lease_timeout: bool,
+    /// Whether the queue can take unacked messages back: after a lease timeout, or to keep the order of a key.
+    pub may_lose_leases: bool,
 }
 
 /// The result of [`Call::Get`].

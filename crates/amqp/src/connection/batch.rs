@@ -94,6 +94,8 @@ impl Batch {
         let Message { target, mandatory, stored, subject, options } = message;
 
         let start = self.stored.len();
+        let follows_id = self.messages.last().is_some_and(|last| last.options.message_id.is_some());
+
         self.stored.extend_from_slice(stored);
         self.messages.push(BatchedMessage {
             stored: start..self.stored.len(),
@@ -103,7 +105,9 @@ impl Batch {
         self.steps = self.steps.saturating_add(target.steps_per_message);
 
         match self.publishes.last_mut() {
-            Some(last) if last.channel == channel && last.can_include(message) => last.count += 1,
+            Some(last) if last.channel == channel && !follows_id && last.can_include(message) => {
+                last.count += 1
+            }
             _ => self.publishes.push(Publish {
                 channel,
                 topic: target.topic.clone(),
@@ -161,9 +165,10 @@ impl Batch {
 
 impl Publish {
     fn can_include(&self, message: &Message) -> bool {
-        self.topic == message.target.topic
-            && self.mandatory == message.mandatory
-            && !message.target.may_be_refused
+        // The shard recognizes a duplicate only if it is alone in its publish.
+        let needs_own_publish = message.target.may_be_refused || message.options.message_id.is_some();
+
+        self.topic == message.target.topic && self.mandatory == message.mandatory && !needs_own_publish
     }
 }
 

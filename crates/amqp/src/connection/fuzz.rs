@@ -8,6 +8,7 @@ use crate::codec::method::{
     QueueDeclare, QueueDelete, TxCommit, TxRollback, TxSelect,
 };
 use crate::codec::{LongString, Method, PROTOCOL_HEADER};
+use crate::topology::DIRECT_REPLY_TO;
 use crate::{Call, Pulled, QueueStatus, Reply, ReplyCode, Request};
 use quorate_fuzz::{Source, peak_bytes, run};
 use quorate_machine::{Answer, Appended, Discarded, Publishes, Settlement, ShardOp};
@@ -61,6 +62,7 @@ impl Node {
                     );
                     self.detach(id.number);
                 }
+                Request::SetCredit { credit, .. } => assert!(credit > 0, "the consumer would stop"),
                 Request::Release => self.release_count += 1,
                 Request::Login(_) | Request::Open { .. } => panic!("the connection is already open"),
             }
@@ -159,9 +161,11 @@ impl Node {
             Call::Detach(_) | Call::Cancel(_) => Ok(Reply::Done),
             _ if source.one_in(16) => Err(ReplyCode::NotFound.because("missing")),
             Call::PreparePublish(exchange) => Ok(Reply::Target(target(exchange))),
-            Call::DeclareQueue(_) | Call::InspectQueue(_) => Ok(Reply::Queue(QueueStatus::default())),
+            Call::DeclareQueue(_) | Call::InspectQueue(_) | Call::InspectReplyAddress(_) => {
+                Ok(Reply::Queue(QueueStatus::default()))
+            }
             Call::PurgeQueue(_) | Call::DeleteQueue { .. } => Ok(Reply::Removed(0)),
-            Call::Consume(_) => {
+            Call::Consume(_) | Call::ConsumeReplies { .. } => {
                 let number = self.attach();
                 self.active.insert(number, channel);
                 Ok(Reply::Attached(consumer(number)))
@@ -235,7 +239,7 @@ fn appended(publishes: &Publishes, source: &mut Source<'_>) -> Vec<Appended> {
 /// Generates the frames of one well-formed method. Most of them are allowed in most states.
 fn frames(source: &mut Source<'_>) -> Vec<u8> {
     let channel = 1 + u16::from(source.boolean());
-    let name: &[u8] = source.choose(&[&b"a"[..], b"b", b"c", b""]).unwrap();
+    let name: &[u8] = source.choose(&[&b"a"[..], b"b", b"c", b"", DIRECT_REPLY_TO.as_bytes()]).unwrap();
     let flag = source.boolean();
     let tag = source.below(6) as u64;
     let builder = table(source, 1);
@@ -250,14 +254,21 @@ fn frames(source: &mut Source<'_>) -> Vec<u8> {
         5..8 => {
             BasicConsume { queue: b"q", no_ack: source.one_in(4), arguments, ..Default::default() }.into()
         }
-        8 => BasicConsume { queue: name, consumer_tag: name, no_wait: flag, ..Default::default() }.into(),
+        8 => BasicConsume {
+            queue: name,
+            consumer_tag: name,
+            no_wait: flag,
+            no_ack: source.one_in(4),
+            ..Default::default()
+        }
+        .into(),
         9 => BasicCancel { consumer_tag: name, no_wait: flag }.into(),
         10 | 11 => BasicGet { queue: name, no_ack: flag, reserved: 0 }.into(),
         12 => BasicAck { delivery_tag: 0, multiple: true }.into(),
         13 => BasicAck { delivery_tag: tag, multiple: flag }.into(),
         14 => BasicNack { delivery_tag: tag, multiple: flag, requeue: source.boolean() }.into(),
         15 => BasicRecover { requeue: true }.into(),
-        16 => BasicQos { prefetch_count: source.byte().into(), ..Default::default() }.into(),
+        16 => BasicQos { prefetch_count: source.byte().into(), global: flag, ..Default::default() }.into(),
         17 if flag => ConfirmSelect { no_wait: false }.into(),
         17 | 18 => TxSelect {}.into(),
         19 => TxCommit {}.into(),

@@ -181,6 +181,11 @@ impl Connection {
         self.continue_closing();
     }
 
+    /// How many messages may be passed to [`Self::deliver`] for a consumer now. `None` if only its credit limits it.
+    pub fn room(&self, channel: u16, consumer: ConsumerId) -> Option<u64> {
+        self.channels.get(&channel)?.room(consumer)
+    }
+
     /// Sends messages to a consumer of a channel. Returns `false` if they were not sent, because the consumer, the channel
     /// or the connection is closing. No later messages of that consumer are accepted either.
     pub fn deliver(&mut self, channel: u16, consumer: ConsumerId, deliveries: &Deliveries) -> bool {

@@ -1,17 +1,36 @@
 //! Exchanges, and the topics that implement them.
 
 use super::Resource;
+use super::argument_reader::ArgumentReader;
 use super::arguments::{Arguments, DURABLE_KEY, flag_annotation, stored_flag};
 use super::names::{DEFAULT_EXCHANGE, is_reserved, parse_exchange_name};
 use crate::codec::method::ExchangeDeclare;
-use crate::codec::{Table, Value};
 use crate::exception::{Exception, ReplyCode};
 use quorate_machine::{Annotations, Routing, TopicConfig};
 use quorate_types::{Filter, FilterKind, TopicName};
+use std::time::Duration;
 
 const TYPE_KEY: &str = "amqp.type";
 const INTERNAL_KEY: &str = "amqp.internal";
 const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
+const CACHE_TTL: &str = "x-cache-ttl";
+const DEDUPLICATION_WINDOW: &str = "x-deduplication-window";
+const DELAYED_KIND: &str = "x-delayed-type";
+pub(super) const KEY_FROM_ROUTING_KEY: &str = "x-key-from-routing-key";
+
+/// The arguments that must be the same in every declaration of an exchange.
+const COMPARED: [&str; 5] =
+    [ALTERNATE_EXCHANGE, CACHE_TTL, DEDUPLICATION_WINDOW, DELAYED_KIND, KEY_FROM_ROUTING_KEY];
+
+/// The type of RabbitMQ's plugin for delayed messages. The argument `x-delayed-type` says how it routes.
+pub(super) const DELAYED_TYPE: &str = "x-delayed-message";
+
+/// The type of the plugin rabbitmq-message-deduplication, which routes like a fanout exchange.
+pub(super) const DEDUPLICATION_TYPE: &str = "x-message-deduplication";
+
+/// The window of that type without `x-cache-ttl`. The plugin would keep a number of IDs instead, and an hour covers the
+/// retries of a publisher.
+const CACHE_TTL_DEFAULT: Duration = Duration::from_secs(60 * 60);
 
 /// The exchanges that every virtual host has (§3.1.3).
 const STANDARD_EXCHANGES: [(&str, ExchangeKind); 6] = [
@@ -24,13 +43,9 @@ const STANDARD_EXCHANGES: [(&str, ExchangeKind); 6] = [
 ];
 
 /// Types that RabbitMQ or its plugins have, and Quorate lacks.
-const UNSUPPORTED_TYPES: [&str; 5] =
-    ["headers", "x-consistent-hash", "x-modulus-hash", "x-delayed-message", "x-message-deduplication"];
+const UNSUPPORTED_TYPES: [&str; 3] = ["headers", "x-consistent-hash", "x-modulus-hash"];
 
-/// Arguments that change how an exchange treats messages, and that Quorate does not support.
-const UNSUPPORTED_ARGUMENTS: [&str; 2] = ["x-deduplication-window", "x-key-from-routing-key"];
-
-/// The type of an exchange.
+/// The way in which an exchange routes. For the standard types, this is the type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExchangeKind {
     /// A binding matches a routing key that equals its key.
@@ -44,9 +59,18 @@ pub enum ExchangeKind {
 }
 
 impl ExchangeKind {
-    /// The type of the exchange with these annotations.
+    /// The kind of the exchange with these annotations.
     pub fn of(annotations: &Annotations) -> Self {
-        annotations.get(TYPE_KEY).and_then(Self::from_name).unwrap_or(Self::Topic)
+        let kind = match type_name(annotations) {
+            DEDUPLICATION_TYPE => Some(Self::Fanout),
+            DELAYED_TYPE => {
+                let arguments = Arguments::from_annotations(annotations);
+                arguments.get(DELAYED_KIND).and_then(|name| Self::from_name(name.as_str()?))
+            }
+            name => Self::from_name(name),
+        };
+
+        kind.unwrap_or(Self::Topic)
     }
 
     /// The name in `exchange.declare`.
@@ -86,7 +110,8 @@ pub struct ExchangeDeclaration {
     pub name: TopicName,
     /// The exchange that receives the messages that match no binding. It need not exist.
     pub alternate_exchange: Option<TopicName>,
-    kind: ExchangeKind,
+    type_name: &'static str,
+    deduplication_window: Option<Duration>,
     durable: bool,
     auto_delete: bool,
     internal: bool,
@@ -100,7 +125,8 @@ impl ExchangeDeclaration {
             Some(Self {
                 name: TopicName::parse(name).ok()?,
                 alternate_exchange: None,
-                kind,
+                type_name: kind.name(),
+                deduplication_window: None,
                 durable: true,
                 auto_delete: false,
                 internal: false,
@@ -118,25 +144,25 @@ impl ExchangeDeclaration {
         let name = parse_exchange_name(method.exchange)?;
         let resource = Resource::exchange(name.as_str(), virtual_host);
 
-        let type_name = String::from_utf8_lossy(method.kind);
-        if UNSUPPORTED_TYPES.contains(&&*type_name) && !is_reserved(name.as_str()) {
-            return Err(Exception::unsupported(format_args!("the exchange type '{type_name}'")));
-        }
-        let Some(kind) = ExchangeKind::from_name(&type_name) else {
-            return Err(
-                ReplyCode::PreconditionFailed.because(format_args!("unknown exchange type '{type_name}'"))
-            );
-        };
+        let arguments = ArgumentReader { table: method.arguments, resource };
 
-        if let Some(argument) = UNSUPPORTED_ARGUMENTS.iter().find(|name| method.arguments.get(name).is_some())
-        {
-            return Err(Exception::unsupported(format_args!("the argument '{argument}' of {resource}")));
-        }
+        let type_name = match &*String::from_utf8_lossy(method.kind) {
+            DEDUPLICATION_TYPE => DEDUPLICATION_TYPE,
+            DELAYED_TYPE => check_delayed_kind(arguments).map(|()| DELAYED_TYPE)?,
+            other => parse_kind(other, is_reserved(name.as_str()))?.name(),
+        };
+        let deduplication_window = if type_name == DEDUPLICATION_TYPE {
+            arguments.duration(CACHE_TTL)?.or(Some(CACHE_TTL_DEFAULT))
+        } else {
+            arguments.duration(DEDUPLICATION_WINDOW)?
+        };
+        arguments.flag(KEY_FROM_ROUTING_KEY)?;
 
         Ok(Self {
-            alternate_exchange: parse_alternate_exchange(method.arguments, resource)?,
+            alternate_exchange: parse_alternate_exchange(arguments)?,
             name,
-            kind,
+            type_name,
+            deduplication_window,
             durable: method.durable,
             auto_delete: method.auto_delete,
             internal: method.internal,
@@ -150,6 +176,7 @@ impl ExchangeDeclaration {
             routing: if self.name.as_str() == DEFAULT_EXCHANGE { Routing::Name } else { Routing::Filters },
             alternate_topic: self.alternate_exchange.clone(),
             delete_when_unused: self.auto_delete,
+            message_id_window: self.deduplication_window,
             ..TopicConfig::default()
         }
     }
@@ -157,7 +184,7 @@ impl ExchangeDeclaration {
     /// The annotations of the exchange's topic.
     pub fn annotations(&self) -> Annotations {
         let fields = [
-            (TYPE_KEY.to_owned(), self.kind.name().to_owned()),
+            (TYPE_KEY.to_owned(), self.type_name.to_owned()),
             flag_annotation(DURABLE_KEY, self.durable),
             flag_annotation(INTERNAL_KEY, self.internal),
         ];
@@ -177,7 +204,7 @@ impl ExchangeDeclaration {
     ) -> Result<(), Exception> {
         let resource = Resource::exchange(self.name.as_str(), virtual_host);
 
-        resource.check_equal("type", self.kind.name(), ExchangeKind::of(annotations).name())?;
+        resource.check_equal("type", self.type_name, type_name(annotations))?;
         resource.check_equal(
             "durable",
             self.durable,
@@ -186,22 +213,38 @@ impl ExchangeDeclaration {
         resource.check_equal("auto_delete", self.auto_delete, config.delete_when_unused)?;
         resource.check_equal("internal", self.internal, Self::is_internal(annotations))?;
 
-        self.arguments.check_equal(&Arguments::from_annotations(annotations), &[ALTERNATE_EXCHANGE], resource)
+        self.arguments.check_equal(&Arguments::from_annotations(annotations), &COMPARED, resource)
     }
 }
 
-fn parse_alternate_exchange(
-    arguments: Table<'_>,
-    resource: Resource<'_>,
-) -> Result<Option<TopicName>, Exception> {
-    let Some(argument) = arguments.entry(ALTERNATE_EXCHANGE) else { return Ok(None) };
+/// The type in the declaration of the exchange with these annotations.
+pub(super) fn type_name(annotations: &Annotations) -> &str {
+    annotations.get(TYPE_KEY).unwrap_or(ExchangeKind::Topic.name())
+}
 
-    match argument.value {
-        Value::String(b"") => parse_exchange_name(DEFAULT_EXCHANGE.as_bytes()).map(Some),
-        Value::String(name) => parse_exchange_name(name).map(Some),
-        _ => {
-            let problem = format_args!("{{unacceptable_type,{}}}", argument.type_name);
-            Err(resource.invalid_argument(ALTERNATE_EXCHANGE, problem))
-        }
+/// A standard exchange can be declared again, even if no other exchange can have its type.
+fn parse_kind(name: &str, is_standard: bool) -> Result<ExchangeKind, Exception> {
+    if UNSUPPORTED_TYPES.contains(&name) && !is_standard {
+        return Err(Exception::unsupported(format_args!("the exchange type '{name}'")));
+    }
+
+    ExchangeKind::from_name(name)
+        .ok_or_else(|| ReplyCode::PreconditionFailed.because(format_args!("unknown exchange type '{name}'")))
+}
+
+fn check_delayed_kind(arguments: ArgumentReader<'_>) -> Result<(), Exception> {
+    let Some(name) = arguments.string(DELAYED_KIND)? else {
+        return Err(ReplyCode::PreconditionFailed
+            .because(format_args!("Invalid argument, '{DELAYED_KIND}' must be an existing exchange type")));
+    };
+
+    parse_kind(&String::from_utf8_lossy(name), false).map(drop)
+}
+
+fn parse_alternate_exchange(arguments: ArgumentReader<'_>) -> Result<Option<TopicName>, Exception> {
+    match arguments.string(ALTERNATE_EXCHANGE)? {
+        None => Ok(None),
+        Some(b"") => parse_exchange_name(DEFAULT_EXCHANGE.as_bytes()).map(Some),
+        Some(name) => parse_exchange_name(name).map(Some),
     }
 }

@@ -5,17 +5,24 @@
 //! `amqp.`. A topic or subscription without them, which was created over gRPC, counts as a durable topic exchange or a
 //! durable queue.
 
+mod argument_reader;
 mod arguments;
 mod binding;
 mod exchange;
 mod names;
+mod publish_rules;
 mod queue;
+mod queue_arguments;
 mod resource;
 
 pub use arguments::Arguments;
 pub use binding::{Binding, Destination};
 pub use exchange::{ExchangeDeclaration, ExchangeKind};
-pub use names::{DEFAULT_EXCHANGE, is_reserved, namespace_of};
-pub(crate) use names::{exchange_of_topic, generate_name, parse_exchange_name, parse_queue_name};
+pub use names::{DEFAULT_EXCHANGE, is_reply_address, is_reserved, namespace_of};
+pub(crate) use names::{
+    DIRECT_REPLY_TO, exchange_of_topic, generate_name, generate_reply_address, parse_exchange_name,
+    parse_queue_name,
+};
+pub use publish_rules::{Deduplication, PublishRules};
 pub use queue::QueueDeclaration;
 pub use resource::Resource;

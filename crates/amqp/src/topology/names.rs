@@ -6,6 +6,12 @@ use quorate_types::{Entropy, NameError, SubscriptionName, TopicName};
 /// The topic of the default exchange, whose name in AMQP is empty.
 pub const DEFAULT_EXCHANGE: &str = "amq.default";
 
+/// The pseudo-queue of direct reply-to (<https://www.rabbitmq.com/docs/direct-reply-to>).
+pub(crate) const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
+
+/// The start of a *reply address*: the name of the exclusive queue that stands for the pseudo-queue on one channel.
+const REPLY_ADDRESS_PREFIX: &str = "amq.rabbitmq.reply-to.";
+
 /// Number of random characters in a generated name, as in RabbitMQ. They hold 132 bits.
 const RANDOM_CHARACTERS: usize = 22;
 
@@ -17,6 +23,15 @@ pub fn namespace_of(virtual_host: &str) -> &str {
 /// Whether only the server may create a queue or an exchange with this name.
 pub fn is_reserved(name: &str) -> bool {
     name.starts_with("amq.")
+}
+
+/// Whether a queue with this name receives the direct replies of a channel.
+pub fn is_reply_address(name: &SubscriptionName) -> bool {
+    name.as_str().starts_with(REPLY_ADDRESS_PREFIX)
+}
+
+pub(crate) fn generate_reply_address(entropy: &dyn Entropy) -> Result<SubscriptionName, Exception> {
+    parse_queue_name(generate_name(REPLY_ADDRESS_PREFIX, entropy).as_bytes())
 }
 
 /// The exchange that a delivery names for a message that was published to `topic`.

@@ -1,18 +1,17 @@
 //! The attached consumers of one AMQP connection, and the reading of their messages.
 
 use super::event::{Attachment, Events, OpenEvent, wait_for};
-use super::virtual_host::{VirtualHost, deliveries_of, unavailable};
-use crate::data::consumer::ReadLimits;
+use super::lines::Lines;
+use super::slot::{Mode, Slot, Turn};
+use super::virtual_host::{VirtualHost, unavailable};
 use futures::FutureExt;
-use futures::future::{AbortHandle, abortable, join_all};
+use futures::future::join_all;
+use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{AttachedConsumer, Connection, ConsumeRequest, Exception};
 use quorate_machine::ShardOp;
 use quorate_types::{ConsumerId, Refusal, SubscriptionName};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-
-/// The most messages that one consumer gets before the next consumer of the connection has its turn.
-const TURN_MESSAGES_MAX: u64 = 1_000;
 
 /// The most calls of `basic.get` that a connection runs at a time. Each can read a message of the largest size, whether or not
 /// the client reads its socket.
@@ -24,40 +23,19 @@ pub(super) struct Consumers {
     slots: BTreeMap<ConsumerId, Slot>,
     /// The consumers that have granted messages, in the order of their turns. Some may have been removed since.
     ready: VecDeque<ConsumerId>,
+    lines: Lines,
     running_gets: usize,
-}
-
-struct Slot {
-    channel: u16,
-    attachment: Attachment,
-    mode: Mode,
-    /// Set while the connection waits for the consumer's messages.
-    wait: Option<Wait>,
-}
-
-/// The handling of the messages that are granted to a consumer.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Mode {
-    /// They are sent to the client.
-    Active,
-    /// They stay unsent, because the consumer is about to be detached or to become passive.
-    Stopping,
-    /// They are released. The shard granted them before the consumer became passive.
-    Passive,
-}
-
-/// Ends a wait for messages when it is dropped.
-struct Wait(AbortHandle);
-
-impl Drop for Wait {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 impl Consumers {
     pub(super) fn new(virtual_host: Arc<VirtualHost>) -> Self {
-        Self { virtual_host, slots: BTreeMap::new(), ready: VecDeque::new(), running_gets: 0 }
+        Self {
+            virtual_host,
+            slots: BTreeMap::new(),
+            ready: VecDeque::new(),
+            lines: Lines::default(),
+            running_gets: 0,
+        }
     }
 
     pub(super) fn consume(&self, channel: u16, request: ConsumeRequest, events: &Events) {
@@ -68,9 +46,32 @@ impl Consumers {
         });
     }
 
+    pub(super) fn consume_replies(
+        &self,
+        channel: u16,
+        queue: QueueDeclaration,
+        credit: u32,
+        events: &Events,
+    ) {
+        let virtual_host = Arc::clone(&self.virtual_host);
+
+        wait_for(events, async move {
+            OpenEvent::Attached { channel, result: virtual_host.consume_replies(&queue, credit).await }
+        });
+    }
+
+    /// The consumer submits the credit in its next turn.
+    pub(super) fn set_credit(&mut self, id: ConsumerId, credit: u32) {
+        if let Some(slot) = self.slots.get_mut(&id) {
+            slot.credit = credit;
+            self.ready.push_back(id);
+        }
+    }
+
     pub(super) fn cancel(&mut self, channel: u16, consumer: ConsumerId, events: &Events) {
         if let Some(slot) = self.slots.get_mut(&consumer) {
             slot.mode = Mode::Stopping;
+            self.lines.leave(slot.channel, consumer);
         }
 
         let virtual_host = Arc::clone(&self.virtual_host);
@@ -123,7 +124,14 @@ impl Consumers {
     }
 
     pub(super) fn remove(&mut self, id: ConsumerId) -> Option<Attachment> {
-        self.slots.remove(&id).map(|slot| slot.attachment)
+        self.remove_slot(id).map(|slot| slot.attachment)
+    }
+
+    fn remove_slot(&mut self, id: ConsumerId) -> Option<Slot> {
+        let slot = self.slots.remove(&id)?;
+        self.lines.leave(slot.channel, id);
+
+        Some(slot)
     }
 
     pub(super) fn add_active(
@@ -133,7 +141,7 @@ impl Consumers {
         events: &Events,
     ) -> AttachedConsumer {
         let names = attachment.names;
-        self.add(Slot { channel, attachment, mode: Mode::Active, wait: None }, events);
+        self.slots.insert(names.id, Slot::new(channel, attachment, Mode::Active, events));
         names
     }
 
@@ -146,13 +154,8 @@ impl Consumers {
         self.running_gets -= 1;
 
         if let Some(attachment) = getter {
-            self.add(Slot { channel, attachment, mode: Mode::Passive, wait: None }, events);
+            self.slots.insert(attachment.names.id, Slot::new(channel, attachment, Mode::Passive, events));
         }
-    }
-
-    fn add(&mut self, mut slot: Slot, events: &Events) {
-        slot.wait_for_messages(events);
-        self.slots.insert(slot.attachment.names.id, slot);
     }
 
     /// Gives a cancelled consumer a turn, in which it releases its unsent messages.
@@ -167,9 +170,37 @@ impl Consumers {
         self.ready.push_back(id);
     }
 
+    pub(super) fn record_credit_changed(&mut self, id: ConsumerId) {
+        if let Some(slot) = self.slots.get_mut(&id) {
+            slot.is_changing_credit = false;
+            self.ready.push_back(id);
+        }
+    }
+
+    /// Pauses a consumer whose channel still has no room for it.
+    pub(super) fn record_hold_ended(&mut self, id: ConsumerId) {
+        if let Some(slot) = self.slots.get_mut(&id).filter(|slot| slot.mode == Mode::Held) {
+            slot.mode = Mode::Paused;
+            self.ready.push_back(id);
+        }
+    }
+
+    /// On each channel that has room again, resumes the consumer that has waited longest.
+    pub(super) fn resume_waiting(&mut self, protocol: &Connection) {
+        for id in self.lines.firsts() {
+            if let Some(slot) = self.slots.get_mut(&id)
+                && matches!(slot.mode, Mode::Held | Mode::Paused)
+                && protocol.room(slot.channel, id) != Some(0)
+            {
+                slot.mode = Mode::Active;
+                self.ready.push_back(id);
+            }
+        }
+    }
+
     /// Handles a consumer that the shard or the node has closed.
     pub(super) fn record_closed(&mut self, id: ConsumerId, refusal: &Refusal, protocol: &mut Connection) {
-        let Some(slot) = self.slots.remove(&id) else { return };
+        let Some(slot) = self.remove_slot(id) else { return };
 
         if self.virtual_host.is_queue_deletion(refusal) {
             protocol.queue_deleted(slot.channel, id);
@@ -188,7 +219,8 @@ impl Consumers {
 
     /// Closes each channel that consumes from a queue which its user may no longer read.
     pub(super) fn check_permissions(&self, protocol: &mut Connection) {
-        for slot in self.slots.values().filter(|slot| slot.mode == Mode::Active) {
+        for slot in self.slots.values().filter(|slot| slot.is_consuming() && !slot.attachment.is_for_replies)
+        {
             if let Err(exception) =
                 self.virtual_host.check_may_consume(&slot.attachment.consumer.details().subscription)
             {
@@ -211,56 +243,18 @@ impl Consumers {
         bytes_max: usize,
         events: &mut Events,
     ) -> Result<(), Refusal> {
-        let mut bytes = 0;
+        let mut turn = Turn { protocol, lines: &mut self.lines, events, bytes_left: bytes_max };
 
-        while bytes < bytes_max
+        while turn.bytes_left > 0
             && let Some(id) = self.ready.pop_front()
         {
-            let Some(slot) = self.slots.get_mut(&id) else { continue };
-
-            match slot.mode {
-                Mode::Active => bytes += slot.deliver(protocol, bytes_max - bytes).await?,
-                Mode::Passive => slot.attachment.consumer.release_unsent().await?,
-                Mode::Stopping => {}
-            }
-
-            match slot.mode {
-                Mode::Stopping => {}
-                Mode::Active if slot.attachment.consumer.has_runs() => self.ready.push_back(id),
-                Mode::Active | Mode::Passive => slot.wait_for_messages(events),
+            if let Some(slot) = self.slots.get_mut(&id)
+                && slot.take_turn(&mut turn).await?
+            {
+                self.ready.push_back(id);
             }
         }
+
         Ok(())
-    }
-}
-
-impl Slot {
-    fn wait_for_messages(&mut self, events: &Events) {
-        let consumer = self.attachment.names.id;
-        let (granted, handle) = abortable(self.attachment.consumer.ready());
-        self.wait = Some(Wait(handle));
-
-        wait_for(events, async move {
-            granted
-                .await
-                .map_or(OpenEvent::ConsumerRemoved, |result| OpenEvent::ConsumerReady { consumer, result })
-        });
-    }
-
-    /// Returns the number of bytes that were read.
-    async fn deliver(&mut self, protocol: &mut Connection, bytes_max: usize) -> Result<usize, Refusal> {
-        let consumer = &mut self.attachment.consumer;
-        let runs = consumer.read(ReadLimits { messages_max: TURN_MESSAGES_MAX, bytes_max }).await?;
-        let bytes = runs.iter().map(|run| run.messages.bytes).sum();
-
-        for run in runs {
-            let sent = run.granted_end();
-            if !protocol.deliver(self.channel, consumer.id(), &deliveries_of(run)) {
-                self.mode = Mode::Stopping;
-                break;
-            }
-            consumer.set_sent(sent);
-        }
-        Ok(bytes)
     }
 }

@@ -34,8 +34,12 @@ pub(super) enum OpenEvent {
     Pulled { channel: u16, getter: Option<Attachment>, result: Result<Pulled, Exception> },
     /// A consumer has messages, or was closed.
     ConsumerReady { consumer: ConsumerId, result: Result<(), Refusal> },
-    /// A consumer was removed while the connection waited for its messages.
-    ConsumerRemoved,
+    /// The messages of a consumer have waited long enough for room on their channel.
+    HoldEnded(ConsumerId),
+    /// The local replica has applied the new credit of a consumer.
+    CreditChanged { consumer: ConsumerId, result: Result<(), Refusal> },
+    /// A consumer was removed, or now waits for something else.
+    WaitAbandoned,
     /// Users or roles have changed.
     AccessChanged,
     /// The node has stopped serving clients.
@@ -48,6 +52,10 @@ pub(super) enum OpenEvent {
 pub(super) struct Attachment {
     pub(super) consumer: Box<Consumer>,
     pub(super) names: AttachedConsumer,
+    /// The credit with which the consumer was attached.
+    pub(super) credit: u32,
+    /// Whether the consumer receives its channel's direct replies, for which it needs no permission.
+    pub(super) is_for_replies: bool,
 }
 
 /// Adds a future to the events of an open connection.

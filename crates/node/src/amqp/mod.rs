@@ -10,8 +10,10 @@
 
 mod consumers;
 mod event;
+mod lines;
 mod open_connection;
 mod server;
+mod slot;
 mod socket;
 mod task;
 mod virtual_host;

@@ -111,6 +111,9 @@ impl OpenConnection {
         // Each future is boxed on its own. A single future for all calls would have the size of the largest.
         let reply = match call {
             Call::Consume(request) => return self.consumers.consume(channel, request, events),
+            Call::ConsumeReplies { queue, credit } => {
+                return self.consumers.consume_replies(channel, queue, credit, events);
+            }
             Call::Cancel(consumer) => return self.consumers.cancel(channel, consumer, events),
             Call::Get { queue, consumer } => return self.consumers.get(channel, queue, consumer, events),
             Call::Detach(consumers) => self.consumers.detach(consumers).map(done).boxed(),
@@ -133,6 +136,9 @@ impl OpenConnection {
             Call::InspectQueue(queue) => {
                 async move { host.inspect_queue(&queue).await.map(Reply::Queue) }.boxed()
             }
+            Call::InspectReplyAddress(address) => {
+                async move { host.inspect_reply_address(&address).await.map(Reply::Queue) }.boxed()
+            }
             Call::PurgeQueue(queue) => {
                 async move { host.purge_queue(&queue).await.map(Reply::Removed) }.boxed()
             }
@@ -150,6 +156,15 @@ impl OpenConnection {
     /// Detaches a consumer without waiting for the answer.
     pub(super) fn detach(&mut self, consumer: ConsumerId) {
         self.consumers.remove(consumer);
+    }
+
+    pub(super) fn set_credit(&mut self, consumer: ConsumerId, credit: u32) {
+        self.consumers.set_credit(consumer, credit);
+    }
+
+    /// Must be called whenever a channel may have gained room for messages.
+    pub(super) fn resume_waiting_consumers(&mut self, protocol: &Connection) {
+        self.consumers.resume_waiting(protocol);
     }
 
     pub(super) fn has_ready_consumer(&self) -> bool {
@@ -184,7 +199,12 @@ impl OpenConnection {
             OpenEvent::ConsumerReady { consumer, result: Err(refusal) } => {
                 self.consumers.record_closed(consumer, &refusal, protocol);
             }
-            OpenEvent::ConsumerRemoved => {}
+            OpenEvent::HoldEnded(consumer) => self.consumers.record_hold_ended(consumer),
+            OpenEvent::CreditChanged { consumer, result: Ok(()) } => {
+                self.consumers.record_credit_changed(consumer)
+            }
+            OpenEvent::CreditChanged { result: Err(refusal), .. } => protocol.abort(unavailable(&refusal)),
+            OpenEvent::WaitAbandoned => {}
             OpenEvent::AccessChanged => self.check_access(protocol, events),
             OpenEvent::Draining => protocol.drain(closed_because("the node is stopping or being drained")),
             OpenEvent::NodeSessionEnded => {

@@ -111,6 +111,9 @@ impl ConnectionTask {
         }
         has_progressed |= self.poll_input(context);
         has_progressed |= self.poll_requests(context);
+        if let Some(open) = &mut self.open {
+            open.resume_waiting_consumers(&self.protocol);
+        }
         has_progressed |= self.poll_output(context, now);
 
         self.memory.set(self.protocol.buffered_bytes() + self.socket.output_bytes());
@@ -227,6 +230,7 @@ impl ConnectionTask {
             (Request::Release, _) => self.release(),
             (Request::Submit { op, fragment }, Some(open)) => open.submit(op, fragment),
             (Request::Call { channel, call }, Some(open)) => open.start_call(channel, call, &self.events),
+            (Request::SetCredit { consumer, credit }, Some(open)) => open.set_credit(consumer, credit),
             (Request::Detach(consumer), Some(open)) => open.detach(consumer),
             (request, None) => debug_assert!(false, "{request:?} needs an open virtual host"),
         }

@@ -109,7 +109,7 @@ impl Channel {
             }
             (Continuation::Consume { queue, tag, no_ack }, Reply::Attached(consumer)) => {
                 self.answer(BasicConsumeOk { consumer_tag: &tag }, no_wait, context);
-                self.open.consumers.add_active(consumer, queue, tag, no_ack);
+                self.open.consumers.add_active(consumer, queue, tag, no_ack, self.open.consumer_prefetch);
             }
             (Continuation::Cancel { tag }, Reply::Done) => {
                 self.answer(BasicCancelOk { consumer_tag: &tag }, no_wait, context);

@@ -4,7 +4,9 @@
 //! the *getter* of its queue, and a cancelled consumer is only *retired*: it is detached after its last settle.
 
 use super::Context;
+use super::prefetch::Prefetch;
 use crate::request::{AttachedConsumer, Request};
+use crate::topology::is_reply_address;
 use quorate_machine::ConsumerToken;
 use quorate_types::{ConsumerId, SubscriptionName};
 use std::collections::BTreeMap;
@@ -25,7 +27,7 @@ pub(super) struct Consumer {
     pub(super) queue: SubscriptionName,
     pub(super) token: ConsumerToken,
     pub(super) role: Role,
-    has_lease_timeout: bool,
+    may_lose_leases: bool,
     /// Number of delivered messages whose settlement is not yet submitted.
     pub(super) unsettled: u64,
 }
@@ -36,6 +38,8 @@ pub(super) enum Role {
     Active {
         tag: Box<[u8]>,
         no_ack: bool,
+        /// The consumer's own limit.
+        prefetch: Prefetch,
     },
     Getter,
     Retired,
@@ -46,8 +50,15 @@ impl Consumers {
         self.by_id.is_empty()
     }
 
-    pub(super) fn has_active(&self) -> bool {
-        !self.by_tag.is_empty()
+    pub(super) fn iter(&self) -> impl Iterator<Item = (ConsumerId, &Consumer)> {
+        self.by_id.iter().map(|(id, consumer)| (*id, consumer))
+    }
+
+    /// The queue in which the channel receives direct replies, if it consumes from the pseudo-queue.
+    pub(super) fn reply_address(&self) -> Option<&SubscriptionName> {
+        let active = self.by_tag.values().filter_map(|id| self.by_id.get(id));
+
+        active.map(|consumer| &consumer.queue).find(|queue| is_reply_address(queue))
     }
 
     pub(super) fn into_ids(self) -> Vec<ConsumerId> {
@@ -55,6 +66,10 @@ impl Consumers {
     }
 
     /// Returns `None` if the consumer's queue was deleted.
+    pub(super) fn get(&self, id: ConsumerId) -> Option<&Consumer> {
+        self.by_id.get(&id)
+    }
+
     pub(super) fn get_mut(&mut self, id: ConsumerId) -> Option<&mut Consumer> {
         self.by_id.get_mut(&id)
     }
@@ -73,9 +88,10 @@ impl Consumers {
         queue: SubscriptionName,
         tag: Box<[u8]>,
         no_ack: bool,
+        prefetch: Prefetch,
     ) {
         self.by_tag.insert(tag.clone(), attached.id);
-        self.add(attached, queue, Role::Active { tag, no_ack });
+        self.add(attached, queue, Role::Active { tag, no_ack, prefetch });
     }
 
     /// Makes a consumer the getter of its queue, unless it already is.
@@ -112,10 +128,10 @@ impl Consumers {
 
     /// Forgets a consumer, so that a transaction can still settle its messages and publish their results, as in RabbitMQ.
     ///
-    /// After a lease timeout, another consumer may have processed the messages. Such a consumer is only retired, so the shard
-    /// refuses the commit.
+    /// If the queue can take messages back, another consumer may have processed them. Such a consumer is only retired, so the
+    /// shard refuses the commit.
     pub(super) fn record_queue_deleted(&mut self, id: ConsumerId, context: &mut Context) {
-        if self.by_id.get(&id).is_some_and(|consumer| consumer.has_lease_timeout) {
+        if self.by_id.get(&id).is_some_and(|consumer| consumer.may_lose_leases) {
             self.retire(id);
             self.record_settled(id, 0, context);
         } else {
@@ -146,8 +162,8 @@ impl Consumers {
     }
 
     fn add(&mut self, attached: AttachedConsumer, queue: SubscriptionName, role: Role) {
-        let AttachedConsumer { id, token, has_lease_timeout } = attached;
+        let AttachedConsumer { id, token, may_lose_leases } = attached;
 
-        self.by_id.insert(id, Consumer { queue, token, role, has_lease_timeout, unsettled: 0 });
+        self.by_id.insert(id, Consumer { queue, token, role, may_lose_leases, unsettled: 0 });
     }
 }

@@ -5,82 +5,56 @@ use super::consumers::{Consumer, Role};
 use super::unacked::TagRun;
 use super::{Channel, Context, Phase};
 use crate::codec::method::{
-    BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGet, BasicGetEmpty, BasicGetOk, BasicQos,
-    BasicQosOk,
+    BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGet, BasicGetEmpty, BasicGetOk,
 };
 use crate::codec::{Table, Value};
 use crate::exception::{Exception, ReplyCode};
 use crate::message::StoredMessage;
 use crate::request::{Call, ConsumeRequest, Deliveries, Pulled};
-use crate::topology::{Resource, exchange_of_topic, generate_name};
+use crate::topology::{DIRECT_REPLY_TO, Resource, exchange_of_topic, generate_name};
 use quorate_machine::Verdict;
 use quorate_types::{ConsumerId, SubscriptionName};
-
-/// The pseudo-queue of RabbitMQ's direct reply-to.
-const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
 /// Consumer arguments that change which messages are delivered, and that Quorate does not support.
 const UNSUPPORTED_ARGUMENTS: [&str; 2] = ["x-consumer-timeout", "x-stream-offset"];
 
 impl Channel {
-    pub(super) fn set_prefetch(&mut self, qos: BasicQos, context: &mut Context) -> Result<(), Exception> {
-        if qos.prefetch_size != 0 {
-            return Err(
-                ReplyCode::NotImplemented.because(format_args!("prefetch_size!=0 ({})", qos.prefetch_size))
-            );
-        }
-
-        // As in RabbitMQ, a limit for each consumer replaces the limit for the channel.
-        self.open.has_global_prefetch = qos.global && qos.prefetch_count > 0;
-        if self.open.has_global_prefetch && self.open.consumers.has_active() {
-            return Err(
-                ReplyCode::NotImplemented.because("this version of Quorate does not support global qos")
-            );
-        }
-        if !qos.global {
-            self.open.prefetch = qos.prefetch_count;
-        }
-
-        context.send(self.number, BasicQosOk {});
-        Ok(())
-    }
-
     pub(super) fn consume(
         &mut self,
         method: &BasicConsume<'_>,
         context: &mut Context,
     ) -> Result<(), Exception> {
-        let queue = self.queue_name(method.queue)?;
+        let mut queue = self.queue_name(method.queue)?;
         let resource = Resource::queue(queue.as_str(), &context.virtual_host);
 
         if self.open.consumers.with_tag(method.consumer_tag).is_some() {
             let tag = String::from_utf8_lossy(method.consumer_tag);
             return Err(ReplyCode::NotAllowed.because(format_args!("attempt to reuse consumer tag '{tag}'")));
         }
-        if self.open.has_global_prefetch {
-            return Err(
-                ReplyCode::NotImplemented.because(format_args!("{resource} does not support global qos"))
-            );
-        }
-        if queue.as_str() == DIRECT_REPLY_TO {
-            return Err(Exception::unsupported("direct reply-to"));
-        }
         let priority = parse_arguments(method.arguments, resource)?;
-
-        let credit_max = context.settings.limits.credit_max;
-        let is_unlimited = method.no_ack || self.open.prefetch == 0;
-        let credit = if is_unlimited { credit_max } else { credit_max.min(self.open.prefetch.into()) };
+        let credit = if method.no_ack {
+            context.settings.limits.credit_max
+        } else {
+            self.credit(self.open.consumer_prefetch, context)
+        };
         let tag = match method.consumer_tag {
             b"" => generate_name("amq.ctag-", &*context.settings.entropy).into_bytes().into(),
             tag => tag.into(),
         };
 
-        let call = Call::Consume(ConsumeRequest {
-            queue: queue.clone(),
-            credit,
-            priority,
-            exclusive: method.exclusive,
-        });
+        let call = if queue.as_str() == DIRECT_REPLY_TO {
+            let reply_queue = self.reply_queue(method.no_ack, context)?;
+            queue = reply_queue.name.clone();
+            Call::ConsumeReplies { queue: reply_queue, credit }
+        } else {
+            Call::Consume(ConsumeRequest {
+                queue: queue.clone(),
+                credit,
+                priority,
+                exclusive: method.exclusive,
+            })
+        };
+
         let pending =
             PendingCall::new(BasicConsume::ID, Continuation::Consume { queue, tag, no_ack: method.no_ack });
         self.start_call(call, pending.with_no_wait(method.no_wait), context);
@@ -124,7 +98,7 @@ impl Channel {
         deliveries: &Deliveries,
         context: &mut Context,
     ) -> Result<bool, Exception> {
-        let (Phase::Open, Some(Consumer { role: Role::Active { tag, no_ack }, .. })) =
+        let (Phase::Open, Some(Consumer { role: Role::Active { tag, no_ack, .. }, .. })) =
             (&self.phase, self.open.consumers.get_mut(id))
         else {
             return Ok(false);

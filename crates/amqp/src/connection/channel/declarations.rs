@@ -4,15 +4,15 @@ use super::calls::{Continuation, PendingCall};
 use super::{Channel, Context};
 use crate::codec::method::{
     ExchangeBind, ExchangeBindOk, ExchangeDeclare, ExchangeDeclareOk, ExchangeDelete, ExchangeDeleteOk,
-    ExchangeUnbind, ExchangeUnbindOk, QueueBind, QueueBindOk, QueueDeclare, QueueDelete, QueuePurge,
-    QueueUnbind, QueueUnbindOk,
+    ExchangeUnbind, ExchangeUnbindOk, QueueBind, QueueBindOk, QueueDeclare, QueueDeclareOk, QueueDelete,
+    QueuePurge, QueueUnbind, QueueUnbindOk,
 };
 use crate::codec::{Method, MethodId};
 use crate::exception::{Exception, ReplyCode};
 use crate::request::Call;
 use crate::topology::{
-    Binding, Destination, ExchangeDeclaration, QueueDeclaration, Resource, generate_name, is_reserved,
-    parse_exchange_name, parse_queue_name,
+    Binding, DIRECT_REPLY_TO, Destination, ExchangeDeclaration, QueueDeclaration, Resource, generate_name,
+    is_reply_address, is_reserved, parse_exchange_name, parse_queue_name,
 };
 use quorate_types::SubscriptionName;
 
@@ -91,14 +91,25 @@ impl Channel {
         method: &QueueDeclare<'_>,
         context: &mut Context,
     ) -> Result<(), Exception> {
-        let queue = if method.passive {
-            self.queue_name(method.queue)?
+        let queue = if method.queue.is_empty() && !method.passive {
+            parse_queue_name(generate_name("amq.gen-", &*context.settings.entropy).as_bytes())?
         } else {
-            new_queue_name(method.queue, context)?
+            self.queue_name(method.queue)?
         };
 
-        let call = if method.passive {
+        // Clients declare the pseudo-queue to learn whether the server has direct reply-to.
+        if queue.as_str() == DIRECT_REPLY_TO {
+            let declare_ok = QueueDeclareOk { queue: method.queue, message_count: 0, consumer_count: 1 };
+            self.answer(declare_ok, method.no_wait, context);
+            return Ok(());
+        }
+
+        let call = if is_reply_address(&queue) {
+            Call::InspectReplyAddress(queue.clone())
+        } else if method.passive {
             Call::InspectQueue(queue.clone())
+        } else if is_reserved(queue.as_str()) && !method.queue.is_empty() {
+            return Err(Resource::queue(queue.as_str(), &context.virtual_host).reserved());
         } else {
             Call::DeclareQueue(QueueDeclaration::parse(queue.clone(), method, &context.virtual_host)?)
         };
@@ -182,19 +193,6 @@ impl Channel {
 
 fn answered_by(method: MethodId, answer: impl Into<Method<'static>>, no_wait: bool) -> PendingCall {
     PendingCall::new(method, Continuation::Send(answer.into())).with_no_wait(no_wait)
-}
-
-/// Parses the name of a queue that may be created. An empty name asks the server to choose one.
-fn new_queue_name(name: &[u8], context: &Context) -> Result<SubscriptionName, Exception> {
-    if name.is_empty() {
-        return parse_queue_name(generate_name("amq.gen-", &*context.settings.entropy).as_bytes());
-    }
-
-    let name = parse_queue_name(name)?;
-    if is_reserved(name.as_str()) {
-        return Err(Resource::queue(name.as_str(), &context.virtual_host).reserved());
-    }
-    Ok(name)
 }
 
 fn parse_binding(source: &[u8], destination: Destination, key: &[u8]) -> Result<Binding, Exception> {

@@ -11,7 +11,9 @@ mod calls;
 mod consumers;
 mod consuming;
 mod declarations;
+mod direct_replies;
 mod methods;
+mod prefetch;
 mod publishing;
 mod settling;
 mod transaction;
@@ -28,6 +30,7 @@ use crate::request::Call;
 use bytes::{Buf, BytesMut};
 use calls::{Continuation, PendingCall};
 use consumers::Consumers;
+use prefetch::Prefetch;
 use publishing::{Confirms, Content};
 use quorate_types::SubscriptionName;
 use transaction::Transaction;
@@ -66,10 +69,10 @@ struct OpenState {
     transaction: Option<Transaction>,
     consumers: Consumers,
     unacked: Unacked,
-    /// The limit on unacked messages for each later consumer. 0 means no limit.
-    prefetch: u16,
-    /// Whether the client has set a limit for the whole channel.
-    has_global_prefetch: bool,
+    /// The limit for each later consumer.
+    consumer_prefetch: Prefetch,
+    /// The limit for all consumers together.
+    channel_prefetch: Prefetch,
     /// The queue that an empty queue name stands for.
     last_declared_queue: Option<SubscriptionName>,
 }

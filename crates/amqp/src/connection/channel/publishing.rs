@@ -1,12 +1,15 @@
 //! Receives published messages, and sends their confirms and returns.
 
 use super::calls::{Continuation, PendingCall};
+use super::consumers::Consumers;
+use super::direct_replies::with_reply_address;
 use super::{Channel, Context, Progress};
 use crate::codec::method::{BasicAck, BasicNack, BasicPublish, BasicReturn, ConfirmSelect, ConfirmSelectOk};
 use crate::codec::{ContentHeader, Frame, FrameKind, Properties};
 use crate::connection::batch::{Message, Publish};
 use crate::exception::{Exception, ReplyCode};
 use crate::message::{self, StoredMessage};
+use crate::publish_options::IncomingMessage;
 use crate::request::Call;
 use crate::topology::{Resource, exchange_of_topic, parse_exchange_name};
 use bytes::Bytes;
@@ -38,14 +41,29 @@ impl Content {
         self.message.stored.capacity()
     }
 
-    fn receive_header(&mut self, frame: Frame<'_>, context: &Context) -> Result<(), Exception> {
+    fn receive_header(
+        &mut self,
+        frame: Frame<'_>,
+        consumers: &Consumers,
+        context: &Context,
+    ) -> Result<(), Exception> {
         let header = expect_header(frame)?;
         let properties = Properties::decode(header.properties)
             .map_err(|_| ReplyCode::FrameError.because("cannot decode the properties of the message"))?;
+        let Message { stored, options, subject, target, .. } = &mut self.message;
 
-        let Message { stored, options, .. } = &mut self.message;
-        *options = message::options_of(&properties, &context.user)?;
-        message::store_header(header.properties, options, header.body_bytes, stored);
+        let incoming = IncomingMessage {
+            routing_key: &stored[subject.clone()],
+            properties,
+            body_bytes: header.body_bytes,
+        };
+        incoming.check_user(&context.user)?;
+        let published = incoming.options(target.rules)?;
+        *options = published.options;
+
+        let with_address = with_reply_address(properties, consumers)?;
+        let encoded = with_address.as_deref().unwrap_or(header.properties);
+        message::store_header(encoded, &published, header.body_bytes, stored);
 
         let bytes = header.body_bytes.saturating_add(stored.len() as u64);
         let bytes_max = context.settings.limits.message_bytes_max;
@@ -153,7 +171,7 @@ impl Channel {
         let Some(content) = &mut self.open.content else { return Ok(()) };
 
         let received = match content.missing_bytes {
-            None => content.receive_header(frame, context),
+            None => content.receive_header(frame, &self.open.consumers, context),
             Some(missing_bytes) => content.receive_body(frame, missing_bytes),
         };
 

@@ -1,5 +1,5 @@
 use super::harness::{Harness, consumer, deliveries, encode};
-use crate::codec::method::{BasicAck, BasicCancel, BasicGet, BasicNack, BasicReject, ChannelClose};
+use crate::codec::method::{BasicAck, BasicCancel, BasicGet, BasicNack, BasicQos, BasicReject, ChannelClose};
 use crate::{Call, Pulled, Reply, Request};
 use quorate_fuzz::count_allocations;
 use quorate_machine::{Answer, Settlement, ShardOp, Verdict};
@@ -137,4 +137,35 @@ fn deleted_queue_cancels_its_consumer_and_its_tags_stay_valid() {
     harness.send(1, BasicAck { delivery_tag: 1, multiple: false });
 
     assert_eq!(harness.output(), ["1 basic.cancel"]);
+}
+
+#[test]
+fn channel_prefetch_can_change_while_a_consumer_runs() {
+    let mut harness = Harness::open();
+    let consumer = harness.consume(false);
+    harness.connection.deliver(1, consumer, &deliveries(0, 3));
+    assert_eq!(harness.connection.room(1, consumer), None);
+
+    harness.send(1, BasicQos { prefetch_count: 2, global: true, ..Default::default() });
+    assert_eq!(harness.requests(), [Request::SetCredit { consumer, credit: 2 }]);
+    assert_eq!(harness.connection.room(1, consumer), Some(0));
+
+    harness.send(1, BasicAck { delivery_tag: 2, multiple: true });
+    harness.settlements();
+    assert_eq!(harness.connection.room(1, consumer), Some(1));
+
+    harness.send(1, BasicQos { prefetch_count: 0, global: true, ..Default::default() });
+    assert_eq!(harness.requests(), [Request::SetCredit { consumer, credit: 65_535 }]);
+    assert_eq!(harness.connection.room(1, consumer), None);
+}
+
+#[test]
+fn channel_prefetch_does_not_limit_a_consumer_without_acks() {
+    let mut harness = Harness::open();
+    let consumer = harness.consume(true);
+
+    harness.send(1, BasicQos { prefetch_count: 2, global: true, ..Default::default() });
+
+    assert_eq!(harness.requests(), []);
+    assert_eq!(harness.connection.room(1, consumer), None);
 }

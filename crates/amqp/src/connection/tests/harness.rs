@@ -6,6 +6,7 @@ use crate::codec::method::{
 use crate::codec::{
     Frame, FrameKind, LongString, Method, PROTOCOL_HEADER, TableBuilder, Value, encode_content,
 };
+use crate::topology::PublishRules;
 use crate::{AttachedConsumer, Call, Connection, Deliveries, PublishTarget, Reply, Request, Settings};
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
@@ -194,14 +195,14 @@ pub(crate) fn encode_publish(
 
 pub(crate) fn target(exchange: Option<TopicName>) -> PublishTarget {
     let topic = exchange.unwrap_or_else(|| TopicName::parse("amq.default").unwrap());
-    PublishTarget { topic, steps_per_message: 10, may_be_refused: false }
+    PublishTarget { topic, steps_per_message: 10, may_be_refused: false, rules: PublishRules::default() }
 }
 
 pub(crate) fn consumer(number: u64) -> AttachedConsumer {
     AttachedConsumer {
         id: ConsumerId { session: SessionId::NONE, number },
         token: u128::from(number).to_le_bytes(),
-        has_lease_timeout: false,
+        may_lose_leases: false,
     }
 }
 

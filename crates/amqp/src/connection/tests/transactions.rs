@@ -75,9 +75,9 @@ fn rollback_discards_publishes_and_makes_messages_unacked_again() {
 
 #[test]
 fn commit_names_the_messages_of_a_deleted_queue_only_if_their_leases_can_time_out() {
-    for has_lease_timeout in [false, true] {
+    for may_lose_leases in [false, true] {
         let mut harness = Harness::open();
-        let attached = AttachedConsumer { has_lease_timeout, ..consumer(1) };
+        let attached = AttachedConsumer { may_lose_leases, ..consumer(1) };
         harness.send(1, TxSelect {});
         harness.send(1, BasicConsume { queue: b"q", ..Default::default() });
         harness.requests();
@@ -93,6 +93,6 @@ fn commit_names_the_messages_of_a_deleted_queue_only_if_their_leases_can_time_ou
         let Request::Submit { op: ShardOp::Commit(commit), .. } = &harness.requests()[0] else {
             panic!("no commit")
         };
-        assert_eq!(commit.settles.len(), usize::from(has_lease_timeout));
+        assert_eq!(commit.settles.len(), usize::from(may_lose_leases));
     }
 }

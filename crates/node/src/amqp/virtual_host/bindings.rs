@@ -1,5 +1,6 @@
 //! Adds and removes bindings.
 
+use super::exchanges::publish_rules;
 use super::permissions::Access;
 use super::{VirtualHost, refused};
 use quorate_amqp::topology::{Binding, Destination, ExchangeKind};
@@ -20,7 +21,15 @@ impl VirtualHost {
                 start: Start::Latest,
                 create_topic: false,
             },
-            Destination::Exchange(to) => ShardOp::BindTopic { from: source, to, filters: vec![filter] },
+            Destination::Exchange(to) => {
+                // The delay is read when a message is published, so this exchange would deliver at once.
+                if self.read(|shard| Ok(publish_rules(shard, &to).has_delays))? {
+                    return Err(Exception::unsupported(
+                        "a binding from an exchange to an x-delayed-message exchange",
+                    ));
+                }
+                ShardOp::BindTopic { from: source, to, filters: vec![filter] }
+            }
         };
 
         self.call(op).await?.map(drop).map_err(|refusal| self.binding_exception(binding, &refusal))

@@ -3,6 +3,7 @@
 use super::{VirtualHost, is_final, unavailable};
 use crate::amqp::event::Attachment;
 use crate::data::consumer::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
+use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{AttachedConsumer, ConsumeRequest, Deliveries, Exception, Pulled, ReplyCode};
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, Machine, Shard, ShardOp, SubscriptionKind};
 use quorate_types::{Reason, Refusal, SubscriptionName};
@@ -21,6 +22,21 @@ impl VirtualHost {
         // The connection checks its consumers when roles change, but did not know this one during the attach.
         self.check_may_consume(&queue)?;
         Ok(attachment)
+    }
+
+    /// Creates the queue for a channel's direct replies, and attaches its consumer.
+    pub(in crate::amqp) async fn consume_replies(
+        &self,
+        queue: &QueueDeclaration,
+        credit: u32,
+    ) -> Result<Attachment, Exception> {
+        // The check of permissions must not be skipped for a queue that somebody else has created.
+        if !self.create_queue(queue).await? {
+            return Err(self.queue(&queue.name).locked());
+        }
+
+        let attachment = self.attach(&queue.name, credit, 0, ConsumerMode::Exclusive).await?;
+        Ok(Attachment { is_for_replies: true, ..attachment })
     }
 
     /// Leases the first ready message of a queue to `getter`. Attaches a getter if it is missing, or if its queue was
@@ -111,10 +127,11 @@ impl VirtualHost {
         let entropy = &self.client.entropy;
         let token = (u128::from(entropy.next_u64()) << 64 | u128::from(entropy.next_u64())).to_le_bytes();
 
-        let has_lease_timeout = self.read(|shard| {
-            Ok(shard
-                .subscription_state(queue.as_str())
-                .is_some_and(|state| state.config.lease_timeout.is_some()))
+        let may_lose_leases = self.read(|shard| {
+            let config = shard.subscription_state(queue.as_str()).map(|state| state.config);
+            Ok(config.is_some_and(|config| {
+                config.lease_timeout.is_some() || config.kind == SubscriptionKind::KeyShared
+            }))
         })?;
 
         let identity = Some(ConsumerIdentity { token, epoch: 0 });
@@ -123,7 +140,9 @@ impl VirtualHost {
 
         match Arc::clone(&self.consumer_scope).attach(request).await {
             Ok(consumer) => Ok(Attachment {
-                names: AttachedConsumer { id: consumer.id(), token, has_lease_timeout },
+                names: AttachedConsumer { id: consumer.id(), token, may_lose_leases },
+                credit,
+                is_for_replies: false,
                 consumer: Box::new(consumer),
             }),
             Err(refusal) if !is_final(&refusal) => Err(unavailable(&refusal)),

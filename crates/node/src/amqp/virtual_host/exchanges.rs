@@ -3,7 +3,7 @@
 use super::permissions::Access;
 use super::{VirtualHost, refused};
 use futures::future::try_join_all;
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, ExchangeDeclaration, is_reserved};
+use quorate_amqp::topology::{DEFAULT_EXCHANGE, ExchangeDeclaration, PublishRules, is_reserved};
 use quorate_amqp::{Exception, PublishTarget, ReplyCode};
 use quorate_machine::{Annotations, Answer, Shard, ShardOp};
 use quorate_types::{Reason, TopicName};
@@ -91,6 +91,7 @@ impl VirtualHost {
                 topic: topic.clone(),
                 steps_per_message: shard.publish_steps_per_message_bound(topic.as_str()),
                 may_be_refused: shard.has_rejecting_subscription(),
+                rules: publish_rules(shard, &topic),
             })
         });
         target.await
@@ -145,4 +146,11 @@ impl VirtualHost {
             Err(refusal) => Err(refused(&refusal)),
         }
     }
+}
+
+/// The rules of an exchange, or the default rules if it does not exist.
+pub(super) fn publish_rules(shard: &Shard, exchange: &TopicName) -> PublishRules {
+    let topic = shard.topic_config(exchange.as_str()).zip(shard.topic_annotations(exchange.as_str()));
+
+    topic.map(|(config, annotations)| PublishRules::of(config, annotations)).unwrap_or_default()
 }

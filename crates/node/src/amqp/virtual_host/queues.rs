@@ -71,6 +71,21 @@ impl VirtualHost {
         }
     }
 
+    /// Like RabbitMQ, this reveals only whether a channel waits at the address.
+    pub(in crate::amqp) async fn inspect_reply_address(
+        &self,
+        address: &SubscriptionName,
+    ) -> Result<QueueStatus, Exception> {
+        let status = self.read_current(|shard| match shard.subscription_state(address.as_str()) {
+            Some(state) if state.config.lifetime.owner.is_some() => {
+                Ok(QueueStatus { messages: 0, consumers: 1 })
+            }
+            _ => Err(self.queue(address).not_found()),
+        });
+
+        status.await
+    }
+
     /// Returns the number of purged messages.
     pub(in crate::amqp) async fn purge_queue(&self, name: &SubscriptionName) -> Result<u64, Exception> {
         self.check_permission(Access::Read, self.queue(name))?;
@@ -179,7 +194,7 @@ impl VirtualHost {
     }
 
     /// Returns `false` if a queue with this name exists.
-    async fn create_queue(&self, declaration: &QueueDeclaration) -> Result<bool, Exception> {
+    pub(super) async fn create_queue(&self, declaration: &QueueDeclaration) -> Result<bool, Exception> {
         let name = &declaration.name;
         let _creation =
             if declaration.exclusive { Some(self.begin_exclusive_queue(name).await?) } else { None };

@@ -224,6 +224,31 @@ impl Consumer {
         self.submit(Op::Shard(ShardOp::SetCredit { consumer: self.id(), credit }))
     }
 
+    /// Submits a new credit when the forwarder has room. The returned future waits until the local replica has applied it.
+    /// From then on, [`Self::release_unsent`] covers all grants under the former credit.
+    ///
+    /// # Errors
+    /// A retryable refusal, from this call or from the future, if the operation timeout passes.
+    pub(crate) async fn change_credit(
+        &mut self,
+        credit: u32,
+    ) -> Result<impl Future<Output = Result<(), Refusal>> + Send + use<>, Refusal> {
+        let scope = Arc::clone(&self.scope);
+        let group = scope.local_group.forwarder.group();
+        let deadline = scope.gateway.deadline();
+
+        let op = Op::Shard(ShardOp::SetCredit { consumer: self.id(), credit });
+        let answer = scope.submit_when_room(op, deadline).await?;
+
+        Ok(async move {
+            match wait_for_answer(answer, deadline, group).await.reply {
+                Err(refusal) if refusal.is_retryable() => Err(refusal),
+                // A final refusal means that the consumer is gone, which `ready` reports.
+                _ => scope.gateway.caught_up_replica(group, deadline).await.map(drop),
+            }
+        })
+    }
+
     /// Submits a settle.
     ///
     /// # Errors

@@ -1,0 +1,189 @@
+//! Derives the options by which the shard treats a published message from the message's properties.
+
+use crate::codec::{Properties, Value};
+use crate::exception::{Exception, ReplyCode};
+use crate::topology::{Deduplication, PublishRules};
+use quorate_machine::{KeyHash, MessageOptions};
+use std::borrow::Cow;
+
+/// The longest `expiration` that RabbitMQ accepts: ten years.
+pub(crate) const EXPIRATION_MS_MAX: u64 = 315_360_000_000;
+
+/// The header with the key of a message, in both directions.
+pub(crate) const KEY_HEADER: &str = "x-key";
+const DELAY_HEADER: &str = "x-delay";
+const ID_HEADER: &str = "x-deduplication-header";
+
+/// A message whose content header has arrived.
+pub(crate) struct IncomingMessage<'a> {
+    pub(crate) routing_key: &'a [u8],
+    pub(crate) properties: Properties<'a>,
+    pub(crate) body_bytes: u64,
+}
+
+/// The options of a published message.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct PublishOptions {
+    pub(crate) options: MessageOptions,
+    /// The key whose hash is in `options`. Empty if the message has none.
+    pub(crate) key: Vec<u8>,
+}
+
+impl IncomingMessage<'_> {
+    /// Checks that the message names no other user than its publisher.
+    pub(crate) fn check_user(&self, user: &str) -> Result<(), Exception> {
+        let Some(claimed) = self.properties.user_id.filter(|claimed| *claimed != user.as_bytes()) else {
+            return Ok(());
+        };
+
+        let claimed = String::from_utf8_lossy(claimed);
+        Err(ReplyCode::PreconditionFailed
+            .because(format_args!("user_id property set to '{claimed}' but authenticated user was '{user}'")))
+    }
+
+    /// Returns the options of the message in an exchange with these rules.
+    pub(crate) fn options(&self, rules: PublishRules) -> Result<PublishOptions, Exception> {
+        let properties = &self.properties;
+        let mut key = rules.has_routing_key_as_key.then_some(Cow::Borrowed(self.routing_key));
+        let uses_message_id = rules.deduplication == Deduplication::ByHeaderOrMessageId;
+        let mut id = properties.message_id.filter(|_| uses_message_id).map(Cow::Borrowed);
+        let mut delay_ms = 0;
+
+        for header in properties.headers.unwrap_or_default().entries() {
+            let is = |name: &str| header.name == name.as_bytes();
+
+            if is("CC") || is("BCC") {
+                return Err(Exception::unsupported("the headers CC and BCC"));
+            } else if is(KEY_HEADER) {
+                key = bytes_of(header.value).or(key);
+            } else if is(ID_HEADER) && rules.deduplication != Deduplication::Off {
+                id = bytes_of(header.value).or(id);
+            } else if is(DELAY_HEADER) && rules.has_delays {
+                delay_ms = parse_delay(header.value)?;
+            }
+        }
+
+        let key = key.unwrap_or_default().into_owned();
+        let options = MessageOptions {
+            key: KeyHash::of(&key),
+            tombstone: !key.is_empty() && self.body_bytes == 0,
+            message_id: KeyHash::of(&id.unwrap_or_default()),
+            ttl_ms: properties.expiration.map(parse_expiration).transpose()?.unwrap_or(0),
+            priority: properties.priority.unwrap_or(0),
+            delay_ms,
+            ..MessageOptions::default()
+        };
+        Ok(PublishOptions { options, key })
+    }
+}
+
+/// A string keeps its bytes, and other values are written as JSON, so the number 7 equals the string "7".
+fn bytes_of(value: Value<'_>) -> Option<Cow<'_, [u8]>> {
+    match value {
+        Value::Void => None,
+        Value::String(bytes) => Some(Cow::Borrowed(bytes)),
+        other => Some(Cow::Owned(other.to_json().to_string().into_bytes())),
+    }
+}
+
+/// As in RabbitMQ's plugin, a value that is not a positive number means no delay. Fractions of a millisecond are ignored.
+fn parse_delay(value: Value<'_>) -> Result<u64, Exception> {
+    let bytes = bytes_of(value).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let millis: u128 = text.split('.').next().and_then(|whole| whole.parse().ok()).unwrap_or(0);
+    let millis_max = MessageOptions::DELAY_MAX.as_millis();
+
+    u64::try_from(millis).ok().filter(|_| millis <= millis_max).ok_or_else(|| {
+        ReplyCode::PreconditionFailed
+            .because(format_args!("invalid {DELAY_HEADER} '{text}': the longest delay is {millis_max} ms"))
+    })
+}
+
+fn parse_expiration(expiration: &[u8]) -> Result<u64, Exception> {
+    let text = String::from_utf8_lossy(expiration);
+
+    let problem = match text.parse::<i128>() {
+        // A time to live of 0 means none. With 1 ms, a waiting consumer receives the message, as in RabbitMQ.
+        Ok(0) => return Ok(1),
+        Ok(number) => match u64::try_from(number) {
+            Ok(ms) if ms <= EXPIRATION_MS_MAX => return Ok(ms),
+            _ if number < 0 => format!("{{value_negative,{number}}}"),
+            _ => format!("{{value_too_large,{number}}}"),
+        },
+        Err(_) => "no_integer".to_owned(),
+    };
+
+    Err(ReplyCode::PreconditionFailed.because(format_args!("invalid expiration '{text}': {problem}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::TableBuilder;
+
+    /// The options of a message with the routing key `route`, the `message_id` `property` and one header.
+    fn options(rules: PublishRules, name: &str, value: Value<'_>) -> Result<PublishOptions, Exception> {
+        let mut headers = TableBuilder::default();
+        headers.push(name, value);
+
+        let properties = Properties {
+            headers: Some(headers.table()),
+            message_id: Some(b"property"),
+            ..Properties::default()
+        };
+        IncomingMessage { routing_key: b"route", properties, body_bytes: 1 }.options(rules)
+    }
+
+    #[test]
+    fn plain_exchange_ignores_delays_and_ids() {
+        for name in [DELAY_HEADER, ID_HEADER] {
+            assert_eq!(
+                options(PublishRules::default(), name, Value::Integer(5)),
+                Ok(PublishOptions::default())
+            );
+        }
+    }
+
+    #[test]
+    fn delay_is_a_positive_number_of_at_most_a_year() {
+        let rules = PublishRules { has_delays: true, ..PublishRules::default() };
+        let delay = |value| options(rules, DELAY_HEADER, value).map(|parsed| parsed.options.delay_ms).ok();
+
+        assert_eq!(delay(Value::Integer(5_001)), Some(5_001));
+        assert_eq!(delay(Value::String(b"250")), Some(250));
+        assert_eq!(delay(Value::Float(250.0)), Some(250));
+        assert_eq!(delay(Value::Integer(-5)), Some(0));
+        assert_eq!(delay(Value::String(b"soon")), Some(0));
+        assert_eq!(delay(Value::Integer(i64::MAX)), None);
+    }
+
+    #[test]
+    fn key_header_replaces_the_routing_key() {
+        let rules = PublishRules { has_routing_key_as_key: true, ..PublishRules::default() };
+
+        assert_eq!(options(rules, "other", Value::Void).unwrap().key, b"route");
+        assert_eq!(options(rules, KEY_HEADER, Value::Integer(7)).unwrap().key, b"7");
+    }
+
+    #[test]
+    fn only_a_deduplication_window_uses_the_property_message_id() {
+        let id = |deduplication, name| {
+            let rules = PublishRules { deduplication, ..PublishRules::default() };
+            options(rules, name, Value::String(b"header")).unwrap().options.message_id
+        };
+
+        assert_eq!(id(Deduplication::ByHeaderOrMessageId, ID_HEADER), KeyHash::of(b"header"));
+        assert_eq!(id(Deduplication::ByHeaderOrMessageId, "other"), KeyHash::of(b"property"));
+        assert_eq!(id(Deduplication::ByHeader, "other"), KeyHash::NONE);
+    }
+
+    #[test]
+    fn expiration_must_be_a_number_of_at_most_ten_years() {
+        assert_eq!(parse_expiration(b"0"), Ok(1));
+        assert_eq!(parse_expiration(b"315360000000"), Ok(EXPIRATION_MS_MAX));
+
+        for invalid in ["", "1.5", "-1", "315360000001"] {
+            assert!(parse_expiration(invalid.as_bytes()).is_err(), "{invalid:?}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Reads the arguments of a declaration, and refuses invalid values in RabbitMQ's words.
+
+use super::Resource;
+use crate::codec::{Entry, Table, Value};
+use crate::exception::Exception;
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// The longest time in an argument that RabbitMQ accepts: ten years.
+const DURATION_MS_MAX: i64 = 315_360_000_000;
+
+/// The arguments of one queue or exchange. Each method returns `None` if the argument is missing, and fails with 406 if its
+/// value is invalid.
+#[derive(Clone, Copy)]
+pub(super) struct ArgumentReader<'a> {
+    pub(super) table: Table<'a>,
+    pub(super) resource: Resource<'a>,
+}
+
+impl<'a> ArgumentReader<'a> {
+    pub(super) fn flag(self, name: &str) -> Result<Option<bool>, Exception> {
+        match self.table.entry(name) {
+            None => Ok(None),
+            Some(Entry { value: Value::Bool(is_set), .. }) => Ok(Some(is_set)),
+            Some(other) => Err(self.wrong_type(name, other)),
+        }
+    }
+
+    pub(super) fn string(self, name: &str) -> Result<Option<&'a [u8]>, Exception> {
+        match self.table.entry(name) {
+            None => Ok(None),
+            Some(Entry { value: Value::String(bytes), .. }) => Ok(Some(bytes)),
+            Some(other) => Err(self.wrong_type(name, other)),
+        }
+    }
+
+    pub(super) fn integer(self, name: &str, allowed: RangeInclusive<i64>) -> Result<Option<i64>, Exception> {
+        let Some(argument) = self.table.entry(name) else { return Ok(None) };
+        let Value::Integer(number) = argument.value else { return Err(self.wrong_type(name, argument)) };
+
+        let problem = match number {
+            _ if allowed.contains(&number) => return Ok(Some(number)),
+            0 => "value_zero",
+            ..0 => "value_negative",
+            _ => "value_too_large",
+        };
+        Err(self.invalid(name, format_args!("{{{problem},{number}}}")))
+    }
+
+    /// Reads a number of milliseconds, from 1 to ten years.
+    pub(super) fn duration(self, name: &str) -> Result<Option<Duration>, Exception> {
+        let millis = self.integer(name, 1..=DURATION_MS_MAX)?;
+
+        Ok(millis.map(|millis| Duration::from_millis(millis.unsigned_abs())))
+    }
+
+    /// Fails if one of these arguments is present.
+    pub(super) fn refuse_unsupported(self, names: &[&str]) -> Result<(), Exception> {
+        match names.iter().find(|name| self.table.get(name).is_some()) {
+            Some(name) => {
+                Err(Exception::unsupported(format_args!("the argument '{name}' of {}", self.resource)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn invalid(self, name: &str, problem: impl Display) -> Exception {
+        self.resource.invalid_argument(name, problem)
+    }
+
+    fn wrong_type(self, name: &str, argument: Entry<'_>) -> Exception {
+        self.invalid(name, format_args!("{{unacceptable_type,{}}}", argument.type_name))
+    }
+}
