@@ -36,7 +36,9 @@ def eventually(check):
 class Cluster:
     """Three nodes with the administrator `admin`. They run inside a `with` block."""
 
-    def __init__(self, binary, directory):
+    def __init__(self, binary, directory, has_tls=False):
+        """With `has_tls`, clients need TLS, and can also log in with a certificate or a token."""
+        self.has_tls = has_tls
         self.binary = binary
         self.directory = directory
         self.password = secrets.token_hex(16)
@@ -49,6 +51,8 @@ class Cluster:
         self.password_file.touch(mode=0o600)
         self.password_file.write_text(self.password)
         self._create_certificates()
+        if self.has_tls:
+            self.run_offline("token keys --key-file issuer.pem --jwks-file jwks.json")
 
         for node in self.nodes:
             node.start()
@@ -77,21 +81,37 @@ class Cluster:
         """Runs a `quorate` command as the administrator, and returns its output."""
         addresses = ",".join(node.addresses["client"] for node in via or self.nodes)
         options = [f"--nodes={addresses}", "--user=admin", f"--password-file={self.password_file}", "--output=json"]
+        if self.has_tls:
+            options.append(f"--ca={self.directory}/ca.crt")
         result = subprocess.run([self.binary, *words.split(), *options], env=ENVIRONMENT, capture_output=True, text=True)
 
         if result.returncode != 0:
             raise Failure(f"`quorate {words}` failed: {result.stderr}{result.stdout}")
         return result.stdout
 
-    def _create_certificates(self):
-        """Writes ca.crt, node.crt and their keys. Nodes with authentication need TLS on the peer port."""
-        request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
-        authority = f"{request} -subj /CN=ca -keyout ca.key -out ca.crt"
-        node = (f"{request} -subj /CN=node -keyout node.key -out node.crt -CA ca.crt -CAkey ca.key"
-                " -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1")
+    def run_offline(self, words):
+        """Runs a `quorate` command that needs no node in the cluster's directory, and returns its output."""
+        command = [self.binary, *words.split()]
+        return subprocess.run(command, env=ENVIRONMENT, cwd=self.directory, capture_output=True, text=True, check=True).stdout
 
-        for command in (authority, node):
-            subprocess.run(command.split(), cwd=self.directory, capture_output=True, check=True)
+    def _create_certificates(self):
+        """Writes certificates and their keys. Nodes with authentication need TLS on the peer port."""
+        self._create_certificate("ca")
+        self._create_certificate("node", authority="ca")
+
+        # A certificate that a node accepts from clients must not be valid for a peer.
+        self._create_certificate("client-ca")
+        self._create_certificate("admin", authority="client-ca")
+        self._create_certificate("stranger", authority="client-ca")
+
+    def _create_certificate(self, name, authority=None):
+        command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
+        command += f" -subj /CN={name} -keyout {name}.key -out {name}.crt"
+        if authority:
+            command += f" -CA {authority}.crt -CAkey {authority}.key"
+            command += " -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+
+        subprocess.run(command.split(), cwd=self.directory, capture_output=True, check=True)
 
     def _default_group(self):
         groups = json.loads(self.run("cluster status"))["groups"]
@@ -103,6 +123,8 @@ class Node:
         self.cluster = cluster
         self.number = number
         self.addresses = {name: f"127.0.0.1:{next(ports)}" for name in ("client", "peer", "http", "dashboard", "amqp")}
+        if cluster.has_tls:
+            self.addresses["amqps"] = f"127.0.0.1:{next(ports)}"
         self.url = f"amqp://admin:{cluster.password}@{self.addresses['amqp']}"
         self._process = None
 
@@ -125,6 +147,15 @@ class Node:
             "--worker-threads=1",
             "--exit-with-parent",
         ]
+        if self.cluster.has_tls:
+            command += [
+                f"--tls-client-ca={directory}/client-ca.crt",
+                f"--tls-client-cert={directory}/node.crt",
+                f"--tls-client-key={directory}/node.key",
+                f"--auth-jwks-file={directory}/jwks.json",
+                "--auth-jwt-issuer=ops",
+                "--auth-jwt-audience=quorate",
+            ]
 
         with open(directory / f"node-{self.number}.log", "a") as log:
             self._process = subprocess.Popen(command, env=ENVIRONMENT, stdin=subprocess.PIPE, stdout=log, stderr=log)

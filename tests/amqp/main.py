@@ -23,6 +23,7 @@ def parse_arguments():
     checks.add_parser("conformance").add_argument("pattern", nargs="?", default="")
     checks.add_parser("examples").add_argument("languages", nargs="+", choices=COMMANDS)
     checks.add_parser("guide")
+    checks.add_parser("logins")
     return parser.parse_args()
 
 
@@ -50,11 +51,15 @@ def main():
     directory = Path(tempfile.mkdtemp(prefix="quorate-amqp-"))
 
     try:
-        with Cluster(options.binary, directory) as cluster:
+        with Cluster(options.binary, directory, has_tls=options.check == "logins") as cluster:
             if options.check == "conformance":
                 check_conformance(cluster, options.pattern)
             elif options.check == "guide":
                 check_guide(cluster)
+            elif options.check == "logins":
+                # The other checks run without pika.
+                from logins import check_logins
+                check_logins(cluster)
             else:
                 check_failover(cluster, options.languages)
     except Failure as failure:

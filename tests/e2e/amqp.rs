@@ -84,6 +84,64 @@ async fn rule_4_amqp_connections_to_followers_survive_leader_crash() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_without_a_replica_relay_amqp_connections_with_their_user() -> Result<()> {
+    // The default namespace is on the first three nodes.
+    let cluster = start_with_auth(5, no_extra_arguments).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    cluster.create_clerk(&[]).await?;
+    cluster
+        .client(0)?
+        .put_role("clerk", vec![grant("publish", "^orders$"), grant("consume", "^orders$")])
+        .await?;
+
+    let mut consumer = wait_until("the grants to apply", async || {
+        let mut consumer = connect(&cluster, 3, CLERK).await?;
+        consumer.consume(CHANNEL, "orders").await?;
+        Ok(consumer)
+    })
+    .await?;
+
+    let publisher = wait_until("the user to exist", async || connect(&cluster, 4, CLERK).await).await?;
+    let mut publisher = Publisher::new(publisher).await?;
+    publisher.send("orders", 0..500).await?;
+    publisher.wait_for_confirms().await?;
+    expect_orders(&mut consumer, 0..500).await?;
+
+    let denied = consumer.call(CHANNEL, queue("other")).await;
+    assert!(
+        matches!(denied, Err(ClientError::ChannelClosed { reason, .. }) if reason.code == ACCESS_REFUSED)
+    );
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn message_of_16_mib_passes_between_amqp_and_grpc() -> Result<()> {
+    let cluster = Cluster::start(3).await?;
+    cluster.create_subscribed_topic("files").await?;
+    let follower = cluster.followers().await?[0];
+    let body: Bytes = (0..=250).cycle().take(16 << 20).collect();
+
+    let grpc = cluster.client_of(follower)?;
+    grpc.publisher(PublisherOptions::default()).publish("files", Message::new(body.clone())).await?;
+
+    let mut amqp = connect(&cluster, follower, ConnectOptions::default()).await?;
+    let delivery = amqp.get(CHANNEL, "files").await?.context("the queue is empty")?;
+    assert!(delivery.message.body == body);
+
+    amqp.ack(&delivery);
+    amqp.publish(CHANNEL, BasicPublish { exchange: b"files", ..Default::default() }, PROPERTIES, &body);
+    amqp.close().await?;
+
+    let mut consumer = grpc.consume("files", ConsumerOptions::default()).await?;
+    let delivery = timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??;
+    assert!(delivery.offset == 1 && delivery.message.payload == body);
+    consumer.close().await;
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn amqp_user_needs_its_password_and_the_permissions_that_rabbitmq_requires() -> Result<()> {
     let cluster = start_with_auth(1, no_extra_arguments).await?;
     for name in ["in", "out", "secret"] {

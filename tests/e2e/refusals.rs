@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 /// One byte more than the default size limit of a message, which includes its headers.
-const TOO_LARGE: usize = (1 << 20) + 1;
+const TOO_LARGE: usize = (17 << 20) + 1;
 
 /// Number of low bits in a session ID that number the session within its group. The higher bits identify the group.
 const SESSION_BITS: u32 = 40;
@@ -115,7 +115,7 @@ async fn refusals_have_a_reason_code_and_name_the_offending_value() -> Result<()
         publisher.publish("orders", small().subject("x".repeat(256))).await,
     )?;
     let large = Message::new(vec![b'x'; TOO_LARGE]);
-    expect_refusal(Reason::MessageTooLarge, "1048576", publisher.publish("orders", large).await)?;
+    expect_refusal(Reason::MessageTooLarge, "17825792", publisher.publish("orders", large).await)?;
 
     let mut raw = PublisherClient::connect(format!("http://{}", cluster.nodes[0].address())).await?;
     let topics = PublishRequest { extra_topics: vec![Default::default(); 50_000], ..Default::default() };

@@ -32,6 +32,23 @@ async fn rule_7_commits_move_messages_exactly_once_despite_crashes() -> Result<(
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn amqp_transactions_move_messages_exactly_once_despite_crashes() -> Result<()> {
+    let _lock = TestLock::exclusive()?;
+    let arguments =
+        ["prove", "--protocol=amqp", "--exactly-once", "--duration=15s", "--seed=2", "--output=json"];
+
+    let output = run_with_timeout(PROVE_TIMEOUT, &arguments).await?;
+    ensure!(output.code == Some(0), "quorate prove failed:\n{}\n{}", output.stdout, output.stderr);
+
+    let report: serde_json::Value = serde_json::from_str(&output.stdout)?;
+    let count = |name: &str| report[name].as_u64().with_context(|| format!("no {name} in {report}"));
+    ensure!(count("moved")? >= count("confirmed")? && count("confirmed")? > 2_000, "{report}");
+    ensure!(count("worker_kills")? >= 5 && count("kills")? >= 3, "{report}");
+    Ok(())
+}
+
 #[tokio::test]
 async fn example_configuration_is_accepted() -> Result<()> {
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/quorate.toml");

@@ -27,6 +27,10 @@ impl Connect for SimNet {
         channel(address, options, move |uri| dial(known.clone(), uri))
     }
 
+    fn open(&self, address: &str) -> BoxFuture<'static, io::Result<quorate_wire::Socket>> {
+        quorate_wire::open(address, |uri| dial(self.0.clone(), uri))
+    }
+
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             let host = address.rsplit_once(':').map_or(address, |(host, _)| host);

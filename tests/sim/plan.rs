@@ -178,6 +178,7 @@ fn choose_config(rng: &mut Rng) -> Config {
             http: None,
             dashboard: None,
             amqp: Some(format!("0.0.0.0:{AMQP_PORT}")),
+            amqps: None,
         },
         // The simulated network has no untrusted hosts.
         insecure: true,

@@ -9,6 +9,7 @@ pub const PROBES: &[&str] = &[
     "AMQP connection closed with 320",
     "AMQP connection closed with its node's session",
     "AMQP consumer cancelled with unacked messages",
+    "AMQP dead letter delivered",
     "AMQP message fetched",
     "AMQP message redelivered",
     "AMQP message returned",

@@ -38,7 +38,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),
     ("bench", &["types", "amqp", "client", "processes"]),
-    ("cli", &["types", "node", "client", "dashboard", "processes", "bench"]),
+    ("cli", &["types", "amqp", "node", "client", "dashboard", "processes", "bench"]),
     // Helpers shared by fuzz targets, independent of the formats under test.
     ("fuzz", &[]),
     ("tests", ALL),

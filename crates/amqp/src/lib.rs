@@ -11,14 +11,18 @@ pub mod codec;
 pub mod topology;
 
 mod connection;
+mod death_headers;
 mod exception;
 mod message;
 mod publish_options;
 mod request;
+mod routing_keys;
 
 pub use connection::{Connection, Settings};
+pub use death_headers::first_and_last_death;
 pub use exception::{Exception, ReplyCode};
 pub use request::{
     AttachedConsumer, Call, ConsumeRequest, Credentials, Deliveries, PublishTarget, Pulled, QueueStatus,
-    Reply, Request,
+    Reply, Request, Secret,
 };
+pub use routing_keys::append_further_routing_keys;

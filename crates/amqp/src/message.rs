@@ -3,11 +3,16 @@
 //! The routing key is the `subject`, and the properties are kept as they arrived in `amqp_properties`. The options that
 //! they set are repeated in their own fields, because a leader reads them there when it replays a topic.
 
-use crate::codec::{Properties, TableBuilder, Value};
+use crate::codec::{Properties, Table, TableBuilder, Value};
+use crate::death_headers::{is_death_header, push_death_headers};
 use crate::exception::{Exception, ReplyCode};
 use crate::publish_options::{EXPIRATION_MS_MAX, KEY_HEADER, PublishOptions};
+use crate::request::Deliveries;
+use crate::routing_keys::BCC;
+use crate::topology::STREAM_OFFSET;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint};
+use quorate_machine::Death;
 use quorate_wire::{MessageView, headers};
 use std::fmt::Write;
 
@@ -29,6 +34,9 @@ const HEADER_OVERHEAD_BYTES: usize = 6;
 /// Room in a content header frame for its fixed fields, and for the built properties other than the headers.
 const OTHER_PROPERTIES_BYTES: usize = 320;
 
+/// The size of a content header frame without its properties.
+const HEADER_FRAME_OVERHEAD_BYTES: usize = 20;
+
 /// Appends the first field of a message. Returns the position of the routing key in `stored`.
 pub(crate) fn store_routing_key(routing_key: &str, stored: &mut Vec<u8>) -> usize {
     put_length(SUBJECT, routing_key.len() as u64, stored);
@@ -41,7 +49,7 @@ pub(crate) fn store_routing_key(routing_key: &str, stored: &mut Vec<u8>) -> usiz
 /// Appends the remaining fields. The message is complete when the caller has appended the body.
 pub(crate) fn store_header(
     properties: &[u8],
-    PublishOptions { options, key }: &PublishOptions,
+    PublishOptions { options, key, .. }: &PublishOptions,
     body_bytes: u64,
     stored: &mut Vec<u8>,
 ) {
@@ -75,42 +83,113 @@ fn put_number(field: u32, number: u64, stored: &mut Vec<u8>) {
 pub(crate) struct StoredMessage<'a> {
     bytes: &'a Bytes,
     view: MessageView<'a>,
+    /// Newest first. Empty unless the message is a dead letter.
+    deaths: &'a [Death],
+    stream_offset: Option<u64>,
 }
 
 impl<'a> StoredMessage<'a> {
     /// Fails only if the node has a fault, because messages are validated before they are stored.
     pub(crate) fn parse(bytes: &'a Bytes) -> Result<Self, Exception> {
         let view = MessageView::parse(bytes).map_err(|error| ReplyCode::InternalError.because(error))?;
-        Ok(Self { bytes, view })
+        Ok(Self { bytes, view, deaths: &[], stream_offset: None })
+    }
+
+    /// Parses the message with this index in `deliveries`.
+    pub(crate) fn delivered(deliveries: &'a Deliveries, index: usize) -> Result<Self, Exception> {
+        let stream_offset = deliveries.first_stream_offset.map(|first| first + index as u64);
+
+        Ok(Self { deaths: &deliveries.deaths, stream_offset, ..Self::parse(&deliveries.messages[index])? })
     }
 
     pub(crate) fn routing_key(&self) -> &'a [u8] {
-        self.view.subject.as_bytes()
+        let replaced = self.deaths.first().and_then(|death| death.next_address.subject.as_ref());
+        replaced.map_or(self.view.subject, |subject| subject.as_str()).as_bytes()
     }
 
     pub(crate) fn body(&self) -> Bytes {
         self.bytes.slice_ref(self.view.payload)
     }
 
-    /// The encoded properties. For a message that was published over gRPC, they are built in `builder`.
+    /// The encoded properties. They are built in `builder` unless they are sent as they were published.
     pub(crate) fn properties<'b>(&'b self, builder: &'b mut PropertiesBuilder, frame_max: usize) -> &'b [u8] {
-        if self.view.amqp_properties.is_empty() {
-            builder.build(self, frame_max)
-        } else {
-            self.view.amqp_properties
+        let PropertiesBuilder { translator, amended } = builder;
+
+        let stored = self.view.amqp_properties;
+        let published = if stored.is_empty() { translator.build(self, frame_max) } else { stored };
+
+        // Searching the bytes is faster than decoding the headers of every message.
+        let may_have_bcc = published.windows(BCC.len()).any(|bytes| bytes == BCC.as_bytes());
+        if self.deaths.is_empty() && self.stream_offset.is_none() && !may_have_bcc {
+            return published;
         }
+        let Ok(properties) = Properties::decode(published) else { return published };
+
+        // A client would drop its connection after an oversized frame. So leave out the oldest deaths, and then the offset.
+        let additions =
+            (0..=self.deaths.len()).rev().map(|count| (&self.deaths[..count], self.stream_offset));
+        for (deaths, stream_offset) in additions.chain([(&[][..], None)]) {
+            amended.clear();
+            self.amend(properties, deaths, stream_offset, amended);
+
+            if amended.len() + HEADER_FRAME_OVERHEAD_BYTES <= frame_max {
+                break;
+            }
+        }
+
+        amended
+    }
+
+    /// Encodes the properties without `BCC`, and with the headers that the server adds.
+    fn amend(
+        &self,
+        published: Properties<'_>,
+        deaths: &[Death],
+        stream_offset: Option<u64>,
+        encoded: &mut BytesMut,
+    ) {
+        let is_dead_letter = !self.deaths.is_empty();
+        let is_removed = |name: &[u8]| {
+            name == BCC.as_bytes()
+                || (is_dead_letter && is_death_header(name))
+                || (self.stream_offset.is_some() && name == STREAM_OFFSET.as_bytes())
+        };
+
+        let mut headers = TableBuilder::default();
+        headers.copy_from(published.headers.unwrap_or_default(), |name| !is_removed(name));
+        if !deaths.is_empty() {
+            push_death_headers(deaths, self.view.subject.as_bytes(), &published, &mut headers);
+        }
+        if let Some(offset) = stream_offset {
+            headers.push(STREAM_OFFSET, Value::Integer(offset.cast_signed()));
+        }
+
+        let has_headers = published.headers.is_some() || headers.table() != Table::default();
+        let properties = Properties {
+            headers: has_headers.then(|| headers.table()),
+            expiration: published.expiration.filter(|_| !is_dead_letter),
+            ..published
+        };
+        properties.encode(encoded);
     }
 }
 
-/// Encodes properties for messages that were published over gRPC. Consecutive messages reuse its memory.
+/// Memory for the properties of deliveries, which consecutive messages reuse.
 #[derive(Debug, Default)]
 pub(crate) struct PropertiesBuilder {
+    translator: Translator,
+    amended: BytesMut,
+}
+
+/// Encodes properties for messages that were published over gRPC.
+#[derive(Debug, Default)]
+struct Translator {
     headers: TableBuilder,
     expiration: String,
     encoded: BytesMut,
 }
 
-impl PropertiesBuilder {
+impl Translator {
     /// Leaves out a header or an ID that AMQP cannot represent. Properties cannot span frames, and a client drops its
     /// connection after an oversized frame, so it would never get past the message.
     fn build(&mut self, message: &StoredMessage<'_>, frame_max: usize) -> &[u8] {
@@ -159,7 +238,7 @@ mod tests {
     fn stored_form_is_a_protobuf_message() {
         let options =
             MessageOptions { ttl_ms: 300, delay_ms: 40, priority: 200, ..MessageOptions::default() };
-        let options = PublishOptions { options, key: b"k".to_vec() };
+        let options = PublishOptions { options, key: b"k".to_vec(), ..PublishOptions::default() };
         let mut stored = Vec::new();
 
         let position = store_routing_key("a.b", &mut stored);
@@ -208,5 +287,28 @@ mod tests {
             ..Properties::default()
         };
         assert_eq!(Properties::decode(&encoded), Ok(expected));
+    }
+
+    #[test]
+    fn dead_letter_with_large_headers_still_fits_into_a_frame() {
+        const FRAME_MAX: usize = 4_096;
+        let mut headers = TableBuilder::default();
+        headers.push("trace", Value::String(&[b'x'; 3_500]));
+        let mut published = BytesMut::new();
+        Properties { headers: Some(headers.table()), ..Properties::default() }.encode(&mut published);
+        let mut stored = Vec::new();
+        store_header(&published, &PublishOptions::default(), 0, &mut stored);
+        let stored = Bytes::from(stored);
+
+        let topic = quorate_types::TopicName::parse("t").unwrap();
+        let reason = quorate_machine::DeathReason::Expired;
+        let deaths = vec![Death::new("q".parse().unwrap(), reason, topic.clone(), topic); 20];
+        let message = StoredMessage { deaths: &deaths, ..StoredMessage::parse(&stored).unwrap() };
+        let mut builder = PropertiesBuilder::default();
+        let sent = message.properties(&mut builder, FRAME_MAX);
+
+        assert!(sent.len() + HEADER_FRAME_OVERHEAD_BYTES <= FRAME_MAX);
+        let headers = Properties::decode(sent).unwrap().headers.unwrap();
+        assert!(headers.get("trace").is_some() && headers.get("x-death").is_some());
     }
 }

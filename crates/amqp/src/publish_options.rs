@@ -1,9 +1,11 @@
 //! Derives the options by which the shard treats a published message from the message's properties.
 
-use crate::codec::{Properties, Value};
+use crate::codec::{Entry, Properties, Value};
 use crate::exception::{Exception, ReplyCode};
+use crate::routing_keys::{BCC, CC, append_further_routing_keys};
 use crate::topology::{Deduplication, PublishRules};
 use quorate_machine::{KeyHash, MessageOptions};
+use quorate_types::SUBJECT_LIST_BYTES_MAX;
 use std::borrow::Cow;
 
 /// The longest `expiration` that RabbitMQ accepts: ten years.
@@ -27,6 +29,8 @@ pub(crate) struct PublishOptions {
     pub(crate) options: MessageOptions,
     /// The key whose hash is in `options`. Empty if the message has none.
     pub(crate) key: Vec<u8>,
+    /// The keys in `CC` and `BCC`, as the rest of a [subject list](quorate_types::SUBJECT_SEPARATOR). Usually empty.
+    pub(crate) further_subjects: String,
 }
 
 impl IncomingMessage<'_> {
@@ -48,16 +52,18 @@ impl IncomingMessage<'_> {
         let uses_message_id = rules.deduplication == Deduplication::ByHeaderOrMessageId;
         let mut id = properties.message_id.filter(|_| uses_message_id).map(Cow::Borrowed);
         let mut delay_ms = 0;
+        let mut has_further_keys = false;
 
         for header in properties.headers.unwrap_or_default().entries() {
             let is = |name: &str| header.name == name.as_bytes();
 
-            if is("CC") || is("BCC") {
-                return Err(Exception::unsupported("the headers CC and BCC"));
+            if is(CC) || is(BCC) {
+                check_is_array(header)?;
+                has_further_keys = true;
             } else if is(KEY_HEADER) {
-                key = bytes_of(header.value).or(key);
+                key = header.value.to_text().or(key);
             } else if is(ID_HEADER) && rules.deduplication != Deduplication::Off {
-                id = bytes_of(header.value).or(id);
+                id = header.value.to_text().or(id);
             } else if is(DELAY_HEADER) && rules.has_delays {
                 delay_ms = parse_delay(header.value)?;
             }
@@ -73,22 +79,39 @@ impl IncomingMessage<'_> {
             delay_ms,
             ..MessageOptions::default()
         };
-        Ok(PublishOptions { options, key })
+        let further_subjects = if has_further_keys { self.further_subjects()? } else { String::new() };
+
+        Ok(PublishOptions { options, key, further_subjects })
+    }
+
+    fn further_subjects(&self) -> Result<String, Exception> {
+        let mut subjects = String::new();
+        append_further_routing_keys(self.properties.headers.unwrap_or_default(), &mut subjects);
+
+        if self.routing_key.len() + subjects.len() > SUBJECT_LIST_BYTES_MAX {
+            return Err(ReplyCode::PreconditionFailed.because(format_args!(
+                "the routing keys of a message exceed {SUBJECT_LIST_BYTES_MAX} bytes"
+            )));
+        }
+        Ok(subjects)
     }
 }
 
-/// A string keeps its bytes, and other values are written as JSON, so the number 7 equals the string "7".
-fn bytes_of(value: Value<'_>) -> Option<Cow<'_, [u8]>> {
-    match value {
-        Value::Void => None,
-        Value::String(bytes) => Some(Cow::Borrowed(bytes)),
-        other => Some(Cow::Owned(other.to_json().to_string().into_bytes())),
+fn check_is_array(header: Entry<'_>) -> Result<(), Exception> {
+    if matches!(header.value, Value::Array(_)) {
+        return Ok(());
     }
+
+    let name = String::from_utf8_lossy(header.name);
+    Err(ReplyCode::PreconditionFailed.because(format_args!(
+        "invalid message: {{unacceptable_type_in_header,\"{name}\",{}}}",
+        header.type_name
+    )))
 }
 
 /// As in RabbitMQ's plugin, a value that is not a positive number means no delay. Fractions of a millisecond are ignored.
 fn parse_delay(value: Value<'_>) -> Result<u64, Exception> {
-    let bytes = bytes_of(value).unwrap_or_default();
+    let bytes = value.to_text().unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
     let millis: u128 = text.split('.').next().and_then(|whole| whole.parse().ok()).unwrap_or(0);
     let millis_max = MessageOptions::DELAY_MAX.as_millis();

@@ -1,16 +1,21 @@
 //! The requests of a [`crate::Connection`], and the node's replies.
 
-use crate::topology::{Binding, ExchangeDeclaration, PublishRules, QueueDeclaration};
+use crate::topology::{
+    Binding, ExchangeDeclaration, PublishRules, QueueDeclaration, StreamDeclaration, StreamStart,
+};
 use bytes::Bytes;
-use quorate_machine::{ConsumerToken, ShardOp};
+use quorate_machine::{ConsumerToken, Death, ShardOp};
 use quorate_types::{ConsumerId, SubscriptionName, TopicName};
 use std::fmt;
+use std::time::Duration;
 
 /// Work for the node. The node must start requests in their order: a detach that overtakes an ack requeues the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Check the credentials, then call [`crate::Connection::logged_in`].
     Login(Credentials),
+    /// Replace the token of the connection, then call [`crate::Connection::secret_updated`]. There is one at a time.
+    UpdateSecret(Secret),
     /// Open a virtual host, then call [`crate::Connection::opened`].
     Open {
         /// The name that the client sent.
@@ -46,18 +51,27 @@ pub enum Request {
     Release,
 }
 
-/// A user's name and password.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Credentials {
-    /// The user's name.
-    pub user: String,
-    /// The password in plain text.
-    pub password: String,
+/// The proof of a client's identity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Credentials {
+    /// A user's name and password. If the password is a token, the name is ignored.
+    Password {
+        /// The user's name.
+        user: String,
+        /// The password or token.
+        password: Secret,
+    },
+    /// The client certificate of the connection.
+    Certificate,
 }
 
-impl fmt::Debug for Credentials {
+/// A password or token in plain text. It is not shown in debug output.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(pub String);
+
+impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
+        f.write_str("Secret(..)")
     }
 }
 
@@ -80,6 +94,8 @@ pub enum Call {
     },
     /// Create a queue, or compare the existing one. Reply: [`Reply::Queue`].
     DeclareQueue(QueueDeclaration),
+    /// Create a stream, or compare the existing one. Reply: [`Reply::Queue`].
+    DeclareStream(StreamDeclaration),
     /// Check that a queue exists. Reply: [`Reply::Queue`].
     InspectQueue(SubscriptionName),
     /// Remove the ready messages of a queue. Reply: [`Reply::Removed`].
@@ -133,6 +149,14 @@ pub struct ConsumeRequest {
     pub priority: i32,
     /// Whether this must be the queue's only consumer.
     pub exclusive: bool,
+    /// Whether the server acks each message when it sends it.
+    pub no_ack: bool,
+    /// Whether the client has limited the consumer's unacked messages.
+    pub has_prefetch: bool,
+    /// Replaces the queue's limit on the time until an ack.
+    pub ack_timeout: Option<Duration>,
+    /// Where the consumer starts, if the queue is a stream.
+    pub stream_start: StreamStart,
 }
 
 /// The result of a successful [`Call`].
@@ -176,7 +200,7 @@ pub struct QueueStatus {
 }
 
 /// A consumer that the shard has attached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttachedConsumer {
     /// Names the consumer in settles.
     pub id: ConsumerId,
@@ -184,6 +208,10 @@ pub struct AttachedConsumer {
     pub token: ConsumerToken,
     /// Whether the queue can take unacked messages back: after a lease timeout, or to keep the order of a key.
     pub may_lose_leases: bool,
+    /// The consumer's channel is closed if a message stays unacked for this long.
+    pub ack_timeout: Option<Duration>,
+    /// The subscription through which the consumer reads a stream. `None` for other queues.
+    pub stream_reader: Option<SubscriptionName>,
 }
 
 /// The result of [`Call::Get`].
@@ -204,8 +232,12 @@ pub struct Deliveries {
     pub first_position: u64,
     /// The delivery attempt, from 1.
     pub attempt: u32,
-    /// The topic to which the messages were published, before any forwarding.
+    /// The topic to which the messages were published or last dead-lettered, before any forwarding.
     pub topic: String,
     /// Encoded `quorate.v1.Message`s.
     pub messages: Vec<Bytes>,
+    /// The deaths of the messages, newest first. Empty unless they are dead letters.
+    pub deaths: Vec<Death>,
+    /// The offset of the first message, if the messages come from a stream.
+    pub first_stream_offset: Option<u64>,
 }

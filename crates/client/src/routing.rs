@@ -29,7 +29,11 @@ impl Headers {
         pairs: impl IntoIterator<Item = (N, V)>,
     ) -> Self {
         let header = |(name, value): (N, V)| v1::Header { name: name.into(), value: value.into() };
-        Self(v1::HeaderMatch { rule: rule.into(), headers: pairs.into_iter().map(header).collect() })
+        Self(v1::HeaderMatch {
+            rule: rule.into(),
+            headers: pairs.into_iter().map(header).collect(),
+            names: Vec::new(),
+        })
     }
 }
 

@@ -212,6 +212,18 @@ impl SubscriptionSettings {
         self.mark_changed("dead_letter_topic")
     }
 
+    /// Sets the subject that dead letters get in the dead-letter topic. `None`: they keep their subject.
+    pub fn dead_letter_subject(&mut self, subject: Option<&str>) -> &mut Self {
+        self.config.dead_letter_subject = subject.map(str::to_owned);
+        self.mark_changed("dead_letter_subject")
+    }
+
+    /// Sets the time to live of the messages that are routed from now on. `None`: no limit.
+    pub fn ttl(&mut self, ttl: Option<Duration>) -> &mut Self {
+        self.config.ttl_ms = ttl.map(millis);
+        self.mark_changed("ttl_ms")
+    }
+
     /// Sets whether expired messages become dead letters.
     pub fn dead_letter_expired(&mut self, enabled: bool) -> &mut Self {
         self.config.dead_letter_expired = enabled;
@@ -246,6 +258,12 @@ impl SubscriptionSettings {
     pub fn backlog_bytes_max(&mut self, bytes: Option<u64>) -> &mut Self {
         self.config.backlog.get_or_insert_default().bytes_max = bytes;
         self.mark_changed("backlog.bytes_max")
+    }
+
+    /// Sets whether only waiting messages count towards the limits of the backlog.
+    pub fn backlog_excludes_leased(&mut self, enabled: bool) -> &mut Self {
+        self.config.backlog.get_or_insert_default().excludes_leased = enabled;
+        self.mark_changed("backlog.excludes_leased")
     }
 
     /// Sets what happens when the backlog reaches its limit.

@@ -39,7 +39,7 @@ pub struct ConsensusOptions {
     /// batch.
     pub append_bytes: usize,
     /// Time after which an unanswered append, or a request for a copy of a damaged entry, fails. Default 3 s, so that a
-    /// slow fsync does not cause a retransmission.
+    /// slow fsync does not cause a retransmission. An append gets another second for each megabyte.
     pub request_timeout: Duration,
     /// Time without progress after which a snapshot transfer is aborted and restarted. Default 20 s. The final install
     /// is limited only by [`Self::transfer_timeout`].

@@ -40,7 +40,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// entry, and a checkpoint releases message payloads that are no longer needed.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 
-/// Number of entries that are fetched at the same time. Their copies take up to 64 MiB from each member.
+/// Number of entries that are fetched at the same time. Their copies usually take at most 64 MiB from each member.
 const CONCURRENT_ENTRIES: usize = 16;
 
 /// The answer of each other member to a request for an entry, or `None` if it did not answer.

@@ -51,13 +51,12 @@ pub(crate) struct Context {
     pub(crate) compaction_updates: BTreeSet<(TopicId, u64, u64)>,
     /// The blocks that this entry has added to and removed from each log entry, by its index.
     pub(crate) block_changes: BTreeMap<u64, BlockChange>,
+    /// The messages of the current grant, if their subscription counts the bytes of its leases.
+    pub(crate) unmeasured_leases: Vec<UnmeasuredLease>,
     /// Size of all payloads in this entry.
     pub(crate) block_bytes: u32,
     /// Transitions that this entry may still make.
     budget: Budget,
-    /// How many more times this entry may write to a dead-letter topic for a subscription that overflows again in the
-    /// same entry.
-    pub(crate) overflow_budget: Budget,
     /// Evictions from full backlogs that this entry may still make, each of messages in one block. It allows as much
     /// work as one operation may cause.
     pub(crate) eviction_budget: Budget,
@@ -74,6 +73,13 @@ pub(crate) struct Context {
     deliveries: BTreeMap<ConsumerId, (NodeId, Vec<LeaseRun>)>,
 }
 
+/// Newly leased messages whose size is not yet counted.
+pub(crate) struct UnmeasuredLease {
+    pub(crate) topic: TopicId,
+    pub(crate) offset: u64,
+    pub(crate) count: u64,
+}
+
 /// The difference in the number of a log entry's blocks, and in the number of their messages.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct BlockChange {
@@ -87,7 +93,7 @@ impl Context {
         let evictions = u64::from(limits.steps_max) / STEPS_PER_LEASE;
         Self {
             budget,
-            overflow_budget: budget,
+
             eviction_budget: Budget(u32::try_from(evictions).unwrap_or(u32::MAX).max(1)),
             grant_budget: Budget(
                 limits.credit_max.saturating_mul(FULL_CONSUMERS_PER_ENTRY).clamp(1, GRANTS_MAX),

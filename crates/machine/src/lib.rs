@@ -51,7 +51,7 @@ pub use message::counters::MessageCounters;
 pub use message::finished::{FinishedRun, Outcome};
 pub use message::history::History;
 pub use message::options::{KeyHash, MessageOptions};
-pub use message::provenance::{Death, DeathReason, Provenance};
+pub use message::provenance::{Address, Death, DeathReason, Provenance};
 pub use op::applied::{
     Answer, Appended, Applied, Deliver, Discarded, Effect, LeaseRun, RenderedReply, Reply, SettleResult,
 };
@@ -60,9 +60,9 @@ pub use op::publishes::{MalformedPublishes, PublishView, Publishes, PublishesBui
 pub use op::settlement::{LeaseRange, Settlement, Verdict};
 pub use op::{
     Commit, CommitSettle, CompactedBlock, ConsumerIdentity, ConsumerMode, ConsumerToken, DeadLetterAction,
-    DeadLetterRange, DeadLetterSource, DeleteConditions, Match, MovedBlock, MovedFragments, NodeRecord, Op,
-    ProducerInstance, Publish, PublishRun, RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp,
-    ShardOp, Start, SystemOp,
+    DeadLetterRange, DeadLetterRun, DeadLetterSource, DeleteConditions, Match, MovedBlock, MovedFragments,
+    NodeRecord, Op, ProducerInstance, Publish, PublishRun, RetainedRun, Rewrite, RunLocation, RunRef, SeekTo,
+    SessionOp, ShardOp, Start, SystemOp,
 };
 pub use op_error::{
     Entity, Invalid, InvalidMessage, InvalidSetting, Limit, OpError, RestoreError, UnsupportedVersion,
@@ -73,9 +73,9 @@ pub use sessions::NodeSession;
 pub use sessions::producers::ProducerView;
 pub use shard::{
     BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, MarkView, Pause,
-    PeekPage, PeekStates, PeekedRun, PeekedState, Scan, Shard, ShardStats, SparseSearch, SubscriptionState,
-    SubscriptionStats, SubscriptionSummary, SubscriptionView, TopicBindingView, TopicStats, TopicView,
-    TraceRoute, Violation, entries_in_row,
+    PeekPage, PeekStates, PeekedRun, PeekedState, PendingDeadLetters, PendingRun, Scan, Shard, ShardStats,
+    SparseSearch, SubscriptionState, SubscriptionStats, SubscriptionSummary, SubscriptionView,
+    TopicBindingView, TopicStats, TopicView, TraceRoute, Violation, entries_in_row,
 };
 pub use system::quota::{Quota, QuotaTarget};
 pub use system::users::{AccessChange, Grant, PasswordHash, RoleRecord, UserChange, UserRecord};

@@ -81,6 +81,19 @@ impl Subject {
 
 text::checked!(Subject, FilterError);
 
+/// Separates the subjects in a *subject list*. No subject contains it, so a single subject is a valid list.
+///
+/// A message with several subjects reaches each binding that matches one of them, and each subscription only once.
+pub const SUBJECT_SEPARATOR: char = '\n';
+
+/// The longest subject list, in bytes.
+pub const SUBJECT_LIST_BYTES_MAX: usize = u16::MAX as usize;
+
+/// Iterates over the subjects of a [subject list](SUBJECT_SEPARATOR). There is at least one.
+pub fn subjects(list: &str) -> impl Iterator<Item = &str> {
+    list.split(SUBJECT_SEPARATOR)
+}
+
 /// How a [`Filter`] compares its text with a subject. Add new variants at the end, because the variant index is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum FilterKind {

@@ -23,7 +23,9 @@ mod time;
 mod traceparent;
 
 pub use access::{Permission, UserName, UserNameError};
-pub use filter::{Filter, FilterError, FilterKind, Subject, words};
+pub use filter::{
+    Filter, FilterError, FilterKind, SUBJECT_LIST_BYTES_MAX, SUBJECT_SEPARATOR, Subject, subjects, words,
+};
 pub use id::{
     BootId, ClusterId, ConsumerId, GroupId, Incarnation, LogId, NamespaceId, NodeId, SessionId,
     SubscriptionId, TopicId, Voter,

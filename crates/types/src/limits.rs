@@ -7,7 +7,8 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Limits {
-    /// Maximum encoded size of a message (subject, key, headers and payload). Default 1 MiB.
+    /// Maximum encoded size of a message (subject, key, headers and payload). Default 17 MiB, so that a payload
+    /// can have 16 MiB, as in RabbitMQ.
     pub message_bytes_max: u32,
     /// Maximum messages in one publish operation. Default 10,000: more would stall the state machine.
     pub publish_messages_max: u32,
@@ -86,7 +87,7 @@ fn records(usual: u32) -> u32 {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            message_bytes_max: 1 << 20,
+            message_bytes_max: 17 << 20,
             publish_messages_max: 10_000,
             topics_max: 100_000,
             subscriptions_max: 100_000,

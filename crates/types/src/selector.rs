@@ -1,7 +1,7 @@
 //! Selectors decide which messages a binding routes: by subject, and optionally by headers, like RabbitMQ's headers
 //! exchange.
 
-use crate::Filter;
+use crate::{Filter, subjects};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -23,9 +23,13 @@ impl Selector {
         self.headers.is_none() && self.filter.matches_all()
     }
 
-    /// Returns whether a message with this subject and these headers matches.
-    pub fn matches<'a>(&self, subject: &str, headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> bool {
-        self.filter.matches(subject)
+    /// Returns whether a message with this [subject list](crate::SUBJECT_SEPARATOR) and these headers matches.
+    pub fn matches<'a>(
+        &self,
+        subject_list: &str,
+        headers: impl Iterator<Item = (&'a str, &'a [u8])>,
+    ) -> bool {
+        subjects(subject_list).any(|subject| self.filter.matches(subject))
             && self.headers.as_ref().is_none_or(|condition| condition.matches(headers))
     }
 }
@@ -43,12 +47,14 @@ impl fmt::Display for Selector {
     }
 }
 
-/// A condition on headers: a message must have all, or any, of a set of name-value pairs.
+/// A condition on headers: a message must have all, or any, of a set of name-value pairs and names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "SerializedHeaderMatch")]
 pub struct HeaderMatch {
     rule: MatchRule,
     pairs: BTreeSet<(String, Bytes)>,
+    /// Headers that match with any value.
+    names: BTreeSet<String>,
 }
 
 /// How many pairs of a [`HeaderMatch`] a message must have.
@@ -100,18 +106,46 @@ impl HeaderMatch {
         rule: MatchRule,
         pairs: impl IntoIterator<Item = (String, Bytes)>,
     ) -> Result<Self, HeaderMatchError> {
+        let condition = Self::with_names(rule, pairs, [])?;
+        if condition.pairs.is_empty() {
+            return Err(HeaderMatchError::Count { count: 0, max: Self::PAIRS_MAX });
+        }
+
+        Ok(condition)
+    }
+
+    /// Creates a condition from name-value pairs, and from the names of headers that may have any value. Without both,
+    /// [`MatchRule::All`] matches every message, and [`MatchRule::Any`] matches none.
+    ///
+    /// # Errors
+    /// [`HeaderMatchError`] if there are too many pairs and names, or if a name or value has an invalid length.
+    pub fn with_names(
+        rule: MatchRule,
+        pairs: impl IntoIterator<Item = (String, Bytes)>,
+        names: impl IntoIterator<Item = String>,
+    ) -> Result<Self, HeaderMatchError> {
         let pairs: BTreeSet<(String, Bytes)> = pairs.into_iter().collect();
-        let (count, max) = (pairs.len(), Self::PAIRS_MAX);
-        if count == 0 || count > max {
-            return Err(HeaderMatchError::Count { count, max });
+        let names: BTreeSet<String> = names.into_iter().collect();
+
+        let count = pairs.len() + names.len();
+        if count > Self::PAIRS_MAX {
+            return Err(HeaderMatchError::Count { count, max: Self::PAIRS_MAX });
         }
+
         let max = Self::BYTES_MAX;
-        let fits = |(name, value): &&(String, Bytes)| (1..=max).contains(&name.len()) && value.len() <= max;
-        if let Some((name, value)) = pairs.iter().find(|pair| !fits(pair)) {
-            let (name, value_bytes) = (name.clone(), value.len());
-            return Err(HeaderMatchError::Length { name, value_bytes, max });
+        let sizes = pairs.iter().map(|(name, value)| (name, value.len()));
+        for (name, value_bytes) in sizes.chain(names.iter().map(|name| (name, 0))) {
+            if !(1..=max).contains(&name.len()) || value_bytes > max {
+                return Err(HeaderMatchError::Length { name: name.clone(), value_bytes, max });
+            }
         }
-        Ok(Self { rule, pairs })
+
+        Ok(Self { rule, pairs, names })
+    }
+
+    /// Returns the names of the headers that match with any value, in sorted order.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.names.iter().map(String::as_str)
     }
 
     /// Returns whether a message must have all pairs or any of them.
@@ -126,13 +160,20 @@ impl HeaderMatch {
 
     /// Returns whether the headers satisfy the condition. If a name occurs several times, any of its values can match.
     fn matches<'a>(&self, headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> bool {
-        // A bit for each pair that was found.
-        let (mut matched_bits, all_bits) = (0u32, (1u32 << self.pairs.len()) - 1);
+        // A bit for each pair and each name that was found.
+        let all_bits = (1u32 << (self.pairs.len() + self.names.len())) - 1;
+        let mut matched_bits = 0u32;
+
         for (name, value) in headers {
-            for (bit, (pair_name, pair_value)) in self.pairs.iter().enumerate() {
-                matched_bits |= u32::from(pair_name == name && pair_value == value) << bit;
+            let by_pair =
+                self.pairs.iter().map(|(pair_name, pair_value)| pair_name == name && pair_value == value);
+            let by_name = self.names.iter().map(|wanted| wanted == name);
+
+            for (bit, is_match) in by_pair.chain(by_name).enumerate() {
+                matched_bits |= u32::from(is_match) << bit;
             }
         }
+
         match self.rule {
             MatchRule::All => matched_bits == all_bits,
             MatchRule::Any => matched_bits != 0,
@@ -147,7 +188,8 @@ impl fmt::Display for HeaderMatch {
             MatchRule::Any => "any",
         };
         write!(f, "{rule} of")?;
-        self.pairs.iter().try_for_each(|(name, value)| write!(f, " {name}={}", value.escape_ascii()))
+        self.pairs.iter().try_for_each(|(name, value)| write!(f, " {name}={}", value.escape_ascii()))?;
+        self.names.iter().try_for_each(|name| write!(f, " {name}"))
     }
 }
 
@@ -156,13 +198,14 @@ impl fmt::Display for HeaderMatch {
 struct SerializedHeaderMatch {
     rule: MatchRule,
     pairs: Vec<(String, Bytes)>,
+    names: Vec<String>,
 }
 
 impl TryFrom<SerializedHeaderMatch> for HeaderMatch {
     type Error = HeaderMatchError;
 
     fn try_from(decoded: SerializedHeaderMatch) -> Result<Self, HeaderMatchError> {
-        Self::new(decoded.rule, decoded.pairs)
+        Self::with_names(decoded.rule, decoded.pairs, decoded.names)
     }
 }
 
@@ -229,5 +272,22 @@ mod tests {
     fn display_shows_filter_and_headers() {
         let shown = selector("a.#", MatchRule::Any, &[("k", "v"), ("j", "w\n")]).to_string();
         assert_eq!(shown, "a.# with any of j=w\\n k=v");
+    }
+
+    #[test]
+    fn name_matches_a_header_with_any_value() {
+        let pair = ("a".to_owned(), Bytes::from_static(b"1"));
+        let condition = HeaderMatch::with_names(MatchRule::All, [pair], ["b".to_owned()]).unwrap();
+
+        assert!(condition.matches([("a", &b"1"[..]), ("b", b"other")].into_iter()));
+        assert!(!condition.matches([("a", &b"1"[..]), ("c", b"")].into_iter()));
+    }
+
+    #[test]
+    fn selector_matches_any_subject_of_a_list() {
+        let selector = Selector::from(Filter::pattern("a.*").unwrap());
+
+        assert!(selector.matches("b\na.x", std::iter::empty()));
+        assert!(!selector.matches("a\nb.x", std::iter::empty()));
     }
 }

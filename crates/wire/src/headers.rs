@@ -14,6 +14,15 @@ pub fn add_headers(message: &[u8], headers: Vec<v1::Header>) -> Bytes {
     [message, &added].concat().into()
 }
 
+/// Returns a copy of the encoded message with another subject, which may be empty.
+pub fn replace_subject(message: &[u8], subject: &str) -> Bytes {
+    // The last occurrence of a field wins.
+    let mut replaced = message.to_vec();
+    prost::encoding::string::encode(1, &subject.to_owned(), &mut replaced);
+
+    replaced.into()
+}
+
 /// Iterates over the names and values of an encoded message's headers, in order. Stops at malformed bytes or at a
 /// header name that is not UTF-8.
 pub fn headers(message: &[u8]) -> impl Iterator<Item = (&str, &[u8])> {

@@ -32,7 +32,7 @@ mod vectored_message;
 mod view;
 
 pub use change::{ChangeError, ChangeRequest, change_shards};
-pub use headers::{add_headers, amqp_properties, headers};
+pub use headers::{add_headers, amqp_properties, headers, replace_subject};
 pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
 pub use limits::{
@@ -40,8 +40,8 @@ pub use limits::{
     KEEP_ALIVE_TIMEOUT, PEER_BYTES_MAX, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES,
 };
 pub use net::{
-    AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, Listen, Listener, ReadMeter, channel,
-    server,
+    AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, Io, Listen, Listener, PeerUse,
+    RELAY_MARKER, ReadMeter, Socket, channel, open, server,
 };
 pub use parse::{
     check_subject, filter, mark, message_view, namespace, producer, subject, subscription, topic,

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-/// Maximum size of a gRPC message on the client services, in both directions. Twice the size of the largest valid
-/// publish (4 MiB) or of any page of a listing.
-pub const CLIENT_BYTES_MAX: usize = 8 << 20;
+/// Maximum size of a gRPC message on the client services, in both directions. It has room for the largest
+/// valid publish (18 MiB), and for any page of a listing.
+pub const CLIENT_BYTES_MAX: usize = 20 << 20;
 
-/// Maximum size of a gRPC message between nodes. Fits an append of several 4 MiB entries or one snapshot chunk, with
+/// Maximum size of a gRPC message between nodes. Fits an append with the largest entry, or one snapshot chunk, with
 /// ample headroom.
 pub const PEER_BYTES_MAX: usize = 64 << 20;
 
@@ -23,7 +23,7 @@ pub const PEER_STREAMS_MAX: u32 = 1 << 20;
 /// allow 100 to 1,000, and a client library shares one connection among all its publishers and consumers.
 pub const CONCURRENT_STREAMS_MAX: u32 = 1_000;
 
-/// The HTTP/2 flow control window of one stream. It allows two log entries of the maximum size in flight. The default
+/// The HTTP/2 flow control window of one stream. It allows two full log entries of 4 MiB in flight. The default
 /// of 64 KiB would stall the pipeline on every round trip.
 pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 

@@ -29,6 +29,12 @@ pub trait Connect: Send + Sync + 'static {
     /// [`AddressError`] if the address is not `host:port`.
     fn channel(&self, address: &str, options: &ChannelOptions) -> Result<Channel, AddressError>;
 
+    /// Opens one connection to `host:port`, for a protocol other than HTTP/2. It has no time limit.
+    ///
+    /// # Errors
+    /// The address is invalid, or the connection or its TLS handshake has failed.
+    fn open(&self, address: &str) -> BoxFuture<'static, io::Result<Socket>>;
+
     /// Checks whether a process listens on `host:port`, by connecting and disconnecting.
     ///
     /// # Errors
@@ -78,7 +84,7 @@ pub struct ChannelOptions {
     pub stream_window_bytes: u32,
     /// HTTP/2 flow control window of the connection.
     pub connection_window_bytes: u32,
-    /// The channel carries client calls that this node proxies to another node. See [`Connection::read_proxy_marker`].
+    /// The channel carries client calls that this node proxies to another node. See [`PeerUse`].
     pub is_proxy: bool,
 }
 
@@ -129,6 +135,20 @@ impl ChannelOptions {
 /// The first byte of a connection that carries proxied calls. HTTP/2 itself always starts with `P`.
 const PROXY_MARKER: u8 = 1;
 
+/// The first byte of a relayed AMQP connection.
+pub const RELAY_MARKER: u8 = 2;
+
+/// What another node uses a connection to the peer port for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerUse {
+    /// Its own calls, such as those of Raft.
+    OwnCalls,
+    /// The gRPC calls of one user.
+    Proxy,
+    /// One AMQP connection. It starts with a [`crate::peer::AmqpHandover`].
+    Relay,
+}
+
 /// Maximum size of an incoming HTTP/2 frame. With the default of 16 KiB, a 4 MiB entry would cost 256 system calls and
 /// as many task wake-ups on each side. With larger frames, one message would delay the others on its connection for too
 /// long.
@@ -144,6 +164,17 @@ pub fn server(streams_max: u32) -> Server {
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+}
+
+/// Opens a connection with `dial`. Every implementation of [`Connect`] uses this.
+pub fn open<S, F>(address: &str, dial: impl FnOnce(Uri) -> F) -> BoxFuture<'static, io::Result<Socket>>
+where
+    S: Io + 'static,
+    F: Future<Output = io::Result<S>> + Send + 'static,
+{
+    let dialing = format!("http://{address}").parse().map(dial).map_err(io::Error::other);
+
+    Box::pin(async move { Ok(Box::pin(dialing?.await?) as Socket) })
 }
 
 /// Creates a channel that opens its connections with `dial`. Every implementation of [`Connect`] uses this.
@@ -191,13 +222,17 @@ fn endpoint(address: &str, options: &ChannelOptions) -> Result<Endpoint, Address
         .initial_connection_window_size(options.connection_window_bytes))
 }
 
-trait Io: AsyncRead + AsyncWrite + Send {}
+/// A stream of bytes in both directions.
+pub trait Io: AsyncRead + AsyncWrite + Send {}
 impl<T: AsyncRead + AsyncWrite + Send> Io for T {}
+
+/// A connection on a real or simulated network.
+pub type Socket = Pin<Box<dyn Io>>;
 
 /// An accepted connection, on a real or simulated network.
 pub struct Connection {
     /// Buffers one byte for [`Self::peek`]. All other reads bypass the buffer.
-    io: BufReader<Pin<Box<dyn Io>>>,
+    io: BufReader<Socket>,
     info: ConnectionInfo,
     meter: Option<Arc<dyn ReadMeter>>,
 }
@@ -258,17 +293,19 @@ impl Connection {
         self.io.fill_buf().await?.first().copied().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
-    /// Waits for the first byte of a connection to the peer port, and returns whether the other node uses the
-    /// connection for proxied client calls. Call it once, before any other read.
+    /// Waits for the first byte of a connection to the peer port. Call it once, before any other read.
     ///
     /// # Errors
     /// The connection failed or was closed before its first byte.
-    pub async fn read_proxy_marker(&mut self) -> io::Result<bool> {
-        let read_proxy_marker = self.peek().await? == PROXY_MARKER;
-        if read_proxy_marker {
-            self.read_u8().await?;
-        }
-        Ok(read_proxy_marker)
+    pub async fn read_peer_use(&mut self) -> io::Result<PeerUse> {
+        let peer_use = match self.peek().await? {
+            PROXY_MARKER => PeerUse::Proxy,
+            RELAY_MARKER => PeerUse::Relay,
+            _ => return Ok(PeerUse::OwnCalls),
+        };
+
+        self.read_u8().await?;
+        Ok(peer_use)
     }
 
     /// Records the names from the client's verified certificate.

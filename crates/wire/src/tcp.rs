@@ -1,7 +1,9 @@
 //! The production network: plain TCP.
 
 use crate::known_addresses::KnownAddresses;
-use crate::net::{AddressError, ChannelOptions, Connect, Connection, Listen, Listener, channel};
+use crate::net::{
+    AddressError, ChannelOptions, Connect, Connection, Listen, Listener, Socket, channel, open,
+};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use http::Uri;
@@ -30,6 +32,10 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 impl Connect for TcpNet {
     fn channel(&self, address: &str, options: &ChannelOptions) -> Result<Channel, AddressError> {
         channel(address, options, |uri| async move { dial(&uri).await })
+    }
+
+    fn open(&self, address: &str) -> BoxFuture<'static, io::Result<Socket>> {
+        open(address, |uri| async move { dial(&uri).await })
     }
 
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {

@@ -53,6 +53,12 @@ podServices:
 # Empty: the pod's name in the headless Service, which resolves only inside Kubernetes.
 advertisedAddress: ""
 
+amqp:
+  # Serve RabbitMQ's client libraries: with tls.enabled on port 5671, and otherwise on port 5672.
+  enabled: true
+  # With tls.enabled, also serve port 5672. Passwords and messages are not encrypted there.
+  allowPlaintext: false
+
 dashboard:
   # false: each pod's dashboard listens on 127.0.0.1, for `kubectl port-forward`. true: the headless Service and the podServices
   # also have the port 7441. Needs tls.enabled and auth.enabled.

@@ -9,11 +9,14 @@ use bytes::Bytes;
 use quorate_amqp::client::Delivery;
 use quorate_machine::{MessageCounters, Shard};
 use quorate_types::Filter;
+use quorate_types::simulation::reached;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The start of the names that the server chooses. The workload makes all of these queues exclusive.
 const SERVER_NAMED_PREFIX: &str = "amq.gen-";
+
+const DEATH_HEADER: &[u8] = b"x-death";
 
 /// A permanent queue of the AMQP workload.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +42,8 @@ pub(crate) struct QueueChecker {
     pub(crate) properties: BTreeMap<MessageUid, Bytes>,
     /// The auto-delete queues that have had a consumer.
     pub(crate) used_auto_delete_queues: BTreeSet<String>,
+    /// A queue that passes all its messages on as dead letters.
+    pub(crate) delay_queue: Option<&'static str>,
 }
 
 struct QueueHistory {
@@ -141,7 +146,13 @@ impl QueueChecker {
         let message = &delivery.message;
         let uid = uid_of(&message.body).ok_or("the body is corrupt")?;
         let sent = &history.messages.get(&uid).ok_or("the message was never published")?.sent;
-        let Source::Binding(key) = source else { return Ok(uid) };
+        let Source::Binding(key) = source else {
+            // A worker publishes its results without headers.
+            if message.properties.windows(DEATH_HEADER.len()).any(|bytes| bytes == DEATH_HEADER) {
+                reached("AMQP dead letter delivered");
+            }
+            return Ok(uid);
+        };
 
         let has_exchange = history.topics.get(&sent.topic).is_some_and(|topic| message.exchange == *topic);
         if !has_exchange || message.routing_key != sent.subject || !matches(key, &sent.subject) {
@@ -167,6 +178,11 @@ impl QueueChecker {
             if counters.ready + counters.leased + counters.delayed > 0 {
                 return Some(format!("queue {name} is not drained: {counters:?}"));
             }
+        }
+
+        let delayed = self.delay_queue.and_then(|name| counters(shard, name));
+        if let Some(counters) = delayed.filter(|counters| counters.ready + counters.dead > 0) {
+            return Some(format!("the delay queue is not drained: {counters:?}"));
         }
 
         let temporary = shard.subscription_summaries().into_iter().find(|summary| {

@@ -187,6 +187,7 @@ fn choose_backlog_limit(
         messages_max: (!by_bytes || rng.percent(30)).then_some(messages),
         bytes_max: by_bytes.then_some(bytes),
         when_full: when_full.into(),
+        excludes_leased: false,
     })
 }
 

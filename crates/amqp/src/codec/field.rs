@@ -36,6 +36,11 @@ impl<'a> Reader<'a> {
         F::read(self)
     }
 
+    /// Number of bytes that are left.
+    pub(super) fn len(&self) -> usize {
+        self.rest.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }

@@ -17,4 +17,4 @@ pub use field::{LongString, Malformed};
 pub use frame::{Frame, FrameError, FrameKind, PROTOCOL_HEADER};
 pub use method::{Method, MethodError, MethodId};
 pub use properties::Properties;
-pub use table::{Array, Entry, Table, TableBuilder, Value};
+pub use table::{Array, ArrayBuilder, Entry, Table, TableBuilder, Value};

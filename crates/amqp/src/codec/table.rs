@@ -5,6 +5,7 @@
 
 use super::field::{Field, LongString, Malformed, Reader, Writer};
 use bytes::BytesMut;
+use std::borrow::Cow;
 
 /// How deeply tables and arrays may be nested. It bounds the recursion of all code that walks a table.
 const DEPTH_MAX: usize = 64;
@@ -103,7 +104,17 @@ impl<'a> Array<'a> {
     }
 }
 
-impl Value<'_> {
+impl<'a> Value<'a> {
+    /// A string keeps its bytes, and other values are written as JSON, so the number 7 equals the string "7". `None` for a
+    /// void value.
+    pub fn to_text(self) -> Option<Cow<'a, [u8]>> {
+        match self {
+            Self::Void => None,
+            Self::String(bytes) => Some(Cow::Borrowed(bytes)),
+            other => Some(Cow::Owned(other.to_json().to_string().into_bytes())),
+        }
+    }
+
     /// Converts the value to JSON. Bytes that are not UTF-8 are replaced, and of several entries with one name the first
     /// is kept.
     pub fn to_json(self) -> serde_json::Value {
@@ -185,21 +196,23 @@ impl TableBuilder {
         let mut writer = Writer::new(&mut self.0);
         writer.write(&name.as_bytes());
 
-        match value {
-            Value::Void => writer.write(&b'V'),
-            Value::Bool(value) => write_tagged(b't', &u8::from(value), &mut writer),
-            Value::Integer(value) => write_tagged(b'l', &value, &mut writer),
-            Value::Float(value) => write_tagged(b'd', &value, &mut writer),
-            Value::Decimal { scale, digits } => {
-                write_tagged(b'D', &scale, &mut writer);
-                writer.write(&digits);
-            }
-            Value::Timestamp(seconds) => write_tagged(b'T', &seconds, &mut writer),
-            Value::String(bytes) => write_tagged(b'S', &LongString(bytes), &mut writer),
-            Value::Array(Array(values)) => write_tagged(b'A', &LongString(values), &mut writer),
-            Value::Table(table) => write_tagged(b'F', &table, &mut writer),
-        }
+        write_value(value, &mut writer);
+
         self
+    }
+
+    /// Appends the entries of a table whose names are wanted, with their original types.
+    pub fn copy_from(&mut self, table: Table<'_>, is_wanted: impl Fn(&[u8]) -> bool) {
+        let mut reader = Reader::new(table.0);
+        let mut start = 0;
+
+        while let Ok(entry) = read_entry(&mut reader) {
+            let end = table.0.len() - reader.len();
+            if is_wanted(entry.name) {
+                self.0.extend_from_slice(&table.0[start..end]);
+            }
+            start = end;
+        }
     }
 
     /// Removes all entries, and keeps the memory.
@@ -210,6 +223,40 @@ impl TableBuilder {
     /// The table with the entries so far.
     pub fn table(&self) -> Table<'_> {
         Table(&self.0)
+    }
+}
+
+/// Encodes an [`Array`].
+#[derive(Clone, Debug, Default)]
+pub struct ArrayBuilder(BytesMut);
+
+impl ArrayBuilder {
+    /// Appends a value. Numbers get the widest type.
+    pub fn push(&mut self, value: Value<'_>) -> &mut Self {
+        write_value(value, &mut Writer::new(&mut self.0));
+        self
+    }
+
+    /// The array with the values so far.
+    pub fn array(&self) -> Array<'_> {
+        Array(&self.0)
+    }
+}
+
+fn write_value(value: Value<'_>, writer: &mut Writer<'_>) {
+    match value {
+        Value::Void => writer.write(&b'V'),
+        Value::Bool(value) => write_tagged(b't', &u8::from(value), writer),
+        Value::Integer(value) => write_tagged(b'l', &value, writer),
+        Value::Float(value) => write_tagged(b'd', &value, writer),
+        Value::Decimal { scale, digits } => {
+            write_tagged(b'D', &scale, writer);
+            writer.write(&digits);
+        }
+        Value::Timestamp(seconds) => write_tagged(b'T', &seconds, writer),
+        Value::String(bytes) => write_tagged(b'S', &LongString(bytes), writer),
+        Value::Array(Array(values)) => write_tagged(b'A', &LongString(values), writer),
+        Value::Table(table) => write_tagged(b'F', &table, writer),
     }
 }
 

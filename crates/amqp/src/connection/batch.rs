@@ -6,7 +6,7 @@
 use crate::request::PublishTarget;
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{MessageOptions, PublishView, Publishes, PublishesBuilder, RunView, Runs, block};
-use quorate_types::TopicName;
+use quorate_types::{TopicName, subjects};
 use std::ops::Range;
 
 /// A message that a client has sent completely.
@@ -18,13 +18,23 @@ pub(super) struct Message {
     pub(super) stored: Vec<u8>,
     /// The part of `stored` by which the message is routed.
     pub(super) subject: Range<usize>,
+    /// Continues the subject as a list, if the message has further routing keys.
+    pub(super) further_subjects: String,
     pub(super) options: MessageOptions,
+}
+
+impl Message {
+    /// The most steps that routing the message can take.
+    pub(super) fn steps(&self) -> u64 {
+        let subject_count = subjects(&self.further_subjects).count() as u64;
+        self.target.steps_per_message.saturating_mul(subject_count)
+    }
 }
 
 /// Messages that are not yet submitted, in order.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    /// The stored forms of all messages.
+    /// The stored forms of all messages, and the subject lists of those that have several subjects.
     stored: Vec<u8>,
     messages: Vec<BatchedMessage>,
     publishes: Vec<Publish>,
@@ -91,18 +101,23 @@ impl Batch {
     }
 
     pub(super) fn push(&mut self, channel: u16, message: &Message) {
-        let Message { target, mandatory, stored, subject, options } = message;
+        let Message { target, mandatory, stored, subject, further_subjects, options } = message;
 
         let start = self.stored.len();
         let follows_id = self.messages.last().is_some_and(|last| last.options.message_id.is_some());
 
         self.stored.extend_from_slice(stored);
-        self.messages.push(BatchedMessage {
-            stored: start..self.stored.len(),
-            subject: start + subject.start..start + subject.end,
-            options: *options,
-        });
-        self.steps = self.steps.saturating_add(target.steps_per_message);
+        let end = self.stored.len();
+
+        let mut subject_list = start + subject.start..start + subject.end;
+        if !further_subjects.is_empty() {
+            self.stored.extend_from_within(subject_list);
+            self.stored.extend_from_slice(further_subjects.as_bytes());
+            subject_list = end..self.stored.len();
+        }
+
+        self.messages.push(BatchedMessage { stored: start..end, subject: subject_list, options: *options });
+        self.steps = self.steps.saturating_add(message.steps());
 
         match self.publishes.last_mut() {
             Some(last) if last.channel == channel && !follows_id && last.can_include(message) => {

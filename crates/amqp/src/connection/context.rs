@@ -10,17 +10,25 @@ use crate::message::{PropertiesBuilder, StoredMessage};
 use crate::request::Request;
 use quorate_types::Parts;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The results of the handshake, and the two outputs of a connection: bytes for the client and requests for the node.
 pub(super) struct Context {
     pub(super) settings: Arc<Settings>,
     pub(super) client: ClientProperties,
     pub(super) user: String,
+    /// Whether the client has presented a valid certificate.
+    pub(super) has_certificate: bool,
+    pub(super) is_updating_secret: bool,
     pub(super) virtual_host: String,
     pub(super) frame_max: usize,
     pub(super) output: Parts,
     pub(super) operations: Operations,
     pub(super) targets: Targets,
+    /// The time since the start of the connection.
+    pub(super) now: Duration,
+    /// No unacked message of a channel has an earlier deadline. `None` if none has a deadline.
+    pub(super) ack_check_at: Option<Duration>,
     /// The buffer of the last complete message, which the next message of the same socket read uses again.
     pub(super) spare_buffer: Vec<u8>,
     properties_builder: PropertiesBuilder,
@@ -36,11 +44,15 @@ impl Context {
             settings,
             client: ClientProperties::default(),
             user: String::new(),
+            has_certificate: false,
+            is_updating_secret: false,
             virtual_host: String::new(),
             frame_max: INITIAL_FRAME_MAX,
             output: Parts::default(),
             operations: Operations::default(),
             targets: Targets::default(),
+            now: Duration::ZERO,
+            ack_check_at: None,
             spare_buffer: Vec::new(),
             properties_builder: PropertiesBuilder::default(),
             blocked_reason: None,
@@ -73,6 +85,11 @@ impl Context {
 
     pub(super) fn request(&mut self, request: Request) {
         self.operations.request(request);
+    }
+
+    /// Ensures that the unacked messages are checked when this deadline passes.
+    pub(super) fn check_acks_by(&mut self, deadline: Option<Duration>) {
+        self.ack_check_at = self.ack_check_at.into_iter().chain(deadline).min();
     }
 
     pub(super) fn is_blocked(&self) -> bool {

@@ -4,7 +4,7 @@ use super::channel::Channel;
 use super::closing::Ending;
 use super::handshake::Step;
 use super::{Connection, State};
-use crate::codec::method::{ConnectionCloseOk, ConnectionUpdateSecretOk};
+use crate::codec::method::ConnectionCloseOk;
 use crate::codec::{Frame, FrameKind, Method, MethodError};
 use crate::exception::{Exception, ReplyCode};
 
@@ -82,11 +82,7 @@ impl Connection {
                 Ok(())
             }
             (&State::Handshake(step), _) => self.receive_handshake_method(step, method),
-            // A login by password does not expire, so there is nothing to replace. RabbitMQ does not check the secret either.
-            (_, Method::ConnectionUpdateSecret(_)) => {
-                self.context.send(0, ConnectionUpdateSecretOk {});
-                Ok(())
-            }
+            (_, Method::ConnectionUpdateSecret(method)) => self.update_secret(&method),
             _ => Err(ReplyCode::ChannelError.because("unexpected method in connection state running")),
         }
     }

@@ -64,6 +64,7 @@ impl Node {
                 }
                 Request::SetCredit { credit, .. } => assert!(credit > 0, "the consumer would stop"),
                 Request::Release => self.release_count += 1,
+                Request::UpdateSecret(_) => self.harness.connection.secret_updated(true),
                 Request::Login(_) | Request::Open { .. } => panic!("the connection is already open"),
             }
         }

@@ -4,10 +4,12 @@ use super::context::Context;
 use super::{Connection, Settings, State};
 use crate::codec::method::{
     ConnectionOpen, ConnectionOpenOk, ConnectionStart, ConnectionStartOk, ConnectionTune, ConnectionTuneOk,
+    ConnectionUpdateSecret, ConnectionUpdateSecretOk,
 };
 use crate::codec::{LongString, Method, PROTOCOL_HEADER, Table, TableBuilder, Value};
 use crate::exception::{Exception, ReplyCode};
-use crate::request::{Credentials, Request};
+use crate::request::{Credentials, Request, Secret};
+use quorate_wire::peer::AmqpHandover;
 use std::time::Duration;
 
 /// How long a client has for the whole handshake, as in RabbitMQ.
@@ -64,6 +66,8 @@ pub(super) enum Mechanism {
     Plain,
     /// The entries `LOGIN` and `PASSWORD` of a field table.
     AmqPlain,
+    /// The client certificate of the TLS connection.
+    External,
 }
 
 impl Mechanism {
@@ -71,12 +75,14 @@ impl Mechanism {
         match self {
             Self::Plain => "PLAIN",
             Self::AmqPlain => "AMQPLAIN",
+            Self::External => "EXTERNAL",
         }
     }
 
     /// Returns `None` if the response is malformed.
     fn credentials(self, response: &[u8]) -> Option<Credentials> {
         let (user, password) = match self {
+            Self::External => return Some(Credentials::Certificate),
             Self::Plain => {
                 let mut fields = response.splitn(3, |byte| *byte == 0).skip(1);
                 (fields.next()?, fields.next()?)
@@ -87,9 +93,9 @@ impl Mechanism {
             }
         };
 
-        Some(Credentials {
+        Some(Credentials::Password {
             user: String::from_utf8(user.to_vec()).ok()?,
-            password: String::from_utf8(password.to_vec()).ok()?,
+            password: Secret(String::from_utf8(password.to_vec()).ok()?),
         })
     }
 }
@@ -132,6 +138,39 @@ fn string_entry<'a>(table: Table<'a>, name: &str) -> Option<&'a [u8]> {
 }
 
 impl Connection {
+    /// Lets the client log in with its certificate. Call this before the first input.
+    pub fn offer_certificate_login(&mut self) {
+        self.context.has_certificate = true;
+    }
+
+    /// Sets the name that the property `user_id` must have. A token or a certificate can name another user than the login.
+    pub fn set_user(&mut self, user: &str) {
+        user.clone_into(&mut self.context.user);
+    }
+
+    /// Answers [`Request::UpdateSecret`]. A refusal closes the connection, as in RabbitMQ.
+    pub fn secret_updated(&mut self, is_accepted: bool) {
+        self.context.is_updating_secret = false;
+
+        if !is_accepted {
+            let exception = ReplyCode::NotAllowed.because("New secret was refused by one of the backends");
+            self.abort(exception.caused_by(ConnectionUpdateSecret::ID));
+        } else if self.is_open() {
+            self.context.send(0, ConnectionUpdateSecretOk {});
+        }
+    }
+
+    pub(super) fn update_secret(&mut self, method: &ConnectionUpdateSecret<'_>) -> Result<(), Exception> {
+        if std::mem::replace(&mut self.context.is_updating_secret, true) {
+            return Err(ReplyCode::CommandInvalid
+                .because("the previous connection.update-secret is not answered yet"));
+        }
+
+        let secret = Secret(String::from_utf8_lossy(method.new_secret.0).into_owned());
+        self.context.request(Request::UpdateSecret(secret));
+        Ok(())
+    }
+
     /// Answers [`Request::Login`]. The client learns only that a login failed, not why.
     pub fn logged_in(&mut self, is_accepted: bool) {
         let State::Handshake(Step::Login(mechanism)) = self.state else { return };
@@ -157,6 +196,51 @@ impl Connection {
             Err(exception) => self.abort(exception.caused_by(ConnectionOpen::ID)),
         }
         self.receive(&[]);
+    }
+
+    /// Describes the handshake for another node, which can then answer [`Request::Open`] in place of this one. The caller
+    /// fills in the user's identity, the client's address and the connection's name.
+    pub fn handover(&self) -> AmqpHandover {
+        AmqpHandover {
+            user: self.context.user.clone(),
+            virtual_host: self.context.virtual_host.clone(),
+            frame_max: u32::try_from(self.context.frame_max).unwrap_or(OFFER.frame_max),
+            channel_max: self.channel_max.into(),
+            heartbeat_s: self.timers.heartbeat.unwrap_or_default().as_secs(),
+            understands_blocked: self.context.client.understands_blocked,
+            understands_cancel: self.context.client.understands_cancel,
+            ..AmqpHandover::default()
+        }
+    }
+
+    /// Removes the input that followed `connection.open`. It belongs to the node that gets the [`Self::handover`].
+    pub fn take_early_input(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.unparsed)
+    }
+
+    /// Makes a new connection continue the handshake of another node. The next request is [`Request::Open`].
+    pub fn take_over(&mut self, handover: AmqpHandover) {
+        self.context.user = handover.user;
+        self.context.client = ClientProperties {
+            connection_name: handover.connection_name,
+            understands_login_failure: true,
+            understands_blocked: handover.understands_blocked,
+            understands_cancel: handover.understands_cancel,
+        };
+
+        let tuned = self.tune(ConnectionTuneOk {
+            frame_max: handover.frame_max,
+            channel_max: handover.channel_max.try_into().unwrap_or(u16::MAX),
+            heartbeat: handover.heartbeat_s.try_into().unwrap_or(u16::MAX),
+        });
+
+        match tuned {
+            Ok(()) => self.open(&ConnectionOpen {
+                virtual_host: handover.virtual_host.as_bytes(),
+                ..Default::default()
+            }),
+            Err(exception) => self.abort(exception),
+        }
     }
 
     /// Answers the first bytes of a client. For an unknown protocol, the answer is our own header (§4.2.2).
@@ -193,6 +277,7 @@ impl Connection {
         let mechanism = match start_ok.mechanism {
             b"PLAIN" => Mechanism::Plain,
             b"AMQPLAIN" => Mechanism::AmqPlain,
+            b"EXTERNAL" if self.context.has_certificate => Mechanism::External,
             other => {
                 let other = String::from_utf8_lossy(other);
                 return Err(ReplyCode::CommandInvalid
@@ -202,7 +287,9 @@ impl Connection {
 
         match mechanism.credentials(start_ok.response.0) {
             Some(credentials) => {
-                self.context.user.clone_from(&credentials.user);
+                if let Credentials::Password { user, .. } = &credentials {
+                    self.set_user(user);
+                }
                 self.context.request(Request::Login(credentials));
                 self.state = State::Handshake(Step::Login(mechanism));
             }
@@ -268,7 +355,11 @@ fn send_start(context: &mut Context) {
         version_major: 0,
         version_minor: 9,
         server_properties: properties.table(),
-        mechanisms: LongString(b"PLAIN AMQPLAIN"),
+        mechanisms: LongString(if context.has_certificate {
+            b"PLAIN AMQPLAIN EXTERNAL"
+        } else {
+            b"PLAIN AMQPLAIN"
+        }),
         locales: LongString(b"en_US"),
     };
     context.send(0, start);

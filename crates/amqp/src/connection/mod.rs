@@ -99,6 +99,13 @@ impl Connection {
     pub fn tick(&mut self, now: Duration) {
         self.timers.now = now;
         self.context.targets.expire(now);
+        self.context.now = now;
+
+        if self.context.ack_check_at.take_if(|at| *at <= now).is_some() && self.is_open() {
+            for number in Vec::from_iter(self.channels.keys().copied()) {
+                self.with_channel(number, |channel, context| channel.check_ack_deadlines(context));
+            }
+        }
 
         if !self.wants_input() {
             self.excuse_silence();
@@ -124,7 +131,7 @@ impl Connection {
 
     /// When [`Self::tick`] must be called at the latest, counted from the start of the connection.
     pub fn next_deadline(&self) -> Option<Duration> {
-        self.timers.next_deadline()
+        self.timers.next_deadline().into_iter().chain(self.context.ack_check_at).min()
     }
 
     /// Counts the client as alive. Call this while the node itself delays reading, because the client's heartbeats then

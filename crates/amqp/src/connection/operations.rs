@@ -68,7 +68,7 @@ impl Operations {
     pub(super) fn publish(&mut self, channel: u16, message: &Message, limits: &Limits) {
         let is_full = self.batch.len() >= BATCH_MESSAGES_MAX
             || self.batch.bytes() + message.stored.len() > BATCH_BYTES_MAX
-            || self.batch.steps().saturating_add(message.target.steps_per_message) > limits.steps_max.into();
+            || self.batch.steps().saturating_add(message.steps()) > limits.steps_max.into();
         if is_full {
             self.submit_batch();
         }

@@ -1,8 +1,10 @@
 //! Reads the arguments of a declaration, and refuses invalid values in RabbitMQ's words.
 
 use super::Resource;
+use super::names::{DEFAULT_EXCHANGE, parse_exchange_name};
 use crate::codec::{Entry, Table, Value};
 use crate::exception::Exception;
+use quorate_types::TopicName;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -53,6 +55,26 @@ impl<'a> ArgumentReader<'a> {
         let millis = self.integer(name, 1..=DURATION_MS_MAX)?;
 
         Ok(millis.map(|millis| Duration::from_millis(millis.unsigned_abs())))
+    }
+
+    /// Reads a number of milliseconds, from 0 to ten years.
+    pub(super) fn duration_or_zero(self, name: &str) -> Result<Option<Duration>, Exception> {
+        let millis = self.integer(name, 0..=DURATION_MS_MAX)?;
+        Ok(millis.map(|millis| Duration::from_millis(millis.unsigned_abs())))
+    }
+
+    /// Reads a number that is not negative.
+    pub(super) fn count(self, name: &str) -> Result<Option<u64>, Exception> {
+        Ok(self.integer(name, 0..=i64::MAX)?.map(i64::unsigned_abs))
+    }
+
+    /// Reads the name of an exchange, which is empty for the default exchange.
+    pub(super) fn exchange(self, name: &str) -> Result<Option<TopicName>, Exception> {
+        match self.string(name)? {
+            None => Ok(None),
+            Some(b"") => parse_exchange_name(DEFAULT_EXCHANGE.as_bytes()).map(Some),
+            Some(name) => parse_exchange_name(name).map(Some),
+        }
     }
 
     /// Fails if one of these arguments is present.

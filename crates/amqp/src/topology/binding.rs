@@ -1,17 +1,23 @@
 //! Bindings from an exchange to a queue or to another exchange.
 
-use quorate_types::{SubscriptionName, TopicName};
+use super::ExchangeKind;
+use crate::codec::{Entry, Table, Value};
+use crate::exception::{Exception, ReplyCode};
+use bytes::Bytes;
+use quorate_types::{Filter, FilterKind, HeaderMatch, MatchRule, Selector, SubscriptionName, TopicName};
 
-/// A binding as a client names it. The type of the source decides what the key means
-/// ([`super::ExchangeKind::filter`]).
+const MATCH: &str = "x-match";
+
+/// A binding as a client names it. The type of the source decides what the key and the arguments mean.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Binding {
     /// The exchange that routes the messages.
     pub source: TopicName,
     /// The receiver of the matching messages.
     pub destination: Destination,
-    /// The binding key.
-    pub key: String,
+    key: String,
+    /// The arguments as a condition on headers. They may be invalid unless the source is a headers exchange.
+    headers: Box<Result<HeaderMatch, Exception>>,
 }
 
 /// The receiving end of a [`Binding`].
@@ -21,4 +27,85 @@ pub enum Destination {
     Queue(SubscriptionName),
     /// An exchange, which routes the messages again.
     Exchange(TopicName),
+}
+
+impl Binding {
+    pub(crate) fn new(
+        source: TopicName,
+        destination: Destination,
+        key: String,
+        arguments: Table<'_>,
+    ) -> Self {
+        Self { source, destination, key, headers: Box::new(parse_header_match(arguments)) }
+    }
+
+    /// The condition of the binding, if its source is of this kind.
+    ///
+    /// # Errors
+    /// 406 if the key has control characters, or if the key or the arguments are invalid for the kind.
+    pub fn selector(&self, source_kind: ExchangeKind) -> Result<Selector, Exception> {
+        let kind = match source_kind {
+            ExchangeKind::Direct => FilterKind::Exact,
+            ExchangeKind::ConsistentHash => self.check_weight().map(|()| FilterKind::Exact)?,
+            ExchangeKind::Fanout | ExchangeKind::Headers | ExchangeKind::ModulusHash => FilterKind::All,
+            ExchangeKind::Topic => FilterKind::Pattern,
+        };
+
+        let filter =
+            Filter::new(kind, &self.key).map_err(|error| ReplyCode::PreconditionFailed.because(error))?;
+        let headers = (source_kind == ExchangeKind::Headers).then(|| *self.headers.clone()).transpose()?;
+
+        Ok(Selector { filter, headers })
+    }
+
+    fn check_weight(&self) -> Result<(), Exception> {
+        let problem = match self.key.parse::<u32>() {
+            Ok(1..) => return Ok(()),
+            Ok(0) => "greater than 0",
+            Err(_) => "an integer",
+        };
+
+        Err(ReplyCode::PreconditionFailed
+            .because(format_args!("The binding key must be {problem}: <<\"{}\">>", self.key)))
+    }
+}
+
+/// A void value matches any value of its header.
+fn parse_header_match(arguments: Table<'_>) -> Result<HeaderMatch, Exception> {
+    let mode = match arguments.entry(MATCH) {
+        None => b"all",
+        Some(Entry { value: Value::String(mode), .. }) => mode,
+        Some(Entry { type_name, value, .. }) => {
+            return Err(ReplyCode::PreconditionFailed.because(format_args!(
+                "Invalid x-match field type {type_name} (value {}); expected longstr",
+                value.to_json()
+            )));
+        }
+    };
+    let rule = match mode {
+        b"all" | b"all-with-x" => MatchRule::All,
+        b"any" | b"any-with-x" => MatchRule::Any,
+        _ => {
+            return Err(ReplyCode::PreconditionFailed.because(format_args!(
+                "Invalid x-match field value <<\"{}\">>; expected all, any, all-with-x, or any-with-x",
+                mode.escape_ascii()
+            )));
+        }
+    };
+
+    let mut pairs = Vec::new();
+    let mut names = Vec::new();
+    for Entry { name, value, .. } in arguments.entries() {
+        if name == MATCH.as_bytes() || (name.starts_with(b"x-") && !mode.ends_with(b"-with-x")) {
+            continue;
+        }
+
+        let name = String::from_utf8_lossy(name).into_owned();
+        match value.to_text() {
+            Some(text) => pairs.push((name, Bytes::from(text.into_owned()))),
+            None => names.push(name),
+        }
+    }
+
+    HeaderMatch::with_names(rule, pairs, names).map_err(|error| ReplyCode::PreconditionFailed.because(error))
 }

@@ -3,11 +3,11 @@
 use super::Resource;
 use super::argument_reader::ArgumentReader;
 use super::arguments::{Arguments, DURABLE_KEY, flag_annotation, stored_flag};
-use super::names::{DEFAULT_EXCHANGE, is_reserved, parse_exchange_name};
+use super::names::{DEFAULT_EXCHANGE, parse_exchange_name};
 use crate::codec::method::ExchangeDeclare;
 use crate::exception::{Exception, ReplyCode};
 use quorate_machine::{Annotations, Routing, TopicConfig};
-use quorate_types::{Filter, FilterKind, TopicName};
+use quorate_types::TopicName;
 use std::time::Duration;
 
 const TYPE_KEY: &str = "amqp.type";
@@ -42,8 +42,8 @@ const STANDARD_EXCHANGES: [(&str, ExchangeKind); 6] = [
     ("amq.match", ExchangeKind::Headers),
 ];
 
-/// Types that RabbitMQ or its plugins have, and Quorate lacks.
-const UNSUPPORTED_TYPES: [&str; 3] = ["headers", "x-consistent-hash", "x-modulus-hash"];
+/// Arguments with which RabbitMQ's consistent-hash exchange hashes something other than the routing key.
+const UNSUPPORTED_HASH_SOURCES: [&str; 2] = ["hash-header", "hash-property"];
 
 /// The way in which an exchange routes. For the standard types, this is the type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,8 +54,12 @@ pub enum ExchangeKind {
     Fanout,
     /// The key of a binding is a pattern with `*` and `#`.
     Topic,
-    /// Only the standard exchanges have this type, and they cannot be the source of a binding.
+    /// The arguments of a binding are a condition on headers.
     Headers,
+    /// A hash of the routing key selects one binding, whose key is its weight.
+    ConsistentHash,
+    /// Like `ConsistentHash`, but all bindings have the same weight.
+    ModulusHash,
 }
 
 impl ExchangeKind {
@@ -80,26 +84,15 @@ impl ExchangeKind {
             Self::Fanout => "fanout",
             Self::Topic => "topic",
             Self::Headers => "headers",
+            Self::ConsistentHash => "x-consistent-hash",
+            Self::ModulusHash => "x-modulus-hash",
         }
     }
 
-    /// The filter for a binding from an exchange of this type.
-    ///
-    /// # Errors
-    /// 406 if the key has control characters, or the type is [`Self::Headers`].
-    pub fn filter(self, binding_key: &str) -> Result<Filter, Exception> {
-        let kind = match self {
-            Self::Direct => FilterKind::Exact,
-            Self::Fanout => FilterKind::All,
-            Self::Topic => FilterKind::Pattern,
-            Self::Headers => return Err(Exception::unsupported("bindings of a headers exchange")),
-        };
-
-        Filter::new(kind, binding_key).map_err(|error| ReplyCode::PreconditionFailed.because(error))
-    }
-
     fn from_name(name: &str) -> Option<Self> {
-        [Self::Direct, Self::Fanout, Self::Topic, Self::Headers].into_iter().find(|kind| kind.name() == name)
+        [Self::Direct, Self::Fanout, Self::Topic, Self::Headers, Self::ConsistentHash, Self::ModulusHash]
+            .into_iter()
+            .find(|kind| kind.name() == name)
     }
 }
 
@@ -111,6 +104,7 @@ pub struct ExchangeDeclaration {
     /// The exchange that receives the messages that match no binding. It need not exist.
     pub alternate_exchange: Option<TopicName>,
     type_name: &'static str,
+    kind: ExchangeKind,
     deduplication_window: Option<Duration>,
     durable: bool,
     auto_delete: bool,
@@ -126,6 +120,7 @@ impl ExchangeDeclaration {
                 name: TopicName::parse(name).ok()?,
                 alternate_exchange: None,
                 type_name: kind.name(),
+                kind,
                 deduplication_window: None,
                 durable: true,
                 auto_delete: false,
@@ -146,11 +141,18 @@ impl ExchangeDeclaration {
 
         let arguments = ArgumentReader { table: method.arguments, resource };
 
-        let type_name = match &*String::from_utf8_lossy(method.kind) {
-            DEDUPLICATION_TYPE => DEDUPLICATION_TYPE,
-            DELAYED_TYPE => check_delayed_kind(arguments).map(|()| DELAYED_TYPE)?,
-            other => parse_kind(other, is_reserved(name.as_str()))?.name(),
+        let (type_name, kind) = match &*String::from_utf8_lossy(method.kind) {
+            DEDUPLICATION_TYPE => (DEDUPLICATION_TYPE, ExchangeKind::Fanout),
+            DELAYED_TYPE => (DELAYED_TYPE, parse_delayed_kind(arguments)?),
+            other => parse_kind(other).map(|kind| (kind.name(), kind))?,
         };
+        match kind {
+            ExchangeKind::ConsistentHash => arguments.refuse_unsupported(&UNSUPPORTED_HASH_SOURCES)?,
+            // The shard chooses the alternate exchange before the headers are compared.
+            ExchangeKind::Headers => arguments.refuse_unsupported(&[ALTERNATE_EXCHANGE])?,
+            _ => {}
+        }
+
         let deduplication_window = if type_name == DEDUPLICATION_TYPE {
             arguments.duration(CACHE_TTL)?.or(Some(CACHE_TTL_DEFAULT))
         } else {
@@ -159,9 +161,10 @@ impl ExchangeDeclaration {
         arguments.flag(KEY_FROM_ROUTING_KEY)?;
 
         Ok(Self {
-            alternate_exchange: parse_alternate_exchange(arguments)?,
+            alternate_exchange: arguments.exchange(ALTERNATE_EXCHANGE)?,
             name,
             type_name,
+            kind,
             deduplication_window,
             durable: method.durable,
             auto_delete: method.auto_delete,
@@ -173,7 +176,11 @@ impl ExchangeDeclaration {
     /// The settings of the exchange's topic.
     pub fn config(&self) -> TopicConfig {
         TopicConfig {
-            routing: if self.name.as_str() == DEFAULT_EXCHANGE { Routing::Name } else { Routing::Filters },
+            routing: match self.kind {
+                _ if self.name.as_str() == DEFAULT_EXCHANGE => Routing::Name,
+                ExchangeKind::ConsistentHash | ExchangeKind::ModulusHash => Routing::Hash,
+                _ => Routing::Filters,
+            },
             alternate_topic: self.alternate_exchange.clone(),
             delete_when_unused: self.auto_delete,
             message_id_window: self.deduplication_window,
@@ -222,29 +229,16 @@ pub(super) fn type_name(annotations: &Annotations) -> &str {
     annotations.get(TYPE_KEY).unwrap_or(ExchangeKind::Topic.name())
 }
 
-/// A standard exchange can be declared again, even if no other exchange can have its type.
-fn parse_kind(name: &str, is_standard: bool) -> Result<ExchangeKind, Exception> {
-    if UNSUPPORTED_TYPES.contains(&name) && !is_standard {
-        return Err(Exception::unsupported(format_args!("the exchange type '{name}'")));
-    }
-
+fn parse_kind(name: &str) -> Result<ExchangeKind, Exception> {
     ExchangeKind::from_name(name)
         .ok_or_else(|| ReplyCode::PreconditionFailed.because(format_args!("unknown exchange type '{name}'")))
 }
 
-fn check_delayed_kind(arguments: ArgumentReader<'_>) -> Result<(), Exception> {
+fn parse_delayed_kind(arguments: ArgumentReader<'_>) -> Result<ExchangeKind, Exception> {
     let Some(name) = arguments.string(DELAYED_KIND)? else {
         return Err(ReplyCode::PreconditionFailed
             .because(format_args!("Invalid argument, '{DELAYED_KIND}' must be an existing exchange type")));
     };
 
-    parse_kind(&String::from_utf8_lossy(name), false).map(drop)
-}
-
-fn parse_alternate_exchange(arguments: ArgumentReader<'_>) -> Result<Option<TopicName>, Exception> {
-    match arguments.string(ALTERNATE_EXCHANGE)? {
-        None => Ok(None),
-        Some(b"") => parse_exchange_name(DEFAULT_EXCHANGE.as_bytes()).map(Some),
-        Some(name) => parse_exchange_name(name).map(Some),
-    }
+    parse_kind(&String::from_utf8_lossy(name))
 }

@@ -8,15 +8,18 @@
 mod argument_reader;
 mod arguments;
 mod binding;
+mod consumer_arguments;
 mod exchange;
 mod names;
 mod publish_rules;
 mod queue;
 mod queue_arguments;
 mod resource;
+mod stream;
 
 pub use arguments::Arguments;
 pub use binding::{Binding, Destination};
+pub(crate) use consumer_arguments::ConsumerArguments;
 pub use exchange::{ExchangeDeclaration, ExchangeKind};
 pub use names::{DEFAULT_EXCHANGE, is_reply_address, is_reserved, namespace_of};
 pub(crate) use names::{
@@ -26,3 +29,5 @@ pub(crate) use names::{
 pub use publish_rules::{Deduplication, PublishRules};
 pub use queue::QueueDeclaration;
 pub use resource::Resource;
+pub(crate) use stream::STREAM_OFFSET;
+pub use stream::{StreamDeclaration, StreamStart, is_stream_reader, is_stream_topic, stream_topic};

@@ -2,12 +2,13 @@
 
 use super::argument_reader::ArgumentReader;
 use super::arguments::{Arguments, DURABLE_KEY, flag_annotation, stored_flag};
-use super::queue_arguments::{COMPARED, QUEUE_TYPE};
+use super::queue_arguments::{COMPARED, CONSUMER_TIMEOUT, QUEUE_TYPE};
 use super::{Resource, queue_arguments};
 use crate::codec::method::QueueDeclare;
 use crate::exception::Exception;
 use quorate_machine::{Annotations, Owner, SubscriptionConfig};
-use quorate_types::SubscriptionName;
+use quorate_types::{SubscriptionName, TopicName};
+use std::time::Duration;
 
 /// A valid declaration of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +49,26 @@ impl QueueDeclaration {
         config.lifetime.owner = self.exclusive.then_some(connection);
 
         config
+    }
+
+    /// The exchange that receives the queue's dead letters. It need not exist.
+    pub fn dead_letter_exchange(&self) -> Option<&TopicName> {
+        self.config.dead_letter_topic.as_ref()
+    }
+
+    /// How long the consumers of the queue with these annotations may leave a message unacked.
+    pub fn ack_timeout(annotations: &Annotations) -> Option<Duration> {
+        Arguments::from_annotations(annotations).get(CONSUMER_TIMEOUT)?.as_u64().map(Duration::from_millis)
+    }
+
+    /// The exception for this declaration if a stream has its name.
+    pub fn differs_from_stream(&self, virtual_host: &str) -> Exception {
+        let received = self.arguments.get(QUEUE_TYPE).and_then(|name| name.as_str()).unwrap_or("classic");
+        Resource::queue(self.name.as_str(), virtual_host).inequivalent(
+            QUEUE_TYPE,
+            format_args!("'{received}'"),
+            "'stream'",
+        )
     }
 
     /// The annotations of the queue's subscription.

@@ -2,52 +2,61 @@
 
 use super::argument_reader::ArgumentReader;
 use crate::exception::Exception;
-use quorate_machine::{Backoff, DeadLetterLimits, Lifetime, SubscriptionConfig, SubscriptionKind};
+use quorate_machine::{
+    BacklogLimit, Backoff, DeadLetterLimits, Lifetime, SubscriptionConfig, SubscriptionKind, WhenFull,
+};
+use quorate_types::Subject;
+use std::time::Duration;
 
 pub(super) const QUEUE_TYPE: &str = "x-queue-type";
+pub(super) const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
+pub(super) const MAX_LENGTH_BYTES: &str = "x-max-length-bytes";
+const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
+const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
+const DEAD_LETTER_STRATEGY: &str = "x-dead-letter-strategy";
 const DELIVERY_LIMIT: &str = "x-delivery-limit";
 const EXPIRES: &str = "x-expires";
 const KEEP_DEAD_LETTERS: &str = "x-keep-dead-letters";
 const KEY_ORDERED: &str = "x-key-ordered";
+const MAX_LENGTH: &str = "x-max-length";
 const MAX_PRIORITY: &str = "x-max-priority";
+const MESSAGE_TTL: &str = "x-message-ttl";
+const OVERFLOW: &str = "x-overflow";
 const RETRY_MAX: &str = "x-delayed-retry-max";
 const RETRY_MIN: &str = "x-delayed-retry-min";
 const RETRY_TYPE: &str = "x-delayed-retry-type";
 const SINGLE_ACTIVE_CONSUMER: &str = "x-single-active-consumer";
 
 /// The arguments that must be the same in every declaration of a queue.
-pub(super) const COMPARED: [&str; 9] = [
+pub(super) const COMPARED: [&str; 16] = [
+    DEAD_LETTER_EXCHANGE,
+    DEAD_LETTER_ROUTING_KEY,
+    DEAD_LETTER_STRATEGY,
     DELIVERY_LIMIT,
     EXPIRES,
     KEEP_DEAD_LETTERS,
     KEY_ORDERED,
+    MAX_LENGTH,
+    MAX_LENGTH_BYTES,
     MAX_PRIORITY,
+    MESSAGE_TTL,
+    OVERFLOW,
     RETRY_MAX,
     RETRY_MIN,
     RETRY_TYPE,
     SINGLE_ACTIVE_CONSUMER,
 ];
 
-/// Arguments that change how a queue treats messages, and that Quorate does not support. Other unknown arguments are
-/// ignored, as in RabbitMQ.
-const UNSUPPORTED: [&str; 9] = [
-    "x-consumer-timeout",
-    "x-dead-letter-exchange",
-    "x-dead-letter-routing-key",
-    "x-dead-letter-strategy",
-    "x-max-age",
-    "x-max-length",
-    "x-max-length-bytes",
-    "x-message-ttl",
-    "x-overflow",
-];
-
 /// Returns the settings of a queue with these arguments that is neither exclusive nor auto-delete.
 pub(super) fn parse(arguments: ArgumentReader<'_>) -> Result<SubscriptionConfig, Exception> {
     check_queue_type(arguments)?;
-    arguments.refuse_unsupported(&UNSUPPORTED)?;
+    arguments.duration(CONSUMER_TIMEOUT)?;
 
     let priority_max = arguments.integer(MAX_PRIORITY, 0..=u8::MAX.into())?.unwrap_or(0);
+
+    let dead_letter_topic = arguments.exchange(DEAD_LETTER_EXCHANGE)?;
+    let dead_letters = parse_dead_letter_limits(arguments)?;
+    let has_dead_letters = dead_letter_topic.is_some() || dead_letters.messages_max > 0;
 
     Ok(SubscriptionConfig {
         kind: parse_kind(arguments, priority_max > 0)?,
@@ -55,12 +64,17 @@ pub(super) fn parse(arguments: ArgumentReader<'_>) -> Result<SubscriptionConfig,
         lifetime: Lifetime { expires_after: arguments.duration(EXPIRES)?, ..Lifetime::default() },
         max_attempts: parse_max_attempts(arguments)?,
         backoff: parse_backoff(arguments)?,
-        dead_letters: parse_dead_letter_limits(arguments)?,
+        // With 1 ms instead of 0, a waiting consumer receives the message, as in RabbitMQ.
+        ttl: arguments.duration_or_zero(MESSAGE_TTL)?.map(|ttl| ttl.max(Duration::from_millis(1))),
+        backlog: parse_backlog_limit(arguments, has_dead_letters)?,
+        dead_letter_subject: parse_dead_letter_subject(arguments)?,
+        dead_letter_expired: has_dead_letters,
+        dead_letter_topic,
+        dead_letters,
         // Workers hold scheduled tasks unacked for hours.
         lease_timeout: None,
         // Isolation waits until a consumer holds no message, which a consumer that acks in batches never does.
         isolate_last_attempt: false,
-        ..SubscriptionConfig::default()
     })
 }
 
@@ -68,7 +82,7 @@ pub(super) fn parse(arguments: ArgumentReader<'_>) -> Result<SubscriptionConfig,
 fn check_queue_type(arguments: ArgumentReader<'_>) -> Result<(), Exception> {
     match arguments.string(QUEUE_TYPE)? {
         None | Some(b"classic" | b"quorum") => Ok(()),
-        Some(b"stream") => Err(Exception::unsupported("the queue type 'stream'")),
+
         Some(other) => {
             let other = String::from_utf8_lossy(other);
             Err(arguments.invalid(QUEUE_TYPE, format_args!("\"unsupported queue type '{other}'\"")))
@@ -117,11 +131,47 @@ fn parse_backoff(arguments: ArgumentReader<'_>) -> Result<Backoff, Exception> {
     Ok(Backoff::Linear { step, max })
 }
 
-/// Without the argument, applications reject a message to delete it.
-fn parse_dead_letter_limits(arguments: ArgumentReader<'_>) -> Result<DeadLetterLimits, Exception> {
-    let limits = DeadLetterLimits::default();
-    let keeps_dead_letters = arguments.flag(KEEP_DEAD_LETTERS)? == Some(true);
+fn parse_backlog_limit(
+    arguments: ArgumentReader<'_>,
+    has_dead_letters: bool,
+) -> Result<BacklogLimit, Exception> {
+    let when_full = match arguments.string(OVERFLOW)? {
+        None | Some(b"drop-head") if has_dead_letters => WhenFull::DeadLetterOldest,
+        None | Some(b"drop-head") => WhenFull::DropOldest,
+        Some(b"reject-publish" | b"reject-publish-dlx") => WhenFull::RejectPublish,
+        Some(_) => return Err(arguments.invalid(OVERFLOW, "invalid_overflow")),
+    };
 
+    let limit = BacklogLimit {
+        messages_max: arguments.count(MAX_LENGTH)?,
+        bytes_max: arguments.count(MAX_LENGTH_BYTES)?,
+        when_full,
+        excludes_leased: true,
+    };
+    Ok(if limit.is_set() { limit } else { BacklogLimit::default() })
+}
+
+fn parse_dead_letter_subject(arguments: ArgumentReader<'_>) -> Result<Option<Subject>, Exception> {
+    let Some(key) = arguments.string(DEAD_LETTER_ROUTING_KEY)? else { return Ok(None) };
+    if arguments.string(DEAD_LETTER_EXCHANGE)?.is_none() {
+        return Err(arguments.invalid(DEAD_LETTER_ROUTING_KEY, "routing_key_but_no_dlx_defined"));
+    }
+
+    let key = std::str::from_utf8(key)
+        .map_err(|_| arguments.invalid(DEAD_LETTER_ROUTING_KEY, "must be UTF-8 text"))?;
+    Subject::parse(key).map(Some).map_err(|error| arguments.invalid(DEAD_LETTER_ROUTING_KEY, error))
+}
+
+/// Without these arguments, applications expect that a dead letter without a destination is deleted.
+fn parse_dead_letter_limits(arguments: ArgumentReader<'_>) -> Result<DeadLetterLimits, Exception> {
+    let is_at_least_once = match arguments.string(DEAD_LETTER_STRATEGY)? {
+        None | Some(b"at-most-once") => false,
+        Some(b"at-least-once") => arguments.string(DEAD_LETTER_EXCHANGE)?.is_some(),
+        Some(_) => return Err(arguments.invalid(DEAD_LETTER_STRATEGY, "invalid_dlx_strategy")),
+    };
+    let keeps_dead_letters = arguments.flag(KEEP_DEAD_LETTERS)? == Some(true) || is_at_least_once;
+
+    let limits = DeadLetterLimits::default();
     Ok(if keeps_dead_letters { limits } else { DeadLetterLimits { messages_max: 0, ..limits } })
 }
 

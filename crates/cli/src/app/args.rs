@@ -38,10 +38,10 @@ pub(crate) enum Command {
     /// Describe the common options and the exit statuses.
     Options,
     /// Create, list, describe, configure and delete topics.
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "exchange")]
     Topic(topic::TopicCommand),
     /// Create, list, describe, bind, pause, purge and delete subscriptions.
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "queue")]
     Subscription(subscription::SubscriptionCommand),
     /// Create, list and delete namespaces.
     #[command(subcommand)]

@@ -5,7 +5,7 @@ use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::process::signals::Signals;
 use crate::process::temp_cluster::TempCluster;
-use crate::prove::{Nemesis, Report, Trial, TrialOptions};
+use crate::prove::{Nemesis, Protocol, Report, Trial, TrialOptions};
 use clap::Args;
 use quorate_client::OsEntropy;
 use quorate_types::Entropy;
@@ -28,6 +28,7 @@ Examples:
   quorate prove --duration 10m --seed 42            repeat the faults of seed 42
   quorate prove --exactly-once                      also kill workers that move messages
   quorate prove --exactly-once --shards 4           the same on four shards
+  quorate prove --protocol amqp --exactly-once      the same with AMQP clients and transactions
   quorate prove --nodes 10.0.0.1:7411,10.0.0.2:7411,10.0.0.3:7411
                                                     audit a running cluster; nothing is killed";
 
@@ -55,11 +56,26 @@ pub(crate) struct ProveArgs {
 }
 
 pub(crate) async fn run(args: ProveArgs, output: Output) -> Result<(), Failure> {
+    check_protocol(&args)?;
+
     let signals = Signals::catch()?;
     let proving =
         async { if args.nodes.is_empty() { prove(&args, output).await } else { audit(&args, output).await } };
     // Dropping the future kills the nodes of a temporary cluster.
     signals.cancel_on_signal(proving).await.unwrap_or(Err(Failure::Interrupted))
+}
+
+fn check_protocol(args: &ProveArgs) -> Result<(), Failure> {
+    let problem = match args.options.protocol {
+        Protocol::Amqp if args.options.shards > 1 => {
+            "a virtual host of AMQP has one shard: leave out --shards"
+        }
+        Protocol::Amqp if !args.nodes.is_empty() => {
+            "--protocol amqp starts its own cluster: leave out --nodes"
+        }
+        Protocol::Amqp | Protocol::Grpc => return Ok(()),
+    };
+    Err(Failure::Usage(problem.to_owned()))
 }
 
 /// Runs the test with faults, on a temporary cluster.
@@ -72,7 +88,7 @@ async fn prove(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     spinner.finish_and_clear();
     let directory = cluster.directory.path().to_owned();
     let target = ClusterTarget::without_auth(cluster.processes.addresses());
-    let trial = Trial::new(args.options, target, output);
+    let trial = Trial::new(args.options, target, cluster.processes.amqp_addresses(), output);
     let nemesis = Nemesis::new(&mut cluster.processes, seed, &directory)?;
     let report = trial.run(Some(nemesis), seed, Some(&directory)).await;
     let keep = args.keep || !report.as_ref().is_ok_and(|r| r.passed);
@@ -90,7 +106,8 @@ async fn audit(args: &ProveArgs, output: Output) -> Result<(), Failure> {
     // The directory is only for the workers' logs, so it is optional: the container image has no writable temporary
     // directory.
     let directory = TempDir::with_prefix("quorate-prove-").ok();
-    let trial = Trial::new(args.options, ClusterTarget::new(args.nodes.clone(), &args.access)?, output);
+    let target = ClusterTarget::new(args.nodes.clone(), &args.access)?;
+    let trial = Trial::new(args.options, target, Vec::new(), output);
     let report = trial.run(None, OsEntropy.next_u64(), directory.as_ref().map(TempDir::path)).await?;
     if !args.keep && report.passed {
         trial.clean_up().await?;

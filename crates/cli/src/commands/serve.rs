@@ -78,6 +78,7 @@ async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure
         http = addresses.http.map(tracing::field::display),
         dashboard = addresses.dashboard.map(|bound| tracing::field::display(settings.node.dashboard_url(bound))),
         amqp = addresses.amqp.map(tracing::field::display),
+        amqps = addresses.amqps.map(tracing::field::display),
         data_dir = %settings.data_dir.display(),
         "listening"
     );

@@ -31,6 +31,7 @@ Examples:
 const ROUTINGS: Choices<v1::Routing> = &[
     ("filters", v1::Routing::Filters, "To each subscription that has a matching binding"),
     ("name", v1::Routing::Name, "To the subscription whose name equals the subject"),
+    ("hash", v1::Routing::Hash, "To one binding, which a hash of the subject selects"),
 ];
 
 #[derive(Debug, Subcommand)]
@@ -273,6 +274,9 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     }
     if config.routing() == v1::Routing::Name {
         text += "\nrouting      to the subscription whose name equals the subject";
+    }
+    if config.routing() == v1::Routing::Hash {
+        text += "\nrouting      to one binding, which a hash of the subject selects";
     }
     if config.delete_when_unused {
         text += "\nlifetime     until its last binding is removed";

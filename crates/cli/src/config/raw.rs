@@ -122,6 +122,11 @@ section! {
         /// The usual port is 5672. It has no TLS, and uses the users of the client port.
         #[arg(id = "listen.amqp", long = "listen-amqp", value_name = "HOST:PORT", env = "QUORATE_LISTEN_AMQP")]
         amqp: String,
+        /// Address for AMQP 0-9-1 clients with TLS, or "off".
+        ///
+        /// The usual port is 5671. It uses the certificate and the users of the client port.
+        #[arg(id = "listen.amqps", long = "listen-amqps", value_name = "HOST:PORT", env = "QUORATE_LISTEN_AMQPS")]
+        amqps: String,
     }
 }
 

@@ -92,6 +92,7 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     config.listen.dashboard = Some(DASHBOARD_ADDRESS.to_owned());
     apply_address(&mut listen.dashboard, &mut config.listen.dashboard);
     apply_address(&mut listen.amqp, &mut config.listen.amqp);
+    apply_address(&mut listen.amqps, &mut config.listen.amqps);
     config.advertise.client = advertise.client.clone();
     config.advertise.peer = advertise.peer.clone();
     config.advertise.dashboard = advertise.dashboard.clone();

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use thiserror::Error;
 
-/// Maximum length of a line. The largest publish (4 MiB) fits even if JSON needs six characters for every byte.
-pub(crate) const LINE_BYTES_MAX: usize = 32 << 20;
+/// Maximum length of a line. The largest publish (18 MiB) fits even if JSON needs six characters for every byte.
+pub(crate) const LINE_BYTES_MAX: usize = 128 << 20;
 
 /// Why a line cannot be decoded.
 #[derive(Debug, Error)]

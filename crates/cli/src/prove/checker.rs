@@ -15,8 +15,8 @@ use quorate_types::Shards;
 pub(crate) enum Outcome {
     /// The publisher got a receipt. The message must stay stored at this offset.
     Confirmed {
-        /// The message's offset in the topic.
-        offset: u64,
+        /// The message's offset in the topic. A confirm of AMQP has none.
+        offset: Option<u64>,
     },
     /// The message was definitely refused. It must never appear.
     Refused,
@@ -34,6 +34,15 @@ pub(crate) struct ObservedDelivery {
     /// The delivery attempt, counted from 1.
     pub(crate) attempt: u32,
     /// Identifies the consumer that received the message. A consumer gets a new id whenever it reattaches.
+    pub(crate) attachment: u32,
+}
+
+/// One delivery over AMQP, which has neither an offset nor an attempt.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AmqpDelivery {
+    pub(crate) id: MessageId,
+    pub(crate) is_redelivered: bool,
+    /// Identifies the consumer. A consumer that starts later has a higher id.
     pub(crate) attachment: u32,
 }
 
@@ -73,6 +82,17 @@ struct DeliveryState {
     acked_attempt: u32,
     /// True if a delivery after the ack was already counted, so that each message counts once.
     has_violation: bool,
+    /// The committed ack of an AMQP consumer.
+    amqp_ack: Option<AmqpAck>,
+}
+
+/// Who acked a message over AMQP, and when.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AmqpAck {
+    /// The consumer that acked.
+    pub(crate) attachment: u32,
+    /// The newest consumer at the time when the commit was answered.
+    pub(crate) newest_attachment: u32,
 }
 
 #[derive(Debug)]
@@ -152,7 +172,9 @@ impl Checker {
         match outcome {
             Outcome::Confirmed { offset } => {
                 self.counts.confirmed += 1;
-                self.record_offset(id, offset);
+                if let Some(offset) = offset {
+                    self.record_offset(id, offset);
+                }
                 for subscription in &mut self.subscriptions {
                     if subscription.slot(id).is_some_and(|d| d.rank == 0) {
                         subscription.confirmed_undelivered += 1;
@@ -166,26 +188,14 @@ impl Checker {
 
     /// Records a delivery to a consumer of `subscription`.
     pub(crate) fn record_delivery(&mut self, subscription: usize, delivery: ObservedDelivery) {
-        self.counts.delivered += 1;
-        let Some(message) = self.message(delivery.id) else {
-            self.violations.corrupt += 1;
+        if !self.count_delivery(subscription, delivery.id) {
+            return;
+        }
+        self.record_offset(delivery.id, delivery.offset);
+
+        let Some(slot) = self.subscriptions.get_mut(subscription).and_then(|s| s.slot(delivery.id)) else {
             return;
         };
-        let is_confirmed = message.state == State::Confirmed;
-        self.record_offset(delivery.id, delivery.offset);
-        let Some(subscription) = self.subscriptions.get_mut(subscription) else { return };
-        let rank = subscription.first_deliveries + 1;
-        let Some(slot) = subscription.slot(delivery.id) else { return };
-        if slot.rank == 0 {
-            slot.rank = rank;
-            subscription.first_deliveries = rank;
-            if is_confirmed {
-                subscription.confirmed_undelivered -= 1;
-            }
-        } else {
-            self.counts.redelivered += 1;
-        }
-        let Some(slot) = subscription.slot(delivery.id) else { return };
         if slot.attempt == delivery.attempt && slot.attachment != delivery.attachment {
             self.violations.leased_twice += 1;
         }
@@ -201,6 +211,64 @@ impl Checker {
         if delivery.attempt >= slot.attempt {
             (slot.attempt, slot.attachment) = (delivery.attempt, delivery.attachment);
         }
+    }
+
+    /// Records a delivery to an AMQP consumer of `subscription`.
+    pub(crate) fn record_amqp_delivery(&mut self, subscription: usize, delivery: AmqpDelivery) {
+        let AmqpDelivery { id, is_redelivered, attachment } = delivery;
+        if !self.count_delivery(subscription, id) {
+            return;
+        }
+        let Some(slot) = self.subscriptions.get_mut(subscription).and_then(|s| s.slot(id)) else { return };
+
+        if !is_redelivered {
+            self.violations.leased_twice += u64::from(slot.attempt == 1);
+            slot.attempt = 1;
+        }
+
+        // Any other consumer may be seeing a delivery from before the ack, which a paused node has held back.
+        let is_after_ack = slot
+            .amqp_ack
+            .is_some_and(|ack| attachment == ack.attachment || attachment > ack.newest_attachment);
+        if is_after_ack && !slot.has_violation {
+            slot.has_violation = true;
+            self.violations.delivered_after_ack += 1;
+        }
+    }
+
+    /// Records that the cluster has committed an ack of an AMQP consumer. It must not commit two for one message.
+    pub(crate) fn record_amqp_ack(&mut self, subscription: usize, id: MessageId, ack: AmqpAck) {
+        let Some(slot) = self.subscriptions.get_mut(subscription).and_then(|s| s.slot(id)) else { return };
+
+        if slot.amqp_ack.replace(ack).is_none() {
+            self.counts.acked += 1;
+        } else if !slot.has_violation {
+            slot.has_violation = true;
+            self.violations.delivered_after_ack += 1;
+        }
+    }
+
+    /// Counts a delivery, and ranks it if it is the first. Returns false if no publisher has sent the message.
+    fn count_delivery(&mut self, subscription: usize, id: MessageId) -> bool {
+        self.counts.delivered += 1;
+        let Some(message) = self.message(id) else {
+            self.violations.corrupt += 1;
+            return false;
+        };
+        let is_confirmed = message.state == State::Confirmed;
+
+        let Some(subscription) = self.subscriptions.get_mut(subscription) else { return false };
+        let rank = subscription.first_deliveries + 1;
+        let Some(slot) = subscription.slot(id) else { return false };
+
+        if slot.rank == 0 {
+            slot.rank = rank;
+            subscription.first_deliveries = rank;
+            subscription.confirmed_undelivered -= u64::from(is_confirmed);
+        } else {
+            self.counts.redelivered += 1;
+        }
+        true
     }
 
     /// Records that the cluster has committed the ack of this attempt.

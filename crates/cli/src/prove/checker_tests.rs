@@ -15,7 +15,7 @@ fn three_confirmed() -> (Checker, Vec<MessageId>) {
     let mut checker = Checker::new(1, &[true]);
     let keys = sent(&mut checker, 0, 3);
     for (offset, &key) in (0..).zip(&keys) {
-        checker.record_outcome(key, Outcome::Confirmed { offset });
+        checker.record_outcome(key, Outcome::Confirmed { offset: Some(offset) });
     }
     (checker, keys)
 }
@@ -63,7 +63,7 @@ fn delivery_before_the_confirm_counts() {
     let mut checker = Checker::new(1, &[true]);
     let key = checker.record_send(0).unwrap();
     checker.record_delivery(0, seen(key, 0, 1, 1));
-    checker.record_outcome(key, Outcome::Confirmed { offset: 0 });
+    checker.record_outcome(key, Outcome::Confirmed { offset: Some(0) });
     assert_eq!(checker.outstanding(), 0);
 }
 
@@ -150,10 +150,10 @@ fn order_is_checked_only_for_exclusive_subscriptions_and_confirmed_messages() {
     let mut checker = Checker::new(2, &[false, true]);
     let a = sent(&mut checker, 0, 2);
     let b = sent(&mut checker, 1, 2);
-    checker.record_outcome(a[0], Outcome::Confirmed { offset: 0 });
-    checker.record_outcome(a[1], Outcome::Confirmed { offset: 1 });
+    checker.record_outcome(a[0], Outcome::Confirmed { offset: Some(0) });
+    checker.record_outcome(a[1], Outcome::Confirmed { offset: Some(1) });
     checker.record_outcome(b[0], Outcome::Unknown);
-    checker.record_outcome(b[1], Outcome::Confirmed { offset: 2 });
+    checker.record_outcome(b[1], Outcome::Confirmed { offset: Some(2) });
     for (key, offset) in [(a[1], 1), (a[0], 0), (b[1], 2)] {
         checker.record_delivery(0, seen(key, offset, 1, 1));
     }
@@ -184,4 +184,37 @@ fn unsent_message_is_corrupt() {
     checker.record_stored(MessageId { publisher: 0, sequence: 99 }, 0);
     checker.record_corruption();
     assert_eq!(checker.violations.corrupt, 3);
+}
+
+/// A checker with one message that consumer 2 has acked over AMQP while the consumers 1 to 3 existed.
+fn acked_over_amqp() -> (Checker, MessageId) {
+    let mut checker = Checker::new(1, &[false]);
+    let id = checker.record_send(0).unwrap();
+    checker.record_outcome(id, Outcome::Confirmed { offset: None });
+    checker.record_stored(id, 0);
+
+    checker.record_amqp_delivery(0, AmqpDelivery { id, is_redelivered: false, attachment: 2 });
+    checker.record_amqp_ack(0, id, AmqpAck { attachment: 2, newest_attachment: 3 });
+    (checker, id)
+}
+
+#[test]
+fn amqp_delivery_after_an_ack_is_a_violation_unless_it_can_be_late() {
+    for (attachment, expected) in [(1, 0), (2, 1), (3, 0), (4, 1)] {
+        let (mut checker, id) = acked_over_amqp();
+        checker.record_amqp_delivery(0, AmqpDelivery { id, is_redelivered: true, attachment });
+
+        let violations = Violations { delivered_after_ack: expected, ..Violations::default() };
+        assert_eq!(checker.finish(false).1, violations, "consumer {attachment}");
+    }
+}
+
+#[test]
+fn second_amqp_ack_and_second_first_delivery_are_violations() {
+    let (mut checker, id) = acked_over_amqp();
+    checker.record_amqp_delivery(0, AmqpDelivery { id, is_redelivered: false, attachment: 1 });
+    checker.record_amqp_ack(0, id, AmqpAck { attachment: 1, newest_attachment: 3 });
+
+    let violations = Violations { leased_twice: 1, delivered_after_ack: 1, ..Violations::default() };
+    assert_eq!(checker.finish(false).1, violations);
 }

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 /// Maximum unsettled messages per consumer and shard. It is small, so that a killed node leaves a queue to redeliver.
-const CREDIT: u32 = 200;
+pub(super) const CREDIT: u16 = 200;
 
 /// One in this many first deliveries is nacked, so that redelivery is also tested without faults.
 const NACK_ONE_IN: u64 = 50;
@@ -56,7 +56,7 @@ pub(super) async fn consume(
     let _ = timeout(CLOSE_TIMEOUT, recorder).await;
 }
 
-async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
+pub(super) async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
     // An error means that the trial was dropped, which is also a reason to stop.
     let _ = stop.wait_for(|stop| *stop).await;
 }
@@ -67,7 +67,7 @@ async fn attach(client: &Client, subscription: &str, exclusive: Option<&Exclusiv
         if let Some(exclusive) = exclusive {
             exclusive.wait(subscription).await;
         }
-        let options = ConsumerOptions { credit: CREDIT, ..ConsumerOptions::default() };
+        let options = ConsumerOptions { credit: CREDIT.into(), ..ConsumerOptions::default() };
         match client.consume(subscription, options).await {
             Ok(consumer) => return consumer,
             // Failures are expected while nodes are being killed.
@@ -106,7 +106,7 @@ async fn settle_deliveries(
     }
 }
 
-fn is_nacked(trial_id: u64, id: MessageId) -> bool {
+pub(super) fn is_nacked(trial_id: u64, id: MessageId) -> bool {
     SplitMix64::new(trial_id ^ id.sequence).below(NACK_ONE_IN) == 0
 }
 

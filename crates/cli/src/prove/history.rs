@@ -6,7 +6,7 @@ use super::payload::MessageId;
 use super::trial::TrialOptions;
 use parking_lot::Mutex;
 use quorate_types::Shards;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -22,6 +22,8 @@ pub(crate) struct History {
     pub(super) checker: Mutex<Checker>,
     gap: Mutex<ConfirmGap>,
     last_attachment_id: AtomicU32,
+    /// How often an AMQP worker has dropped its connection on purpose.
+    pub(super) amqp_worker_kills: AtomicU64,
 }
 
 /// The time of the last confirm, and the longest interval between two confirms.
@@ -48,6 +50,7 @@ impl History {
             checker: Mutex::new(Checker::new(options.publishers as usize, exclusive)),
             gap: Mutex::default(),
             last_attachment_id: AtomicU32::new(0),
+            amqp_worker_kills: AtomicU64::new(0),
         }
     }
 
@@ -77,6 +80,10 @@ impl History {
     /// Returns a unique id for a new attachment of a consumer.
     pub(crate) fn next_attachment_id(&self) -> u32 {
         self.last_attachment_id.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    pub(crate) fn newest_attachment_id(&self) -> u32 {
+        self.last_attachment_id.load(Ordering::Relaxed)
     }
 
     /// Returns the id in a payload. Returns `None`, and records corruption, if it is not a message of this trial.

@@ -5,7 +5,9 @@
 //!
 //! `faults` plans the faults and `nemesis` injects them. `publishers` and `consumers` generate the load and record
 //! every result in the `history`, where the `checker` verifies it. `audit` checks the final state of the cluster.
+//! `amqp` generates the same load over AMQP.
 
+mod amqp;
 mod audit;
 mod checker;
 mod consumers;
@@ -13,6 +15,7 @@ mod exclusive;
 mod faults;
 mod history;
 mod nemesis;
+mod pacer;
 mod payload;
 mod publishers;
 mod report;
@@ -23,4 +26,4 @@ mod workers;
 pub(crate) use nemesis::Nemesis;
 
 pub(crate) use report::Report;
-pub(crate) use trial::{Trial, TrialOptions};
+pub(crate) use trial::{Protocol, Trial, TrialOptions};

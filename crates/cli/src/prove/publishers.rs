@@ -2,22 +2,16 @@
 //! steady rate. Their clients are spread evenly over the nodes.
 
 use super::checker::Outcome;
+use super::pacer::Pacer;
 use super::payload::MessageId;
 use super::trial::Trial;
 use quorate_client::{Client, Confirmation, Message, PublishError, PublisherOptions};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval};
-
-/// Time between bursts of messages. Timers have millisecond resolution, so messages cannot be timed one by one.
-const TICK: Duration = Duration::from_millis(10);
-
-/// The longest delay that a publisher catches up on. Timers on a busy machine are late by less than this.
-const CATCH_UP_MAX: Duration = Duration::from_millis(200);
 
 /// Maximum number of unconfirmed messages per publisher.
-const WINDOW_MESSAGES: u32 = 1_000;
+pub(super) const WINDOW_MESSAGES: u32 = 1_000;
 
 /// Time without a confirm after which the outcome is unknown. It is far longer than any planned outage.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,7 +19,6 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Runs the publisher with this `index` until `stop` is set, then waits for the outcome of every message.
 pub(super) async fn publish(client: Client, trial: Arc<Trial>, index: u32, stop: watch::Receiver<bool>) {
     let history = &trial.history;
-    let messages_per_second = (trial.options.rate / trial.options.publishers).max(1);
     let options = PublisherOptions {
         window_messages: WINDOW_MESSAGES,
         timeout: CONFIRM_TIMEOUT,
@@ -36,18 +29,10 @@ pub(super) async fn publish(client: Client, trial: Arc<Trial>, index: u32, stop:
     let publisher = client.publisher(options);
     let (pending_confirms, confirmations) = mpsc::unbounded_channel();
     let recorder = tokio::spawn(record_outcomes(confirmations, Arc::clone(&trial)));
-    let mut ticks = interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut messages_due = 0.0;
-    let mut last_tick = Instant::now();
+
+    let mut pacer = Pacer::new(&trial.options);
     while !*stop.borrow() {
-        ticks.tick().await;
-        // Catch up after a late tick, but not after an outage, so that the rate stays steady.
-        let elapsed = last_tick.elapsed().min(CATCH_UP_MAX);
-        last_tick = Instant::now();
-        messages_due += f64::from(messages_per_second) * elapsed.as_secs_f64();
-        while messages_due >= 1.0 {
-            messages_due -= 1.0;
+        for _ in 0..pacer.next_burst().await {
             let Some(id) = history.checker.lock().record_send(index) else { return };
             let message = Message::new(id.payload(history.trial_id, trial.options.message_bytes))
                 .subject(format!("prove.{}", id.publisher))
@@ -67,7 +52,9 @@ pub(super) async fn publish(client: Client, trial: Arc<Trial>, index: u32, stop:
 async fn record_outcomes(mut pending: mpsc::UnboundedReceiver<(MessageId, Confirmation)>, trial: Arc<Trial>) {
     while let Some((id, confirmation)) = pending.recv().await {
         let outcome = match confirmation.await {
-            Ok(receipt) => Outcome::Confirmed { offset: trial.history.global_offset_of(id, receipt.offset) },
+            Ok(receipt) => {
+                Outcome::Confirmed { offset: Some(trial.history.global_offset_of(id, receipt.offset)) }
+            }
             Err(error) => classify_error(&error),
         };
         trial.history.record_outcome(id, outcome);

@@ -3,7 +3,6 @@
 //!
 //! The [`Nemesis`] injects the faults. With `--exactly-once`, [`Workers`] also move every message to a second topic.
 
-use super::audit;
 use super::checker::Checker;
 use super::consumers::consume;
 use super::exclusive::ExclusivityCheck;
@@ -12,16 +11,18 @@ use super::nemesis::{FaultCounts, Nemesis};
 use super::publishers::publish;
 use super::report::Report;
 use super::workers::Workers;
+use super::{amqp, audit};
 use crate::connect::access::ClusterTarget;
 use crate::connect::clients::client_starting_at;
 use crate::output::Output;
 use crate::output::failure::Failure;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
 use quorate_client::{Client, OsEntropy, v1};
 use quorate_types::{Entropy, NamespaceName, Shards};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -42,15 +43,27 @@ const HEAL_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time between updates of the progress display.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The protocol of a trial's publishers and consumers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Protocol {
+    /// Quorate's own protocol.
+    Grpc,
+    /// AMQP 0-9-1, with confirms and transactions.
+    Amqp,
+}
+
 /// The load and duration of a trial.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct TrialOptions {
     /// How long to publish and inject faults.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = humantime::parse_duration)]
     pub(crate) duration: Duration,
+    /// How publishers and consumers connect.
+    #[arg(long, value_enum, default_value_t = Protocol::Grpc)]
+    pub(crate) protocol: Protocol,
     /// Also check that workers move each message exactly once.
     ///
-    /// Worker processes publish each message to another topic and ack it in the same commit. They are killed at random.
+    /// Workers publish each message to another topic and ack it in the same commit. They are killed at random.
     #[arg(long)]
     pub(crate) exactly_once: bool,
     /// Number of publishers, each with its own client and session.
@@ -73,6 +86,8 @@ pub(crate) struct TrialOptions {
 pub(crate) struct Trial {
     pub(super) options: TrialOptions,
     pub(super) cluster: ClusterTarget,
+    /// The AMQP ports of the nodes, as `host:port`. Only [`Protocol::Amqp`] needs them.
+    pub(super) amqp_addresses: Vec<String>,
     /// `default`, or a new namespace if the topics are spread over several shards.
     pub(super) namespace: String,
     pub(super) topic: String,
@@ -90,7 +105,12 @@ const EXCLUSIVE: [bool; 2] = [true, false];
 
 impl Trial {
     /// Creates a trial. Its random id is part of its payloads and of the names of its topics and subscriptions.
-    pub(crate) fn new(options: TrialOptions, cluster: ClusterTarget, output: Output) -> Arc<Self> {
+    pub(crate) fn new(
+        options: TrialOptions,
+        cluster: ClusterTarget,
+        amqp_addresses: Vec<String>,
+        output: Output,
+    ) -> Arc<Self> {
         let trial_id = OsEntropy.next_u64();
         let topic = format!("prove-{trial_id:016x}");
         let subscriptions = [format!("{topic}-one"), format!("{topic}-many")];
@@ -98,7 +118,22 @@ impl Trial {
         let history = History::new(trial_id, &options, &EXCLUSIVE, shards);
         let namespace = if shards.is_sharded() { topic.clone() } else { NamespaceName::DEFAULT.to_owned() };
         let worker_route = (format!("{topic}-work"), format!("{topic}-out"));
-        Arc::new(Self { options, cluster, namespace, topic, subscriptions, worker_route, history, output })
+        Arc::new(Self {
+            options,
+            cluster,
+            amqp_addresses,
+            namespace,
+            topic,
+            subscriptions,
+            worker_route,
+            history,
+            output,
+        })
+    }
+
+    /// Whether the subscription with this index has one consumer at a time.
+    pub(super) fn is_exclusive(subscription: usize) -> bool {
+        EXCLUSIVE[subscription]
     }
 
     /// Runs the trial, with faults if there is a nemesis, and returns its report.
@@ -121,8 +156,8 @@ impl Trial {
         let (stop_consumers, consumers_stop) = watch::channel(false);
         let mut consumers = self.start_consumers(&consumers_stop)?;
         let mut publishers = self.start_publishers(&publishers_stop)?;
-        let mut workers =
-            self.options.exactly_once.then(|| Workers::start(self, seed, directory)).transpose()?;
+        let mut workers = self.start_workers(seed, directory, &mut consumers, &consumers_stop)?;
+
         self.history.mark_load_boundary();
         self.run_load(nemesis.as_mut(), workers.as_mut()).await?;
         self.history.mark_load_boundary();
@@ -136,6 +171,8 @@ impl Trial {
         self.wait_for_deliveries(&spinner).await;
         if let Some(workers) = workers.as_mut() {
             workers.restart_stopped()?;
+        }
+        if self.options.exactly_once {
             spinner.set_message("waiting for the workers");
             audit::wait_until_settled(first_client, &self.worker_route.0, STALL_TIMEOUT).await?;
         }
@@ -144,11 +181,11 @@ impl Trial {
         spinner.set_message("reading the topic back through every node");
         self.history.checker.lock().expect_final_reads(clients.len());
         audit::read_back(&clients, &self.topic, &self.history, Checker::record_stored, &spinner).await?;
-        if workers.is_some() {
+        if self.options.exactly_once {
             let topic = &self.worker_route.1;
             audit::read_back(&clients, topic, &self.history, Checker::record_moved, &spinner).await?;
         }
-        let (counts, mut violations) = self.history.checker.lock().finish(workers.is_some());
+        let (counts, mut violations) = self.history.checker.lock().finish(self.options.exactly_once);
         let all_compared =
             audit::check_consistency(first_client, &self.subscriptions, &mut violations).await?;
         spinner.finish_and_clear();
@@ -161,7 +198,10 @@ impl Trial {
         report.seconds = started.elapsed().as_secs_f64();
         report.publishers = self.options.publishers;
         report.subscriptions = self.subscriptions.len();
-        report.worker_kills = workers.map(|workers| workers.kills);
+
+        let kills =
+            workers.map_or(self.history.amqp_worker_kills.load(Ordering::Relaxed), |workers| workers.kills);
+        report.worker_kills = self.options.exactly_once.then_some(kills);
         Ok(report)
     }
 
@@ -211,7 +251,12 @@ impl Trial {
     fn start_publishers(self: &Arc<Self>, stop: &watch::Receiver<bool>) -> Result<JoinSet<()>, Failure> {
         let mut tasks = JoinSet::new();
         for index in 0..self.options.publishers {
-            tasks.spawn(publish(self.client(index as usize)?, Arc::clone(self), index, stop.clone()));
+            let (trial, stop) = (Arc::clone(self), stop.clone());
+
+            match self.options.protocol {
+                Protocol::Grpc => tasks.spawn(publish(self.client(index as usize)?, trial, index, stop)),
+                Protocol::Amqp => tasks.spawn(amqp::publish(trial, index, stop)),
+            };
         }
         Ok(tasks)
     }
@@ -221,17 +266,38 @@ impl Trial {
         for (subscription, is_exclusive) in EXCLUSIVE.into_iter().enumerate() {
             let count = if is_exclusive { 1 } else { self.cluster.nodes.len() };
             for node in 0..count {
-                let exclusive = is_exclusive.then(|| ExclusivityCheck::new(self)).transpose()?;
-                tasks.spawn(consume(
-                    self.client(node)?,
-                    Arc::clone(self),
-                    subscription,
-                    exclusive,
-                    stop.clone(),
-                ));
+                let (trial, stop) = (Arc::clone(self), stop.clone());
+
+                match self.options.protocol {
+                    Protocol::Grpc => {
+                        let exclusive = is_exclusive.then(|| ExclusivityCheck::new(self)).transpose()?;
+                        tasks.spawn(consume(self.client(node)?, trial, subscription, exclusive, stop))
+                    }
+                    Protocol::Amqp => tasks.spawn(amqp::consume(trial, subscription, node, stop)),
+                };
             }
         }
         Ok(tasks)
+    }
+
+    /// Starts the workers of `--exactly-once`. Returns them if they are processes. AMQP workers are added to `tasks`.
+    fn start_workers(
+        self: &Arc<Self>,
+        seed: u64,
+        directory: Option<&Path>,
+        tasks: &mut JoinSet<()>,
+        stop: &watch::Receiver<bool>,
+    ) -> Result<Option<Workers>, Failure> {
+        match self.options.protocol {
+            _ if !self.options.exactly_once => Ok(None),
+            Protocol::Grpc => Workers::start(self, seed, directory).map(Some),
+            Protocol::Amqp => {
+                for node in 0..self.amqp_addresses.len() {
+                    tasks.spawn(amqp::work(Arc::clone(self), node, seed, stop.clone()));
+                }
+                Ok(None)
+            }
+        }
     }
 
     async fn run_load(

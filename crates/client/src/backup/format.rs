@@ -119,7 +119,7 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     /// Adds a part of a shard.
     ///
     /// # Errors
-    /// [`FormatError::Io`], or [`FormatError::Damaged`] if the encoded part exceeds 8 MiB.
+    /// [`FormatError::Io`], or [`FormatError::Damaged`] if the encoded part exceeds 20 MiB.
     pub async fn part(&mut self, part: &v1::BackupPart) -> Result<(), FormatError> {
         if let Some(namespace) = self.namespaces.last_mut() {
             record_part(&mut namespace.shards, part);

@@ -12,7 +12,7 @@ use std::io::ErrorKind;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Maximum size of a frame's body. A backup part fits in one gRPC message, which has the same limit.
-pub(super) const BODY_BYTES_MAX: usize = 8 << 20;
+pub(super) const BODY_BYTES_MAX: usize = quorate_wire::CLIENT_BYTES_MAX;
 const HEAD_BYTES: usize = 5;
 
 fn checksum(previous_crc: u32, head: &[u8], body: &[u8]) -> u32 {

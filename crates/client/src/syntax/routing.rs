@@ -21,6 +21,7 @@ pub fn format_binding(binding: &v1::Binding) -> String {
 
     let rule = if required.rule() == v1::MatchRule::Any { "any" } else { "all" };
     let header = |header: &v1::Header| format!("{}={}", header.name, header.value.escape_ascii());
-    let headers: Vec<String> = required.headers.iter().map(header).collect();
+    let headers: Vec<String> =
+        required.headers.iter().map(header).chain(required.names.iter().cloned()).collect();
     format!("{filter} with {rule} of {}", headers.join(" "))
 }

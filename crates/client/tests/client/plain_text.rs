@@ -58,6 +58,10 @@ impl Connect for RecordingNet {
         TcpNet.channel(address, options)
     }
 
+    fn open(&self, address: &str) -> BoxFuture<'static, std::io::Result<quorate_wire::Socket>> {
+        TcpNet.open(address)
+    }
+
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, std::io::Result<()>> {
         TcpNet.probe(address)
     }

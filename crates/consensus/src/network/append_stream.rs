@@ -10,6 +10,7 @@ use openraft::AnyError;
 use quorate_types::simulation;
 use quorate_wire::peer::Frame;
 use quorate_wire::{PEER_BYTES_MAX, VectoredMessage, vectored_body};
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -28,6 +29,10 @@ const STREAM_APPEND: &str = "/quorate.peer.v1.Raft/StreamAppend";
 /// longer than a typical confirm takes. Only shards without consumers wait, because a delivery needs the commit index.
 const COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
 
+/// The slowest link on which appends do not time out, in bytes per second. On a slower one, the largest entry would be
+/// sent again and again.
+const LINK_BYTES_PER_SECOND_MIN: f64 = 1e6;
+
 /// An open append stream, which sends openraft's requests and yields the follower's responses.
 ///
 /// Only the task that polls for responses takes requests from `input`. In openraft (0.10.0-alpha.37) an abandoned
@@ -39,8 +44,8 @@ pub(super) struct AppendStream<S> {
     /// `None` when there is nothing more to send.
     frames: Option<mpsc::Sender<VectoredMessage<Frame>>>,
     responses: Streaming<Frame>,
-    /// Number of requests that were sent and have no response yet.
-    unanswered: u64,
+    /// The timeouts of the requests that were sent and have no response yet.
+    unanswered: VecDeque<Duration>,
     /// When the stream times out. Each response restarts the timeout, and it applies only while requests are
     /// unanswered. openraft has no timeout of its own here, so a lost response would stop replication forever.
     deadline: Instant,
@@ -57,18 +62,27 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
             return Err(purged_error());
         }
         let (frames, queue) = mpsc::channel(FRAMES_MAX);
+        let (frame, request_timeout) = append_frame(&client, &first);
         // Cannot fail: the channel is empty.
-        let _ = frames.try_send(append_frame(&client, &first));
+        let _ = frames.try_send(frame);
         let queue = ReceiverStream::new(queue);
         let mut channel = client.channel.clone().map_err(unreachable)?;
-        let request_timeout = client.replica.options.request_timeout;
         let open = vectored_body::stream(&mut channel, STREAM_APPEND, queue, PEER_BYTES_MAX);
         let opened = timeout(request_timeout, open).await;
         let responses =
             opened.map_err(|_| timeout_error("opening an append stream"))?.map_err(unreachable)?;
         let appended = client.replica.appended.subscribe();
         let (frames, deadline) = (Some(frames), Instant::now() + request_timeout);
-        Ok(Self { client, input, frames, responses, unanswered: 1, deadline, appended, commit_delay: None })
+        Ok(Self {
+            client,
+            input,
+            frames,
+            responses,
+            unanswered: [request_timeout].into(),
+            deadline,
+            appended,
+            commit_delay: None,
+        })
     }
 
     /// Returns the responses, until the stream fails or both sides have finished.
@@ -84,7 +98,6 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
 
     async fn next(&mut self) -> Option<Result<AppendResponse, RpcError>> {
         let confirm_early_bug = simulation::bug_enabled("confirm before commit");
-        let request_timeout = self.client.replica.options.request_timeout;
         loop {
             let (frames, input, appended) = (self.frames.clone(), &mut self.input, &mut self.appended);
             let commit_delay =
@@ -105,13 +118,13 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
                     if let Ok(response) = &response {
                         self.client.check_for_lost_entries(response);
                     }
-                    self.unanswered = self.unanswered.saturating_sub(1);
-                    self.deadline = Instant::now() + request_timeout;
+                    self.unanswered.pop_front();
+                    self.deadline = Instant::now() + self.unanswered.front().copied().unwrap_or_default();
                     if !confirm_early_bug || response.is_err() {
                         return Some(response);
                     }
                 }
-                () = sleep_until(self.deadline), if self.unanswered > 0 => return Some(Err(timeout_error("an append"))),
+                () = sleep_until(self.deadline), if !self.unanswered.is_empty() => return Some(Err(timeout_error("an append"))),
                 request = request, if self.frames.is_some() => {
                     let Some((permit, request)) = request else {
                         self.frames = None;
@@ -120,14 +133,15 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
                     if is_stuck_at_purged_entries(&request, &self.client.replica) {
                         return Some(Err(purged_error()));
                     }
-                    permit.send(append_frame(&self.client, &request));
+                    let (frame, request_timeout) = append_frame(&self.client, &request);
+                    permit.send(frame);
                     if let Some(last) = request.entries.last() {
                         self.commit_delay = Some((log_id(&last.log_id).index, Instant::now() + COMMIT_DELAY_MAX));
                     }
-                    if self.unanswered == 0 {
+                    if self.unanswered.is_empty() {
                         self.deadline = Instant::now() + request_timeout;
                     }
-                    self.unanswered += 1;
+                    self.unanswered.push_back(request_timeout);
                     if confirm_early_bug {
                         return Some(Ok(Ok(request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id))));
                     }
@@ -144,8 +158,15 @@ async fn wait_for_new_entries(commit_delay: Option<(u64, Instant)>, appended: &m
     drop(timeout_at(until, appended.wait_for(|last| *last > sent_index)).await);
 }
 
-fn append_frame(client: &Client, request: &AppendRequest) -> VectoredMessage<Frame> {
-    client.frame(Bytes::new()).with_data(codec::encode_append(request).into())
+/// Returns the frame, and the time that its response may take.
+fn append_frame(client: &Client, request: &AppendRequest) -> (VectoredMessage<Frame>, Duration) {
+    let data = codec::encode_append(request);
+    let transfer_time = Duration::from_secs_f64(data.len() as f64 / LINK_BYTES_PER_SECOND_MIN);
+
+    (
+        client.frame(Bytes::new()).with_data(data.into()),
+        client.replica.options.request_timeout + transfer_time,
+    )
 }
 
 fn purged_error() -> RpcError {

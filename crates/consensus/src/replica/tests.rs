@@ -86,7 +86,7 @@ impl Fixture {
         fixture
             .execute(ShardOp::CreateSubscription {
                 subscription: subscription(),
-                config,
+                config: Box::new(config),
                 create_topic: false,
                 annotations: Annotations::new(),
             })

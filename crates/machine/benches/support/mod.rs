@@ -127,7 +127,7 @@ impl BenchShard {
         let config = SubscriptionConfig::default();
         self.execute(ShardOp::CreateSubscription {
             subscription: subscription.clone(),
-            config,
+            config: Box::new(config),
             create_topic: false,
             annotations: Annotations::new(),
         });

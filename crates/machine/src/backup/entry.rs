@@ -58,7 +58,11 @@ fn extract_part(part: Part, payloads: &Bytes) -> ExtractedEntry {
         EncodedRow { key, value: encode_row(&block).into() }
     };
 
-    let payload = Bytes::copy_from_slice(&payloads[part.range]);
+    // A small part must not keep its whole entry in memory.
+    let is_small = part.range.len() < payloads.len() / 2;
+    let payload =
+        if is_small { Bytes::copy_from_slice(&payloads[part.range]) } else { payloads.slice(part.range) };
+
     ExtractedEntry { rows: part.blocks.into_iter().map(row).collect(), payload }
 }
 

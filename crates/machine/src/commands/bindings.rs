@@ -27,10 +27,6 @@ impl Shard {
         ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(name)?;
-        let dead_letter_topic = self.subscriptions.get(&id).and_then(|s| s.config.dead_letter_topic.as_ref());
-        if dead_letter_topic == Some(topic) {
-            return Err(Invalid::OwnDeadLetters { subscription: name.clone(), topic: topic.clone() }.into());
-        }
         let default = TopicConfig::default();
         let topic = self.get_or_create_topic(topic.as_str(), create_topic.then_some(&default), ctx)?;
         let (Some(topic), Some(state)) =
@@ -39,9 +35,15 @@ impl Shard {
             return Ok(Answer::Done);
         };
         refuse_if!(topic.routes_by_name(), Invalid::BindingWithNameRouting(topic.name.clone()));
-        if state.config.backlog.rejects_publishes() && selectors.iter().any(|s| s.headers.is_some()) {
+
+        let compares_headers = selectors.iter().any(|selector| selector.headers.is_some());
+        if state.config.backlog.rejects_publishes() && compares_headers {
             return Err(Invalid::HeadersWithRejectPublish(name.clone()).into());
         }
+        if topic.routes_by_hash() && (compares_headers || start != Start::Latest) {
+            return Err(Invalid::ReplayWithHashRouting(topic.name.clone()).into());
+        }
+
         let existing = topic.bindings.get(&id);
         let is_new = |selector: &&Selector| existing.is_none_or(|existing| !existing.contains_key(*selector));
         let new_selectors: BTreeSet<&Selector> = selectors.iter().filter(is_new).collect();

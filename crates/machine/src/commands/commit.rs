@@ -59,7 +59,7 @@ impl Shard {
             pending => pending?,
         };
         let admitted = self.admit_publishes(commit, ctx)?;
-        self.check_commit_backlogs(&pending, (&commit.publishes, &admitted), ctx)?;
+        self.check_commit_backlogs(&pending, &commit.publishes, &admitted)?;
         self.report_acks(&pending, ctx);
         for PendingSettlement { consumer, subscription, settlement, .. } in pending {
             let result = self.settle_range(consumer, subscription, settlement, ctx);
@@ -171,24 +171,22 @@ impl Shard {
     fn check_commit_backlogs(
         &self,
         pending: &[PendingSettlement<'_>],
-        (publishes, admitted): (&Publishes, &[AdmittedPublish]),
-        ctx: &mut Context,
+        publishes: &Publishes,
+        admitted: &[AdmittedPublish],
     ) -> Result<(), OpError> {
         let mut projection = BacklogProjection::default();
-        let mut steps_left = ctx.steps_left();
+
         if self.config_counts.rejecting > 0 {
             for &PendingSettlement { consumer, settlement, .. } in pending {
-                self.project_settlement(consumer, settlement, &mut projection, &mut steps_left, ctx);
+                self.project_settlement(consumer, settlement, &mut projection);
             }
         }
 
         let to_store: Vec<_> = publishes.iter().zip(admitted).filter(|(_, a)| !a.is_duplicate).collect();
         let routed =
             to_store.iter().filter_map(|(publish, admitted)| Some((publish, admitted.routing.as_ref()?)));
-        // Count the steps only on refusal. A commit that is applied counts the steps of its dead letters when it stores
-        // them.
+
         self.check_backlogs(routed, projection)
-            .inspect_err(|_| ctx.count_steps(ctx.steps_left() - steps_left))
     }
 
     /// The attached consumer with this identity token. A consumer that is being detached is ignored, because it has

@@ -104,10 +104,10 @@ impl Shard {
         let Some(subscription) = self.subscriptions.get(&id).expected() else { return 0 };
         let limit = &subscription.config.backlog;
         let messages_left =
-            limit.messages_max.map_or(u64::MAX, |max| max.saturating_sub(subscription.backlog()));
+            limit.messages_max.map_or(u64::MAX, |max| max.saturating_sub(subscription.counted_messages()));
         let mut count = count.min(messages_left);
         if let Some((max, topic)) = limit.bytes_max.zip(self.topics.get(&run.topic)) {
-            let bytes_left = max.saturating_sub(subscription.backlog_bytes);
+            let bytes_left = max.saturating_sub(subscription.counted_bytes());
             let fits = |count| topic.bytes_in_range(run.offset, count, u32::MAX) <= bytes_left;
             if !fits(count) {
                 // Binary search for the largest count that fits.
@@ -199,7 +199,9 @@ impl Shard {
             target.add_backlog_bytes(Some(topic), (run.offset, run.count));
         }
         let redriven = run.redriven(reason, self.topics.get(&run.topic), ctx.now);
-        target.enqueue(ReadyRun { label: target.relevant_label(redriven.label), ..redriven }, ctx.now, ctx);
+        let block = self.topics.get(&run.topic).and_then(|topic| topic.block_at(run.offset));
+        let label = block.map_or(redriven.label, |(_, block)| block.label_before_death(redriven.label));
+        target.enqueue(ReadyRun { label: target.relevant_label(label), ..redriven }, ctx.now, ctx);
         // The messages may now be queued after messages with higher offsets of the same topic.
         target.last_rewind_position = target.next_position;
     }

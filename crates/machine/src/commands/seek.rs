@@ -84,6 +84,10 @@ impl Shard {
     /// The new start offset in each topic that is bound to the subscription.
     fn seek_offsets(&self, subscription: &Subscription, to: &SeekTo) -> Result<Vec<(TopicId, u64)>, OpError> {
         let topics = self.bound_topics(subscription);
+        if let Some(topic) = topics.iter().find(|topic| topic.routes_by_hash()) {
+            return Err(Invalid::ReplayWithHashRouting(topic.name.clone()).into());
+        }
+
         match to {
             SeekTo::Start(Start::Offset(_)) if topics.len() != 1 => {
                 Err(Invalid::SeekOffset { subscription: subscription.name.clone(), topics: topics.len() }
@@ -142,8 +146,9 @@ struct Replay {
 
 impl Replay {
     fn new(topic: &Topic, subscription: &Subscription, start: u64, now: Millis) -> Self {
-        // The topic's time to live may be shorter than it was when the messages were routed.
-        let ttl_ms = topic.config.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        // The time to live may be shorter than it was when the messages were routed.
+        let ttl = subscription.config.ttl_with(topic.config.ttl);
+        let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let first_alive =
             ttl_ms.map_or(0, |ttl_ms| topic.offset_at(Millis::new(now.get().saturating_sub(ttl_ms))));
 

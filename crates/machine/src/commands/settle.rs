@@ -138,10 +138,14 @@ impl Shard {
         };
         let lease = part.lease;
         let location = (subscription_id, part.position);
+        if settlement.verdict != Verdict::Extend {
+            self.subtract_leased_bytes(subscription_id, &lease);
+        }
+
         match settlement.verdict {
             Verdict::Ack => self.finish_messages(subscription_id, &lease, Outcome::Acked, ctx),
             Verdict::Nack if simulation::bug_enabled("treat a nack as an ack") => {
-                subscription.counters.acked += lease.count
+                self.subscriptions.entry(subscription_id).and_modify(|s| s.counters.acked += lease.count);
             }
             Verdict::Nack => self.requeue(location, &lease, lease.count, LeaseEndReason::Failed, ctx),
             Verdict::NackAfter { delay_ms } => {

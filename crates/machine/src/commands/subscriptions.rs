@@ -12,7 +12,7 @@ use crate::expected::Expected;
 use crate::op::DeleteConditions;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, InvalidSetting, Limit, OpError, refuse_if};
-use crate::shard::{Annotated, BlockPart, Shard, Subscription};
+use crate::shard::{Annotated, BlockPart, ReadyRun, Shard, Subscription};
 use quorate_types::{Shards, SubscriptionId, SubscriptionName, TopicName};
 use std::time::Duration;
 
@@ -214,10 +214,6 @@ impl Shard {
     ) -> Result<(), OpError> {
         let name = &subscription.name;
         for topic in self.bound_topics(subscription) {
-            if config.dead_letter_topic.as_ref() == Some(&topic.name) {
-                let (subscription, topic) = (name.clone(), topic.name.clone());
-                return Err(Invalid::OwnDeadLetters { subscription, topic }.into());
-            }
             let mut selectors =
                 topic.bindings.get(&subscription.id).into_iter().flat_map(|bound| bound.keys());
             if config.backlog.rejects_publishes() && selectors.any(|selector| selector.headers.is_some()) {
@@ -240,16 +236,31 @@ impl Shard {
             ctx.count_steps(STEPS_PER_BLOCK);
             if ctx.steps_left() > 0 { Ok(()) } else { Err(Limit::BacklogChange(subscription.name.clone())) }
         };
+        let mut messages = subscription.backlog();
         let mut bytes = subscription.backlog_bytes;
         if limit.tracks_bytes() && !subscription.tracks_bytes() {
-            for part in self.backlog_blocks(subscription) {
+            for part in self.blocks_of(subscription.runs()) {
                 count_block()?;
                 bytes += part.bytes();
             }
         }
+        if limit.excludes_leased {
+            messages -= subscription.counters.leased;
+        }
+        if limit.tracks_leased_bytes() {
+            for part in self.blocks_of(subscription.leased_runs()) {
+                count_block()?;
+                bytes = bytes.saturating_sub(part.bytes());
+            }
+        }
+
+        let counted =
+            subscription.runs_from(0).filter(|(_, queued)| !(limit.excludes_leased && queued.is_leased()));
         let mut deletion = Deletion::default();
-        for BlockPart { block, skipped, count, .. } in self.backlog_blocks(subscription) {
-            let messages_left = subscription.backlog() - deletion.messages;
+        for BlockPart { block, skipped, count, .. } in
+            self.blocks_of(counted.map(|(_, queued)| queued.messages()))
+        {
+            let messages_left = messages - deletion.messages;
             let excess = limit.exceeded_by(messages_left, bytes.saturating_sub(deletion.bytes));
             let Some((excess_messages, excess_bytes)) = excess.filter(|_| limit.evicts_oldest()) else {
                 break;
@@ -261,9 +272,9 @@ impl Shard {
         Ok(deletion)
     }
 
-    /// The unsettled messages, oldest first, split by block.
-    fn backlog_blocks<'a>(&'a self, subscription: &'a Subscription) -> impl Iterator<Item = BlockPart<'a>> {
-        let runs = subscription.runs().filter_map(|run| Some((self.topics.get(&run.topic)?, run)));
+    /// Splits runs of messages by block.
+    fn blocks_of(&self, runs: impl Iterator<Item = ReadyRun>) -> impl Iterator<Item = BlockPart<'_>> {
+        let runs = runs.filter_map(|run| Some((self.topics.get(&run.topic)?, run)));
         runs.flat_map(|(topic, run)| topic.split_by_block(run.offset, run.count))
     }
 
@@ -280,6 +291,10 @@ impl Shard {
             }
             subscription.backlog_bytes = bytes;
         }
+
+        let leased = subscription.leased_runs().filter(|_| config.backlog.tracks_leased_bytes());
+        subscription.leased_bytes = leased.map(|run| run.bytes_in(&self.topics)).sum();
+
         self.config_counts.remove(id, &subscription.config);
         self.config_counts.add(id, &config);
 
@@ -306,16 +321,12 @@ fn check_settings(config: &SubscriptionConfig, shards: Shards) -> Result<(), Inv
     let has_key_order = config.kind == SubscriptionKind::KeyShared;
     refuse_if!(config.has_priorities() && has_key_order, InvalidSetting::PrioritiesWithKeyOrder);
     config.dead_letters.check()?;
-    let retains_dead_letters = config.dead_letters.messages_max > 0;
-    refuse_if!(
-        config.dead_letter_topic.is_some() && !retains_dead_letters,
-        InvalidSetting::TopicWithoutDeadLetters
-    );
-    refuse_if!(
-        config.dead_letter_expired && !retains_dead_letters,
-        InvalidSetting::ExpiredWithoutDeadLetters
-    );
-    config.backlog.check(retains_dead_letters)?;
+    refuse_if!(config.ttl.is_some_and(|ttl| ttl.as_millis() == 0), InvalidSetting::ZeroTtl);
+
+    let has_dead_letters = config.dead_letters.messages_max > 0 || config.dead_letter_topic.is_some();
+    refuse_if!(config.dead_letter_expired && !has_dead_letters, InvalidSetting::ExpiredWithoutDeadLetters);
+    config.backlog.check(has_dead_letters)?;
+
     config.lifetime.check(shards)?;
     config.backoff.check()
 }

@@ -15,6 +15,9 @@ pub struct BacklogLimit {
     pub bytes_max: Option<u64>,
     /// The policy that applies when the limit is reached.
     pub when_full: WhenFull,
+    /// Whether only waiting messages count and are evicted, as in RabbitMQ. Consumers then get their messages before the limit
+    /// evicts any, and the limits may be 0.
+    pub excludes_leased: bool,
 }
 
 /// The policy for a full backlog.
@@ -24,7 +27,7 @@ pub enum WhenFull {
     /// are still added.
     #[default]
     RejectPublish,
-    /// The oldest messages are dropped, even if they are leased, to make room for the newest.
+    /// The oldest messages are dropped to make room for the newest. That includes leased messages, if they count.
     DropOldest,
     /// Like `DropOldest`, but the oldest messages become dead letters.
     DeadLetterOldest,
@@ -51,6 +54,11 @@ impl BacklogLimit {
         self.bytes_max.is_some()
     }
 
+    /// Whether the size of the leased messages must be tracked too.
+    pub(crate) fn tracks_leased_bytes(&self) -> bool {
+        self.tracks_bytes() && self.excludes_leased
+    }
+
     /// The number of messages and bytes by which a backlog of this size exceeds the limit; `None` if it is within the
     /// limit.
     pub(crate) fn exceeded_by(&self, messages: u64, bytes: u64) -> Option<(u64, u64)> {
@@ -60,12 +68,14 @@ impl BacklogLimit {
     }
 
     /// Checks that the settings are consistent.
-    pub(crate) fn check(&self, retains_dead_letters: bool) -> Result<(), InvalidSetting> {
-        refuse_if!(self.messages_max == Some(0) || self.bytes_max == Some(0), InvalidSetting::ZeroBacklog);
+    pub(crate) fn check(&self, has_dead_letters: bool) -> Result<(), InvalidSetting> {
+        let is_zero = self.messages_max == Some(0) || self.bytes_max == Some(0);
+        refuse_if!(is_zero && !self.excludes_leased, InvalidSetting::ZeroBacklog);
+
         if self.when_full != WhenFull::RejectPublish && !self.is_set() {
             return Err(InvalidSetting::WhenFullWithoutLimit);
         }
-        if self.when_full == WhenFull::DeadLetterOldest && !retains_dead_letters {
+        if self.when_full == WhenFull::DeadLetterOldest && !has_dead_letters {
             return Err(InvalidSetting::WhenFullWithoutDeadLetters);
         }
         Ok(())
@@ -88,7 +98,7 @@ mod tests {
 
     #[test]
     fn zero_or_inconsistent_limit_is_refused() {
-        let limit = |messages_max, when_full| BacklogLimit { messages_max, bytes_max: None, when_full };
+        let limit = |messages_max, when_full| BacklogLimit { messages_max, when_full, ..Default::default() };
         assert!(limit(Some(0), WhenFull::RejectPublish).check(true).is_err());
         assert!(limit(None, WhenFull::DropOldest).check(true).is_err());
         assert!(limit(Some(1), WhenFull::DeadLetterOldest).check(false).is_err());

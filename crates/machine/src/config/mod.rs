@@ -10,7 +10,7 @@ use crate::op_error::{InvalidSetting, refuse_if};
 use backlog::BacklogLimit;
 use backoff::Backoff;
 use lifetime::Lifetime;
-use quorate_types::{Millis, TopicName};
+use quorate_types::{Millis, Subject, TopicName};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -62,6 +62,12 @@ pub enum Routing {
     /// Subscriptions cannot be bound to the topic, because a backfill would miss or repeat the messages that are routed
     /// by name. The topic still forwards messages to other topics.
     Name,
+    /// A hash of the subject selects one of the bindings, so equal subjects reach the same destination. A binding whose
+    /// exact filter is a number has that weight, and any other binding has the weight 1.
+    ///
+    /// A new binding takes its share of the subjects from the others, and no further subjects move. The choice depends on the
+    /// bindings at the time of the publish, so the topic cannot be replayed, and its bindings cannot compare headers.
+    Hash,
 }
 
 impl TopicConfig {
@@ -93,10 +99,15 @@ pub struct SubscriptionConfig {
     /// The topic that receives dead letters: messages that were rejected or have used up their attempts, and if so
     /// configured, messages that expired or overflowed the backlog.
     ///
-    /// A dead letter stays in the subscription if this is `None`, if the topic is not certain to store it, or if
-    /// routing it would exceed the operation's work limit. The topic is looked up by name, and a dead letter also stays
-    /// while it does not exist. The topic cannot be bound to this subscription.
+    /// Dead letters keep their subject, key and priority. The leader moves them to the topic, which is looked up by name,
+    /// in a later log entry. They stay in the subscription if the topic is missing or is not certain to store them, unless
+    /// the subscription keeps no dead letters.
     pub dead_letter_topic: Option<TopicName>,
+    /// Replaces the subject of the messages that are moved to the dead-letter topic.
+    pub dead_letter_subject: Option<Subject>,
+    /// The time to live of messages that are routed from now on, at least 1 ms. The shortest of this one, the topic's and the
+    /// message's own applies.
+    pub ttl: Option<Duration>,
     /// How many dead letters stay in the subscription, and for how long.
     pub dead_letters: DeadLetterLimits,
     /// Whether a waiting message becomes a dead letter when its time to live ends. Otherwise it is dropped and counted
@@ -122,6 +133,8 @@ impl Default for SubscriptionConfig {
             isolate_last_attempt: true,
             backoff: Backoff::default(),
             dead_letter_topic: None,
+            dead_letter_subject: None,
+            ttl: None,
             dead_letters: DeadLetterLimits::default(),
             dead_letter_expired: false,
             backlog: BacklogLimit::default(),
@@ -134,14 +147,13 @@ impl Default for SubscriptionConfig {
 
 /// How many dead letters stay in a subscription, and for how long.
 ///
-/// Reaching a size limit drops nothing. Further failed messages are redelivered after the longest backoff delay or one
-/// minute, whichever is longer. A subscription that dead-letters expired or overflowing messages retains them beyond
-/// the limit, and refuses publishes.
+/// Reaching a size limit drops nothing: the subscription keeps further dead letters too, and refuses publishes. Dead letters
+/// that are on their way to the dead-letter topic do not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterLimits {
     /// A dead letter is dropped after this time. At least 1 ms.
     pub age: Duration,
-    /// Maximum number of dead letters. With 0, failed messages are dropped. At least 1 with a dead-letter topic.
+    /// Maximum number of dead letters. With 0, failed messages are dropped unless a dead-letter topic receives them.
     pub messages_max: u64,
     /// Maximum total size, at least 1. The message that reaches the limit is retained even if it exceeds the limit.
     pub bytes_max: u64,
@@ -195,6 +207,11 @@ impl SubscriptionConfig {
     /// The deadline of a lease that is granted or extended at `now`.
     pub(crate) fn lease_deadline(&self, now: Millis) -> Option<Millis> {
         self.lease_timeout.map(|timeout| now.after(timeout))
+    }
+
+    /// The time to live of messages from a topic with this time to live.
+    pub(crate) fn ttl_with(&self, topic_ttl: Option<Duration>) -> Option<Duration> {
+        self.ttl.into_iter().chain(topic_ttl).min()
     }
 
     /// Whether messages with a higher priority are delivered first.

@@ -7,7 +7,7 @@ use super::backoff::Backoff;
 use crate::config::{SubscriptionConfig, TopicConfig};
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, OpError};
-use quorate_types::TopicName;
+use quorate_types::{Subject, TopicName};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -96,6 +96,12 @@ settings! {
     DeleteWhenUnused(bool) => lifetime.delete_when_unused,
     /// Sets [`crate::Lifetime::expires_after`]. A new value restarts the time.
     ExpiresAfter(Option<Duration>) => lifetime.expires_after,
+    /// Sets [`SubscriptionConfig::dead_letter_subject`].
+    DeadLetterSubject(Option<Subject>) => dead_letter_subject,
+    /// Sets [`SubscriptionConfig::ttl`].
+    Ttl(Option<Duration>) => ttl,
+    /// Sets [`crate::BacklogLimit::excludes_leased`].
+    BacklogExcludesLeased(bool) => backlog.excludes_leased,
 }
 
 /// How a change of settings treats messages that the new settings no longer retain.

@@ -140,7 +140,7 @@ pub(super) fn shard() -> Driver {
     for (name, config) in [("s-1", plain), ("s-2", with_dead_letters)] {
         driver.op(ShardOp::CreateSubscription {
             subscription: subscription(name),
-            config,
+            config: Box::new(config),
             create_topic: false,
             annotations: Annotations::from_iter([("owner", name)]),
         });
@@ -208,7 +208,7 @@ pub(super) fn follow_up_ops() -> Vec<(Op, Bytes)> {
     let (subscription, config) = (subscription_9.clone(), SubscriptionConfig::default());
     let create = Op::Shard(ShardOp::CreateSubscription {
         subscription,
-        config,
+        config: Box::new(config),
         create_topic: false,
         annotations: Annotations::new(),
     });

@@ -125,15 +125,16 @@ fn origins() -> [(&'static str, Option<Origin>); 3] {
             stored: Millis::new(1 << 40),
             deaths,
         },
+        key: label().key,
+        priority: 3,
     };
-    let death = Death {
-        subscription: subscription(),
-        reason: DeathReason::MaxAttempts,
+    let mut death = Death {
         attempts: 5,
         count: 2,
         at: Millis::new(1 << 41),
-        topic: topic("orders"),
+        ..Death::new(subscription(), DeathReason::MaxAttempts, topic("orders"), topic("dead"))
     };
+    death.next_address.subject = quorate_types::Subject::parse("failed").ok();
     [("own", None), ("passed_on", Some(origin(vec![]))), ("dead", Some(origin(vec![death])))]
 }
 
@@ -264,6 +265,7 @@ fn subscription_rows() -> Vec<Example> {
         run: lasting,
         reason: DeathReason::MaxAttempts,
         dead_lettered_at: Millis::new(1 << 41),
+        is_pending: true,
         bytes: 1 << 40,
     };
     let mut dead_letters = DeadLetters::default();

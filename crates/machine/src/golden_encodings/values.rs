@@ -88,6 +88,8 @@ pub(super) fn subscription_config() -> SubscriptionConfig {
         max_attempts: Some(5),
         backoff: Backoff::Exponential { first: Duration::from_millis(10), max: Duration::from_secs(60) },
         dead_letter_topic: Some(topic("dead")),
+        dead_letter_subject: Some(Subject::parse("failed").unwrap()),
+        ttl: Some(Duration::from_secs(90)),
         dead_letters: DeadLetterLimits {
             age: Duration::from_secs(86_400),
             messages_max: 1_000,
@@ -98,6 +100,7 @@ pub(super) fn subscription_config() -> SubscriptionConfig {
             messages_max: Some(1_000),
             bytes_max: Some(1 << 30),
             when_full: WhenFull::DeadLetterOldest,
+            excludes_leased: true,
         },
         priority_max: 9,
         isolate_last_attempt: true,
@@ -130,7 +133,7 @@ pub(super) fn selector() -> Selector {
         [("kind".to_owned(), Bytes::from_static(&[0, 255])), ("land".to_owned(), Bytes::from_static(b"at"))];
     Selector {
         filter: Filter::parse("orders.*.packed").unwrap(),
-        headers: Some(HeaderMatch::new(MatchRule::Any, pairs).unwrap()),
+        headers: Some(HeaderMatch::with_names(MatchRule::Any, pairs, ["tier".to_owned()]).unwrap()),
     }
 }
 
@@ -203,7 +206,7 @@ fn metadata_ops() -> Vec<ShardOp> {
         ShardOp::DeleteTopic { topic: topic("orders"), if_unused: true },
         ShardOp::CreateSubscription {
             subscription: subscription(),
-            config: subscription_config(),
+            config: Box::new(subscription_config()),
             create_topic: true,
             annotations: annotations(),
         },
@@ -277,6 +280,15 @@ fn message_ops() -> Vec<ShardOp> {
             from: 300,
             to: 70_000,
             matches: vec![Match { offset: 301, count: 2, options: options() }],
+        },
+        ShardOp::MoveDeadLetters {
+            subscription: SubscriptionId::new(5),
+            runs: vec![crate::DeadLetterRun {
+                first: 300,
+                count: 2,
+                subject: "a.b".to_owned(),
+                options: options(),
+            }],
         },
         ShardOp::Rewrite(vec![
             Rewrite::Compact(CompactedBlock {
@@ -422,7 +434,9 @@ fn nested_values() -> Vec<Example> {
     all.extend(full.map(|when| Example::variant("when_full", when)));
     all.extend(kinds.map(|kind| Example::variant("subscription_kind", kind)));
     all.extend([MatchRule::All, MatchRule::Any].map(|rule| Example::variant("match_rule", rule)));
-    all.extend([Routing::Filters, Routing::Name].map(|routing| Example::variant("routing", routing)));
+    all.extend(
+        [Routing::Filters, Routing::Name, Routing::Hash].map(|routing| Example::variant("routing", routing)),
+    );
     all.extend(
         [FilterKind::Pattern, FilterKind::Exact, FilterKind::All]
             .map(|kind| Example::variant("filter_kind", kind)),

@@ -57,7 +57,7 @@ variants! {
     "shard_op" ShardOp {
         CreateTopic ConfigureTopic DeleteTopic CreateSubscription ConfigureSubscription DeleteSubscription RenewSubscription Bind Unbind
         BindTopic UnbindTopic Publish Commit Cancel Attach Detach SetCredit MakePassive Pull Settle SetPaused Purge Seek PreviewSeek Mark DeleteMark
-        ResolveDeadLetters Backfill Rewrite CloseShard OpenShard Restore
+        ResolveDeadLetters Backfill Rewrite MoveDeadLetters CloseShard OpenShard Restore
     }
     "system_op" SystemOp {
         FormCluster RegisterNode JoinNode RemoveNode ForgetNode BeginDrain EndDrain MoveGroup GroupMoved
@@ -87,11 +87,11 @@ variants! {
     "run_place" RunLocation { Queued Dead }
     "configure_mode" ConfigureMode { KeepMessages AllowDeletion DryRun }
     "topic_setting" TopicSetting { RetentionAge RetentionBytes Ttl AlternateTopic Compacted MessageIdWindow DeleteWhenUnused }
-    "routing" Routing { Filters Name }
+    "routing" Routing { Filters Name Hash }
     "filter_kind" FilterKind { Pattern Exact All }
     "subscription_setting" SubscriptionSetting {
         LeaseTimeout MaxAttempts IsolateLastAttempt Backoff DeadLetterTopic DeadLetterExpired DeadLetterAge DeadLetterMessagesMax DeadLetterBytesMax
-        BacklogMessagesMax BacklogBytesMax WhenFull DeleteWhenUnused ExpiresAfter
+        BacklogMessagesMax BacklogBytesMax WhenFull DeleteWhenUnused ExpiresAfter DeadLetterSubject Ttl BacklogExcludesLeased
     }
     "backoff" Backoff { None Fixed Linear Exponential }
     "when_full" WhenFull { RejectPublish DropOldest DeadLetterOldest }

@@ -162,6 +162,9 @@ impl Machine {
                 .require_shard()?
                 .backfill_matches((*topic, *subscription), *version, (*from, *to), matches, ctx),
             ShardOp::Rewrite(rewrites) => self.require_shard()?.rewrite(rewrites, payloads(fragment)?, ctx),
+            ShardOp::MoveDeadLetters { subscription, runs } => {
+                self.require_shard()?.move_dead_letters(*subscription, runs, ctx)
+            }
             ShardOp::CloseShard { revision } => self.require_shard()?.close(*revision, ctx),
             ShardOp::OpenShard { revision, place } => self.require_shard()?.open(*revision, *place, ctx),
             ShardOp::Restore(restore) => self.restore(restore, fragment, ctx),
@@ -248,6 +251,7 @@ fn check_shard_origin(op: &ShardOp, origin: Option<SessionId>, sessions: &Sessio
         | ShardOp::PreviewSeek { .. }
         | ShardOp::Backfill { .. }
         | ShardOp::Rewrite(_)
+        | ShardOp::MoveDeadLetters { .. }
         | ShardOp::CloseShard { .. }
         | ShardOp::OpenShard { .. }
         | ShardOp::Restore(_) => Ok(()),

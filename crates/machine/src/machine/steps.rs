@@ -6,9 +6,8 @@
 
 use super::Machine;
 use crate::context::STEPS_PER_LEASE;
-use crate::message::options::MessageOptions;
-use crate::op::publishes::{RunView, Runs};
-use crate::op::settlement::{Settlement, Verdict};
+use crate::op::publishes::Runs;
+use crate::op::settlement::Settlement;
 use crate::op::{CommitSettle, ConsumerIdentity, ConsumerMode, Op, ShardOp};
 use crate::shard::{STEPS_PER_BINDING, STEPS_PER_ROUTE, Shard, Subscription};
 use quorate_types::{ConsumerId, TopicId};
@@ -56,18 +55,26 @@ impl Machine {
         };
         match op {
             Op::Shard(ShardOp::Settle { consumer, settlements }) => {
-                add(&|remaining| shard.steps_of_settle(*consumer, settlements, estimate, remaining));
+                add(&|_| shard.steps_of_settle(*consumer, settlements));
             }
             Op::Shard(ShardOp::Commit(commit)) => {
                 for CommitSettle { subscription, token, settlements, .. } in &commit.settles {
                     let subscription = shard.subscription_names.get(subscription);
                     let holder = subscription.and_then(|id| shard.consumer_by_token(*id, token));
                     let Some(consumer) = holder else { continue };
-                    add(&|remaining| shard.steps_of_settle(consumer, settlements, estimate, remaining));
+                    add(&|_| shard.steps_of_settle(consumer, settlements));
                 }
+            }
+            Op::Shard(ShardOp::MoveDeadLetters { subscription, runs }) => {
+                let topic = shard.dead_letter_topic(*subscription);
+
+                // Dead letters that are not neighbours in their topic are routed one by one.
+                let count = runs.iter().fold(0, |count: u64, run| count.saturating_add(run.count));
+                add(&|_| topic.map_or(0, |topic| shard.routing_steps_bound(topic, count)));
             }
             _ => {}
         }
+
         for publish in op.publishes() {
             add(&|remaining| match shard.topic_names.get(publish.topic) {
                 Some(topic) => shard.steps_of_routing(topic, publish.runs, estimate, remaining),
@@ -169,37 +176,13 @@ impl Shard {
         }
     }
 
-    /// The steps for the leases that the settlements cover, and for routing the dead letters that they cause.
-    fn steps_of_settle(
-        &self,
-        id: ConsumerId,
-        settlements: &[Settlement],
-        estimate: Estimate,
-        steps_max: u64,
-    ) -> u64 {
+    /// The steps for the leases that the settlements cover.
+    fn steps_of_settle(&self, id: ConsumerId, settlements: &[Settlement]) -> u64 {
         let Some(consumer) = self.consumers.get(&id) else { return 0 };
-        let Some(subscription) = self.subscriptions.get(&consumer.subscription) else { return 0 };
-        let (mut leases, mut dead_letters) = (0, 0);
-        for settlement in settlements {
-            let messages = settlement.last.saturating_sub(settlement.first).saturating_add(1);
-            leases += messages.min(consumer.lease_starts.len() as u64 + 1);
-            let causes_dead_letters = match settlement.verdict {
-                Verdict::Reject => true,
-                Verdict::Nack | Verdict::NackAfter { .. } => {
-                    subscription.config.is_last_attempt(settlement.attempt)
-                }
-                Verdict::Ack | Verdict::Extend | Verdict::Release => false,
-            };
-            if causes_dead_letters {
-                dead_letters += messages.min(consumer.outstanding);
-            }
-        }
-        let target = if dead_letters > 0 { self.dead_letter_topic(subscription.id) } else { None };
-        let steps_per_dead_letter = target.map_or(0, |target| {
-            let run =
-                RunView { subject: subscription.name.as_str(), count: 1, options: MessageOptions::default() };
-            self.steps_of_routing(target, Runs::Listed(&[run]), estimate, steps_max)
-        });
-        (leases * STEPS_PER_LEASE).saturating_add(dead_letters.saturating_mul(steps_per_dead_letter))
+        let leases_max = consumer.lease_starts.len() as u64 + 1;
+
+        let messages =
+            settlements.iter().map(|range| range.last.saturating_sub(range.first).saturating_add(1));
+        messages.map(|count| count.min(leases_max) * STEPS_PER_LEASE).sum()
     }
 }

@@ -74,6 +74,11 @@ impl FinishedRun {
 }
 
 impl Outcome {
+    /// The outcome of messages that a subscription gave up on, and that are not kept as dead letters.
+    pub(crate) fn dropped(reason: DeathReason) -> Self {
+        if reason == DeathReason::Expired { Self::Expired } else { Self::Dropped { reason } }
+    }
+
     /// The outcome of the messages that remain after skipping the first `skipped`.
     fn advanced_by(self, skipped: u64) -> Option<Self> {
         Some(match self {

@@ -178,14 +178,20 @@ impl MessageOptions {
         self.ttl_ms > 0 || self.deliver_at > Millis::default() || self.delay_ms > 0
     }
 
+    /// The options that a message keeps when it is dead-lettered: its key and its priority.
+    #[must_use]
+    pub fn of_dead_letter(&self) -> Self {
+        Self { key: self.key, priority: self.priority, ..Self::default() }
+    }
+
     /// The earliest delivery time of a message that was stored at log time `stored_at`.
     pub(crate) fn delivery_time(&self, stored_at: Millis) -> Millis {
         stored_at.after(Duration::from_millis(self.delay_ms)).max(self.deliver_at)
     }
 
     /// The label of a message that was stored at log time `stored_at`. The shorter of the message's own time to live
-    /// and `topic_ttl` applies.
-    pub(crate) fn label(&self, stored_at: Millis, topic_ttl: Option<Duration>) -> Label {
+    /// and `ttl_max` applies.
+    pub(crate) fn label(&self, stored_at: Millis, ttl_max: Option<Duration>) -> Label {
         let own_ttl = Some(Duration::from_millis(self.ttl_ms)).filter(|ttl| !ttl.is_zero());
 
         let due = self.delivery_time(stored_at);
@@ -194,7 +200,7 @@ impl MessageOptions {
         let has_only_delivery_time = self.delay_ms == 0 && self.deliver_at > Millis::default();
         let own_start = if has_only_delivery_time { self.deliver_at } else { due };
         let ends =
-            own_ttl.map(|ttl| own_start.after(ttl)).into_iter().chain(topic_ttl.map(|ttl| due.after(ttl)));
+            own_ttl.map(|ttl| own_start.after(ttl)).into_iter().chain(ttl_max.map(|ttl| due.after(ttl)));
         let expires = ends.min().unwrap_or_default();
         Label { key: self.key.into(), priority: self.priority, expires, ..Label::default() }
             .with_due_time(stored_at, due)

@@ -2,7 +2,7 @@
 //!
 //! A *death* records that a subscription dead-lettered a message, like RabbitMQ's `x-death` header.
 
-use quorate_types::{Millis, SubscriptionName, TopicName};
+use quorate_types::{Millis, Subject, SubscriptionName, TopicName};
 use serde::{Deserialize, Serialize};
 
 /// Where consecutive messages were first stored, before they were forwarded or dead-lettered to another topic.
@@ -34,6 +34,48 @@ pub struct Death {
     pub at: Millis,
     /// The topic from which the subscription received the message.
     pub topic: TopicName,
+    /// The address under which the message reached the subscription before the first of these deaths.
+    pub first_address: Address,
+    /// The same before the most recent death.
+    pub address: Address,
+    /// The address to which the most recent death sent the message.
+    pub next_address: Address,
+    /// Whether the message's very first death is among these.
+    pub is_first: bool,
+}
+
+/// The topic and subject with which a message was published or dead-lettered, before any forwarding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Address {
+    /// The topic, which may have been deleted since.
+    pub topic: TopicName,
+    /// `None` stands for the subject with which the message was published.
+    pub subject: Option<Subject>,
+}
+
+impl Death {
+    /// A single death of a message that was published to `topic`, and that keeps its subject in `dead_letter_topic`.
+    pub fn new(
+        subscription: SubscriptionName,
+        reason: DeathReason,
+        topic: TopicName,
+        dead_letter_topic: TopicName,
+    ) -> Self {
+        let address = Address { topic: topic.clone(), subject: None };
+
+        Self {
+            subscription,
+            reason,
+            attempts: 0,
+            count: 1,
+            at: Millis::default(),
+            topic,
+            first_address: address.clone(),
+            address,
+            next_address: Address { topic: dead_letter_topic, subject: None },
+            is_first: true,
+        }
+    }
 }
 
 impl Provenance {
@@ -45,13 +87,36 @@ impl Provenance {
         self.deaths.first()
     }
 
-    /// Adds a death, which is newer than all others.
-    pub(crate) fn add_death(&mut self, death: &Death) {
+    /// The address under which the messages are routed now.
+    pub fn address(&self) -> Address {
+        match self.death() {
+            Some(death) => death.next_address.clone(),
+            None => Address { topic: self.topic.clone(), subject: None },
+        }
+    }
+
+    /// The subject that replaces the published one, if a subscription has set it for its dead letters.
+    pub fn replaced_subject(&self) -> Option<&Subject> {
+        self.death()?.next_address.subject.as_ref()
+    }
+
+    /// Adds a death, which is newer than all others. Takes its addresses, except a new subject, from the messages' history.
+    pub(crate) fn add_death(&mut self, mut death: Death) {
+        death.is_first = self.deaths.is_empty();
+        death.address = self.address();
+        death.first_address = self.address();
+        death.next_address.subject = death.next_address.subject.or_else(|| self.replaced_subject().cloned());
+
         let is_same =
-            |other: &Death| (&other.subscription, other.reason) == (&death.subscription, death.reason);
-        let previous = self.deaths.iter().position(is_same).map(|at| self.deaths.remove(at));
-        let count = previous.map_or(0, |previous| previous.count).saturating_add(death.count);
-        self.deaths.insert(0, Death { count, ..death.clone() });
+            |other: &Death| other.subscription == death.subscription && other.reason == death.reason;
+        if let Some(index) = self.deaths.iter().position(is_same) {
+            let previous = self.deaths.remove(index);
+            death.count = death.count.saturating_add(previous.count);
+            death.first_address = previous.first_address;
+            death.is_first = previous.is_first;
+        }
+
+        self.deaths.insert(0, death);
         self.deaths.truncate(Self::DEATHS_MAX);
     }
 
@@ -98,7 +163,11 @@ mod tests {
     fn add_death(provenance: &mut Provenance, subscription: &str, reason: DeathReason) {
         let subscription = SubscriptionName::parse(subscription).unwrap();
         let (topic, at) = (provenance.topic.clone(), Millis::new(1));
-        provenance.add_death(&Death { subscription, reason, attempts: 1, count: 1, at, topic });
+        provenance.add_death(Death {
+            attempts: 1,
+            at,
+            ..Death::new(subscription, reason, topic.clone(), topic)
+        });
     }
 
     fn without_deaths() -> Provenance {

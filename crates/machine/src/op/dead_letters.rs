@@ -1,5 +1,6 @@
-//! The arguments of [`crate::ShardOp::ResolveDeadLetters`].
+//! The arguments of [`crate::ShardOp::ResolveDeadLetters`] and [`crate::ShardOp::MoveDeadLetters`].
 
+use crate::message::options::MessageOptions;
 use serde::{Deserialize, Serialize};
 
 /// Where dead letters are in a subscription.
@@ -36,4 +37,17 @@ impl DeadLetterRange {
     pub const ALL: Self = Self { first: 0, last: u64::MAX };
     /// The most ranges in one operation.
     pub const PER_OP_MAX: usize = 10_000;
+}
+
+/// Pending dead letters with consecutive numbers, and the subject and options with which they were published.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadLetterRun {
+    /// The first number.
+    pub first: u64,
+    /// Number of dead letters.
+    pub count: u64,
+    /// The subject, or a [list of subjects](quorate_types::SUBJECT_SEPARATOR).
+    pub subject: String,
+    /// Only the key and the priority apply.
+    pub options: MessageOptions,
 }

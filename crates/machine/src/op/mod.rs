@@ -25,7 +25,7 @@ pub use blocks::{
     CompactedBlock, Match, MovedBlock, MovedFragments, RetainedRun, Rewrite, RunLocation, RunRef,
 };
 pub use consumer_mode::ConsumerMode;
-pub use dead_letters::{DeadLetterAction, DeadLetterRange, DeadLetterSource};
+pub use dead_letters::{DeadLetterAction, DeadLetterRange, DeadLetterRun, DeadLetterSource};
 pub use delete_conditions::DeleteConditions;
 pub use identity::{ConsumerIdentity, ConsumerToken, ProducerInstance};
 pub use node_record::NodeRecord;
@@ -122,6 +122,9 @@ impl Op {
             }
             ShardOp::Restore(restore) => restore.heap_bytes(),
             ShardOp::Backfill { matches, .. } => size_of_val(matches.as_slice()),
+            ShardOp::MoveDeadLetters { runs, .. } => {
+                runs.iter().map(|run| size_of_val(run) + run.subject.len()).sum()
+            }
             ShardOp::Rewrite(rewrites) => rewrites.iter().map(Rewrite::heap_bytes).sum(),
             // The other operations are rare, but some contain long lists or strings, so their encoded length is used.
             _ => codec::encoded_len(self),

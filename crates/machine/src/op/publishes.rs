@@ -8,7 +8,7 @@
 //! ```text
 //! publish = [topic length u8][flags u8][fragment length u32][largest message u32][length of runs u32][topic][runs]
 //!           [unmatched u32, only with flag 4]
-//! run     = [subject length u8][count u32][subject][options]
+//! run     = [subject length u16][count u32][subject][options]
 //! ```
 //! Lengths are in bytes, and all numbers are little-endian. [`MessageOptions`] defines the encoding of the options.
 //! Flag 1 is `create_topic` and flag 2 is `mandatory`.
@@ -24,7 +24,7 @@ use std::fmt;
 use thiserror::Error;
 
 const PUBLISH_HEADER_BYTES: usize = 14;
-const RUN_HEADER_BYTES: usize = 5;
+const RUN_HEADER_BYTES: usize = 6;
 /// Enough for most publishes with one run, so that encoding one does not grow the buffer several times.
 const PUBLISH_BYTES_TYPICAL: usize = 128;
 const CREATE_TOPIC: u8 = 1;
@@ -75,14 +75,14 @@ pub struct PublishView<'a> {
     /// directly or through forwarding.
     pub mandatory: bool,
     /// In a mandatory publish, the number of the first message whose headers match none of the bindings that its subject
-    /// matches. `apply` does not read messages, so the leader sets this ([`crate::Shard::first_unmatched_message`]).
+    /// matches. `apply` does not read messages, so the leader sets this ([`crate::Shard::unmatched_messages`]).
     pub unmatched: Option<u32>,
 }
 
 /// Consecutive messages with the same subject and options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunView<'a> {
-    /// The subject (routing key) of the messages.
+    /// The subject (routing key) of the messages, or a [list of subjects](quorate_types::SUBJECT_SEPARATOR).
     pub subject: &'a str,
     /// Number of messages.
     pub count: u32,
@@ -156,18 +156,17 @@ impl Publishes {
 impl PublishesBuilder {
     /// Appends a publish. Its topic name and its subjects must be valid.
     pub fn push(&mut self, publish: &PublishView<'_>) {
-        // The length of a valid name or subject fits in one byte, and a publish is far smaller than 4 GiB.
-        let length_byte = |text: &str| {
-            debug_assert!(text.len() <= usize::from(u8::MAX), "name or subject is too long: {text}");
-            u8::try_from(text.len()).unwrap_or(u8::MAX)
-        };
+        // A publish is far smaller than 4 GiB.
+        debug_assert!(publish.topic.len() <= usize::from(u8::MAX), "the name is too long: {}", publish.topic);
+        debug_assert!(publish.runs.into_iter().all(|run| run.subject.len() <= usize::from(u16::MAX)));
+
         let create = if publish.create_topic { CREATE_TOPIC } else { 0 };
         let mandatory = if publish.mandatory { MANDATORY } else { 0 };
         let has_unmatched = if publish.unmatched.is_some() { HAS_UNMATCHED } else { 0 };
 
         let bytes = &mut self.bytes;
         bytes.reserve(PUBLISH_BYTES_TYPICAL);
-        bytes.put_u8(length_byte(publish.topic));
+        bytes.put_u8(u8::try_from(publish.topic.len()).unwrap_or(u8::MAX));
         bytes.put_u8(create | mandatory | has_unmatched);
         bytes.put_u32_le(publish.fragment_bytes);
         bytes.put_u32_le(publish.message_bytes_max);
@@ -176,7 +175,7 @@ impl PublishesBuilder {
         bytes.put_slice(publish.topic.as_bytes());
         let begin = bytes.len();
         for run in publish.runs {
-            bytes.put_u8(length_byte(run.subject));
+            bytes.put_u16_le(u16::try_from(run.subject.len()).unwrap_or(u16::MAX));
             bytes.put_u32_le(run.count);
             bytes.put_slice(run.subject.as_bytes());
             run.options.append(bytes);
@@ -219,8 +218,8 @@ fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
 
 /// Decodes the next run into its subject, count and options, and advances `rest` past it.
 fn next_run<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], u32, MessageOptions)> {
-    let ([subject, count @ ..], tail) = rest.split_first_chunk::<RUN_HEADER_BYTES>()?;
-    let (subject, mut tail) = tail.split_at_checked(usize::from(*subject))?;
+    let ([low, high, count @ ..], tail) = rest.split_first_chunk::<RUN_HEADER_BYTES>()?;
+    let (subject, mut tail) = tail.split_at_checked(u16::from_le_bytes([*low, *high]).into())?;
     let options = MessageOptions::decode(&mut tail)?;
     *rest = tail;
     Some((subject, u32::from_le_bytes(*count), options))
@@ -360,7 +359,7 @@ mod tests {
 
     #[test]
     fn non_utf8_subject_is_refused_in_any_run() {
-        let (text, not_utf8) = ([1, 2, 0, 0, 0, b's', 0], [1, 2, 0, 0, 0, 0xFF, 0]);
+        let (text, not_utf8) = ([1, 0, 2, 0, 0, 0, b's', 0], [1, 0, 2, 0, 0, 0, 0xFF, 0]);
         assert_eq!(Publishes::try_from(encoded(&text)).map(|publishes| publishes.messages()), Ok(2));
         for runs in [[not_utf8, text], [text, not_utf8], [not_utf8, not_utf8]] {
             assert_eq!(Publishes::try_from(encoded(&runs.concat())), Err(MalformedPublishes));

@@ -6,8 +6,8 @@
 use super::publishes::Publishes;
 use super::settlement::{LeaseRange, Settlement};
 use super::{
-    Commit, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange, DeadLetterSource,
-    DeleteConditions, Match, Op, Rewrite, SeekTo, Start,
+    Commit, ConsumerIdentity, ConsumerMode, DeadLetterAction, DeadLetterRange, DeadLetterRun,
+    DeadLetterSource, DeleteConditions, Match, Op, Rewrite, SeekTo, Start,
 };
 use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::settings::{ConfigureMode, SubscriptionSetting, TopicSetting};
@@ -62,7 +62,7 @@ pub enum ShardOp {
         /// The name of the subscription.
         subscription: SubscriptionName,
         /// The settings of the subscription.
-        config: SubscriptionConfig,
+        config: Box<SubscriptionConfig>,
         /// The annotations of a new subscription. An existing one keeps its own, and they need not be equal.
         annotations: Annotations,
         /// Whether to create the dead-letter topic if it does not exist (the gateway's `auto_create_topics` setting).
@@ -309,6 +309,14 @@ pub enum ShardOp {
     /// deleted. The entry's block contains the copies, in the same order. A block that has changed since it was read is
     /// left as it is.
     Rewrite(Vec<Rewrite>),
+    /// Moves a subscription's oldest pending dead letters ([`crate::PendingDeadLetters`]) to its dead-letter topic. Dead
+    /// letters that are no longer pending are ignored.
+    MoveDeadLetters {
+        /// The subscription that gave up on the messages.
+        subscription: SubscriptionId,
+        /// The dead letters, in ascending order.
+        runs: Vec<DeadLetterRun>,
+    },
 
     // The shard as a whole.
     /// Closes an empty shard before its namespace is deleted. A closed shard accepts no new topics or subscriptions.

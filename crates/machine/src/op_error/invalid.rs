@@ -52,9 +52,9 @@ pub enum Invalid {
     #[error("invalid settings for subscription {subscription}: {problem}")]
     Setting { subscription: SubscriptionName, problem: InvalidSetting },
     #[error(
-        "subscription {subscription} cannot be bound to its dead-letter topic {topic}, because it would receive its own dead letters: bind another subscription, or choose another dead-letter topic"
+        "topic {0} routes by hash, so it cannot be replayed and its bindings cannot compare headers: bind from the latest message, without headers"
     )]
-    OwnDeadLetters { subscription: SubscriptionName, topic: TopicName },
+    ReplayWithHashRouting(TopicName),
     #[error(
         "no subscription can be bound to topic {0}, because it routes by name: publish with the name of the subscription as the subject, or forward the messages to another topic"
     )]
@@ -186,10 +186,8 @@ pub enum InvalidSetting {
     BackoffCapTooLow { cap_ms: u64, first_ms: u64 },
     #[error("the backoff goes up to {cap_ms} ms, and the limit is {max_ms} ms (7 days); choose a lower cap")]
     BackoffTooLong { cap_ms: u64, max_ms: u64 },
-    #[error(
-        "a subscription with a dead-letter topic must keep what that topic cannot store; allow at least 1 dead letter"
-    )]
-    TopicWithoutDeadLetters,
+    #[error("the time to live is less than 1 ms; choose a longer one, or none")]
+    ZeroTtl,
     #[error("the subscription would expire after less than 1 ms; choose a longer time, or none")]
     ZeroExpiry,
     #[error(

@@ -38,7 +38,7 @@ pub(crate) fn decode(id: SubscriptionId, bytes: &[u8]) -> Result<Subscription, D
     let (MessageCounters { routed, redelivered, .. }, next_dead_letter) =
         (row.counters, row.dead_letters.next_number);
     check_counters(&[row.next_position, row.last_rewind_position, row.backlog_bytes, next_dead_letter])?;
-    check_counters(&[row.attach_count, routed, redelivered])?;
+    check_counters(&[row.attach_count, row.leased_bytes, routed, redelivered])?;
     Ok(Subscription { id, ready: PagedMap::new(id.get()), delayed: PagedMap::new(id.get()), ..row })
 }
 
@@ -217,6 +217,7 @@ mod tests {
             run,
             reason: DeathReason::MaxAttempts,
             dead_lettered_at: Millis::new(1 << 42),
+            is_pending: true,
             bytes: 1 << 40,
         };
         let mut dead_letters = DeadLetters::default();

@@ -148,14 +148,13 @@ mod tests {
         let none: Option<u8> = None;
         assert!(decode(&encode_row(&("a\n", FilterKind::Pattern, none, 0u64, none))).is_err());
         assert!(decode(&encode_row(&("a.*", FilterKind::Pattern, none, 0u64, none))).is_ok());
-        let pairs = |count: usize| vec![("k", vec![1u8]); count];
-        assert!(
-            decode(&encode_row(&(Filter::match_all(), Some((MatchRule::All, pairs(0))), 0u64, none)))
-                .is_err()
-        );
-        assert!(
-            decode(&encode_row(&(Filter::match_all(), Some((MatchRule::All, pairs(1))), 0u64, none))).is_ok()
-        );
+
+        let with_header = |name: &str| {
+            let condition = (MatchRule::All, vec![(name, vec![1u8])], Vec::<String>::new());
+            decode(&encode_row(&(Filter::match_all(), Some(condition), 0u64, none)))
+        };
+        assert!(with_header("").is_err());
+        assert!(with_header("k").is_ok());
     }
 
     #[test]

@@ -185,6 +185,13 @@ impl Shard {
         if bytes != recorded {
             report(&format!("{bytes} bytes are unsettled, but the subscription records {recorded}"));
         }
+
+        let leased = subscription.leased_runs().filter(|_| subscription.config.backlog.tracks_leased_bytes());
+        let bytes: u64 = leased.map(|run| run.bytes_in(&self.topics)).sum();
+        let recorded = subscription.leased_bytes;
+        if bytes != recorded {
+            report(&format!("{bytes} bytes are leased, but the subscription records {recorded}"));
+        }
     }
 
     fn check_topic(&self, topic: &Topic, report: &mut impl FnMut(&str)) {
@@ -249,6 +256,11 @@ impl Shard {
                 "the pending scans do not match the backfill of subscription {id} from topic {topic}"
             ));
         }
+        let with_pending = self.subscriptions.values().filter(|s| s.dead_letters.has_pending());
+        if !with_pending.map(|s| &s.id).eq(&self.with_pending_dead_letters) {
+            report("the index of pending dead letters does not match the subscriptions");
+        }
+
         let mut counts = ConfigCounts::default();
         self.live_subscriptions().for_each(|subscription| counts.add(subscription.id, &subscription.config));
         if counts != self.config_counts {

@@ -70,6 +70,7 @@ pub(crate) use subscription::Subscription;
 pub(crate) use subscription::backlog::byte_share;
 pub use subscription::dead_letter_store::DeadLettersView;
 pub(crate) use subscription::dead_letter_store::{DeadLetters, DeadRun};
+pub use subscription::dead_lettering::{PendingDeadLetters, PendingRun};
 pub(crate) use subscription::finish::RemovedRun;
 pub(crate) use subscription::mark::Mark;
 pub(crate) use subscription::queue::LeasePart;
@@ -124,6 +125,8 @@ pub struct Shard {
     pub(crate) subscriptions_with_delays: BTreeSet<SubscriptionId>,
     /// Subscriptions whose dead letters were at their limit at the end of the last entry. Derived.
     at_dead_letter_limit: BTreeSet<SubscriptionId>,
+    /// Subscriptions that had pending dead letters at the end of the last entry. Derived.
+    with_pending_dead_letters: BTreeSet<SubscriptionId>,
     /// Ended sessions whose consumers have not all been removed yet, because their leases are still being requeued.
     /// Derived.
     ending_sessions: BTreeSet<SessionId>,
@@ -241,19 +244,22 @@ impl Shard {
     pub(crate) fn finish_entry(&mut self, has_block: bool, ctx: &mut Context) {
         self.delete_due_subscriptions(ctx);
 
-        // Routing dead letters takes steps. Start with the full limit, whatever the last operation has used.
-        ctx.begin_operation();
-        let mut changed = BTreeSet::new();
-        // A message that expires or is evicted may be dead-lettered to a topic, which adds that topic's subscriptions
-        // to the set.
-        while let Some(id) = ctx.changed_subscriptions.pop_first() {
+        let changed = std::mem::take(&mut ctx.changed_subscriptions);
+        for id in changed {
             self.revoke_out_of_order_leases(id, ctx);
             self.expire_messages(id, ctx);
-            let is_repeat = !changed.insert(id);
-            self.enforce_backlog_limit(id, is_repeat, ctx);
-        }
-        for id in changed {
+
+            // If only waiting messages count towards the limit, the consumers get theirs first.
+            if self
+                .subscriptions
+                .get(&id)
+                .is_some_and(|s| s.config.backlog.excludes_leased && s.excess().is_some())
+            {
+                self.grant(id, ctx);
+            }
+            self.enforce_backlog_limit(id, ctx);
             self.grant(id, ctx);
+
             debug_assert!(self.subscriptions.get(&id).is_none_or(|s| s.counters.is_conserved()));
             self.schedule_subscription(id);
             if let Some(subscription) = self.subscriptions.get_mut(&id) {

@@ -72,7 +72,7 @@ impl Shard {
             TimerTask::ExpireKeys(id) => self.expire_keys(id, ctx),
             TimerTask::Evict(id) => {
                 ctx.spend();
-                self.enforce_backlog_limit(id, false, ctx);
+                self.enforce_backlog_limit(id, ctx);
             }
         }
     }
@@ -86,9 +86,7 @@ impl Shard {
             TimerTask::RequeueSessionLeases(session) => {
                 IMMEDIATELY.filter(|_| self.ending_sessions.contains(&session))
             }
-            TimerTask::Purge(id) => {
-                subscription(id).filter(|s| s.deleting || s.purge_below > 0).and(IMMEDIATELY)
-            }
+            TimerTask::Purge(id) => subscription(id).filter(|s| s.needs_purge()).and(IMMEDIATELY),
             TimerTask::Timeouts(id) => {
                 subscription(id).filter(|s| !s.deleting).and_then(Subscription::next_timeout)
             }
@@ -129,6 +127,9 @@ impl Shard {
 
         let is_full = self.subscriptions.get(&id).is_some_and(|s| !s.deleting && s.dead_letters_are_full());
         set_member(&mut self.at_dead_letter_limit, id, is_full);
+
+        let has_pending = self.subscriptions.get(&id).is_some_and(|s| s.dead_letters.has_pending());
+        set_member(&mut self.with_pending_dead_letters, id, has_pending);
     }
 
     pub(super) fn schedule_topic(&mut self, id: TopicId) {
@@ -178,6 +179,8 @@ impl Shard {
                 self.purge_lease_or_delayed(id, position, purge_end - position, ctx)
             } else if let Some(position) = leased {
                 self.purge_lease_or_delayed(id, position, u64::MAX, ctx)
+            } else if subscription.deleting && subscription.dead_letters.has_pending() {
+                false
             } else if subscription.deleting
                 && let Some((number, dead_run)) = subscription.dead_letters.next_in(0, u64::MAX)
             {

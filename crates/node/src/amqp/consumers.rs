@@ -97,7 +97,7 @@ impl Consumers {
         self.running_gets += 1;
 
         wait_for(events, async move {
-            let result = virtual_host.get(&queue, &mut getter).await;
+            let result = virtual_host.get(&queue, &mut getter).await.map(Box::new);
             OpenEvent::Pulled { channel, getter, result }
         });
     }
@@ -140,7 +140,7 @@ impl Consumers {
         attachment: Attachment,
         events: &Events,
     ) -> AttachedConsumer {
-        let names = attachment.names;
+        let names = *attachment.names.clone();
         self.slots.insert(names.id, Slot::new(channel, attachment, Mode::Active, events));
         names
     }
@@ -219,10 +219,9 @@ impl Consumers {
 
     /// Closes each channel that consumes from a queue which its user may no longer read.
     pub(super) fn check_permissions(&self, protocol: &mut Connection) {
-        for slot in self.slots.values().filter(|slot| slot.is_consuming() && !slot.attachment.is_for_replies)
-        {
-            if let Err(exception) =
-                self.virtual_host.check_may_consume(&slot.attachment.consumer.details().subscription)
+        for slot in self.slots.values().filter(|slot| slot.is_consuming()) {
+            if let Some(queue) = &slot.attachment.checked_queue
+                && let Err(exception) = self.virtual_host.check_may_consume(queue)
             {
                 protocol.close_channel(slot.channel, exception);
             }

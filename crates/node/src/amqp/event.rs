@@ -3,10 +3,12 @@
 use super::virtual_host::VirtualHost;
 use crate::auth::Caller;
 use crate::data::consumer::Consumer;
-use futures::future::BoxFuture;
+use futures::FutureExt;
+use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::stream::FuturesUnordered;
 use quorate_amqp::{AttachedConsumer, Exception, Pulled, Reply};
-use quorate_types::{ConsumerId, Refusal};
+use quorate_types::{ConsumerId, Refusal, SubscriptionName};
+use quorate_wire::Socket;
 use std::sync::Arc;
 
 /// The futures of one connection. A future is polled only after it was woken, so idle consumers cost no time.
@@ -16,7 +18,11 @@ pub(super) type Events = FuturesUnordered<BoxFuture<'static, Event>>;
 pub(super) enum Event {
     /// The caller, or `None` if the credentials are wrong.
     LoggedIn(Result<Option<Caller>, Refusal>),
+    /// The same for the new token of an open connection.
+    TokenChecked(Result<Option<Caller>, Refusal>),
     Opened(Result<Arc<VirtualHost>, Exception>),
+    /// Another node has taken over the connection, and waits for its bytes on this socket.
+    HandedOver(Socket),
     /// The consumers are detached, and the exclusive queues are deleted.
     Released,
     Open(OpenEvent),
@@ -31,14 +37,14 @@ pub(super) enum OpenEvent {
     /// The call of a `basic.cancel` has made its consumer passive.
     Cancelled { channel: u16, consumer: ConsumerId },
     /// The call of a `basic.get` has ended, and returns the passive consumer that it has borrowed or attached.
-    Pulled { channel: u16, getter: Option<Attachment>, result: Result<Pulled, Exception> },
+    Pulled { channel: u16, getter: Option<Attachment>, result: Result<Box<Pulled>, Exception> },
     /// A consumer has messages, or was closed.
     ConsumerReady { consumer: ConsumerId, result: Result<(), Refusal> },
     /// The messages of a consumer have waited long enough for room on their channel.
     HoldEnded(ConsumerId),
     /// The local replica has applied the new credit of a consumer.
     CreditChanged { consumer: ConsumerId, result: Result<(), Refusal> },
-    /// A consumer was removed, or now waits for something else.
+    /// A [`Wait`] was dropped.
     WaitAbandoned,
     /// Users or roles have changed.
     AccessChanged,
@@ -51,14 +57,32 @@ pub(super) enum OpenEvent {
 /// An attached consumer.
 pub(super) struct Attachment {
     pub(super) consumer: Box<Consumer>,
-    pub(super) names: AttachedConsumer,
+    pub(super) names: Box<AttachedConsumer>,
     /// The credit with which the consumer was attached.
     pub(super) credit: u32,
-    /// Whether the consumer receives its channel's direct replies, for which it needs no permission.
-    pub(super) is_for_replies: bool,
+    /// The queue or stream that the user must be allowed to read. Direct replies need no permission.
+    pub(super) checked_queue: Option<SubscriptionName>,
 }
 
 /// Adds a future to the events of an open connection.
 pub(super) fn wait_for(events: &Events, event: impl Future<Output = OpenEvent> + Send + 'static) {
     events.push(Box::pin(async move { Event::Open(event.await) }));
+}
+
+/// A future among the events of a connection, which is abandoned when this value is dropped.
+pub(super) struct Wait(AbortHandle);
+
+impl Wait {
+    pub(super) fn new(events: &Events, event: impl Future<Output = OpenEvent> + Send + 'static) -> Self {
+        let (event, handle) = abortable(event);
+        wait_for(events, event.map(|result| result.unwrap_or(OpenEvent::WaitAbandoned)));
+
+        Self(handle)
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
 }

@@ -1,7 +1,8 @@
 //! Serves AMQP 0-9-1.
 //!
 //! [`quorate_amqp::Connection`] makes all decisions of the protocol. This folder gives it a socket and a clock (`task`),
-//! and performs its requests on the shard of its virtual host (`open_connection`, `virtual_host` and `consumers`).
+//! and performs its requests on the shard of its virtual host (`open_connection`, `virtual_host` and `consumers`). A node
+//! without a replica of that shard passes the connection on (`relay`).
 //!
 //! A connection belongs to the node session in which it was opened. The forwarder sends its operations again after a
 //! change of leader, so the client notices only a pause. If the session ends, or the outcome of an operation stays
@@ -12,6 +13,7 @@ mod consumers;
 mod event;
 mod lines;
 mod open_connection;
+mod relay;
 mod server;
 mod slot;
 mod socket;

@@ -1,8 +1,9 @@
 //! The state of an open connection on the node: its operations in flight, its calls and its consumers.
 
 use super::consumers::Consumers;
-use super::event::{Events, OpenEvent, wait_for};
+use super::event::{Events, OpenEvent, Wait, wait_for};
 use super::virtual_host::{VirtualHost, session_ended, unavailable};
+use crate::auth::Caller;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -24,6 +25,8 @@ pub(super) struct OpenConnection {
     submitting: Option<BoxFuture<'static, Result<PendingAnswer, Exception>>>,
     /// In the order of submission.
     answers: VecDeque<PendingAnswer>,
+    /// Ends when the permissions must be checked again.
+    access_change: Wait,
 }
 
 impl OpenConnection {
@@ -31,14 +34,25 @@ impl OpenConnection {
         wait_for(events, virtual_host.draining().map(|()| OpenEvent::Draining));
         wait_for(events, virtual_host.node_session_ended().map(|()| OpenEvent::NodeSessionEnded));
         // Users or roles may have changed since the login.
-        wait_for(events, async { OpenEvent::AccessChanged });
+        let access_change = Wait::new(events, async { OpenEvent::AccessChanged });
 
         Self {
             consumers: Consumers::new(Arc::clone(&virtual_host)),
             virtual_host,
             submitting: None,
             answers: VecDeque::new(),
+            access_change,
         }
+    }
+
+    pub(super) fn caller(&self) -> Caller {
+        self.virtual_host.caller()
+    }
+
+    /// Continues with the permissions and the expiry of a new token.
+    pub(super) fn replace_caller(&mut self, caller: Caller, protocol: &mut Connection, events: &Events) {
+        self.virtual_host.replace_caller(caller);
+        self.check_access(protocol, events);
     }
 
     pub(super) fn is_submitting(&self) -> bool {
@@ -133,6 +147,9 @@ impl OpenConnection {
             Call::DeclareQueue(declaration) => {
                 async move { host.declare_queue(&declaration).await.map(Reply::Queue) }.boxed()
             }
+            Call::DeclareStream(declaration) => {
+                async move { host.declare_stream(&declaration).await.map(Reply::Queue) }.boxed()
+            }
             Call::InspectQueue(queue) => {
                 async move { host.inspect_queue(&queue).await.map(Reply::Queue) }.boxed()
             }
@@ -193,7 +210,7 @@ impl OpenConnection {
             }
             OpenEvent::Pulled { channel, getter, result } => {
                 self.consumers.finish_get(channel, getter, events);
-                protocol.replied(channel, result.map(Reply::Pulled));
+                protocol.replied(channel, result.map(|pulled| Reply::Pulled(*pulled)));
             }
             OpenEvent::ConsumerReady { consumer, result: Ok(()) } => self.consumers.record_ready(consumer),
             OpenEvent::ConsumerReady { consumer, result: Err(refusal) } => {
@@ -228,13 +245,15 @@ impl OpenConnection {
         }
     }
 
-    fn check_access(&self, protocol: &mut Connection, events: &Events) {
-        // Wait first, so that no change falls between the check and the wait.
-        wait_for(events, self.virtual_host.access_changed().map(|()| OpenEvent::AccessChanged));
+    fn check_access(&mut self, protocol: &mut Connection, events: &Events) {
+        // Created before the check, so that no change falls between the check and the wait.
+        let changed = self.virtual_host.access_changed();
 
+        // There must be no further wait in this case: with an expired token it would end at once, again and again.
         if self.virtual_host.check_access().is_err() {
             return protocol.abort(closed_because("the user may no longer access the virtual host"));
         }
+        self.access_change = Wait::new(events, changed.map(|()| OpenEvent::AccessChanged));
 
         protocol.permissions_changed();
         self.consumers.check_permissions(protocol);

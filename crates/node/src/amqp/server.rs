@@ -1,19 +1,22 @@
 //! The AMQP port, and what its connections share.
 
+use super::relay;
 use super::task::ConnectionTask;
 use crate::auth::{AccessControl, Caller, Login, WebCredentials};
 use crate::config::Config;
 use crate::data::gateway::{Gateway, PUBLISH_BYTES_MAX};
 use crate::net::{Admission, Port};
-use quorate_amqp::{Credentials, Settings};
+use quorate_amqp::{Credentials, Secret, Settings};
 use quorate_types::{Entropy, Limits, Reason, Refusal};
-use quorate_wire::{Connection, ConnectionInfo};
+use quorate_wire::{Connect, Connection, ConnectionInfo};
 use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
 
 /// The AMQP server of a node.
 pub(crate) struct AmqpServer {
     pub(super) settings: Arc<Settings>,
+    /// Opens the connections to other nodes.
+    pub(super) net: Arc<dyn Connect>,
     /// `None` if clients need not authenticate.
     access: Option<AccessControl>,
     /// Set when the node belongs to a cluster.
@@ -26,6 +29,7 @@ impl AmqpServer {
         config: &Config,
         access: Option<AccessControl>,
         entropy: Arc<dyn Entropy>,
+        net: Arc<dyn Connect>,
     ) -> Arc<Self> {
         let settings = Settings {
             product: config.amqp.product.clone(),
@@ -37,7 +41,7 @@ impl AmqpServer {
             entropy,
         };
 
-        Arc::new(Self { settings: Arc::new(settings), access, gateway: OnceLock::new() })
+        Arc::new(Self { settings: Arc::new(settings), net, access, gateway: OnceLock::new() })
     }
 
     /// Starts to serve clients.
@@ -58,6 +62,30 @@ impl AmqpServer {
         port.serve(stop, handler).await;
     }
 
+    /// Serves one connection that another node relays.
+    pub(crate) async fn serve_relayed(
+        self: Arc<Self>,
+        mut connection: Connection,
+        admission: Arc<Admission>,
+    ) {
+        let handover = match relay::read_handover(&mut connection).await {
+            Ok(handover) => handover,
+            Err(error) => return tracing::debug!(%error, "could not take over an AMQP connection"),
+        };
+        admission.note_request();
+
+        let caller = self
+            .access
+            .as_ref()
+            .map_or(Caller::Unrestricted, |access| access.caller_from_header(&handover.caller));
+        let client_address = handover.client_address.parse().unwrap_or(connection.info().remote);
+
+        let connection = Connection::new(connection, client_address);
+        let mut task = ConnectionTask::new(self, connection, Arc::clone(&admission));
+        task.take_over(caller, handover);
+        admission.run_in_turns(Box::pin(task.run())).await;
+    }
+
     /// # Errors
     /// `NOT_READY` until the node belongs to a cluster.
     pub(super) fn gateway(&self) -> Result<&Gateway, Refusal> {
@@ -75,15 +103,30 @@ impl AmqpServer {
         credentials: &Credentials,
         connection: &ConnectionInfo,
     ) -> Result<Option<Caller>, Refusal> {
-        let Credentials { user, password } = credentials;
-        let login =
-            Login::new(self.access.as_ref(), WebCredentials::Password { user, password }, connection).await;
+        let (presented, claimed_user) = match credentials {
+            Credentials::Password { password: Secret(token), .. } if is_token(token) => {
+                (WebCredentials::Token(token), None)
+            }
+            Credentials::Password { user, password: Secret(password) } => {
+                (WebCredentials::Password { user, password }, Some(user))
+            }
+            Credentials::Certificate => (WebCredentials::Connection, None),
+        };
+        let login = Login::new(self.access.as_ref(), presented, connection).await;
 
         match login.and_then(|login| login.caller_at(connection.remote)) {
             // A name with a colon is split into another user and the start of a password.
-            Ok(caller) => Ok(caller.user().is_none_or(|name| name == user).then_some(caller)),
+            Ok(caller) if caller.user().zip(claimed_user).is_some_and(|(name, claimed)| name != claimed) => {
+                Ok(None)
+            }
+            Ok(caller) => Ok(Some(caller)),
             Err(refusal) if refusal.is_retryable() => Err(refusal),
             Err(_) => Ok(None),
         }
     }
+}
+
+/// Whether a password has the form of a JWT: three parts, of which the first is a JSON object in Base64.
+fn is_token(password: &str) -> bool {
+    password.starts_with("eyJ") && password.split('.').count() == 3
 }

@@ -1,11 +1,10 @@
 //! One attached consumer of an AMQP connection, and what it does in its turn.
 
-use super::event::{Attachment, Events, OpenEvent, wait_for};
+use super::event::{Attachment, Events, OpenEvent, Wait, wait_for};
 use super::lines::Lines;
 use super::virtual_host::deliveries_of;
 use crate::data::consumer::ReadLimits;
 use futures::FutureExt;
-use futures::future::{AbortHandle, abortable};
 use quorate_amqp::Connection;
 use quorate_types::{ConsumerId, Refusal};
 use std::time::Duration;
@@ -46,15 +45,6 @@ pub(super) enum Mode {
     Stopping,
     /// They are released. The shard granted them before the consumer became passive.
     Passive,
-}
-
-/// Ends a wait when it is dropped.
-struct Wait(AbortHandle);
-
-impl Drop for Wait {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 /// The surroundings of a consumer's turn.
@@ -176,10 +166,7 @@ impl Slot {
 
     /// Replaces the consumer's current wait.
     fn wait(&mut self, events: &Events, event: impl Future<Output = OpenEvent> + Send + 'static) {
-        let (event, handle) = abortable(event);
-        self.wait = Some(Wait(handle));
-
-        wait_for(events, event.map(|result| result.unwrap_or(OpenEvent::WaitAbandoned)));
+        self.wait = Some(Wait::new(events, event));
     }
 
     fn id(&self) -> ConsumerId {

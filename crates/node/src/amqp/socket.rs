@@ -136,6 +136,14 @@ impl Socket {
         timeout(LINGER_TIMEOUT, linger).await.ok();
     }
 
+    /// Writes the remaining output, and returns the connection.
+    pub(super) async fn into_connection(mut self) -> Connection {
+        while !self.output.is_empty() {
+            poll_fn(|context| self.poll_write(context)).await;
+        }
+        self.io
+    }
+
     fn remove_output(&mut self, mut bytes: usize) {
         self.output_bytes -= bytes;
 

@@ -3,12 +3,14 @@
 use super::AmqpServer;
 use super::event::{Event, Events};
 use super::open_connection::OpenConnection;
+use super::relay;
 use super::socket::{READ_BYTES_MAX, Socket};
 use super::virtual_host::{Client, VirtualHost, unavailable};
 use crate::auth::Caller;
 use crate::net::{Admission, Charge};
 use futures::StreamExt;
-use quorate_amqp::{Connection, Credentials, Request};
+use quorate_amqp::{Connection, Credentials, Request, Secret};
+use quorate_wire::peer::AmqpHandover;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,7 +26,7 @@ const DELIVERY_BYTES_MAX: usize = 256 << 10;
 
 /// When this many bytes wait for the socket, no input is read and no request is started. Deliveries alone never reach it, so
 /// the acks and heartbeats of a slow consumer are still read.
-const OUTPUT_BYTES_MAX: usize = 4 << 20;
+const OUTPUT_BYTES_MAX: usize = 20 << 20;
 
 /// A connection is dropped if its output stays above [`OUTPUT_BYTES_MAX`] and the client reads nothing for this long, as in
 /// RabbitMQ.
@@ -44,6 +46,10 @@ pub(super) struct ConnectionTask {
     caller: Option<Caller>,
     /// Set while a virtual host is open.
     open: Option<OpenConnection>,
+    /// Whether another node relays this connection to this one.
+    is_taken_over: bool,
+    /// The connection to the node that has taken over from this one.
+    relay_target: Option<quorate_wire::Socket>,
     /// Counts the buffers against the port's memory limit, from the login on.
     memory: Charge,
     started_at: Instant,
@@ -60,8 +66,13 @@ impl ConnectionTask {
     ) -> Self {
         let now = Instant::now();
 
+        let mut protocol = Connection::new(Arc::clone(&server.settings));
+        if io.info().certified.is_some() {
+            protocol.offer_certificate_login();
+        }
+
         Self {
-            protocol: Connection::new(Arc::clone(&server.settings)),
+            protocol,
             memory: admission.charge(0),
             server,
             admission,
@@ -69,15 +80,28 @@ impl ConnectionTask {
             events: Events::new(),
             caller: None,
             open: None,
+            is_taken_over: false,
+            relay_target: None,
             started_at: now,
             output_moved_at: now,
             timer: Box::pin(sleep_until(now)),
         }
     }
 
+    /// Continues the handshake of another node, which has checked the login.
+    pub(super) fn take_over(&mut self, caller: Caller, handover: AmqpHandover) {
+        self.is_taken_over = true;
+        self.protocol.take_over(handover);
+        self.establish(caller);
+    }
+
     pub(super) async fn run(mut self) {
         while !self.protocol.is_closed() {
             poll_fn(|context| self.poll_round(context)).await;
+
+            if let Some(target) = self.relay_target.take() {
+                return Box::pin(self.relay(target)).await;
+            }
 
             if self.output_moved_at.elapsed() >= SEND_TIMEOUT {
                 return tracing::debug!(remote = %self.socket.info().remote, "closed an AMQP connection that reads nothing");
@@ -94,6 +118,14 @@ impl ConnectionTask {
         self.open = None;
         self.socket.queue(self.protocol.take_output());
         self.socket.close().await;
+    }
+
+    async fn relay(mut self, target: quorate_wire::Socket) {
+        let Ok(gateway) = self.server.gateway() else { return };
+        let early_input = self.protocol.take_early_input();
+
+        let client = self.socket.into_connection().await;
+        relay::copy_bytes(client, &early_input, target, gateway.draining()).await;
     }
 
     /// Polls each source of work once, so that none can starve another. Ready if the next round may find more work.
@@ -228,6 +260,7 @@ impl ConnectionTask {
                 self.open_virtual_host(virtual_host, connection_name.as_deref())
             }
             (Request::Release, _) => self.release(),
+            (Request::UpdateSecret(secret), _) => self.update_secret(secret),
             (Request::Submit { op, fragment }, Some(open)) => open.submit(op, fragment),
             (Request::Call { channel, call }, Some(open)) => open.start_call(channel, call, &self.events),
             (Request::SetCredit { consumer, credit }, Some(open)) => open.set_credit(consumer, credit),
@@ -244,6 +277,31 @@ impl ConnectionTask {
             .push(Box::pin(async move { Event::LoggedIn(server.log_in(&credentials, &connection).await) }));
     }
 
+    /// Only a token expires. RabbitMQ does not check the new secret of other logins either.
+    fn update_secret(&mut self, secret: Secret) {
+        if !self.open.as_ref().is_some_and(|open| open.caller().has_token()) {
+            return self.protocol.secret_updated(true);
+        }
+
+        let server = Arc::clone(&self.server);
+        let connection = self.socket.info().clone();
+        let credentials = Credentials::Password { user: String::new(), password: secret };
+        self.events.push(Box::pin(async move {
+            Event::TokenChecked(server.log_in(&credentials, &connection).await)
+        }));
+    }
+
+    /// A connection keeps its user, because its quotas and its exclusive queues belong to that user.
+    fn replace_caller(&mut self, caller: Option<Caller>) {
+        let Some(open) = &mut self.open else { return };
+        let caller = caller.filter(|caller| caller.user() == open.caller().user());
+
+        self.protocol.secret_updated(caller.is_some());
+        if let Some(caller) = caller {
+            open.replace_caller(caller, &mut self.protocol, &self.events);
+        }
+    }
+
     fn open_virtual_host(&mut self, virtual_host: String, connection_name: Option<&str>) {
         self.admission.details().set_amqp(&virtual_host, connection_name);
 
@@ -254,10 +312,31 @@ impl ConnectionTask {
         let client = Client {
             caller: self.caller.take().unwrap_or(Caller::ANONYMOUS),
             admission: Arc::clone(&self.admission),
+            remote: self.socket.info().remote,
             entropy: Arc::clone(&self.server.settings.entropy),
         };
 
+        let handover = (!self.is_taken_over).then(|| AmqpHandover {
+            caller: client
+                .caller
+                .to_header()
+                .map(|header| header.as_bytes().to_vec().into())
+                .unwrap_or_default(),
+            client_address: client.remote.to_string(),
+            connection_name: connection_name.map(str::to_owned),
+            ..self.protocol.handover()
+        });
+        let net = Arc::clone(&self.server.net);
+
         self.events.push(Box::pin(async move {
+            if let Some(handover) = handover
+                && let Some(target) = relay::find_target(&gateway, &virtual_host).await
+            {
+                let handed_over = relay::hand_over(&*net, &target, &handover).await;
+                return handed_over
+                    .map_or_else(|refusal| Event::Opened(Err(unavailable(&refusal))), Event::HandedOver);
+            }
+
             Event::Opened(VirtualHost::open(gateway, virtual_host, client).await)
         }));
     }
@@ -279,13 +358,17 @@ impl ConnectionTask {
         match event {
             Event::LoggedIn(Ok(Some(caller))) => self.establish(caller),
             Event::LoggedIn(Ok(None)) => self.protocol.logged_in(false),
-            Event::LoggedIn(Err(refusal)) => self.protocol.abort(unavailable(&refusal)),
+            Event::TokenChecked(Ok(caller)) => self.replace_caller(caller),
+            Event::LoggedIn(Err(refusal)) | Event::TokenChecked(Err(refusal)) => {
+                self.protocol.abort(unavailable(&refusal))
+            }
             Event::Opened(Ok(virtual_host)) => {
                 let open = self.open.insert(OpenConnection::new(virtual_host, &self.events));
                 self.protocol.opened(Ok(()));
                 open.check_pressure(&mut self.protocol);
             }
             Event::Opened(Err(exception)) => self.protocol.opened(Err(exception)),
+            Event::HandedOver(target) => self.relay_target = Some(target),
             Event::Released => self.protocol.released(),
             Event::Open(event) => {
                 if let Some(open) = &mut self.open {
@@ -301,6 +384,9 @@ impl ConnectionTask {
         }
 
         self.memory = self.admission.charge(0);
+        if let Some(user) = caller.user() {
+            self.protocol.set_user(user);
+        }
         self.caller = Some(caller);
         self.protocol.logged_in(true);
     }

@@ -129,6 +129,11 @@ impl Caller {
             .is_some_and(|identity| identity.user == user && matches!(identity.proof, Proof::Password(_)))
     }
 
+    /// Whether the caller logged in with a token, which expires.
+    pub(crate) fn has_token(&self) -> bool {
+        self.as_user().is_some_and(|identity| matches!(identity.proof, Proof::Token { .. }))
+    }
+
     /// The client's address, if the caller is a user.
     pub(crate) fn remote(&self) -> Option<SocketAddr> {
         self.as_user().and_then(|identity| identity.remote)

@@ -108,6 +108,8 @@ pub struct ListenConfig {
     pub dashboard: Option<String>,
     /// For clients that use AMQP 0-9-1, without TLS. Default `None`: not served.
     pub amqp: Option<String>,
+    /// For clients that use AMQP 0-9-1 with TLS. Needs [`TlsConfig::client_cert`]. Default `None`: not served.
+    pub amqps: Option<String>,
 }
 
 /// The addresses that the node advertises. Each defaults to the bound address, except as noted.
@@ -195,6 +197,7 @@ impl Default for Config {
                 http: Some("127.0.0.1:7431".to_owned()),
                 dashboard: None,
                 amqp: None,
+                amqps: None,
             },
             advertise: AdvertiseConfig::default(),
             peers: BTreeMap::new(),
@@ -242,6 +245,7 @@ impl Config {
             ("listen.http", &self.listen.http),
             ("listen.dashboard", &self.listen.dashboard),
             ("listen.amqp", &self.listen.amqp),
+            ("listen.amqps", &self.listen.amqps),
             ("advertise.client", &self.advertise.client),
             ("advertise.peer", &self.advertise.peer),
             ("trace.collector", &self.trace.collector),
@@ -252,6 +256,9 @@ impl Config {
             check_address(what, address)?;
         }
         self.validate_dashboard_url()?;
+        if self.listen.amqps.is_some() && self.tls.client_cert.is_none() {
+            return Err(ConfigError::MissingSetting { given: "listen.amqps", missing: "tls.client_cert" });
+        }
         self.tls.validate()?;
         self.auth.validate()?;
         if self.auth.enabled && self.tls.peer().is_none() {

@@ -90,7 +90,7 @@ pub enum ExposureError {
         "{address} is reachable from other machines, but clients are not authenticated: set auth.enabled = true, or tls.client_ca, listen on 127.0.0.1, or pass --insecure"
     )]
     UnauthenticatedClients {
-        /// The listen address of the client port or the dashboard.
+        /// The listen address of the client port, the dashboard or the AMQPS port.
         address: String,
     },
     /// Client traffic, including passwords, is not encrypted.
@@ -98,12 +98,12 @@ pub enum ExposureError {
         "{address} is reachable from other machines, but client traffic is not encrypted: set tls.client_cert and tls.client_key, listen on 127.0.0.1, or pass --insecure"
     )]
     ClientsInPlainText {
-        /// The listen address of the client port or the dashboard.
+        /// The listen address of the client port, the dashboard or the AMQPS port.
         address: String,
     },
     /// The AMQP port, which has no TLS, is exposed without the operator's consent.
     #[error(
-        "{address} is reachable from other machines, but AMQP traffic, including passwords, is not encrypted: set amqp.allow_plaintext = true if the network is private, or listen on 127.0.0.1"
+        "{address} is reachable from other machines, but AMQP traffic, including passwords, is not encrypted: use listen.amqps, set amqp.allow_plaintext = true if the network is private, or listen on 127.0.0.1"
     )]
     AmqpInPlainText {
         /// The listen address of the AMQP port.
@@ -145,7 +145,8 @@ impl Config {
             return Ok(());
         }
 
-        let mut for_clients = std::iter::once(&self.listen.client).chain(&self.listen.dashboard);
+        let mut for_clients =
+            std::iter::once(&self.listen.client).chain(&self.listen.dashboard).chain(&self.listen.amqps);
         if let Some(address) = for_clients.find(|address| !is_loopback(address)).cloned() {
             if self.tls.client_cert.is_none() {
                 return Err(ExposureError::ClientsInPlainText { address });

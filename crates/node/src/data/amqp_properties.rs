@@ -5,9 +5,11 @@
 //! when it is read.
 
 use bytes::Bytes;
-use quorate_amqp::codec::{Properties, Value};
-use quorate_types::{Reason, Refusal};
-use quorate_wire::{self as wire, v1};
+use quorate_amqp::append_further_routing_keys;
+use quorate_amqp::codec::Properties;
+use quorate_types::{Reason, Refusal, Subject};
+use quorate_wire::{self as wire, MessageView, v1};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 /// Maximum number of headers of a message. Matching a message takes time for each header and each binding with header
@@ -63,7 +65,8 @@ pub(crate) fn append_headers(message: &mut Bytes) {
         }
         let name = String::from_utf8_lossy(entry.name);
         if !own_names.contains(&*name) {
-            added.push(v1::Header { name: name.into_owned(), value: header_value(entry.value) });
+            let value = entry.value.to_text().unwrap_or_default().into_owned().into();
+            added.push(v1::Header { name: name.into_owned(), value });
         }
     }
 
@@ -72,17 +75,21 @@ pub(crate) fn append_headers(message: &mut Bytes) {
     }
 }
 
-fn properties_of(message: &[u8]) -> Option<Properties<'_>> {
-    Properties::decode(wire::amqp_properties(message)?).ok()
+/// The subject of a message, followed by the keys in its AMQP headers `CC` and `BCC`, as a subject list.
+pub(crate) fn subject_list<'a>(view: &MessageView<'a>) -> Cow<'a, str> {
+    // The default exchange accepts any routing key, and routes an invalid one like the empty key.
+    let subject = if Subject::check(view.subject).is_ok() { view.subject } else { "" };
+
+    let mut further_subjects = String::new();
+    if let Ok(Properties { headers: Some(headers), .. }) = Properties::decode(view.amqp_properties) {
+        append_further_routing_keys(headers, &mut further_subjects);
+    }
+
+    if further_subjects.is_empty() { subject.into() } else { format!("{subject}{further_subjects}").into() }
 }
 
-/// A string keeps its bytes, and a void value is empty. All other values are written as JSON.
-fn header_value(value: Value<'_>) -> Bytes {
-    match value {
-        Value::String(bytes) => Bytes::copy_from_slice(bytes),
-        Value::Void => Bytes::new(),
-        other => other.to_json().to_string().into(),
-    }
+fn properties_of(message: &[u8]) -> Option<Properties<'_>> {
+    Properties::decode(wire::amqp_properties(message)?).ok()
 }
 
 #[cfg(test)]
@@ -90,7 +97,7 @@ mod tests {
     use super::*;
     use bytes::BytesMut;
     use prost::Message as _;
-    use quorate_amqp::codec::TableBuilder;
+    use quorate_amqp::codec::{TableBuilder, Value};
 
     fn encode(properties: Properties<'_>) -> Bytes {
         let mut buffer = BytesMut::new();

@@ -13,9 +13,11 @@
 //! only the replays whose consumers have nothing to do.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
+use crate::data::amqp_properties::subject_list;
 use crate::data::delivery::{MessageReader, MessageSource};
 use crate::data::message_options::routing_options;
-use quorate_machine::{Match, MessageOptions, Op, Scan, ShardOp};
+use quorate_amqp::first_and_last_death;
+use quorate_machine::{Match, Op, Provenance, Scan, ShardOp};
 use quorate_types::{Reason, Refusal, Rope, SubscriptionId, TopicId, simulation};
 use quorate_wire as wire;
 use std::sync::Arc;
@@ -84,17 +86,23 @@ async fn run_scan(
     let range = reader.read(topic, from, count, READ_BYTES_MAX).await?;
     let mut matches: Vec<Match> = Vec::new();
     for run in &range.runs {
+        let replaced_subject = run.provenance.as_deref().and_then(Provenance::replaced_subject);
+        let death_headers = first_and_last_death(run.deaths());
+
         for (offset, message) in (run.first..).zip(&run.run.messages) {
-            let (subject, options) = match run.routed_by() {
-                Some(name) => (name.as_str(), MessageOptions::default()),
-                None => {
-                    let view = wire::message_view(message)?;
-                    (view.subject, routing_options(&view))
-                }
-            };
-            if !selectors.iter().any(|selector| selector.matches(subject, wire::headers(message))) {
+            let view = wire::message_view(message)?;
+            let mut options = routing_options(&view);
+            if !run.deaths().is_empty() {
+                options = options.of_dead_letter();
+            }
+
+            let subjects =
+                replaced_subject.map_or_else(|| subject_list(&view), |subject| subject.as_str().into());
+            let headers = || wire::headers(message).chain(death_headers.iter().copied());
+            if !selectors.iter().any(|selector| selector.matches(&subjects, headers())) {
                 continue;
             }
+
             match matches.last_mut() {
                 Some(last) if last.offset + last.count == offset && last.options == options => {
                     last.count += 1
@@ -136,6 +144,7 @@ mod tests {
     use crate::data::delivery::MessageLocations;
     use bytes::Bytes;
     use futures::future::BoxFuture;
+    use quorate_machine::MessageOptions;
     use quorate_machine::{BlockSlice, Death, DeathReason, Provenance, block};
     use quorate_types::{
         Filter, HeaderMatch, MatchRule, Millis, Selector, SubscriptionId, SubscriptionName, TopicId,
@@ -208,26 +217,25 @@ mod tests {
         assert_eq!(scan_with(&["d"], (10, 15)).await, Ok(backfill_op(10, 15, &[])));
     }
 
-    fn dead_letter() -> Provenance {
-        let death = Death {
-            subscription: SubscriptionName::parse("packing").unwrap(),
-            reason: DeathReason::Rejected,
-            attempts: 1,
-            count: 1,
-            at: Millis::new(2),
-            topic: TopicName::parse("orders").unwrap(),
-        };
-        let (topic, stored) = (TopicName::parse("orders").unwrap(), Millis::new(1));
-        Provenance { topic, offset: 7, stored, deaths: vec![death] }
+    fn dead_letter(subject: Option<&str>) -> Provenance {
+        let topic = TopicName::parse("orders").unwrap();
+        let packing = SubscriptionName::parse("packing").unwrap();
+        let mut death = Death::new(packing, DeathReason::Rejected, topic.clone(), topic.clone());
+        death.next_address.subject = subject.map(|subject| subject.parse().unwrap());
+
+        Provenance { topic, offset: 7, stored: Millis::new(1), deaths: vec![death] }
     }
 
     #[tokio::test]
-    async fn dead_letters_match_by_source_subscription() {
-        let block = Fake::new(["a.x", "b", "c", "b", "c"]).block.clone();
-        let replica = Arc::new(Fake { block, dead_letter: Some(dead_letter()) });
-        let scan_with = |filters: &'static [&str]| scan_with(Arc::clone(&replica), filters, (10, 15));
-        assert_eq!(scan_with(&["packing"]).await, Ok(backfill_op(10, 15, &[(10, 5)])));
-        assert_eq!(scan_with(&["b"]).await, Ok(backfill_op(10, 15, &[])));
+    async fn dead_letters_match_by_their_own_or_their_new_subject() {
+        let scan_with = |subject, filters: &'static [&str]| {
+            let block = Fake::new(["a.x", "b", "c", "b", "c"]).block.clone();
+            scan_with(Arc::new(Fake { block, dead_letter: Some(dead_letter(subject)) }), filters, (10, 15))
+        };
+
+        assert_eq!(scan_with(None, &["b"]).await, Ok(backfill_op(10, 15, &[(11, 1), (13, 1)])));
+        assert_eq!(scan_with(Some("failed"), &["failed"]).await, Ok(backfill_op(10, 15, &[(10, 5)])));
+        assert_eq!(scan_with(Some("failed"), &["b"]).await, Ok(backfill_op(10, 15, &[])));
     }
 
     #[tokio::test]
@@ -264,7 +272,7 @@ mod tests {
         let reason = &[("quorate-dead-letter-reason", "rejected")];
         assert_eq!(scan_with(MatchRule::Any, reason, None).await, Ok(backfill_op(10, 15, &[])));
         assert_eq!(
-            scan_with(MatchRule::Any, reason, Some(dead_letter())).await,
+            scan_with(MatchRule::Any, reason, Some(dead_letter(None))).await,
             Ok(backfill_op(10, 15, &[(10, 5)]))
         );
     }

@@ -5,6 +5,7 @@ pub(crate) mod balancing;
 mod block_work;
 
 mod cooldown;
+mod dead_letters;
 pub(crate) mod handover;
 mod machine_version;
 mod membership;

@@ -2,15 +2,15 @@
 //!
 //! The main loop fires the state machine's timers, ends the sessions of silent nodes, and maintains the group's members
 //! and leadership. To *hand over* is to transfer the leadership to another voter. The tasks that read stored messages
-//! (backfill and rewriting) run next to that loop.
+//! (backfill, dead letters and rewriting) run next to that loop.
 
 use super::block_work::LeaderTerm;
 use super::cooldown::Cooldown;
-use super::{Handover, backfill, machine_version, membership, rewrite};
+use super::{Handover, backfill, dead_letters, machine_version, membership, rewrite};
 use crate::cluster::leader_clock::SKEW_MAX;
 use crate::config::Config;
 use crate::data::gateway::Gateway;
-use futures::future::join3;
+use futures::future::join4;
 use quorate_consensus::{Group, TickSchedule};
 use quorate_machine::{NodeRecord, Op, SessionOp, SystemOp};
 use quorate_types::simulation::{self, Fact};
@@ -59,9 +59,10 @@ impl LeaderTasks {
             let Ok(local_group) = self.gateway.local_group(group.id()) else { return };
             let messages = local_group.delivery.replica();
             let term = LeaderTerm { gateway: self.gateway.clone(), group: group.clone(), number, messages };
-            let background = join3(
+            let background = join4(
                 self.watch_for_shortage(&group),
                 backfill::run(&term),
+                dead_letters::run(&term),
                 rewrite::run(&term, &self.config),
             );
             // `background` never finishes. It is dropped when `lead` returns at the end of the term.

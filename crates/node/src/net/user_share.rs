@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const TIME_SLICE: Duration = Duration::from_millis(2);
 /// A second turn keeps a thread busy while the first one is held by a task that yields.
 const TURNS_PER_THREAD: usize = 2;
-/// Calls of one user that may read blocks from disk at once. A block has up to 4 MiB, and its messages count against the
+/// Calls of one user that may read blocks from disk at once. A block can have 18 MiB, and its messages count against the
 /// memory limit only when the response is complete.
 const BLOCK_READS_MAX: usize = 16;
 

@@ -17,7 +17,7 @@ struct TestNode {
 
 fn addresses() -> Addresses {
     let nowhere = "127.0.0.1:1".parse().unwrap();
-    Addresses { client: nowhere, peer: nowhere, http: None, dashboard: None, amqp: None }
+    Addresses { client: nowhere, peer: nowhere, http: None, dashboard: None, amqp: None, amqps: None }
 }
 
 impl TestNode {

@@ -93,6 +93,8 @@ pub struct Addresses {
     pub dashboard: Option<SocketAddr>,
     /// The AMQP port, if enabled.
     pub amqp: Option<SocketAddr>,
+    /// The port for AMQP with TLS, if enabled.
+    pub amqps: Option<SocketAddr>,
 }
 
 /// A running node. Dropping it stops nothing: call [`Node::shutdown`].

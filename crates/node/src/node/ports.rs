@@ -15,6 +15,7 @@ pub(super) struct Listeners {
     pub(super) http: Option<Port>,
     pub(super) dashboard: Option<Port>,
     pub(super) amqp: Option<Port>,
+    pub(super) amqps: Option<Port>,
 }
 
 /// Binds all ports of the configuration.
@@ -49,7 +50,7 @@ pub(super) async fn bind(
     let table = ConnectionTable::new(limits, metrics.peer_connections.clone());
     let peer = open("peers", &listen.peer, Protocol::Peer, environment.peer_tls.clone(), table).await?;
 
-    let mut ports = Listeners { client, peer, http: None, dashboard: None, amqp: None };
+    let mut ports = Listeners { client, peer, http: None, dashboard: None, amqp: None, amqps: None };
     if let Some(address) = &listen.http {
         let table = ConnectionTable::new(limits, Connections::default());
         ports.http = Some(open("HTTP", address, Protocol::Http, None, table).await?);
@@ -64,5 +65,11 @@ pub(super) async fn bind(
         let table = Arc::clone(&ports.client.connection_table);
         ports.amqp = Some(open("AMQP", address, Protocol::Amqp, None, table).await?);
     }
+    if let Some(address) = &listen.amqps {
+        let tls = environment.client_tls.as_ref().map(ServerTls::for_amqp);
+        let table = Arc::clone(&ports.client.connection_table);
+        ports.amqps = Some(open("AMQP with TLS", address, Protocol::Amqp, tls, table).await?);
+    }
+
     Ok(ports)
 }

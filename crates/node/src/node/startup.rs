@@ -63,6 +63,7 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
         http: listeners.http.as_ref().map(|port| port.listener.address),
         dashboard: listeners.dashboard.as_ref().map(|port| port.listener.address),
         amqp: listeners.amqp.as_ref().map(|port| port.listener.address),
+        amqps: listeners.amqps.as_ref().map(|port| port.listener.address),
     };
     let (identity, storage) = data_directory::open(&config, &environment, &addresses).await?;
     let me = own_record(&config, &identity, &addresses);
@@ -78,7 +79,7 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
     let tls = tls.into_iter().filter_map(|(port, tls)| Some((port, tls.clone()?))).collect();
     let access = config.auth.enabled.then(new_access_control);
     let startup = Startup {
-        amqp: AmqpServer::new(&config, access.clone(), Arc::clone(entropy)),
+        amqp: AmqpServer::new(&config, access.clone(), Arc::clone(entropy), Arc::clone(&environment.connect)),
         pages: Endpoints { metrics, tls, status: Arc::default(), is_restart: identity.cluster.is_some() },
         peers,
         raft: DeferredRaft::default(),
@@ -151,13 +152,14 @@ impl Startup {
         let stop = || self.stop.clone();
         let (access, raft) = (self.access.clone(), self.raft.clone());
         let ports = (listeners.peer, Arc::clone(&listeners.client.connection_table));
-        let peers = serve_peers(ports, self.peers.clone(), raft, self.clients.clone(), access, stop());
+        let servers = (self.clients.clone(), Arc::clone(&self.amqp));
+        let peers = serve_peers(ports, self.peers.clone(), raft, servers, access, stop());
         let clients = serve_clients(listeners.client, self.clients.clone(), self.access.clone(), stop());
         let mut tasks = vec![supervisor.spawn("peer port", peers), supervisor.spawn("client port", clients)];
         if let Some(port) = listeners.http {
             tasks.push(supervisor.spawn("HTTP port", http::serve(port, self.pages.clone(), stop())));
         }
-        if let Some(port) = listeners.amqp {
+        for port in listeners.amqp.into_iter().chain(listeners.amqps) {
             tasks.push(supervisor.spawn("AMQP port", Arc::clone(&self.amqp).serve(port, stop())));
         }
         if let Some(port) = listeners.dashboard {

@@ -12,6 +12,9 @@ use quorate_wire::{peer, v1};
 use std::time::Duration;
 use tokio::time::timeout;
 
+/// Maximum encoded size of a reply. It is lower than that of a stored message, because replies wait in memory.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+
 /// How long another node may take to put a reply into its inbox.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -46,9 +49,8 @@ pub(super) async fn reply(
     message.amqp_properties.clear();
 
     let bytes = prost::Message::encoded_len(&message);
-    let max = gateway.limits().machine.message_bytes_max;
-    if bytes > max as usize {
-        let text = format!("the reply has {bytes} bytes as encoded; the limit is {max}");
+    if bytes > REPLY_BYTES_MAX {
+        let text = format!("the reply has {bytes} bytes as encoded; the limit is {REPLY_BYTES_MAX}");
         return Err(Refusal::new(Reason::MessageTooLarge, text));
     }
     let reply = v1::InboxReply { correlation_id: request.correlation_id, message: Some(message) };

@@ -1,6 +1,7 @@
 //! The gRPC servers of a node, one for peers and one for clients. They listen from startup, and serve once the node
 //! belongs to a cluster.
 
+use crate::amqp::AmqpServer;
 use crate::auth::{AccessControl, AuthLayer};
 use crate::net::{Admission, ConnectionTable, Port, Protocol};
 use crate::rpc::deferred_service::DeferredService;
@@ -18,7 +19,9 @@ use quorate_wire::v1::{
     cluster_server::ClusterServer, consumer_server::ConsumerServer, publisher_server::PublisherServer,
     quotas_server::QuotasServer, reader_server::ReaderServer, requests_server::RequestsServer,
 };
-use quorate_wire::{CLIENT_BYTES_MAX, Connection, Listener, PEER_BYTES_MAX, PEER_STREAMS_MAX, server};
+use quorate_wire::{
+    CLIENT_BYTES_MAX, Connection, Listener, PEER_BYTES_MAX, PEER_STREAMS_MAX, PeerUse, server,
+};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,12 +92,12 @@ impl ClientServices {
 /// Serves the peer port until stopped. One server handles Raft, `Peers`, and the `Admin` and `Cluster` calls that nodes
 /// make to each other. A second server handles the connections that carry proxied client calls. Each of those counts as
 /// a connection of its user in `client_table`, so the limits on memory and CPU time are the same as for a client that
-/// is connected directly.
+/// is connected directly. The same holds for relayed AMQP connections.
 pub(crate) async fn serve_peers(
     (port, client_table): (Port, Arc<ConnectionTable>),
     peers: PeersService,
     raft: DeferredRaft,
-    clients: ClientServices,
+    (clients, amqp): (ClientServices, Arc<AmqpServer>),
     access: Option<AccessControl>,
     stop: CancellationToken,
 ) {
@@ -116,31 +119,50 @@ pub(crate) async fn serve_peers(
         .add_service(clients.admin)
         .add_service(clients.backup);
     let proxied = ClientServer::for_proxies(routes, access, stop.clone());
-    let (proxy_sender, proxy_connections) = mpsc::channel(1);
-    let incoming = Box::pin(ReceiverStream::new(proxy_connections));
-    let listener = Listener { address: port.listener.address, incoming };
+    let (proxy_sender, proxy_port) = port_for_clients_of_peers(&port, &client_table);
     let serve_proxies =
-        Port { listener, protocol: Protocol::Proxy, tls: None, connection_table: client_table }
-            .serve(stop.clone(), move |connection, admission| proxied.serve(connection, admission));
+        proxy_port.serve(stop.clone(), move |connection, admission| proxied.serve(connection, admission));
+
+    let (relay_sender, relay_port) = port_for_clients_of_peers(&port, &client_table);
+    let serve_relays = relay_port
+        .serve(stop.clone(), move |connection, admission| amqp.serve_relayed(connection, admission));
 
     // A connection that gets this far is from a node: it has passed mutual TLS, or the port is trusted without TLS.
     let dispatch = move |mut connection: Connection, admission: Arc<Admission>| async move {
-        let sender = match connection.read_proxy_marker().await {
-            // Clients decide how many of these exist, so they must not take the places of Raft's connections.
-            Ok(true) => {
-                admission.hand_over();
-                proxy_sender
-            }
+        let sender = match connection.read_peer_use().await {
             // All nodes count as one owner, so that none is evicted for another.
-            Ok(false) if admission.establish(Some("nodes")).is_ok() => peer_sender,
-            Ok(false) | Err(_) => return,
+            Ok(PeerUse::OwnCalls) if admission.establish(Some("nodes")).is_ok() => peer_sender,
+            Ok(PeerUse::OwnCalls) | Err(_) => return,
+            // Clients decide how many of these exist, so they must not take the places of Raft's connections.
+            Ok(peer_use) => {
+                admission.hand_over();
+                if peer_use == PeerUse::Relay { relay_sender } else { proxy_sender }
+            }
         };
         drop(sender.send(Ok(connection)).await);
     };
     let accept = port.serve(stop.clone(), dispatch);
-    if let ((), (), Err(error)) = futures::future::join3(accept, serve_proxies, serve).await {
+    if let ((), (), (), Err(error)) = futures::future::join4(accept, serve_proxies, serve_relays, serve).await
+    {
         tracing::error!(%error, "the peer port stopped serving");
     }
+}
+
+/// A port whose connections are sent to it from the peer port, and count as those of clients.
+fn port_for_clients_of_peers(
+    peer_port: &Port,
+    client_table: &Arc<ConnectionTable>,
+) -> (mpsc::Sender<io::Result<Connection>>, Port) {
+    let (sender, connections) = mpsc::channel(1);
+    let listener = Listener {
+        address: peer_port.listener.address,
+        incoming: Box::pin(ReceiverStream::new(connections)),
+    };
+
+    (
+        sender,
+        Port { listener, protocol: Protocol::Proxy, tls: None, connection_table: Arc::clone(client_table) },
+    )
 }
 
 /// Serves clients until stopped.

@@ -15,7 +15,7 @@ use quorate_types::{GroupId, LogId, Parts};
 pub(crate) const HEADER_LEN: usize = 48;
 /// Records begin at multiples of this, so a search for the next record after damage has fewer offsets to try.
 pub(crate) const ALIGN: u64 = 8;
-/// Maximum length of a record body. It is far above the 4 MiB of a batch, and still small enough to allocate safely.
+/// Maximum length of a record body. It is well above the largest entry (18 MiB), and still small enough to allocate safely.
 pub const BODY_BYTES_MAX: usize = 32 << 20;
 
 /// The offset of the segment's random salt in a record header. See [`SegmentId::salt`].

@@ -3,7 +3,7 @@
 use super::files::{self, ClientFiles, Contents};
 use super::reload::{Loaded, load_and_watch};
 use super::{TlsError, protocols, provider};
-use crate::net::{AddressError, ChannelOptions, Connect, channel};
+use crate::net::{AddressError, ChannelOptions, Connect, Socket, channel, open};
 use crate::tcp::{self, TcpNet};
 use futures::future::BoxFuture;
 use http::Uri;
@@ -73,6 +73,10 @@ impl Connect for TlsNet {
     fn channel(&self, address: &str, options: &ChannelOptions) -> Result<Channel, AddressError> {
         let tls = self.0.clone();
         channel(address, options, move |uri| dial(tls.clone(), uri))
+    }
+
+    fn open(&self, address: &str) -> BoxFuture<'static, io::Result<Socket>> {
+        open(address, |uri| dial(self.0.clone(), uri))
     }
 
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {

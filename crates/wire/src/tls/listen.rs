@@ -18,8 +18,8 @@ use tokio_rustls::TlsAcceptor;
 pub struct ServerTls {
     loaded: watch::Receiver<Loaded<ServerConfig>>,
     names: Arc<Vec<String>>,
-    /// The port speaks HTTP/1.1 instead of HTTP/2.
-    is_http1: bool,
+    /// Replaces the application protocols of a gRPC port.
+    protocols: Option<&'static [&'static str]>,
 }
 
 impl ServerTls {
@@ -30,13 +30,19 @@ impl ServerTls {
     pub fn new(files: ServerFiles) -> Result<Self, TlsError> {
         let names = Arc::new(files.names.clone());
         let loaded = load_and_watch(files.paths(), move |contents| build_config(&files, contents))?;
-        Ok(Self { loaded, names, is_http1: false })
+        Ok(Self { loaded, names, protocols: None })
     }
 
     /// The same certificates for a port that speaks HTTP/1.1. Both ports share one task that reloads the files.
     #[must_use]
     pub fn for_http1(&self) -> Self {
-        Self { is_http1: true, ..self.clone() }
+        Self { protocols: Some(&["http/1.1"]), ..self.clone() }
+    }
+
+    /// Returns a copy that negotiates no application protocol (ALPN), as AMQP clients expect.
+    #[must_use]
+    pub fn for_amqp(&self) -> Self {
+        Self { protocols: Some(&[]), ..self.clone() }
     }
 
     /// The earliest expiry time in the port's certificate chain, in seconds since the Unix epoch.
@@ -52,9 +58,10 @@ impl ServerTls {
         let remote = connection.info().remote;
         let connection = plaintext::require_tls(connection).await?;
         let mut config = Arc::clone(&self.loaded.borrow().value);
-        if self.is_http1 {
+        if let Some(protocols) = self.protocols {
             // The copy is cheap, because it shares the certificates and keys.
-            Arc::make_mut(&mut config).alpn_protocols = vec![b"http/1.1".to_vec()];
+            Arc::make_mut(&mut config).alpn_protocols =
+                protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         }
         let stream = TlsAcceptor::from(config).accept(connection).await?;
         let (_, session) = stream.get_ref();

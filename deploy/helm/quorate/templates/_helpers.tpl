@@ -87,7 +87,9 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- define "quorate.toml" -}}
 {{- $listen := dict "client" "0.0.0.0:7411" "peer" "0.0.0.0:7421" "http" "0.0.0.0:7431" -}}
 {{- if .Values.dashboard.expose }}{{ $_ := set $listen "dashboard" "0.0.0.0:7441" }}{{ end -}}
+{{- range $name, $port := include "quorate.amqpPorts" . | fromJson }}{{ $_ := set $listen $name (printf "0.0.0.0:%v" $port) }}{{ end -}}
 {{- $own := dict "data_dir" "/var/lib/quorate" "listen" $listen -}}
+{{- if .Values.amqp.allowPlaintext }}{{ $_ := set $own "amqp" (dict "allow_plaintext" true) }}{{ end -}}
 {{- $all := mergeOverwrite (deepCopy .Values.config) $own -}}
 {{ include "quorate.settings" $all }}
 {{- range $section, $settings := $all }}{{ if kindIs "map" $settings }}
@@ -128,4 +130,14 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- if and (regexMatch ":[0-9]*[{]index[}]$" .Values.advertisedAddress) (gt (int .Values.replicas) 10) -}}
 {{- fail "{index} as the last digit of a port works for at most 10 replicas: use {pod} in the host name" -}}
 {{- end -}}
+{{- end -}}
+
+{{/* The AMQP ports that the nodes serve, by name, as JSON. */}}
+{{- define "quorate.amqpPorts" -}}
+{{- $ports := dict -}}
+{{- if .Values.amqp.enabled -}}
+{{- if .Values.tls.enabled }}{{ $_ := set $ports "amqps" 5671 }}{{ end -}}
+{{- if or .Values.amqp.allowPlaintext (not .Values.tls.enabled) }}{{ $_ := set $ports "amqp" 5672 }}{{ end -}}
+{{- end -}}
+{{- toJson $ports -}}
 {{- end -}}

@@ -20,6 +20,9 @@ spec:
         {{- end }}
       ports:
         - { protocol: TCP, port: client }
+        {{- range $name, $port := include "quorate.amqpPorts" $ | fromJson }}
+        - { protocol: TCP, port: {{ $name }} }
+        {{- end }}
 ---
 # Nodes reach each other on both ports, and only nodes reach the peer port. A node may connect only to other nodes and to DNS.
 apiVersion: networking.k8s.io/v1

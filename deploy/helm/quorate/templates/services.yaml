@@ -44,6 +44,9 @@ spec:
       {{- if not .Values.tls.enabled }}
       appProtocol: kubernetes.io/h2c
       {{- end }}
+    {{- range $name, $port := include "quorate.amqpPorts" $ | fromJson }}
+    - { name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }} }
+    {{- end }}
 {{- if .Values.podServices.enabled }}
 {{- range $index := until (int .Values.replicas) }}
 {{- $pod := printf "%s-%d" (include "quorate.name" $) $index }}
@@ -71,6 +74,9 @@ spec:
       {{- with $.Values.podServices.firstNodePort }}
       nodePort: {{ add . $index }}
       {{- end }}
+    {{- range $name, $port := include "quorate.amqpPorts" $ | fromJson }}
+    - { name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }} }
+    {{- end }}
     {{- if $.Values.dashboard.expose }}
     - { name: dashboard, port: 7441, targetPort: dashboard }
     {{- end }}

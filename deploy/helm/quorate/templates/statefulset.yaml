@@ -121,6 +121,9 @@ spec:
             - { name: client, containerPort: 7411, protocol: TCP }
             - { name: peer, containerPort: 7421, protocol: TCP }
             - { name: http, containerPort: 7431, protocol: TCP }
+            {{- range $name, $port := include "quorate.amqpPorts" $ | fromJson }}
+            - { name: {{ $name }}, containerPort: {{ $port }}, protocol: TCP }
+            {{- end }}
             {{- if .Values.dashboard.expose }}
             - { name: dashboard, containerPort: 7441, protocol: TCP }
             {{- end }}

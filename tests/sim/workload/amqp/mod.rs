@@ -4,7 +4,8 @@
 //! ```text
 //! gRPC publishers ─┐         ┌──────► subscriptions ──► gRPC consumers
 //!                  ├──► t0 ──┼─ # ──► amqp-work ──► consumers
-//! AMQP publishers ─┘         └─ *.a ► amqp-jobs ──► workers ── tx ──► amqp-results ──► consumer
+//! AMQP publishers ─┘         └─ *.a ► amqp-jobs ──► workers ── tx ──┬─────────────────► amqp-results ──► consumer
+//!                                                                    └─► amqp-delay ─ expired ─┘
 //! ```
 
 mod connection;
@@ -24,6 +25,9 @@ const WORK: Queue = Queue { name: "amqp-work", source: Source::Binding("#") };
 const JOBS: Queue = Queue { name: "amqp-jobs", source: Source::Binding("*.a") };
 const RESULTS: Queue = Queue { name: "amqp-results", source: Source::ResultsOf(JOBS.name) };
 
+/// A queue without consumers, whose messages expire or overflow into [`RESULTS`].
+const DELAY: &str = "amqp-delay";
+
 /// The prefetch after the fault phase. It is large enough to clear any backlog in time.
 const RECOVERY_PREFETCH: u16 = 200;
 
@@ -38,6 +42,8 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
     for queue in [WORK, JOBS, RESULTS] {
         shared.oracle.borrow_mut().queues.require(queue);
     }
+
+    shared.oracle.borrow_mut().queues.delay_queue = Some(DELAY);
 
     while shared.topics.borrow().is_empty() {
         shared.pause(POLL_INTERVAL).await;

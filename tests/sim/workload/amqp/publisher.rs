@@ -20,6 +20,12 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// One in this many messages can be large.
+const LARGE_ONE_IN: u64 = 500;
+
+/// A large message takes up to four frames.
+const LARGE_BYTES_MAX: u64 = 512 << 10;
+
 /// The most messages in one write. The server turns them into one operation.
 const BURST_MAX: u64 = 4;
 
@@ -155,12 +161,15 @@ impl Publisher<'_> {
         let topics = self.shared.topics.borrow();
         let (topic, exchange) = topics.get(rng.index(topics.len()))?.clone();
 
+        let is_large = rng.below(LARGE_ONE_IN) == 0;
+        let padding_max = if is_large { LARGE_BYTES_MAX } else { self.shared.workload.payload_bytes_max };
+
         Some(Content {
             topic,
             exchange,
             routing_key: rng.pick(&SUBJECTS)?,
             marked: rng.percent(50),
-            padding: usize::try_from(rng.below(self.shared.workload.payload_bytes_max)).ok()?,
+            padding: usize::try_from(rng.below(padding_max)).ok()?,
         })
     }
 

@@ -10,6 +10,7 @@ use crate::topology::is_reply_address;
 use quorate_machine::ConsumerToken;
 use quorate_types::{ConsumerId, SubscriptionName};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The most getters of a channel. A client that polls more queues makes the node attach its getters again.
 const GETTERS_MAX: usize = 64;
@@ -24,10 +25,12 @@ pub(super) struct Consumers {
 
 #[derive(Debug)]
 pub(super) struct Consumer {
+    /// The subscription that the consumer is attached to.
     pub(super) queue: SubscriptionName,
     pub(super) token: ConsumerToken,
     pub(super) role: Role,
     may_lose_leases: bool,
+    pub(super) ack_timeout: Option<Duration>,
     /// Number of delivered messages whose settlement is not yet submitted.
     pub(super) unsettled: u64,
 }
@@ -162,8 +165,9 @@ impl Consumers {
     }
 
     fn add(&mut self, attached: AttachedConsumer, queue: SubscriptionName, role: Role) {
-        let AttachedConsumer { id, token, may_lose_leases } = attached;
+        let AttachedConsumer { id, token, may_lose_leases, ack_timeout, stream_reader } = attached;
+        let queue = stream_reader.unwrap_or(queue);
 
-        self.by_id.insert(id, Consumer { queue, token, role, may_lose_leases, unsettled: 0 });
+        self.by_id.insert(id, Consumer { queue, token, role, may_lose_leases, ack_timeout, unsettled: 0 });
     }
 }

@@ -1,5 +1,6 @@
 //! Starts and cancels consumers, and sends their messages.
 
+use super::ack_timeouts::deadline_after;
 use super::calls::{Continuation, PendingCall, to_count};
 use super::consumers::{Consumer, Role};
 use super::unacked::TagRun;
@@ -7,16 +8,12 @@ use super::{Channel, Context, Phase};
 use crate::codec::method::{
     BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGet, BasicGetEmpty, BasicGetOk,
 };
-use crate::codec::{Table, Value};
 use crate::exception::{Exception, ReplyCode};
 use crate::message::StoredMessage;
 use crate::request::{Call, ConsumeRequest, Deliveries, Pulled};
-use crate::topology::{DIRECT_REPLY_TO, Resource, exchange_of_topic, generate_name};
+use crate::topology::{ConsumerArguments, DIRECT_REPLY_TO, Resource, exchange_of_topic, generate_name};
 use quorate_machine::Verdict;
 use quorate_types::{ConsumerId, SubscriptionName};
-
-/// Consumer arguments that change which messages are delivered, and that Quorate does not support.
-const UNSUPPORTED_ARGUMENTS: [&str; 2] = ["x-consumer-timeout", "x-stream-offset"];
 
 impl Channel {
     pub(super) fn consume(
@@ -31,7 +28,7 @@ impl Channel {
             let tag = String::from_utf8_lossy(method.consumer_tag);
             return Err(ReplyCode::NotAllowed.because(format_args!("attempt to reuse consumer tag '{tag}'")));
         }
-        let priority = parse_arguments(method.arguments, resource)?;
+        let arguments = ConsumerArguments::parse(method.arguments, resource)?;
         let credit = if method.no_ack {
             context.settings.limits.credit_max
         } else {
@@ -50,8 +47,12 @@ impl Channel {
             Call::Consume(ConsumeRequest {
                 queue: queue.clone(),
                 credit,
-                priority,
+                priority: arguments.priority,
                 exclusive: method.exclusive,
+                no_ack: method.no_ack,
+                has_prefetch: self.open.consumer_prefetch.is_some(),
+                ack_timeout: arguments.ack_timeout,
+                stream_start: arguments.stream_start,
             })
         };
 
@@ -105,8 +106,8 @@ impl Channel {
         };
 
         let first_tag = self.open.unacked.next_tags(deliveries.messages.len() as u64);
-        for (delivery_tag, stored) in (first_tag..).zip(&deliveries.messages) {
-            let message = StoredMessage::parse(stored)?;
+        for (delivery_tag, index) in (first_tag..).zip(0..deliveries.messages.len()) {
+            let message = StoredMessage::delivered(deliveries, index)?;
             let method = BasicDeliver {
                 consumer_tag: tag,
                 delivery_tag,
@@ -141,18 +142,18 @@ impl Channel {
         pulled: Pulled,
         context: &mut Context,
     ) -> Result<(), Exception> {
-        if let Some(getter) = pulled.consumer {
-            self.open.consumers.set_getter(getter, queue, context);
+        let getter = pulled.consumer.as_ref().map(|getter| getter.id);
+        if let Some(attached) = pulled.consumer {
+            self.open.consumers.set_getter(attached, queue, context);
         }
 
-        let stored = pulled.message.as_ref().and_then(|deliveries| deliveries.messages.first());
-        let (Some(getter), Some(deliveries), Some(stored)) = (pulled.consumer, &pulled.message, stored)
-        else {
+        let deliveries = pulled.message.as_ref().filter(|deliveries| !deliveries.messages.is_empty());
+        let Some((getter, deliveries)) = getter.zip(deliveries) else {
             context.send(self.number, BasicGetEmpty::default());
             return Ok(());
         };
 
-        let message = StoredMessage::parse(stored)?;
+        let message = StoredMessage::delivered(deliveries, 0)?;
         let method = BasicGetOk {
             delivery_tag: self.open.unacked.next_tags(1),
             redelivered: deliveries.attempt > 1,
@@ -162,7 +163,7 @@ impl Channel {
         };
         context.send_message(self.number, method, &message);
 
-        self.record_sent(getter.id, method.delivery_tag, deliveries, no_ack, context);
+        self.record_sent(getter, method.delivery_tag, deliveries, no_ack, context);
         Ok(())
     }
 
@@ -179,30 +180,15 @@ impl Channel {
         debug_assert!(count > 0, "the node delivers at least one message");
 
         let Deliveries { first_position, attempt, .. } = *deliveries;
-        let run = TagRun { first_tag, count, consumer: id, first_position, attempt };
+        let run = TagRun { first_tag, count, consumer: id, first_position, attempt, ack_deadline: None };
 
         if no_ack {
             context.operations.settle(self.number, id, run.settlement(Verdict::Ack));
         } else if let Some(consumer) = self.open.consumers.get_mut(id) {
             consumer.unsettled += count;
-            self.open.unacked.insert(run);
+
+            let ack_deadline = consumer.ack_timeout.map(|timeout| deadline_after(context.now, timeout));
+            self.add_unacked(TagRun { ack_deadline, ..run }, context);
         }
     }
-}
-
-/// Checks the arguments of a consumer, and returns its priority. Unknown arguments are ignored, as in RabbitMQ.
-fn parse_arguments(arguments: Table<'_>, queue: Resource<'_>) -> Result<i32, Exception> {
-    if let Some(argument) = UNSUPPORTED_ARGUMENTS.iter().find(|name| arguments.get(name).is_some()) {
-        return Err(Exception::unsupported(format_args!("the consumer argument '{argument}'")));
-    }
-
-    let Some(argument) = arguments.entry("x-priority") else { return Ok(0) };
-    let Value::Integer(priority) = argument.value else {
-        return Err(queue.invalid_argument(
-            "x-priority",
-            format_args!("\"expected integer, got {}\"", argument.type_name),
-        ));
-    };
-
-    Ok(i32::try_from(priority).unwrap_or(if priority < 0 { i32::MIN } else { i32::MAX }))
 }

@@ -7,12 +7,12 @@ use crate::codec::method::{
     ExchangeUnbind, ExchangeUnbindOk, QueueBind, QueueBindOk, QueueDeclare, QueueDeclareOk, QueueDelete,
     QueuePurge, QueueUnbind, QueueUnbindOk,
 };
-use crate::codec::{Method, MethodId};
+use crate::codec::{Method, MethodId, Table};
 use crate::exception::{Exception, ReplyCode};
 use crate::request::Call;
 use crate::topology::{
-    Binding, DIRECT_REPLY_TO, Destination, ExchangeDeclaration, QueueDeclaration, Resource, generate_name,
-    is_reply_address, is_reserved, parse_exchange_name, parse_queue_name,
+    Binding, DIRECT_REPLY_TO, Destination, ExchangeDeclaration, QueueDeclaration, Resource,
+    StreamDeclaration, generate_name, is_reply_address, is_reserved, parse_exchange_name, parse_queue_name,
 };
 use quorate_types::SubscriptionName;
 
@@ -64,7 +64,8 @@ impl Channel {
         context: &mut Context,
     ) -> Result<(), Exception> {
         let destination = Destination::Exchange(parse_exchange_name(method.destination)?);
-        let call = Call::Bind(parse_binding(method.source, destination, method.routing_key)?);
+        let call =
+            Call::Bind(parse_binding(method.source, destination, method.routing_key, method.arguments)?);
 
         self.change_topology(call, answered_by(ExchangeBind::ID, ExchangeBindOk {}, method.no_wait), context);
         Ok(())
@@ -76,7 +77,8 @@ impl Channel {
         context: &mut Context,
     ) -> Result<(), Exception> {
         let destination = Destination::Exchange(parse_exchange_name(method.destination)?);
-        let call = Call::Unbind(parse_binding(method.source, destination, method.routing_key)?);
+        let call =
+            Call::Unbind(parse_binding(method.source, destination, method.routing_key, method.arguments)?);
 
         self.change_topology(
             call,
@@ -110,6 +112,8 @@ impl Channel {
             Call::InspectQueue(queue.clone())
         } else if is_reserved(queue.as_str()) && !method.queue.is_empty() {
             return Err(Resource::queue(queue.as_str(), &context.virtual_host).reserved());
+        } else if StreamDeclaration::is_requested(method) {
+            Call::DeclareStream(StreamDeclaration::parse(queue.clone(), method, &context.virtual_host)?)
         } else {
             Call::DeclareQueue(QueueDeclaration::parse(queue.clone(), method, &context.virtual_host)?)
         };
@@ -124,7 +128,12 @@ impl Channel {
         method: &QueueBind<'_>,
         context: &mut Context,
     ) -> Result<(), Exception> {
-        let call = Call::Bind(self.queue_binding(method.queue, method.exchange, method.routing_key)?);
+        let call = Call::Bind(self.queue_binding(
+            method.queue,
+            method.exchange,
+            method.routing_key,
+            method.arguments,
+        )?);
 
         self.change_topology(call, answered_by(QueueBind::ID, QueueBindOk {}, method.no_wait), context);
         Ok(())
@@ -135,7 +144,12 @@ impl Channel {
         method: &QueueUnbind<'_>,
         context: &mut Context,
     ) -> Result<(), Exception> {
-        let call = Call::Unbind(self.queue_binding(method.queue, method.exchange, method.routing_key)?);
+        let call = Call::Unbind(self.queue_binding(
+            method.queue,
+            method.exchange,
+            method.routing_key,
+            method.arguments,
+        )?);
 
         self.change_topology(call, answered_by(QueueUnbind::ID, QueueUnbindOk {}, false), context);
         Ok(())
@@ -177,11 +191,17 @@ impl Channel {
     }
 
     /// If both the queue's name and the key are empty, the last declared queue is bound with its name as the key.
-    fn queue_binding(&self, queue: &[u8], exchange: &[u8], key: &[u8]) -> Result<Binding, Exception> {
+    fn queue_binding(
+        &self,
+        queue: &[u8],
+        exchange: &[u8],
+        key: &[u8],
+        arguments: Table<'_>,
+    ) -> Result<Binding, Exception> {
         let name = self.queue_name(queue)?;
         let key = if queue.is_empty() && key.is_empty() { name.as_str().as_bytes() } else { key };
 
-        parse_binding(exchange, Destination::Queue(name.clone()), key)
+        parse_binding(exchange, Destination::Queue(name.clone()), key, arguments)
     }
 
     /// Starts a call that can remove an exchange or change its routing, so that later publishes look it up again.
@@ -195,11 +215,16 @@ fn answered_by(method: MethodId, answer: impl Into<Method<'static>>, no_wait: bo
     PendingCall::new(method, Continuation::Send(answer.into())).with_no_wait(no_wait)
 }
 
-fn parse_binding(source: &[u8], destination: Destination, key: &[u8]) -> Result<Binding, Exception> {
+fn parse_binding(
+    source: &[u8],
+    destination: Destination,
+    key: &[u8],
+    arguments: Table<'_>,
+) -> Result<Binding, Exception> {
     let source = parse_exchange_name(source)?;
     let Ok(key) = String::from_utf8(key.to_vec()) else {
         return Err(ReplyCode::PreconditionFailed.because("a binding key must be UTF-8 text"));
     };
 
-    Ok(Binding { source, destination, key })
+    Ok(Binding::new(source, destination, key, arguments))
 }

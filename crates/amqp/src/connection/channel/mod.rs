@@ -7,6 +7,7 @@
 //! - A synchronous method follows unanswered publishes, whose effects and errors must come first.
 //! - A publish has arrived while the connection is blocked.
 
+mod ack_timeouts;
 mod calls;
 mod consumers;
 mod consuming;

@@ -16,6 +16,9 @@ use bytes::Bytes;
 use quorate_machine::{Appended, MessageOptions, block};
 use quorate_types::{Reason, Refusal, Subject};
 
+/// The largest body, as in RabbitMQ. The shard's limit for a message leaves room for the largest properties.
+const BODY_BYTES_MAX: u64 = 16 << 20;
+
 /// The reply code of `basic.return` for a message that reached no queue.
 const NO_ROUTE: u16 = 312;
 
@@ -38,7 +41,7 @@ pub(super) struct Confirms {
 
 impl Content {
     pub(super) fn memory_bytes(&self) -> usize {
-        self.message.stored.capacity()
+        self.message.stored.capacity() + self.message.further_subjects.capacity()
     }
 
     fn receive_header(
@@ -50,7 +53,7 @@ impl Content {
         let header = expect_header(frame)?;
         let properties = Properties::decode(header.properties)
             .map_err(|_| ReplyCode::FrameError.because("cannot decode the properties of the message"))?;
-        let Message { stored, options, subject, target, .. } = &mut self.message;
+        let Message { stored, options, subject, further_subjects, target, .. } = &mut self.message;
 
         let incoming = IncomingMessage {
             routing_key: &stored[subject.clone()],
@@ -64,12 +67,12 @@ impl Content {
         let with_address = with_reply_address(properties, consumers)?;
         let encoded = with_address.as_deref().unwrap_or(header.properties);
         message::store_header(encoded, &published, header.body_bytes, stored);
+        *further_subjects = published.further_subjects;
 
-        let bytes = header.body_bytes.saturating_add(stored.len() as u64);
-        let bytes_max = context.settings.limits.message_bytes_max;
-        if bytes > bytes_max.into() {
+        if header.body_bytes > BODY_BYTES_MAX {
             return Err(ReplyCode::PreconditionFailed.because(format_args!(
-                "message size {bytes} is larger than configured max size {bytes_max}"
+                "message size {} is larger than configured max size {BODY_BYTES_MAX}",
+                header.body_bytes
             )));
         }
 
@@ -148,6 +151,7 @@ impl Channel {
             mandatory: method.mandatory,
             stored,
             subject: start..start + subject_bytes,
+            further_subjects: String::new(),
             options: MessageOptions::default(),
         };
         self.open.content = Some(Content { message, missing_bytes: None });

@@ -81,7 +81,7 @@ impl Channel {
     /// The settled messages become unacked again. They are not requeued.
     pub(super) fn roll_back(&mut self, context: &mut Context) -> Result<(), Exception> {
         for (run, _) in self.take_transaction()?.settled {
-            self.open.unacked.insert(run);
+            self.add_unacked(run, context);
         }
 
         context.send(self.number, TxRollbackOk {});

@@ -3,6 +3,7 @@
 use quorate_machine::{Settlement, Verdict};
 use quorate_types::ConsumerId;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Messages with consecutive delivery tags and consecutive positions, which are leased to one consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +14,8 @@ pub(super) struct TagRun {
     pub(super) consumer: ConsumerId,
     pub(super) first_position: u64,
     pub(super) attempt: u32,
+    /// When the channel is closed unless the messages are settled, counted from the start of the connection.
+    pub(super) ack_deadline: Option<Duration>,
 }
 
 impl TagRun {
@@ -42,6 +45,7 @@ impl TagRun {
             && self.consumer == next.consumer
             && self.first_position + self.count == next.first_position
             && self.attempt == next.attempt
+            && self.ack_deadline == next.ack_deadline
     }
 }
 
@@ -65,6 +69,10 @@ impl Unacked {
             Some((_, previous)) if previous.is_continued_by(&run) => previous.count += run.count,
             _ => drop(self.runs.insert(run.first_tag, run)),
         }
+    }
+
+    pub(super) fn runs(&self) -> impl Iterator<Item = &TagRun> {
+        self.runs.values()
     }
 
     pub(super) fn contains(&self, tag: u64) -> bool {

@@ -1,9 +1,12 @@
 use super::harness::{Harness, consumer, deliveries, encode};
-use crate::codec::method::{BasicAck, BasicCancel, BasicGet, BasicNack, BasicQos, BasicReject, ChannelClose};
-use crate::{Call, Pulled, Reply, Request};
+use crate::codec::method::{
+    BasicAck, BasicCancel, BasicConsume, BasicGet, BasicNack, BasicQos, BasicReject, ChannelClose,
+};
+use crate::{AttachedConsumer, Call, Pulled, Reply, Request};
 use quorate_fuzz::count_allocations;
 use quorate_machine::{Answer, Settlement, ShardOp, Verdict};
 use quorate_types::ConsumerId;
+use std::time::Duration;
 
 fn range(first: u64, last: u64, verdict: Verdict) -> Settlement {
     Settlement { first, last, attempt: 1, verdict }
@@ -168,4 +171,27 @@ fn channel_prefetch_does_not_limit_a_consumer_without_acks() {
 
     assert_eq!(harness.requests(), []);
     assert_eq!(harness.connection.room(1, consumer), None);
+}
+
+#[test]
+fn message_that_stays_unacked_beyond_the_timeout_closes_its_channel() {
+    let mut harness = Harness::open();
+    let attached = AttachedConsumer { ack_timeout: Some(Duration::from_secs(2)), ..consumer(1) };
+    harness.send(1, BasicConsume { queue: b"q", consumer_tag: b"c", ..BasicConsume::default() });
+    harness.requests();
+    harness.connection.replied(1, Ok(Reply::Attached(attached)));
+    let id = consumer(1).id;
+
+    harness.connection.deliver(1, id, &deliveries(0, 1));
+    harness.connection.tick(Duration::from_secs(1));
+    harness.connection.deliver(1, id, &deliveries(1, 1));
+    harness.send(1, BasicAck { delivery_tag: 1, multiple: false });
+    harness.requests();
+
+    harness.connection.tick(Duration::from_secs(2));
+    assert_eq!(harness.requests(), []);
+    assert_eq!(harness.connection.next_deadline(), Some(Duration::from_secs(3)));
+
+    harness.connection.tick(Duration::from_secs(3));
+    assert_eq!(harness.requests(), [Request::Call { channel: 1, call: Call::Detach(vec![id]) }]);
 }

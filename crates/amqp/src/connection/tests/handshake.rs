@@ -6,7 +6,10 @@ use bytes::BytesMut;
 use std::time::Duration;
 
 fn login() -> Request {
-    Request::Login(Credentials { user: "ann".to_owned(), password: "secret".to_owned() })
+    Request::Login(Credentials::Password {
+        user: "ann".to_owned(),
+        password: crate::Secret("secret".to_owned()),
+    })
 }
 
 #[test]

@@ -203,6 +203,8 @@ pub(crate) fn consumer(number: u64) -> AttachedConsumer {
         id: ConsumerId { session: SessionId::NONE, number },
         token: u128::from(number).to_le_bytes(),
         may_lose_leases: false,
+        ack_timeout: None,
+        stream_reader: None,
     }
 }
 
@@ -210,5 +212,12 @@ pub(crate) fn consumer(number: u64) -> AttachedConsumer {
 pub(crate) fn deliveries(first_position: u64, count: usize) -> Deliveries {
     let message = v1::Message { payload: Bytes::from_static(b"m"), ..Default::default() };
     let messages = vec![Bytes::from(message.encode_to_vec()); count];
-    Deliveries { first_position, attempt: 1, topic: "amq.default".to_owned(), messages }
+    Deliveries {
+        first_position,
+        attempt: 1,
+        topic: "amq.default".to_owned(),
+        messages,
+        deaths: Vec::new(),
+        first_stream_offset: None,
+    }
 }

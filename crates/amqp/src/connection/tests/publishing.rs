@@ -99,13 +99,13 @@ fn announced_size_allocates_nothing() {
 fn oversized_message_closes_its_channel_after_the_earlier_confirms() {
     let mut harness = with_confirms();
     harness.publish(1, "q", b"m");
-    harness.publish(1, "q", &vec![0; 1 << 20]);
+    harness.publish(1, "q", &vec![0; (16 << 20) + 1]);
     harness.publish(1, "q", b"m");
 
     assert_eq!(counts(&harness.operations()), [[1]]);
     harness.answer_publish(vec![Ok(Appended::default())]);
 
-    let close = "1 channel.close PRECONDITION_FAILED - message size 1048587 is larger than configured max size 1048576";
+    let close = "1 channel.close PRECONDITION_FAILED - message size 16777217 is larger than configured max size 16777216";
     assert_eq!(harness.output(), ["1 basic.ack 1", close]);
     assert_eq!(harness.requests(), []);
 }

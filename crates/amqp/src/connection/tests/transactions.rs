@@ -81,7 +81,7 @@ fn commit_names_the_messages_of_a_deleted_queue_only_if_their_leases_can_time_ou
         harness.send(1, TxSelect {});
         harness.send(1, BasicConsume { queue: b"q", ..Default::default() });
         harness.requests();
-        harness.connection.replied(1, Ok(Reply::Attached(attached)));
+        harness.connection.replied(1, Ok(Reply::Attached(attached.clone())));
         harness.connection.deliver(1, attached.id, &deliveries(9, 1));
         harness.publish(1, "results", b"m");
         harness.operations();

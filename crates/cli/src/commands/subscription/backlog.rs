@@ -15,17 +15,25 @@ pub(super) const WHEN_FULL: Choices<v1::WhenFull> = &[
 
 /// Formats the limit on one line. `backlog_bytes` is the current size of the backlog.
 pub(super) fn format_limit(limit: Option<&v1::BacklogLimit>, backlog_bytes: Option<u64>) -> String {
+    let limit = limit.filter(|limit| limit.messages_max.or(limit.bytes_max).is_some());
     let Some(limit) = limit else { return "no limit".to_owned() };
+
     let messages = limit.messages_max.map(|max| format!("{max} messages"));
     let bytes_text =
         limit.bytes_max.map(|max| format!("{} of {max} bytes", backlog_bytes.unwrap_or_default()));
     let parts: Vec<String> = messages.into_iter().chain(bytes_text).collect();
-    format!("{}, then {}", parts.join(" and "), format_when_full(limit.when_full()))
+    let counted = if limit.excludes_leased { " waiting" } else { "" };
+    format!("{}{counted}, then {}", parts.join(" and "), format_when_full(limit.when_full()))
 }
 
 pub(super) fn document(limit: Option<&v1::BacklogLimit>) -> Value {
     let Some(limit) = limit else { return Value::Null };
-    json!({ "messages_max": limit.messages_max, "bytes_max": limit.bytes_max, "when_full": format_when_full(limit.when_full()) })
+    json!({
+        "messages_max": limit.messages_max,
+        "bytes_max": limit.bytes_max,
+        "when_full": format_when_full(limit.when_full()),
+        "excludes_leased": limit.excludes_leased,
+    })
 }
 
 #[cfg(test)]
@@ -38,6 +46,7 @@ mod tests {
             messages_max,
             bytes_max,
             when_full: when_full.into(),
+            excludes_leased: false,
         };
         let both = limit((Some(10), Some(2_000)), v1::WhenFull::DropOldest);
         assert_eq!(format_limit(Some(&both), Some(7)), "10 messages and 7 of 2000 bytes, then drop-oldest");

@@ -91,7 +91,11 @@ impl Binding {
             subscription: self.subscription.clone(),
             filter: self.filter.filter.clone(),
             filter_kind: self.filter.kind().into(),
-            headers: (!headers.is_empty()).then(|| v1::HeaderMatch { rule: self.rule.into(), headers }),
+            headers: (!headers.is_empty()).then(|| v1::HeaderMatch {
+                rule: self.rule.into(),
+                headers,
+                names: Vec::new(),
+            }),
         }
     }
 }

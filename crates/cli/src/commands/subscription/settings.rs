@@ -36,6 +36,12 @@ pub(super) struct Settings {
     /// Existing topic for dead letters; `none` keeps them in the subscription.
     #[arg(long, value_name = "TOPIC", value_parser = or_none(str::parse::<String>))]
     dead_letter_topic: Option<OrNone<String>>,
+    /// New subject of messages in the dead-letter topic; `none` keeps theirs.
+    #[arg(long, value_name = "SUBJECT", value_parser = or_none(str::parse::<String>))]
+    dead_letter_subject: Option<OrNone<String>>,
+    /// Expire messages that wait longer, or `none` [initially: none].
+    #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
+    ttl: Option<OrNone<Duration>>,
     /// Treat expired messages as dead letters instead of dropping them.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     dead_letter_expired: Option<bool>,
@@ -54,6 +60,9 @@ pub(super) struct Settings {
     /// Maximum size of all unsettled messages, such as 500MB [initially: none].
     #[arg(long, value_name = "SIZE", value_parser = or_none(syntax::parse_size))]
     backlog_bytes_max: Option<OrNone<u64>>,
+    /// Count only waiting messages towards these limits.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    backlog_excludes_leased: Option<bool>,
     /// Action when the backlog reaches its limit [initially: reject-publish].
     #[arg(long, value_parser = one_of(WHEN_FULL))]
     when_full: Option<v1::WhenFull>,
@@ -79,6 +88,10 @@ impl From<Settings> for SubscriptionSettings {
         if let Some(OrNone(value)) = args.dead_letter_topic {
             settings.dead_letter_topic(value.as_deref());
         }
+        if let Some(OrNone(value)) = args.dead_letter_subject {
+            settings.dead_letter_subject(value.as_deref());
+        }
+        set_if_given(&mut settings, args.ttl.map(OrNone::get), Self::ttl);
         set_if_given(&mut settings, args.dead_letter_expired, Self::dead_letter_expired);
         set_if_given(&mut settings, args.dead_letter_age, Self::dead_letter_age);
         set_if_given(&mut settings, args.dead_letter_messages_max, Self::dead_letter_messages_max);
@@ -87,6 +100,7 @@ impl From<Settings> for SubscriptionSettings {
             settings.backlog_messages_max(value.map(NonZeroU64::get));
         }
         set_if_given(&mut settings, args.backlog_bytes_max.map(OrNone::get), Self::backlog_bytes_max);
+        set_if_given(&mut settings, args.backlog_excludes_leased, Self::backlog_excludes_leased);
         set_if_given(&mut settings, args.when_full, Self::when_full);
         set_if_given(&mut settings, args.delete_when_unused, Self::delete_when_unused);
         set_if_given(&mut settings, args.expires_after.map(OrNone::get), Self::expires_after);

@@ -34,12 +34,9 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         line("next position", position.to_string());
     }
     line("group", subscription.group.to_string());
-    line("max attempts", max_attempts_text(&config));
-    line("backoff", syntax::format_backoff(config.backoff.as_ref()));
-    line("dead letters", dead_letters_text(&config, &subscription.dead_letters.unwrap_or_default()));
-    line("expired", if config.dead_letter_expired { "dead letters" } else { "dropped" }.to_owned());
-    line("backlog", backlog::format_limit(config.backlog.as_ref(), subscription.backlog_bytes));
-    line("priorities", priorities_text(&config));
+    for (label, text) in delivery_settings(&config, &subscription) {
+        line(label, text);
+    }
     for annotation in format_annotations(&config.annotations) {
         line("annotation", annotation);
     }
@@ -217,6 +214,8 @@ pub(super) fn document(subscription: &v1::Subscription) -> Value {
         "isolate_last_attempt": config.isolate_last_attempt,
         "backoff": config.backoff.as_ref().map(|backoff| syntax::format_backoff(Some(backoff))),
         "dead_letter_expired": config.dead_letter_expired,
+        "dead_letter_subject": config.dead_letter_subject,
+        "ttl_ms": config.ttl_ms,
         "backlog": backlog::document(config.backlog.as_ref()),
         "backlog_bytes": subscription.backlog_bytes,
         "priority_max": config.priority_max,
@@ -247,6 +246,32 @@ fn owner_document(owner: &v1::SubscriptionOwner) -> Value {
 /// `None` if leases do not expire.
 fn lease_timeout_ms(config: &v1::SubscriptionConfig) -> Option<u64> {
     config.lease_timeout_ms.filter(|ms| *ms > 0)
+}
+
+/// The settings for failed, expired and excess messages, with their labels.
+fn delivery_settings(
+    config: &v1::SubscriptionConfig,
+    subscription: &v1::Subscription,
+) -> Vec<(&'static str, String)> {
+    let dead_letters = dead_letters_text(config, &subscription.dead_letters.unwrap_or_default());
+    let mut settings = vec![
+        ("max attempts", max_attempts_text(config)),
+        ("backoff", syntax::format_backoff(config.backoff.as_ref())),
+        ("dead letters", dead_letters + &new_subject_text(config)),
+    ];
+
+    settings.extend(config.ttl_ms.map(|ttl_ms| ("time to live", syntax::format_duration_ms(ttl_ms))));
+    settings.extend([
+        ("expired", if config.dead_letter_expired { "dead letters" } else { "dropped" }.to_owned()),
+        ("backlog", backlog::format_limit(config.backlog.as_ref(), subscription.backlog_bytes)),
+        ("priorities", priorities_text(config)),
+    ]);
+    settings
+}
+
+fn new_subject_text(config: &v1::SubscriptionConfig) -> String {
+    let subject = config.dead_letter_subject.as_ref().filter(|_| !config.dead_letter_topic.is_empty());
+    subject.map(|subject| format!("; the topic gets them with the subject {subject:?}")).unwrap_or_default()
 }
 
 fn max_attempts_text(config: &v1::SubscriptionConfig) -> String {

@@ -91,7 +91,7 @@ impl Publisher {
                 cluster,
                 ShardOp::CreateSubscription {
                     subscription: subscription(),
-                    config,
+                    config: Box::new(config),
                     create_topic: false,
                     annotations: Annotations::new(),
                 },

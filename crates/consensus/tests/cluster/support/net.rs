@@ -54,6 +54,10 @@ impl Connect for MemoryNetwork {
         channel(address, options, move |_| std::future::ready(hub.dial(&to)))
     }
 
+    fn open(&self, address: &str) -> BoxFuture<'static, io::Result<quorate_wire::Socket>> {
+        quorate_wire::open(address, |_| std::future::ready(self.dial(address)))
+    }
+
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move { self.dial(address).map(drop) })
     }

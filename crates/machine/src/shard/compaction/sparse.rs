@@ -235,7 +235,8 @@ impl Shard {
     /// `copy_bytes` returns the size of the copies of a range of messages.
     ///
     /// A message's size is its share of its block, so a copy can count for a different size. `None` if a backlog would
-    /// grow and end up above its limit, which would evict messages or refuse publishes.
+    /// grow and end up above its limit, which would evict messages or refuse publishes. Also `None` if the size of a lease is
+    /// counted, which must not change until the lease ends.
     pub(crate) fn backlogs_after_copy(
         &self,
         id: BlockId,
@@ -249,6 +250,13 @@ impl Shard {
             let Some((subscription, messages)) = subscription.zip(self.overlap(id, &block, run)) else {
                 continue;
             };
+            if let RunLocation::Queued(position) = run.location
+                && subscription.config.backlog.tracks_leased_bytes()
+                && subscription.leases.contains_key(&position)
+            {
+                return None;
+            }
+
             let bytes = backlogs.entry(subscription.id).or_insert(subscription.backlog_bytes);
             *bytes = bytes
                 .saturating_sub(block.byte_share(messages.start - id.1, messages.count))

@@ -8,7 +8,7 @@
 use super::consumer::{Consumer, Holding};
 use super::grant_by_key::grant_by_key;
 use super::requeue::LeaseEndReason;
-use crate::context::Context;
+use crate::context::{Context, UnmeasuredLease};
 use crate::op::applied::LeaseRun;
 use crate::rows::RowKey;
 use crate::shard::{Lease, LeasePart, QueuedRun, Shard, Subscription};
@@ -32,6 +32,8 @@ impl Shard {
             subscription.has_deferred_grants = true;
             ctx.touch(RowKey::Subscription(id));
         }
+
+        self.add_leased_bytes(id, ctx);
     }
 
     /// If an earlier entry deferred grants, marks the subscription as changed, so that this entry grants at its end.
@@ -81,8 +83,13 @@ impl Shard {
             return None;
         }
 
-        ctx.touch_subscription(subscription.id);
-        create_lease(subscription, consumer, position, 1, ctx)
+        let run = create_lease(subscription, consumer, position, 1, ctx);
+
+        let subscription = subscription.id;
+        ctx.touch_subscription(subscription);
+        self.add_leased_bytes(subscription, ctx);
+
+        run
     }
 
     /// Removes a consumer and requeues all its leases. `written` is the number of messages that its node has sent to it
@@ -105,6 +112,8 @@ impl Shard {
         for position in std::mem::take(&mut consumer.lease_starts) {
             let state = self.subscriptions.get_mut(&subscription);
             let Some(part) = state.and_then(|state| state.take_lease(position, ctx)) else { continue };
+            self.subtract_leased_bytes(subscription, &part.lease);
+
             if simulation::bug_enabled("leases of a detached consumer are dropped") {
                 continue;
             }
@@ -122,6 +131,7 @@ impl Shard {
     pub(crate) fn detach_all_consumers(&mut self, ctx: &mut Context) {
         for subscription in self.subscriptions.values_mut() {
             subscription.last_served = None;
+            subscription.leased_bytes = 0;
             while let Some(&position) = subscription.leases.keys().next()
                 && let Some(LeasePart { lease, .. }) = subscription.take_lease(position, ctx)
             {
@@ -146,6 +156,7 @@ impl Shard {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };
         let Some(part) = subscription.take_lease(position, ctx) else { return };
 
+        self.subtract_leased_bytes(id, &part.lease);
         self.requeue((id, position), &part.lease, part.lease.count, reason, ctx);
         self.restore_credit(id, &part);
     }
@@ -353,6 +364,14 @@ fn create_lease(
     } else {
         Holding::One
     };
+
+    if subscription.config.backlog.tracks_leased_bytes() {
+        ctx.unmeasured_leases.push(UnmeasuredLease {
+            topic: run.topic,
+            offset: run.offset,
+            count: run.count,
+        });
+    }
 
     let delivered = lease.to_lease_run(position);
     ctx.touch(consumer.row_key());

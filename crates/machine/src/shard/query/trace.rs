@@ -42,8 +42,9 @@ impl Shard {
         let Some(topic_state) = self.topics.get(&topic) else { return Vec::new() };
         let block = topic_state.block_at(offset).map(|(_, block)| block);
         let block = block.as_deref();
-        // The routing subject of a dead letter is the name of the subscription that dead-lettered it.
-        let subject = block.and_then(Block::death).map_or(subject, |death| death.subscription.as_str());
+        let replaced_subject =
+            block.and_then(Block::death).and_then(|death| death.next_address.subject.as_ref());
+        let subject = replaced_subject.map_or(subject, |subject| subject.as_str());
         let has_unsettled = block.is_some_and(|block| block.unsettled > 0);
         let mut visits_left = RUNS_MAX;
         let names =

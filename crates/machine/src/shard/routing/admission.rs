@@ -2,17 +2,14 @@
 //! when full, or if it reaches a subscription whose dead letters are at their limit.
 //!
 //! The check runs before anything is stored and covers every topic to which the publish is forwarded. A *commit* is an
-//! operation that settles and publishes atomically. Its acks, rejects and nacks of a last attempt free up room first,
-//! and the dead letters that they create take up room, as they will when the commit is applied. To *project* is to
-//! compute these changes without making them.
+//! operation that settles and publishes atomically, and its settlements change the backlog first. To *project* is to compute
+//! these changes without making them.
 
-use crate::context::Context;
-use crate::message::provenance::DeathReason;
 use crate::op::publishes::PublishView;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op_error::OpError;
 use crate::shard::subscription::backlog::byte_share;
-use crate::shard::{Block, RemovedRun, Route, RoutingPlan, Shard, Subscription, TopicRouting};
+use crate::shard::{Route, RoutingPlan, Shard, Subscription, TopicRouting};
 use quorate_types::{ConsumerId, SubscriptionId, simulation};
 use std::collections::BTreeMap;
 
@@ -26,7 +23,7 @@ pub(crate) struct BacklogProjection(BTreeMap<SubscriptionId, BacklogDelta>);
 struct BacklogDelta {
     added: (u64, u64),
     removed: (u64, u64),
-    /// Some of the added messages are published. Dead letters alone never cause a refusal.
+    /// Some of the added messages are published. Requeued messages alone never cause a refusal.
     is_published: bool,
 }
 
@@ -49,14 +46,14 @@ impl Shard {
 
             if self.config_counts.rejecting > 0 {
                 let count = u32::try_from(publish.count()).unwrap_or(u32::MAX);
-                self.project_block(&mut projection, routing, (publish.fragment_bytes, count), None);
+                self.project_block(&mut projection, routing, (publish.fragment_bytes, count));
             }
         }
 
         for (id, BacklogDelta { added, removed, is_published, .. }) in projection.0 {
             let Some(subscription) = self.subscriptions.get(&id).filter(|_| is_published) else { continue };
-            let messages = subscription.backlog().saturating_sub(removed.0).saturating_add(added.0);
-            let bytes = subscription.backlog_bytes.saturating_sub(removed.1).saturating_add(added.1);
+            let messages = subscription.counted_messages().saturating_sub(removed.0).saturating_add(added.0);
+            let bytes = subscription.counted_bytes().saturating_sub(removed.1).saturating_add(added.1);
             let limit = subscription.config.backlog;
             let is_full = limit.exceeded_by(messages, bytes).is_some();
             if is_full && !simulation::bug_enabled("a full backlog accepts publishes") {
@@ -78,20 +75,21 @@ impl Shard {
         Err(OpError::DeadLettersFull(name.clone()))
     }
 
-    /// Projects which messages a settlement removes from its subscription, and where its dead letters go. The consumer
-    /// must hold the leases.
-    ///
-    /// Subtracts from `steps_left` the routing steps (units of work) that applying the settlement will take.
+    /// Projects how a settlement changes the messages that count towards the limit of its subscription. The consumer must
+    /// hold the leases.
     pub(crate) fn project_settlement(
         &self,
         consumer: ConsumerId,
         settlement: &Settlement,
         projection: &mut BacklogProjection,
-        steps_left: &mut u64,
-        ctx: &Context,
     ) {
-        let Some(id) = self.consumers.get(&consumer).map(|consumer| consumer.subscription) else { return };
-        let Some(subscription) = self.subscriptions.get(&id) else { return };
+        let subscription =
+            self.consumers.get(&consumer).and_then(|c| self.subscriptions.get(&c.subscription));
+        let Some(subscription) = subscription.filter(|s| s.config.backlog.rejects_publishes()) else {
+            return;
+        };
+        let delta = projection.0.entry(subscription.id).or_default();
+
         for position in self.candidate_leases(consumer, settlement.first, settlement.last) {
             let Some(lease) = subscription.leases.get(&position) else { continue };
             let begin = settlement.first.max(position);
@@ -99,64 +97,37 @@ impl Shard {
             if begin >= end {
                 continue;
             }
-            let removed = RemovedRun::from(&lease.part(begin - position, end - begin));
-            let mut fail =
-                |reason| self.project_dead_letters(id, &removed, reason, projection, steps_left, ctx);
-            let is_last = subscription.config.is_last_attempt(lease.label.attempts_used(lease.attempt));
-            match settlement.verdict {
-                Verdict::Ack => {}
-                Verdict::Reject => fail(DeathReason::Rejected),
-                Verdict::Nack | Verdict::NackAfter { .. } if is_last => fail(DeathReason::MaxAttempts),
-                Verdict::Nack | Verdict::NackAfter { .. } | Verdict::Extend | Verdict::Release => continue,
-            }
 
-            if subscription.config.backlog.rejects_publishes() {
-                let delta = projection.0.entry(id).or_default();
-                delta.removed.0 += removed.count;
-                if subscription.tracks_bytes() {
-                    delta.removed.1 += self.message_bytes(removed.topic, removed.offset, removed.count);
-                }
-            }
-        }
-    }
+            let is_last_attempt =
+                subscription.config.is_last_attempt(lease.label.attempts_used(lease.attempt));
+            let is_requeued = match settlement.verdict {
+                Verdict::Extend => continue,
+                Verdict::Ack | Verdict::Reject => false,
+                Verdict::Nack | Verdict::NackAfter { .. } => !is_last_attempt,
+                Verdict::Release => true,
+            };
+            let (messages, bytes) = match (subscription.config.backlog.excludes_leased, is_requeued) {
+                (true, true) => &mut delta.added,
+                (false, false) => &mut delta.removed,
+                _ => continue,
+            };
 
-    /// Projects what failed messages add to the subscriptions of their dead-letter topic.
-    fn project_dead_letters(
-        &self,
-        id: SubscriptionId,
-        removed: &RemovedRun,
-        reason: DeathReason,
-        projection: &mut BacklogProjection,
-        steps_left: &mut u64,
-        ctx: &Context,
-    ) {
-        let Some(target) = self.dead_letter_topic(id) else { return };
-
-        for (subject, block) in self.dead_letter_blocks(id, removed, reason, ctx.now) {
-            if let Some(routing) = self.route_dead_letters(target, &subject, &block, steps_left) {
-                self.project_block(projection, &routing, (block.bytes, block.count), Some(&block));
+            *messages += end - begin;
+            if subscription.tracks_bytes() {
+                *bytes += self.message_bytes(lease.topic, lease.offset + (begin - position), end - begin);
             }
         }
     }
 
     /// Projects what storing a block adds to each subscription. `block` is its size in bytes and messages.
-    /// `dead_letters` is the block itself if it holds dead letters rather than published messages.
-    fn project_block(
-        &self,
-        projection: &mut BacklogProjection,
-        routing: &RoutingPlan,
-        block: (u32, u32),
-        dead_letters: Option<&Block>,
-    ) {
+    fn project_block(&self, projection: &mut BacklogProjection, routing: &RoutingPlan, block: (u32, u32)) {
         for (index, TopicRouting { received, routes, .. }) in routing.topics.iter().enumerate() {
-            for Route { subscription: id, messages } in
-                routes.iter().filter(|route| !self.is_cycle(dead_letters, route.subscription))
-            {
+            for Route { subscription: id, messages } in routes {
                 let rejecting = self.subscriptions.get(id).filter(|s| s.config.backlog.rejects_publishes());
                 let Some(subscription) = rejecting else { continue };
                 let delta = projection.0.entry(*id).or_default();
                 delta.added.0 += messages.count;
-                delta.is_published |= dead_letters.is_none();
+                delta.is_published = true;
                 if !subscription.tracks_bytes() {
                     continue;
                 }
@@ -176,8 +147,13 @@ impl Shard {
 fn backlog_full(state: &Subscription, (messages, bytes): (u64, u64)) -> OpError {
     let (subscription, limit) = (state.name.clone(), state.config.backlog);
     if let Some(max) = limit.messages_max.filter(|max| messages > *max) {
-        return OpError::BacklogMessagesFull { subscription, before: state.backlog(), after: messages, max };
+        return OpError::BacklogMessagesFull {
+            subscription,
+            before: state.counted_messages(),
+            after: messages,
+            max,
+        };
     }
     let max = limit.bytes_max.unwrap_or(u64::MAX);
-    OpError::BacklogBytesFull { subscription, before: state.backlog_bytes, after: bytes, max }
+    OpError::BacklogBytesFull { subscription, before: state.counted_bytes(), after: bytes, max }
 }

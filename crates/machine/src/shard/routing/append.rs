@@ -50,18 +50,21 @@ impl Shard {
         topic.next_offset += u64::from(count);
         ctx.touch(RowKey::Topic(id));
 
+        // Dead letters must not replace each other in a compacted topic.
+        let keyed_runs = if block.is_dead_letter() { Runs::Listed(&[]) } else { runs };
+
         let had_settled_blocks = topic.oldest_settled_block().is_some();
         if block.unsettled > 0 || topic.retains_settled() {
             topic.append(first_offset, block, ctx);
         }
-        topic.index_keys(first_offset, runs, ctx);
+        topic.index_keys(first_offset, keyed_runs, ctx);
 
         // Retention needs to run only if the topic has, or had, retained settled messages.
         if had_settled_blocks || topic.oldest_settled_block().is_some() {
             ctx.changed_topics.insert(id);
         }
 
-        let discarded = topic.unstored_ranges(runs, count, &matched);
+        let discarded = topic.unstored_ranges(keyed_runs, count, &matched);
         if !discarded.is_empty() {
             topic.unrouted += difference(&discarded, forwarded).iter().map(|range| range.count).sum::<u64>();
         }
@@ -102,7 +105,7 @@ impl Shard {
         }
 
         let has_timing = runs.into_iter().any(|run| run.options.has_timing());
-        let default_label = MessageOptions::default().label(ctx.now, ttl);
+
         let ready_run = |messages: MessageRange, label| ReadyRun {
             topic,
             offset: first_offset + messages.start,
@@ -117,6 +120,8 @@ impl Shard {
 
         for (id, routes) in Route::by_subscription(routes) {
             let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { continue };
+            let ttl = subscription.config.ttl_with(ttl);
+            let default_label = MessageOptions::default().label(ctx.now, ttl);
             let labels_differ = has_timing
                 || (subscription.config.routes_by_options()
                     && *has_options

@@ -148,7 +148,7 @@ impl Shard {
             BackfillStep::Gap(first.min(end))
         } else if active.peek().is_none() {
             BackfillStep::Gap(end)
-        } else if !active.any(Selector::matches_all) || (needs_options && !block.is_dead_letter()) {
+        } else if !active.any(Selector::matches_all) || needs_options {
             BackfillStep::NeedsPayloadScan(end)
         } else if block.has_timed_messages {
             BackfillStep::NeedsPayloadScan(end.min(first + u64::from(block.count)))
@@ -374,7 +374,7 @@ impl Shard {
             let BlockPart { first, block, count, .. } = part;
             let timestamp = block.timestamp;
 
-            let needs_options = state.config.routes_by_options() && !block.is_dead_letter();
+            let needs_options = state.config.routes_by_options();
             if ((block.has_timed_messages || needs_options) && options.is_none()) || !ctx.spend() {
                 return begin;
             }
@@ -389,7 +389,8 @@ impl Shard {
                 continue;
             }
             let options = options.copied().unwrap_or_default();
-            let label = state.relevant_label(options.label(timestamp, topic.config.ttl));
+            let ttl = state.config.ttl_with(topic.config.ttl);
+            let label = state.relevant_label(options.label(timestamp, ttl));
             let (count, label) = state.dead_letters.replay_label(topic.id, (begin, begin + count), label);
 
             let Some(backfill) = topic.backfills.get(&subscription) else { break };

@@ -74,7 +74,7 @@ impl Shard {
         for &range in received {
             let part =
                 BlockPart { first, block: Cow::Borrowed(block), skipped: range.start, count: range.count };
-            let Some(reference) = part.reference(from, None, ctx.now) else { continue };
+            let Some(reference) = part.reference(from, ctx.now) else { continue };
 
             // The range becomes a block of its own, whose messages are numbered from 0.
             let runs: Vec<RunView<'_>> = runs.in_range(range).map(|(_, run)| run).collect();
@@ -115,7 +115,7 @@ impl Shard {
                 .iter()
                 .filter(|route| !self.is_cycle(dead_letters, route.subscription));
             retained.extend(routes.map(|route| route.messages));
-            if topic.is_compacted() {
+            if topic.is_compacted() && dead_letters.is_none() {
                 retained.extend(intersection(received, &union(keyed_ranges(runs))));
             }
         }

@@ -11,28 +11,29 @@ impl Shard {
         self.find_topic(topic).is_some_and(|topic| topic.forwards() || !topic.backfills.is_empty())
     }
 
-    /// Finds the first message of a publish that reaches no subscription, although its subject matches a binding.
+    /// Finds the messages of a publish that reach no subscription, although their subject matches a binding.
     ///
     /// `matches` says whether the message with a number matches a selector. It is called only for messages that
     /// depend on their headers, and at most `comparisons_max` times. The messages after that count as matched.
-    pub fn first_unmatched_message(
+    pub fn unmatched_messages(
         &self,
         publish: &PublishView<'_>,
         comparisons_max: usize,
         mut matches: impl FnMut(u32, &Selector) -> bool,
-    ) -> Option<u32> {
+    ) -> Vec<u32> {
         let mut steps_left = comparisons_max as u64;
-        let routing =
-            self.route_within(self.topic_names.get(publish.topic)?, publish.runs, &mut steps_left)?;
+        let topic = self.topic_names.get(publish.topic);
+        let routing = topic.and_then(|topic| self.route_within(topic, publish.runs, &mut steps_left));
+        let Some(routing) = routing else { return Vec::new() };
 
         let certain = routing.topics.iter().flat_map(|reached| reached.certain_routes());
         let certain = union(certain.map(|route| route.messages).collect());
         let uncertain = difference(&routing.routed(), &certain);
 
         let mut comparisons = 0;
-        let mut numbers = uncertain.iter().flat_map(|range| range.start..range.end());
+        let numbers = uncertain.iter().flat_map(|range| range.start..range.end());
 
-        numbers.find_map(|number| {
+        let unmatched = numbers.filter_map(|number| {
             let number = u32::try_from(number).ok()?;
             let is_matched = self.selectors_on_the_way(&routing, number).any(|selector| {
                 comparisons += 1;
@@ -40,7 +41,9 @@ impl Shard {
             });
 
             (!is_matched).then_some(number)
-        })
+        });
+
+        unmatched.collect()
     }
 
     /// The selectors of all bindings of the topics that receive a message.

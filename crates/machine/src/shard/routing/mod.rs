@@ -14,6 +14,7 @@ mod append;
 pub(super) mod backfill;
 pub(super) mod copies;
 mod forwarding;
+mod hash;
 mod header_check;
 pub(super) mod range_set;
 pub(super) mod subject_index;
@@ -23,7 +24,8 @@ use super::{Shard, Topic};
 use crate::config::Routing;
 use crate::op::publishes::{RunView, Runs};
 use copies::SharedRoute;
-use quorate_types::{SubscriptionId, TopicId, simulation};
+use hash::Buckets;
+use quorate_types::{SubscriptionId, TopicId, simulation, subjects};
 use range_set::{MessageRange, difference, run_starts, union, union_by_target};
 use std::collections::BTreeMap;
 use subject_index::{SearchBuffers, Target};
@@ -248,6 +250,10 @@ impl Shard {
         received: &[MessageRange],
         steps_left: &mut u64,
     ) -> Option<Vec<(Target, MessageRange)>> {
+        if topic.routes_by_hash() {
+            return select_by_hash(topic, runs, received, steps_left);
+        }
+
         let match_all = topic.index.match_all_targets();
         // Each publish also wakes the topic's backfills.
         take_steps(
@@ -260,23 +266,17 @@ impl Shard {
             return Some(selected);
         }
         let (mut matches, mut buffers) = (Vec::new(), SearchBuffers::default());
-        let mut rest = received;
-        for (subject, range) in by_subject(runs) {
-            // A topic receives either all consecutive messages with one subject, or none of them.
-            while let [next, ..] = rest
-                && next.end() <= range.start
-            {
-                rest = &rest[1..];
-            }
-            if rest.first().is_none_or(|next| next.start > range.start) {
-                continue;
-            }
+        for (subject_list, range) in received_by_subject(runs, received) {
             matches.clear();
-            let steps = topic.index.search(subject, *steps_left, &mut buffers, &mut matches);
-            take_steps(steps_left, steps)?;
-            if topic.routes_by_name() {
-                matches.extend(self.subscription_names.get(subject).copied().map(Target::Subscription));
+            for subject in subjects(subject_list) {
+                let steps = topic.index.search(subject, *steps_left, &mut buffers, &mut matches);
+                take_steps(steps_left, steps)?;
+
+                if topic.routes_by_name() {
+                    matches.extend(self.subscription_names.get(subject).copied().map(Target::Subscription));
+                }
             }
+
             selected.extend(matches.iter().map(|target| (*target, range)));
         }
         Some(union_by_target(selected))
@@ -295,7 +295,12 @@ impl Topic {
         // The topic stores the run too. Each target is matched, compared with its other copies, and routed.
         let routing = (1 + targets) * (3 + STEPS_PER_ROUTE);
 
-        routing + self.index.pattern_filters() + (self.topic_bindings.len() + self.backfills.len()) as u64
+        let buckets = if self.routes_by_hash() { self.bindings.len() as u64 } else { 0 };
+
+        routing
+            + buckets
+            + self.index.pattern_filters()
+            + (self.topic_bindings.len() + self.backfills.len()) as u64
     }
 }
 
@@ -304,6 +309,42 @@ fn take_steps(steps_left: &mut u64, steps: u64) -> Option<()> {
     let is_enough = steps <= *steps_left;
     *steps_left = steps_left.saturating_sub(steps);
     is_enough.then_some(())
+}
+
+/// Like [`Shard::select`], for a topic that routes by hash.
+fn select_by_hash(
+    topic: &Topic,
+    runs: Runs<'_>,
+    received: &[MessageRange],
+    steps_left: &mut u64,
+) -> Option<Vec<(Target, MessageRange)>> {
+    let buckets = Buckets::of(topic);
+    take_steps(steps_left, buckets.len())?;
+
+    let mut selected = Vec::new();
+    for (subject, range) in received_by_subject(runs, received) {
+        take_steps(steps_left, 1)?;
+        selected.extend(buckets.select(subject).map(|target| (target, range)));
+    }
+
+    Some(union_by_target(selected))
+}
+
+/// Like [`by_subject`], but only for the `received` messages. A topic receives either all consecutive messages with one
+/// subject, or none of them.
+fn received_by_subject<'a>(
+    runs: Runs<'a>,
+    mut received: &[MessageRange],
+) -> impl Iterator<Item = (&'a str, MessageRange)> {
+    by_subject(runs).filter(move |(_, range)| {
+        while let [next, rest @ ..] = received
+            && next.end() <= range.start
+        {
+            received = rest;
+        }
+
+        received.first().is_some_and(|next| next.start <= range.start)
+    })
 }
 
 /// Groups consecutive messages that have the same subject.

@@ -1,28 +1,45 @@
 //! Backlog limits: evicts the oldest messages from subscriptions that have too many unsettled messages or bytes. A
 //! subscription that rejects publishes instead is handled in `routing/admission.rs`.
 //!
-//! Eviction runs at the end of each log entry, in order of position, and includes leased messages. So the newest
-//! messages remain, however the operations were batched into entries. One large publish can displace millions of
-//! small blocks from many subscriptions, so eviction has a budget of its own, and ticks continue where it ran out.
+//! Eviction runs at the end of each log entry, in order of position. So the newest messages remain, however the operations
+//! were batched into entries. One large publish can displace millions of small blocks from many subscriptions, so eviction has
+//! a budget of its own, and ticks continue where it ran out.
 //!
-//! Evicted messages can be dead-lettered, and dead letters can overflow other subscriptions. Two rules keep
-//! subscriptions that dead-letter into each other's topics from stalling an entry. A message that arrived as an evicted
-//! dead letter is not sent to a dead-letter topic when it is evicted again. A subscription that overflows again in the
-//! same entry sends messages there only within a budget. Messages that these rules exclude stay in the subscription as
-//! dead letters, or are dropped if it retains none.
+//! The messages that *count* towards the limit are all unsettled ones, or only those that are not leased.
 
 use crate::config::backlog::WhenFull;
 use crate::context::Context;
 use crate::message::finished::Outcome;
 use crate::message::provenance::DeathReason;
+use crate::rows::RowKey;
 use crate::shard::topic::Block;
-use crate::shard::{ReadyRun, RemovedRun, Shard, Subscription, Topic};
+use crate::shard::{Lease, QueuedRun, ReadyRun, RemovedRun, Shard, Subscription, Topic};
 use quorate_types::{SubscriptionId, simulation};
 
 impl Subscription {
     /// Number of unsettled messages.
     pub(crate) fn backlog(&self) -> u64 {
         self.counters.ready + self.counters.leased + self.counters.delayed
+    }
+
+    /// Number of messages that count towards the limit.
+    pub(crate) fn counted_messages(&self) -> u64 {
+        let excluded = if self.config.backlog.excludes_leased { self.counters.leased } else { 0 };
+        self.backlog() - excluded
+    }
+
+    /// Size of the messages that count towards the limit, if it limits bytes.
+    pub(crate) fn counted_bytes(&self) -> u64 {
+        self.backlog_bytes.saturating_sub(self.leased_bytes)
+    }
+
+    /// The oldest run that counts towards the limit, with its position.
+    fn oldest_counted_run(&self) -> Option<(u64, QueuedRun)> {
+        if self.config.backlog.excludes_leased {
+            self.unleased_ending_after(0).next()
+        } else {
+            self.first_run()
+        }
     }
 
     /// Whether the subscription counts backlog bytes.
@@ -42,7 +59,13 @@ impl Subscription {
         if self.deleting || self.config.backlog.when_full == WhenFull::RejectPublish {
             return None;
         }
-        self.config.backlog.exceeded_by(self.backlog(), self.backlog_bytes)
+
+        // Messages that a consumer is about to get must not be evicted.
+        if self.has_deferred_grants && self.config.backlog.excludes_leased {
+            return None;
+        }
+
+        self.config.backlog.exceeded_by(self.counted_messages(), self.counted_bytes())
     }
 }
 
@@ -63,50 +86,70 @@ impl Shard {
         let last = position.saturating_add(count - 1);
         let part = subscription.take_lease_part(position, (position, last), ctx)?;
         self.restore_credit(id, &part);
+        self.subtract_leased_bytes(id, &part.lease);
+
         Some(RemovedRun::from(&part.lease))
     }
 
+    /// Counts the bytes of the leases that a subscription has just granted.
+    pub(crate) fn add_leased_bytes(&mut self, id: SubscriptionId, ctx: &mut Context) {
+        for lease in ctx.unmeasured_leases.drain(..) {
+            let bytes = self.message_bytes(lease.topic, lease.offset, lease.count);
+            let Some(subscription) = self.subscriptions.get_mut(&id) else { continue };
+
+            subscription.leased_bytes = subscription.leased_bytes.saturating_add(bytes);
+            ctx.dirty.insert(RowKey::Subscription(id));
+        }
+    }
+
+    /// Must be called when a lease ends, before its messages are finished.
+    pub(crate) fn subtract_leased_bytes(&mut self, id: SubscriptionId, lease: &Lease) {
+        let subscription = self.subscriptions.get_mut(&id);
+        let Some(subscription) = subscription.filter(|s| s.config.backlog.tracks_leased_bytes()) else {
+            return;
+        };
+
+        let bytes = lease.to_ready(lease.attempt).bytes_in(&self.topics);
+        subscription.leased_bytes = subscription.leased_bytes.saturating_sub(bytes);
+    }
+
     /// Evicts the oldest messages until the backlog is within its limit, or the entry's eviction budget is exhausted.
-    /// `is_repeat` is set if this function already ran for the subscription in this entry.
-    pub(crate) fn enforce_backlog_limit(&mut self, id: SubscriptionId, is_repeat: bool, ctx: &mut Context) {
-        let Some(end) = self.subscriptions.get(&id).map(|s| s.next_position) else { return };
+    pub(crate) fn enforce_backlog_limit(&mut self, id: SubscriptionId, ctx: &mut Context) {
         while let Some(subscription) = self.subscriptions.get_mut(&id) {
-            let Some(excess) = subscription.excess() else { return };
+            let Some((excess_messages, excess_bytes)) = subscription.excess() else { return };
             if simulation::bug_enabled("a full backlog does not evict") || !ctx.eviction_budget.spend() {
                 return;
             }
-            let is_repeat = is_repeat || subscription.next_position != end;
-            let Some((position, oldest)) = subscription.first_run() else { return };
+
+            let Some((position, oldest)) = subscription.oldest_counted_run() else { return };
             let ReadyRun { topic, offset, count, .. } = oldest.messages();
             let block = self.topics.get(&topic).and_then(|topic| topic.block_at(offset));
             let Some((first, block)) = block else { return };
+
             let skipped = offset - first;
-            let excess_count = excess.0.max(block.messages_for_bytes(skipped, excess.1));
+            let excess_count = excess_messages.max(block.messages_for_bytes(skipped, excess_bytes));
             let mut count = count.min(u64::from(block.count) - skipped).min(excess_count);
+
             // Messages that a purge covers count as purged, so stop at the end of the purge.
             let purged_count = subscription.purge_end(oldest.is_leased()).saturating_sub(position);
             if purged_count > 0 {
                 count = count.min(purged_count);
             }
+
             let should_dead_letter = subscription.config.backlog.when_full == WhenFull::DeadLetterOldest;
-            let was_evicted_before =
-                block.death().is_some_and(|last| last.reason == DeathReason::BacklogFull);
             let Some(removed) = self.take_first((id, position), count, ctx) else { return };
             if oldest.is_leased() {
                 simulation::reached("leased message evicted");
             }
+
             if purged_count > 0 {
                 self.finish_messages(id, removed, Outcome::Purged, ctx);
-            } else if should_dead_letter && !was_evicted_before && (!is_repeat || ctx.overflow_budget.spend())
-            {
+            } else if should_dead_letter {
                 simulation::reached("oldest message dead-lettered");
                 self.dead_letter_or_drop(id, removed, DeathReason::BacklogFull, ctx);
-            } else if should_dead_letter {
-                // Bypass the dead-letter topic, which could overflow further subscriptions.
-                self.dead_letter_in_place(id, &removed, DeathReason::BacklogFull, ctx);
             } else {
                 simulation::reached("oldest message dropped");
-                self.finish_messages(id, removed, Outcome::Dropped { reason: DeathReason::BacklogFull }, ctx);
+                self.finish_messages(id, removed, Outcome::dropped(DeathReason::BacklogFull), ctx);
             }
         }
     }

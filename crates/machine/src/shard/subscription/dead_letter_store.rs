@@ -4,6 +4,9 @@
 //! Features that use positions therefore ignore them: purges, marks, key order, the backlog limit and the age
 //! of the oldest message.
 //!
+//! A dead letter is *pending* until the leader has tried to move it to the subscription's dead-letter topic. Pending dead
+//! letters do not expire, and do not count towards the limits.
+//!
 //! They are stored in *runs* of consecutive messages. Dropping them uses the log entry's limited *budget* of work, and later
 //! entries continue where it ran out.
 
@@ -29,6 +32,8 @@ pub(crate) struct DeadRun {
     pub(crate) dead_lettered_at: Millis,
     /// The messages' share of their blocks' bytes when they were dead-lettered.
     pub(crate) bytes: u64,
+    /// The leader has yet to move the messages to the dead-letter topic.
+    pub(crate) is_pending: bool,
 }
 
 impl DeadRun {
@@ -39,11 +44,12 @@ impl DeadRun {
 
     fn is_continued_by(&self, next: &Self) -> bool {
         self.run.is_continued_by(&next.run)
+            && self.is_pending == next.is_pending
             && (self.reason, self.dead_lettered_at) == (next.reason, next.dead_lettered_at)
     }
 
     /// The `count` messages that follow the first `skipped`. The bytes of all parts add up to the size of the run.
-    fn part(&self, skipped: u64, count: u64) -> Self {
+    pub(crate) fn part(&self, skipped: u64, count: u64) -> Self {
         let bytes_before = |messages: u64| {
             let bytes = u128::from(self.bytes) * u128::from(messages) / u128::from(self.run.count.max(1));
             u64::try_from(bytes).unwrap_or(u64::MAX)
@@ -69,6 +75,17 @@ pub(crate) struct DeadLetters {
     by_offset: BTreeSet<(TopicId, u32, u64, u64)>,
     /// Total bytes of all runs. Rebuilt on load.
     #[serde(skip)]
+    bytes: u64,
+    /// Rebuilt on load.
+    #[serde(skip)]
+    pending: PendingRuns,
+}
+
+/// An index of the pending runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct PendingRuns {
+    first_numbers: BTreeSet<u64>,
+    messages: u64,
     bytes: u64,
 }
 
@@ -129,22 +146,48 @@ impl DeadLetters {
         }
     }
 
-    /// When the oldest dead letter expires.
+    /// When the oldest dead letter expires. `None` while it is pending.
     pub(crate) fn next_expiry(&self, limits: &DeadLetterLimits) -> Option<Millis> {
-        self.runs.first_key_value().map(|(_, dead_run)| dead_run.dead_lettered_at.after(limits.age))
+        let (_, oldest) = self.runs.first_key_value()?;
+        (!oldest.is_pending).then(|| oldest.dead_lettered_at.after(limits.age))
     }
 
-    /// Inserts a run and updates the index and the byte total.
+    /// The pending runs, oldest first.
+    pub(crate) fn pending_runs(&self) -> impl Iterator<Item = (u64, DeadRun)> {
+        self.pending.first_numbers.iter().filter_map(|number| Some((*number, *self.runs.get(number)?)))
+    }
+
+    pub(crate) fn pending_run_count(&self) -> usize {
+        self.pending.first_numbers.len()
+    }
+
+    pub(crate) fn has_pending(&self) -> bool {
+        !self.pending.first_numbers.is_empty()
+    }
+
+    /// Inserts a run and updates the indexes and the totals.
     pub(crate) fn insert(&mut self, number: u64, dead_run: DeadRun) {
         self.by_offset.insert(dead_run.index_key(number));
         self.bytes = self.bytes.saturating_add(dead_run.bytes);
         self.runs.insert(number, dead_run);
+
+        if dead_run.is_pending {
+            self.pending.first_numbers.insert(number);
+            self.pending.messages = self.pending.messages.saturating_add(dead_run.run.count);
+            self.pending.bytes = self.pending.bytes.saturating_add(dead_run.bytes);
+        }
     }
 
     fn remove(&mut self, number: u64) -> Option<DeadRun> {
         let dead_run = self.runs.remove(&number)?;
         self.by_offset.remove(&dead_run.index_key(number));
         self.bytes = self.bytes.saturating_sub(dead_run.bytes);
+
+        if self.pending.first_numbers.remove(&number) {
+            self.pending.messages = self.pending.messages.saturating_sub(dead_run.run.count);
+            self.pending.bytes = self.pending.bytes.saturating_sub(dead_run.bytes);
+        }
+
         Some(dead_run)
     }
 }
@@ -177,8 +220,10 @@ impl Subscription {
     /// Whether the subscription retains dead letters, and they have reached their message or byte limit.
     pub(crate) fn dead_letters_are_full(&self) -> bool {
         let limits = &self.config.dead_letters;
-        let is_at_limit =
-            self.counters.dead >= limits.messages_max || self.dead_letters.bytes >= limits.bytes_max;
+        let DeadLetters { bytes, pending, .. } = &self.dead_letters;
+
+        let is_at_limit = self.counters.dead.saturating_sub(pending.messages) >= limits.messages_max
+            || bytes.saturating_sub(pending.bytes) >= limits.bytes_max;
 
         is_at_limit && self.retains_dead_letters()
     }
@@ -201,7 +246,7 @@ impl Subscription {
     }
 
     /// Removes `count` dead letters starting at number `first`. They must all belong to one run.
-    fn take_dead_letters(&mut self, first: u64, count: u64, ctx: &mut Context) -> Option<DeadRun> {
+    pub(crate) fn take_dead_letters(&mut self, first: u64, count: u64, ctx: &mut Context) -> Option<DeadRun> {
         let number = *self.dead_letters.runs.range(..=first).next_back()?.0;
         let dead_run = self.dead_letters.remove(number)?;
         let (skipped, end) = (first - number, first - number + count);
@@ -217,6 +262,15 @@ impl Subscription {
         Some(dead_run.part(skipped, count))
     }
 
+    /// Keeps `count` pending dead letters, starting at number `first`, in the subscription. They must all belong to one run.
+    pub(crate) fn keep_dead_letters(&mut self, first: u64, count: u64, ctx: &mut Context) {
+        let Some(dead_run) = self.take_dead_letters(first, count, ctx).expected() else { return };
+
+        self.dead_letters.insert(first, DeadRun { is_pending: false, ..dead_run });
+        self.counters.dead += count;
+        ctx.touch(self.dead_letter_page_key(first));
+    }
+
     pub(crate) fn dead_letter_page_key(&self, number: u64) -> RowKey {
         RowKey::DeadLetters(self.id, number / numbers_per_page())
     }
@@ -229,12 +283,14 @@ impl Shard {
         full.map(|subscription| &subscription.name).take(max).collect()
     }
 
-    /// Retains messages that were removed from the queue as dead letters, regardless of the limits.
+    /// Retains messages that were removed from the queue as dead letters, regardless of the limits. With `is_pending`, the
+    /// leader moves them to the dead-letter topic.
     pub(crate) fn retain_dead_letters(
         &mut self,
         id: SubscriptionId,
         removed: &RemovedRun,
         reason: DeathReason,
+        is_pending: bool,
         ctx: &mut Context,
     ) {
         let Some(subscription) = self.subscriptions.get_mut(&id).expected() else { return };
@@ -243,7 +299,8 @@ impl Shard {
         if subscription.tracks_bytes() {
             subscription.backlog_bytes = subscription.backlog_bytes.saturating_sub(bytes);
         }
-        let dead_run = DeadRun { run: removed.to_ready(), reason, dead_lettered_at: ctx.now, bytes };
+        let dead_run =
+            DeadRun { run: removed.to_ready(), reason, dead_lettered_at: ctx.now, bytes, is_pending };
         subscription.push_dead_letters(dead_run, ctx);
     }
 
@@ -334,7 +391,13 @@ mod tests {
 
     fn dead_run(offset: u64, count: u64, bytes: u64) -> DeadRun {
         let run = ReadyRun { topic: TopicId::new(1), offset, count, attempts: 1, label: Label::default() };
-        DeadRun { run, reason: DeathReason::Rejected, dead_lettered_at: Millis::new(5), bytes }
+        DeadRun {
+            run,
+            reason: DeathReason::Rejected,
+            dead_lettered_at: Millis::new(5),
+            bytes,
+            is_pending: false,
+        }
     }
 
     #[test]

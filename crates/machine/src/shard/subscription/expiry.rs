@@ -13,7 +13,9 @@ impl Shard {
     /// Removes expired messages within the entry's budget. Ticks remove the rest.
     pub(crate) fn expire_messages(&mut self, id: SubscriptionId, ctx: &mut Context) {
         while let Some(subscription) = self.subscriptions.get_mut(&id) {
-            let Some(position) = subscription.next_expiry().and_then(|expiry| expiry.if_due(ctx.now)) else {
+            let Some(position) =
+                subscription.next_removable_expiry().and_then(|expiry| expiry.if_due(ctx.now))
+            else {
                 return;
             };
             if !ctx.spend() {

@@ -26,11 +26,6 @@ pub(crate) struct RemovedRun {
 }
 
 impl RemovedRun {
-    /// The `count` messages that follow the first `skipped`.
-    pub(crate) fn part(&self, skipped: u64, count: u64) -> Self {
-        Self { offset: self.offset + skipped, count, ..*self }
-    }
-
     /// The messages as a ready run without a TTL.
     pub(crate) fn to_ready(self) -> ReadyRun {
         let Self { topic, offset, count, attempts, label, .. } = self;
@@ -81,7 +76,7 @@ impl Shard {
             && outcome == Outcome::Purged
             && self.subscriptions.get(&id).is_some_and(is_seeking)
         {
-            self.retain_dead_letters(id, &removed, reason, ctx);
+            self.retain_dead_letters(id, &removed, reason, false, ctx);
             return (removed.count, 1);
         }
 

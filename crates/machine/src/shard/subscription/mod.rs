@@ -11,7 +11,7 @@
 pub(super) mod backlog;
 pub(super) mod dead_letter_store;
 mod dead_letter_topics;
-mod dead_lettering;
+pub(super) mod dead_lettering;
 mod expiry;
 pub(super) mod finish;
 pub(super) mod mark;
@@ -57,6 +57,8 @@ pub(crate) struct Subscription {
     pub(crate) counters: MessageCounters,
     /// Bytes of all unsettled messages if the backlog has a byte limit, otherwise 0.
     pub(crate) backlog_bytes: u64,
+    /// The part of `backlog_bytes` that is leased, if the limit excludes leased messages. Otherwise 0.
+    pub(crate) leased_bytes: u64,
     pub(crate) next_position: u64,
     /// The subscription was deleted, but still has messages to drop.
     pub(crate) deleting: bool,
@@ -147,6 +149,7 @@ impl Subscription {
             config,
             counters: MessageCounters::default(),
             backlog_bytes: 0,
+            leased_bytes: 0,
             next_position: 0,
             deleting: false,
             pause: None,
@@ -198,9 +201,18 @@ impl Subscription {
             return Some(Millis::new(0));
         }
 
-        let queue =
-            [self.next_lease_end(), self.next_delay_end(), self.next_expiry()].map(|next| Some(next?.at));
+        let queue = [self.next_lease_end(), self.next_delay_end(), self.next_removable_expiry()]
+            .map(|next| Some(next?.at));
         queue.into_iter().chain([self.dead_letters.next_expiry(&self.config.dead_letters)]).flatten().min()
+    }
+
+    /// Whether a purge or the deletion has work to do. A deleted subscription waits for its pending dead letters.
+    pub(crate) fn needs_purge(&self) -> bool {
+        if self.deleting {
+            self.backlog() > 0 || !self.dead_letters.has_pending()
+        } else {
+            self.purge_below > 0
+        }
     }
 
     /// Records that a binding routes no more messages.

@@ -8,6 +8,9 @@ use crate::paged::Ranked;
 use quorate_types::{Millis, TopicId, simulation};
 use std::ops::Range;
 
+/// Expiry pauses at this many runs of pending dead letters. The leader moves up to as many in one operation.
+const PENDING_RUNS_MAX: usize = 10_000;
+
 /// A run with its first position.
 pub(crate) type PlacedRun = (u64, QueuedRun);
 
@@ -52,6 +55,12 @@ impl Subscription {
             self.ready.first_by(BY_EXPIRY).into_iter().chain(self.delayed.first_by(BY_EXPIRY)).min()?;
 
         (!simulation::bug_enabled("deliver expired messages")).then(|| first.into())
+    }
+
+    /// Like [`Self::next_expiry`], but `None` while too many dead letters wait for the leader. A large backlog would otherwise
+    /// expire faster than it can be moved, and a dead letter takes more memory than a waiting message.
+    pub(crate) fn next_removable_expiry(&self) -> Option<Deadline> {
+        self.next_expiry().filter(|_| self.dead_letters.pending_run_count() < PENDING_RUNS_MAX)
     }
 
     /// The delayed run that becomes ready first.
@@ -144,6 +153,11 @@ impl Subscription {
         self.runs_from(0).map(|(_, queued)| queued.messages())
     }
 
+    /// All leased messages, in order of position.
+    pub(crate) fn leased_runs(&self) -> impl Iterator<Item = ReadyRun> {
+        self.leases.values().map(|lease| lease.to_ready(lease.attempt))
+    }
+
     /// The ready run that contains `position`, if there is one, and all later ready runs.
     pub(crate) fn ready_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
         self.ready.ending_after(position).map(|(start, run)| (start, QueuedRun::Ready(*run)))
@@ -163,7 +177,8 @@ impl Subscription {
         leases.map(|(start, lease)| (*start, QueuedRun::Leased(*lease)))
     }
 
-    fn unleased_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
+    /// Like [`Self::ready_ending_after`], for ready and delayed runs.
+    pub(super) fn unleased_ending_after(&self, position: u64) -> impl Iterator<Item = PlacedRun> {
         merge(self.ready_ending_after(position), self.delayed_ending_after(position))
     }
 }

@@ -7,6 +7,8 @@
 
 use super::{Block, BlockPart};
 use crate::codec;
+use crate::expected::Expected;
+use crate::message::options::{Label, ShortKey};
 use crate::message::provenance::{Death, Provenance};
 use crate::paged::Table;
 use quorate_types::{Millis, SubscriptionName, TopicName};
@@ -19,6 +21,10 @@ pub(crate) struct Origin {
     /// publish).
     pub(crate) slot: u32,
     pub(crate) provenance: Provenance,
+    /// The key that dead letters had in the subscription that gave them up. A redrive to that subscription restores it.
+    pub(crate) key: ShortKey,
+    /// The priority that they had there.
+    pub(crate) priority: u8,
 }
 
 impl Origin {
@@ -26,7 +32,7 @@ impl Origin {
     pub(crate) fn skip(&self, skipped: u32) -> Self {
         let offset = self.provenance.offset.saturating_add(u64::from(skipped));
         let provenance = Provenance { offset, ..self.provenance.clone() };
-        Self { slot: self.slot.saturating_add(skipped), provenance }
+        Self { slot: self.slot.saturating_add(skipped), provenance, ..*self }
     }
 
     /// Converts the origin of a block with this timestamp to fields of a page. The first is never 0.
@@ -39,7 +45,7 @@ impl Origin {
             deaths.iter().map(|death| Death { at: before(timestamp, death.at), ..death.clone() }).collect();
 
         let mut history = Vec::new();
-        codec::append(&mut history, &(topic, deaths));
+        codec::append(&mut history, &(topic, deaths, self.key, self.priority));
 
         [1 + table.index_of(history), self.slot.into(), *offset, before(timestamp, *stored).get()]
     }
@@ -49,17 +55,19 @@ impl Origin {
         let [history, slot, offset, age] = fields;
         let mut history = *table.get(usize::try_from(history.checked_sub(1)?).ok()?)?;
 
-        let (topic, mut deaths): (TopicName, Vec<Death>) = codec::take(&mut history)?;
+        let (topic, mut deaths, key, priority): (TopicName, Vec<Death>, ShortKey, u8) =
+            codec::take(&mut history)?;
         deaths.iter_mut().for_each(|death| death.at = before(timestamp, death.at));
 
         let provenance = Provenance { topic, offset, stored: before(timestamp, Millis::new(age)), deaths };
-        Some(Self { slot: slot.try_into().ok()?, provenance })
+        Some(Self { slot: slot.try_into().ok()?, provenance, key, priority })
     }
 
     /// Whether `next` describes the messages that directly follow `count` messages of this origin.
     fn is_continued_by(&self, next: &Self, count: u32) -> bool {
         let (provenance, next_provenance) = (&self.provenance, &next.provenance);
         provenance.offset.checked_add(u64::from(count)) == Some(next_provenance.offset)
+            && (self.key, self.priority) == (next.key, next.priority)
             && (&provenance.topic, provenance.stored, &provenance.deaths)
                 == (&next_provenance.topic, next_provenance.stored, &next_provenance.deaths)
     }
@@ -71,24 +79,21 @@ fn before(timestamp: Millis, time: Millis) -> Millis {
 }
 
 impl BlockPart<'_> {
-    /// Builds a block for another topic that refers to these messages of `topic`. `death` is set if they are being
-    /// dead-lettered.
-    pub(crate) fn reference(&self, topic: &TopicName, death: Option<&Death>, now: Millis) -> Option<Block> {
+    /// Builds a block for another topic that refers to these messages of `topic`.
+    pub(crate) fn reference(&self, topic: &TopicName, now: Millis) -> Option<Block> {
         let block = &*self.block;
         let skipped = u32::try_from(self.skipped).ok()?;
         let count = u32::try_from(self.count).ok()?;
-        let mut origin = match block.origin.as_deref() {
-            // The block is itself a reference: keep the original topic and offset, and add to its history.
+        let origin = match block.origin.as_deref() {
+            // The block is itself a reference: keep the original topic and offset, and its history.
             Some(before) => before.skip(skipped),
             None => {
                 let (topic, offset, stored) = (topic.clone(), self.offset(), block.timestamp);
                 let provenance = Provenance { topic, offset, stored, deaths: Vec::new() };
-                Origin { slot: skipped, provenance }
+                Origin { slot: skipped, provenance, key: ShortKey::NONE, priority: 0 }
             }
         };
-        if let Some(death) = death {
-            origin.provenance.add_death(death);
-        }
+
         // Retention by size counts the messages' share of the published bytes.
         let bytes = block.byte_share(0, count.into());
         Some(Block {
@@ -97,8 +102,7 @@ impl BlockPart<'_> {
             count,
             bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
             timestamp: now,
-            // Dead letters lose their own delay and TTL.
-            has_timed_messages: block.has_timed_messages && origin.provenance.deaths.is_empty(),
+            has_timed_messages: block.has_timed_messages,
             origin: Some(Box::new(origin)),
 
             ..Block::default()
@@ -107,6 +111,26 @@ impl BlockPart<'_> {
 }
 
 impl Block {
+    /// Turns a reference block into dead letters, which had this label in their subscription.
+    pub(crate) fn add_death(&mut self, death: Death, label: Label) {
+        let Some(origin) = self.origin.as_deref_mut().expected() else { return };
+        origin.provenance.add_death(death);
+        origin.key = label.key;
+        origin.priority = label.priority;
+
+        // Dead letters lose their own delay and TTL.
+        self.has_timed_messages = false;
+    }
+
+    /// A copy of `label` with the key and priority that the block's dead letters had before their last death.
+    pub(crate) fn label_before_death(&self, label: Label) -> Label {
+        self.origin.as_ref().map_or(label, |origin| Label {
+            key: origin.key,
+            priority: origin.priority,
+            ..label
+        })
+    }
+
     /// Whether both are reference blocks, and `next` directly follows this block in the same log entry.
     pub(crate) fn reference_is_continued_by(&self, next: &Self) -> bool {
         let (Some(origin), Some(next_origin)) = (&self.origin, &next.origin) else { return false };
@@ -127,7 +151,7 @@ impl Block {
         self.origin.as_ref()?.provenance.death()
     }
 
-    /// Whether the messages are dead letters, whose original publish options no longer apply.
+    /// Whether the messages are dead letters, which keep only their key and priority among their options.
     pub(crate) fn is_dead_letter(&self) -> bool {
         self.origin.as_ref().is_some_and(|origin| !origin.provenance.deaths.is_empty())
     }

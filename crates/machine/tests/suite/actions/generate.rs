@@ -179,6 +179,9 @@ fn leader_actions(names: &'static Names) -> Table {
         5 => (mostly(1u64..12, 12..20), vec(scanned_message(names), 1..4))
             .prop_map(|(count, messages)| Action::Scan { count, messages }),
         1 => Just(Action::StaleScan),
+        16 => (1u64..12, vec(scanned_message(names), 1..4))
+            .prop_map(|(count, messages)| Action::MoveDeadLetters { count, messages }),
+        1 => Just(Action::StaleDeadLetters),
         19 => rewrite_kind().prop_map(|kind| Action::Rewrite { kind }),
         7 => rewrite_kind().prop_map(|kind| Action::PrepareRewrite { kind }),
         2 => Just(Action::StaleCompaction),

@@ -234,6 +234,13 @@ pub(crate) enum Action {
     },
     /// Proposes the result of the last scan again.
     StaleScan,
+    /// Moves up to `count` pending dead letters, and finds these messages in rotation.
+    MoveDeadLetters {
+        count: u64,
+        messages: Vec<ScannedMessage>,
+    },
+    /// Proposes the last move of dead letters again.
+    StaleDeadLetters,
     Rewrite {
         kind: RewriteKind,
     },

@@ -10,6 +10,7 @@ use quorate_machine::{
     AnnotationChange, Annotations, BacklogLimit, Backoff, DeadLetterLimits, Lifetime, Routing,
     SubscriptionConfig, SubscriptionKind, SubscriptionSetting, TopicConfig, WhenFull,
 };
+use quorate_types::Subject;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ prop_compose! {
         alternate_topic in option::weighted(0.6, select(names.topics)),
         compacted in prop::bool::weighted(0.6),
         message_id_window in option::weighted(0.6, message_id_window()),
-        routing in prop_oneof![10 => Just(Routing::Filters), 1 => Just(Routing::Name)],
+        routing in prop_oneof![10 => Just(Routing::Filters), 1 => Just(Routing::Name), 1 => Just(Routing::Hash)],
         delete_when_unused in prop::bool::weighted(0.17),
     ) -> TopicConfig {
         TopicConfig {
@@ -106,7 +107,11 @@ prop_compose! {
         max_attempts in option::weighted(0.7, 0u32..4),
         isolate_last_attempt in prop::bool::weighted(0.7),
         backoff in backoff(),
-        dead_letter_topic in option::weighted(0.55, select(names.topics)),
+        (dead_letter_topic, dead_letter_subject, ttl) in (
+            option::weighted(0.55, select(names.topics)),
+            option::weighted(0.3, select(names.subjects)),
+            option::weighted(0.2, duration(1..20_000)),
+        ),
         dead_letters in dead_letter_limits(),
         dead_letter_expired in prop::bool::weighted(0.3),
         backlog in prop_oneof![2 => Just(BacklogLimit::default()), 3 => backlog_limit()],
@@ -120,6 +125,8 @@ prop_compose! {
             isolate_last_attempt,
             backoff,
             dead_letter_topic: dead_letter_topic.map(topic),
+            dead_letter_subject: dead_letter_subject.map(|subject| Subject::parse(subject).unwrap()),
+            ttl,
             dead_letters,
             dead_letter_expired,
             backlog,
@@ -142,10 +149,9 @@ fn make_valid(mut config: SubscriptionConfig) -> SubscriptionConfig {
         config.backlog = BacklogLimit::default();
     }
 
-    let needs_dead_letters = config.dead_letter_topic.is_some()
-        || config.dead_letter_expired
-        || config.backlog.when_full == WhenFull::DeadLetterOldest;
-    if needs_dead_letters {
+    let needs_dead_letters =
+        config.dead_letter_expired || config.backlog.when_full == WhenFull::DeadLetterOldest;
+    if needs_dead_letters && config.dead_letter_topic.is_none() {
         config.dead_letters.messages_max = config.dead_letters.messages_max.max(1);
     }
 
@@ -180,8 +186,9 @@ prop_compose! {
         messages_max in option::weighted(0.7, 1u64..10),
         bytes_max in option::weighted(0.55, 25u64..170),
         when_full in select(POLICIES),
+        excludes_leased in prop::bool::weighted(0.4),
     ) -> BacklogLimit {
-        BacklogLimit { messages_max, bytes_max, when_full }
+        BacklogLimit { messages_max, bytes_max, when_full, excludes_leased }
     }
 }
 

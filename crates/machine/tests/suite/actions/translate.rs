@@ -30,6 +30,7 @@ pub(crate) struct Translator {
     /// All sessions that producers ever had, newest first.
     producer_sessions: Vec<SessionId>,
     last_scan: Option<Step>,
+    last_dead_letters: Option<Step>,
     prepared_compaction: Option<Step>,
     prepared_move: Option<Step>,
 }
@@ -88,6 +89,11 @@ impl Translator {
                 None
             }
             Action::StaleScan => self.last_scan.clone(),
+            Action::MoveDeadLetters { count, ref messages } => {
+                self.last_dead_letters = Some(move_dead_letters(driver, count, messages)?);
+                self.last_dead_letters.clone()
+            }
+            Action::StaleDeadLetters => self.last_dead_letters.clone(),
             Action::StaleCompaction => self.prepared_compaction.clone(),
             Action::StaleMove => self.prepared_move.clone(),
 
@@ -221,7 +227,12 @@ fn subscription_op(action: &Action, session: SessionId) -> Option<Op> {
             config.lifetime.owner = resolve_owner(owner, session);
 
             let annotations = annotations.clone();
-            ShardOp::CreateSubscription { subscription: sub(subscription), config, create_topic, annotations }
+            ShardOp::CreateSubscription {
+                subscription: sub(subscription),
+                config: Box::new(config),
+                create_topic,
+                annotations,
+            }
         }
         Action::ConfigureSubscription { subscription, ref settings, ref annotations } => {
             ShardOp::ConfigureSubscription {
@@ -355,6 +366,15 @@ fn scan(driver: &Driver, count: u64, messages: &[ScannedMessage]) -> Option<Step
     });
 
     Some(unnumbered(op))
+}
+
+fn move_dead_letters(driver: &Driver, count: u64, messages: &[ScannedMessage]) -> Option<Step> {
+    let op = common::move_dead_letters(driver.state(), count, |_, offset| {
+        let message = choose(messages, usize::try_from(offset).unwrap()).unwrap();
+        (message.subject.to_owned(), message.options.into())
+    });
+
+    op.map(unnumbered)
 }
 
 fn rewrite(driver: &Driver, kind: RewriteKind) -> Option<Step> {

@@ -200,6 +200,15 @@ impl Driver {
         )
     }
 
+    /// Moves all pending dead letters as the leader does, as if they had the subject `x`.
+    pub fn move_dead_letters(&mut self) {
+        while let Some(op) =
+            super::move_dead_letters(self.state(), 10_000, |_, _| ("x".to_owned(), MessageOptions::default()))
+        {
+            self.run_leader(op).0.unwrap();
+        }
+    }
+
     /// Advances the clock, then applies ticks until no timer task is due.
     pub fn advance(&mut self, ms: u64) -> Vec<Effect> {
         self.time += ms;

@@ -12,15 +12,15 @@ pub use driver::{Driver, Step};
 use bytes::{Bytes, BytesMut};
 use quorate_machine::{
     Annotations, Answer, Appended, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock,
-    CompactedBlock, ConfigureMode, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterSource,
-    Effect, Envelope, KeyHash, LeaseRun, Match, MessageOptions, NodeRecord, Op, Origin, Publish, PublishRun,
-    Publishes, Reply, RetainedRun, Rewrite, Scan, SessionOp, ShardOp, SparseSearch, Start,
-    SubscriptionConfig, TopicConfig,
+    CompactedBlock, ConfigureMode, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterRun,
+    DeadLetterSource, Effect, Envelope, KeyHash, LeaseRun, Match, MessageOptions, NodeRecord, Op, Origin,
+    Publish, PublishRun, Publishes, Reply, RetainedRun, Rewrite, Scan, SessionOp, Shard, ShardOp,
+    SparseSearch, Start, SubscriptionConfig, TopicConfig,
 };
 use quorate_machine::{ConsumerMode, DeleteConditions, block};
 use quorate_types::{
     ConsumerId, Filter, GroupId, HeaderMatch, Incarnation, MarkName, MatchRule, Millis, NodeId, ProducerName,
-    Reason, Selector, SessionId, Subject, SubscriptionName, TopicName,
+    Reason, Selector, SessionId, Subject, SubscriptionName, TopicId, TopicName,
 };
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ pub fn without_backoff() -> SubscriptionConfig {
 pub fn create_subscription(name: &str, config: SubscriptionConfig) -> Op {
     Op::Shard(ShardOp::CreateSubscription {
         subscription: sub(name),
-        config,
+        config: Box::new(config),
         create_topic: false,
         annotations: Annotations::new(),
     })
@@ -185,6 +185,36 @@ pub fn route_by_message<'a>(
     let matches = (scan.from..to).filter_map(match_at).collect();
     let Scan { topic, subscription, version, from, .. } = *scan;
     Op::Shard(ShardOp::Backfill { topic, subscription, version, from, to, matches })
+}
+
+/// The operation that the leader proposes after it has read up to `count` pending dead letters, or `None` if there are none.
+/// `message` returns the published subject and options at an offset of a topic.
+pub fn move_dead_letters(
+    shard: &Shard,
+    count: u64,
+    message: impl Fn(TopicId, u64) -> (String, MessageOptions),
+) -> Option<Op> {
+    let pending = shard.pending_dead_letters(None, count)?;
+
+    let mut runs: Vec<DeadLetterRun> = Vec::new();
+    for run in pending.runs {
+        for (first, offset) in (run.number..).zip(run.offset..run.offset + run.count) {
+            let (subject, options) = message(run.topic, offset);
+
+            match runs.last_mut() {
+                Some(last)
+                    if last.first + last.count == first
+                        && last.subject == subject
+                        && last.options == options =>
+                {
+                    last.count += 1;
+                }
+                _ => runs.push(DeadLetterRun { first, count: 1, subject, options }),
+            }
+        }
+    }
+
+    Some(Op::Shard(ShardOp::MoveDeadLetters { subscription: pending.subscription, runs }))
 }
 
 /// The leader's compaction proposal, or `None` if there is nothing to compact. Blocks that delay the removal of

@@ -4,8 +4,7 @@ use crate::common::{Driver, SHARD, reason, sub, topic};
 use crate::properties::backup::backup_and_restore;
 use proptest::prelude::*;
 use quorate_machine::{
-    AnnotationChange, Annotations, ConfigureMode, DeleteConditions, Shard, ShardOp, SubscriptionConfig,
-    TopicConfig,
+    AnnotationChange, Annotations, ConfigureMode, DeleteConditions, Shard, ShardOp, TopicConfig,
 };
 use quorate_types::{Limits, Reason};
 use std::collections::BTreeMap;
@@ -72,7 +71,7 @@ impl Owner {
             }
             Self::Subscription(name) => ShardOp::CreateSubscription {
                 subscription: sub(name),
-                config: SubscriptionConfig::default(),
+                config: Box::default(),
                 annotations,
                 create_topic: false,
             },

@@ -21,6 +21,7 @@ fn twenty_dead_letters(use_topic: bool) -> (Driver, SessionId) {
         driver.time += 1;
         driver.publish(session, "t", &[("a", 1)]);
         driver.settle(consumer, position, position, 1, Verdict::Reject);
+        driver.move_dead_letters();
     }
     (driver, session)
 }

@@ -403,8 +403,11 @@ fn overflow_during_purge() -> (u64, u64) {
     publish_separate_runs(&mut driver, session, "t");
     ["a", "b", "c", "d"].iter().for_each(|name| driver.create_topic(session, name));
     for (name, from, dead) in [("one", &["a", "b"][..], "d"), ("two", &["c"], "b")] {
-        let backlog =
-            BacklogLimit { messages_max: Some(1), bytes_max: None, when_full: WhenFull::DeadLetterOldest };
+        let backlog = BacklogLimit {
+            messages_max: Some(1),
+            when_full: WhenFull::DeadLetterOldest,
+            ..BacklogLimit::default()
+        };
         let dead_letter_topic = Some(topic(dead));
         let config = SubscriptionConfig { backlog, dead_letter_topic, ..SubscriptionConfig::default() };
         driver.run_ok(session, common::create_subscription(name, config));
@@ -419,6 +422,8 @@ fn overflow_during_purge() -> (u64, u64) {
     driver.apply(&steps);
     driver.check();
     assert_ne!(driver.subscription("s").counters.ready, 0, "the purge must still be in progress");
+
+    driver.move_dead_letters();
     let counters = driver.subscription("one").counters;
     (counters.dead, counters.dropped)
 }
@@ -431,8 +436,11 @@ fn purge_in_the_same_entry_does_not_prevent_dead_lettering() {
 /// Creates a subscription that dead-letters its oldest messages to `dead` when it is full, and fills it with `MANY`
 /// messages from topic `from`.
 fn create_full_subscription(driver: &mut Driver, session: SessionId, name: &str, from: &str, dead: &str) {
-    let backlog =
-        BacklogLimit { messages_max: Some(MANY), bytes_max: None, when_full: WhenFull::DeadLetterOldest };
+    let backlog = BacklogLimit {
+        messages_max: Some(MANY),
+        when_full: WhenFull::DeadLetterOldest,
+        ..BacklogLimit::default()
+    };
     let config =
         SubscriptionConfig { backlog, dead_letter_topic: Some(topic(dead)), ..SubscriptionConfig::default() };
     driver.run_ok(session, common::create_subscription(name, config));
@@ -446,29 +454,20 @@ fn create_full_subscription(driver: &mut Driver, session: SessionId, name: &str,
 }
 
 #[test]
-fn dead_letter_cycle_of_full_subscriptions_does_bounded_work() {
+fn dead_letter_cycle_of_full_subscriptions_ends_and_drops_nothing() {
     let (mut driver, session) = Driver::shard();
     ["a", "b"].iter().for_each(|name| driver.create_topic(session, name));
     create_full_subscription(&mut driver, session, "one", "a", "b");
     create_full_subscription(&mut driver, session, "two", "b", "a");
-    // The first dead letter of each subscription does not count.
-    let max = u64::from(Limits::default().transitions_max) + 2;
-    for _ in 0..MANY {
-        let before = ["one", "two"].map(|name| driver.subscription(name).counters);
-        driver.publish(session, "a", &[("b", 1)]);
-        let after = ["one", "two"].map(|name| driver.subscription(name).counters);
-        let moved: u64 = (0..2).map(|i| after[i].dead_lettered - before[i].dead_lettered).sum();
-        let dropped: u64 = (0..2).map(|i| after[i].dropped - before[i].dropped).sum();
-        assert!(moved <= max && dropped <= 2, "one publish moved {moved} and dropped {dropped}");
-        assert!(after.iter().all(|ledger| ledger.ready == MANY));
-        if moved <= 1 {
-            break;
-        }
-    }
+
+    driver.publish(session, "a", &[("b", 1)]);
+    driver.move_dead_letters();
     driver.check();
-    let ledgers = ["one", "two"].map(|name| driver.subscription(name).counters);
-    // The original messages have moved to the other subscription. Overflow beyond an entry's budget was dropped.
-    assert!(ledgers.iter().all(|counters| counters.dead_lettered + 10 > MANY), "{ledgers:?}");
+
+    let [one, two] = ["one", "two"].map(|name| driver.subscription(name).counters);
+    assert_eq!((one.ready, two.ready), (MANY, MANY));
+    assert!(one.dead_lettered >= MANY && two.dead_lettered >= MANY, "{one:?} {two:?}");
+    assert_eq!((one.dead + two.dead, one.dropped + two.dropped), (1, 0));
 }
 
 #[test]
@@ -477,7 +476,8 @@ fn backfill_with_a_backlog_limit_drops_the_oldest_in_steps() {
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
     driver.run_ok(session, create_topic("t", config));
     (0..MANY).for_each(|_| drop(driver.publish(session, "t", &[("a", 3)])));
-    let backlog = BacklogLimit { messages_max: Some(5), bytes_max: None, when_full: WhenFull::DropOldest };
+    let backlog =
+        BacklogLimit { messages_max: Some(5), when_full: WhenFull::DropOldest, ..BacklogLimit::default() };
     let config = SubscriptionConfig { backlog, ..SubscriptionConfig::default() };
     driver.run_ok(session, common::create_subscription("s", config));
     driver.run_ok(session, bind_from("t", "s", &["#"], Start::Offset(0)));

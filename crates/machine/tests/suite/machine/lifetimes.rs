@@ -103,6 +103,8 @@ fn subscription_expires_only_after_all_its_expired_messages_are_dead_lettered() 
     }
 
     driver.advance(3_600_000);
+    driver.move_dead_letters();
+
     assert_eq!(names(&driver), ["worker"]);
     assert_eq!(driver.subscription("worker").counters.ready, 20);
 }

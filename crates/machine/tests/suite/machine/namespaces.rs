@@ -176,7 +176,7 @@ impl Cluster {
                     group,
                     Op::Shard(ShardOp::CreateSubscription {
                         subscription,
-                        config,
+                        config: Box::new(config),
                         create_topic: false,
                         annotations: Annotations::new(),
                     }),

@@ -106,6 +106,7 @@ fn reject_into_t(driver: &mut Driver, session: SessionId) {
     driver.publish(session, "jobs", &[("a", 1)]);
     let (consumer, _) = driver.attach(session, 1, "work", 1);
     driver.settle(consumer, 0, 0, 1, Verdict::Reject);
+    driver.move_dead_letters();
 }
 
 /// Whether the subscription is behind in an hour, and its numbers of waiting messages and dead letters.

@@ -77,7 +77,8 @@ fn eviction_beyond_the_entry_budget_continues_in_ticks() {
     let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 2_000, ..Limits::default() });
     let session = driver.hello(1, 1);
     driver.create_topic(session, "t");
-    let backlog = BacklogLimit { messages_max: Some(100), bytes_max: None, when_full: WhenFull::DropOldest };
+    let backlog =
+        BacklogLimit { messages_max: Some(100), when_full: WhenFull::DropOldest, ..BacklogLimit::default() };
     let names: Vec<String> = (0..10).map(|number| format!("s{number}")).collect();
     for name in &names {
         let config = SubscriptionConfig { backlog, ..SubscriptionConfig::default() };
@@ -222,27 +223,35 @@ fn a_commit_is_estimated_by_the_leases_that_it_reaches() {
     assert_eq!(commit, settle);
 }
 
-#[test]
-fn a_reject_is_estimated_with_the_routing_of_its_dead_letters() {
-    let (driver, consumer) = consumer_with_dead_letter_topic(1_000_000);
-    for op in end_all_leases(consumer, Verdict::Reject) {
-        let steps = driver.machine.steps_of(&op);
-        assert!(steps > 100 * 20 * 10, "{steps}");
-    }
+/// Rejects all leases of [`consumer_with_dead_letter_topic`], and returns the operation that moves the dead letters.
+fn reject_all(driver: &mut Driver, consumer: ConsumerId) -> Op {
+    driver.settle(consumer, 0, 99, 1, Verdict::Reject);
+    common::move_dead_letters(driver.state(), 100, |_, _| ("a".to_owned(), MessageOptions::default()))
+        .unwrap()
 }
 
 #[test]
-fn dead_letters_beyond_the_budget_of_a_request_stay_in_their_subscription() {
-    for request in 0..2 {
-        let (mut driver, consumer) = consumer_with_dead_letter_topic(5_000);
-        let op = end_all_leases(consumer, Verdict::Reject)[request].clone();
-        driver.run(consumer.session, op).0.unwrap();
-        let counters = driver.subscription("s").counters;
-        assert!((1..25).contains(&counters.dead_lettered), "{counters:?}");
-        assert_eq!(counters.dead_lettered + counters.dead, 100);
-        assert_eq!(driver.topic_view("failed").next_offset, counters.dead_lettered);
-        driver.check();
-    }
+fn a_move_of_dead_letters_is_estimated_with_their_routing() {
+    let (mut driver, consumer) = consumer_with_dead_letter_topic(1_000_000);
+    let op = reject_all(&mut driver, consumer);
+
+    let steps = driver.machine.steps_of(&op);
+    assert!(steps > 100 * 20 * 10, "{steps}");
+}
+
+#[test]
+fn dead_letters_beyond_the_budget_of_an_operation_are_moved_by_the_next() {
+    let (mut driver, consumer) = consumer_with_dead_letter_topic(5_000);
+    let op = reject_all(&mut driver, consumer);
+
+    driver.run_leader(op).0.unwrap();
+    let moved = driver.topic_view("failed").next_offset;
+    assert!((1..25).contains(&moved), "{moved}");
+    driver.check();
+
+    driver.move_dead_letters();
+    assert_eq!(driver.topic_view("failed").next_offset, 100);
+    assert_eq!(driver.subscription("s").counters.dead_lettered, 100);
 }
 
 /// The shortest of 20 times for applying a step, because other programs may interrupt the test.

@@ -4,8 +4,8 @@ use crate::model::case::TOPICS;
 use crate::model::shard::{Model, static_name};
 use crate::model::subscription::{Message, MessageState, ModelSubscription};
 use quorate_machine::{DeathReason, PublishView, SubscriptionConfig, WhenFull};
-use quorate_types::{Reason, SubscriptionId};
-use std::collections::{BTreeMap, BTreeSet};
+use quorate_types::Reason;
+use std::collections::BTreeMap;
 
 /// The bodies of the first and of the other messages of a publish. The first is shorter by the size of the fragment
 /// header, so that every message takes the same number of bytes.
@@ -18,6 +18,16 @@ impl ModelSubscription {
         self.messages.iter().filter(|m| m.state.is_unsettled()).count() as u64
     }
 
+    /// Number of messages that count towards the limit.
+    pub(crate) fn counted(&self) -> u64 {
+        self.messages.iter().filter(|message| self.is_counted(message)).count() as u64
+    }
+
+    fn is_counted(&self, message: &Message) -> bool {
+        let is_leased = matches!(message.state, MessageState::Leased { .. });
+        message.state.is_unsettled() && !(is_leased && self.config.backlog.excludes_leased)
+    }
+
     /// Whether a backlog of this many messages exceeds the limit.
     pub(crate) fn exceeds_limit(&self, messages: u64) -> bool {
         let limit = self.config.backlog;
@@ -28,7 +38,7 @@ impl ModelSubscription {
 
 /// Whether a message can become a dead letter at all.
 pub(crate) fn can_dead_letter(config: &SubscriptionConfig) -> bool {
-    config.dead_letters.messages_max > 0
+    config.dead_letters.messages_max > 0 || config.dead_letter_topic.is_some()
 }
 
 pub(crate) fn has_invalid_limit(config: &SubscriptionConfig) -> bool {
@@ -36,7 +46,9 @@ pub(crate) fn has_invalid_limit(config: &SubscriptionConfig) -> bool {
     let zero_limit = limit.messages_max == Some(0) || limit.bytes_max == Some(0);
     let no_limit = limit.messages_max.is_none() && limit.bytes_max.is_none();
     let no_target = limit.when_full == WhenFull::DeadLetterOldest && !can_dead_letter(config);
-    zero_limit || no_target || (no_limit && limit.when_full != WhenFull::RejectPublish)
+    (zero_limit && !limit.excludes_leased)
+        || no_target
+        || (no_limit && limit.when_full != WhenFull::RejectPublish)
 }
 
 impl Model {
@@ -55,27 +67,16 @@ impl Model {
         let full = |(queue, added): (&str, u64)| {
             let state = &self.subscriptions[queue];
             let rejects = state.config.backlog.when_full == WhenFull::RejectPublish;
-            rejects && state.exceeds_limit(state.unsettled() + state.pending_in_commit + added)
+            rejects && state.exceeds_limit(state.counted() + state.pending_in_commit + added)
         };
         if added.into_iter().any(full) { Err(Reason::BacklogFull) } else { Ok(()) }
     }
 
-    /// Expires messages and then evicts those beyond the backlog limits. Repeats this while it adds dead letters to
-    /// other subscriptions.
-    pub(crate) fn expire_and_evict(&mut self) {
-        let ids = |model: &Self| -> BTreeSet<(SubscriptionId, &'static str)> {
-            model.subscriptions.iter().map(|(name, queue)| (queue.id, *name)).collect()
-        };
-        let mut pending = ids(self);
-        while let Some((_, name)) = pending.pop_first() {
-            let sizes = |model: &Self| -> Vec<usize> {
-                model.subscriptions.values().map(|queue| queue.messages.len()).collect()
-            };
-            let before = sizes(self);
-            self.expire(name);
-            while self.evict_oldest(name) {}
-            if sizes(self) != before {
-                pending = ids(self);
+    /// Evicts the messages beyond the limits that exclude leased messages, or beyond the other limits.
+    pub(crate) fn evict(&mut self, excludes_leased: bool) {
+        for name in Vec::from_iter(self.subscriptions.keys().copied()) {
+            if self.subscriptions[name].config.backlog.excludes_leased == excludes_leased {
+                while self.evict_oldest(name) {}
             }
         }
     }
@@ -84,24 +85,18 @@ impl Model {
     fn evict_oldest(&mut self, name: &'static str) -> bool {
         let queue = &self.subscriptions[name];
         let when_full = queue.config.backlog.when_full;
-        if when_full == WhenFull::RejectPublish || !queue.exceeds_limit(queue.unsettled()) {
+        if when_full == WhenFull::RejectPublish || !queue.exceeds_limit(queue.counted()) {
             return false;
         }
-        let unsettled = |message: &Message| message.state.is_unsettled();
-        let oldest = queue.messages.iter().position(unsettled).unwrap();
+        let oldest = queue.messages.iter().position(|message| queue.is_counted(message)).unwrap();
         let message = &queue.messages[oldest];
-        let provenance = self.provenance.get(&(message.topic, message.offset));
-        let newest = provenance.and_then(|provenance| provenance.deaths.first());
-        let evicted_before = newest.is_some_and(|(_, reason, ..)| *reason == DeathReason::BacklogFull);
         let attempts = match message.state {
             MessageState::Ready { attempts } | MessageState::Delayed { attempts, .. } => attempts,
             MessageState::Leased { attempt, .. } => attempt,
             other => panic!("{other:?} is settled"),
         };
-        if when_full == WhenFull::DeadLetterOldest && !evicted_before {
+        if when_full == WhenFull::DeadLetterOldest {
             self.dead_letter_or_drop(name, oldest, attempts, DeathReason::BacklogFull);
-        } else if when_full == WhenFull::DeadLetterOldest {
-            self.dead_letter_in_place(name, oldest, attempts, DeathReason::BacklogFull);
         } else {
             self.set_state(name, oldest, MessageState::Dropped);
         }

@@ -7,7 +7,7 @@ use crate::model::shard::Model;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use quorate_machine::{Annotations, Routing, SubscriptionConfig, TopicConfig};
+use quorate_machine::{Annotations, Routing, SubscriptionConfig, SubscriptionKind, TopicConfig};
 use std::time::Duration;
 
 /// The first two topics receive dead letters, and the other two forward messages. No topic does both, because the model
@@ -165,6 +165,7 @@ impl Case {
             | Action::ConfigureSubscription { .. }
             | Action::PrepareRewrite { .. }
             | Action::StaleScan
+            | Action::StaleDeadLetters
             | Action::StaleCompaction
             | Action::StaleMove => false,
             _ => true,
@@ -199,6 +200,12 @@ impl Case {
             && FORWARDING_TOPICS.contains(&topic.as_str())
         {
             *topic = common::topic(RETAINING_TOPIC);
+        }
+
+        // In other subscriptions, an eviction can allow further grants. The model evicts after all grants.
+        if config.backlog.excludes_leased {
+            config.kind = SubscriptionKind::Shared;
+            config.isolate_last_attempt = false;
         }
 
         // Compaction changes a message's share of its block, so the model cannot follow byte limits.

@@ -64,7 +64,7 @@ impl Pair {
         };
         let found: Vec<_> = dead.runs.iter().flat_map(expand).collect();
         let letter = |m: &Message| {
-            let MessageState::Dead { number, attempts, reason, dead_lettered_at } = m.state else {
+            let MessageState::Dead { number, attempts, reason, dead_lettered_at, .. } = m.state else {
                 return None;
             };
             let until = Millis::new(dead_lettered_at + queue.dead_letter_age());
@@ -172,6 +172,8 @@ impl Pair {
                 *highest = last.max(*highest);
             }
         }
+        self.model.evict(true);
+
         let state = self.driver.state();
         for (name, queue) in &self.model.subscriptions {
             let ready = |m: &Message| matches!(m.state, MessageState::Ready { .. });
@@ -245,6 +247,7 @@ impl Pair {
         let topics: Vec<String> = state.topics().iter().map(|topic| topic.name.to_string()).collect();
         assert_eq!(topics, self.model.topics.keys().copied().collect::<Vec<_>>());
         assert_eq!(state.has_scan(), self.model.has_scan());
+        assert_eq!(state.has_pending_dead_letters(), self.model.first_with_pending().is_some());
         assert_eq!(state.is_closed(), self.model.closing.1);
         let producers = self.driver.machine.producers();
         let producers: Vec<_> = producers

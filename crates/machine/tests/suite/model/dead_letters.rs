@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 impl ModelSubscription {
     fn has_room_for_dead_letter(&self) -> bool {
-        let dead = self.messages.iter().filter(|m| m.state.is_dead()).count() as u64;
+        let dead = self.messages.iter().filter(|m| m.state.is_dead() && !m.state.is_pending()).count() as u64;
         let limits = self.config.dead_letters;
         dead < limits.messages_max && dead * MESSAGE_BYTES < limits.bytes_max
     }
@@ -53,29 +53,13 @@ impl Model {
         reached.iter().any(|topic| self.retained.contains(topic) || selected(topic) || compacted(topic))
     }
 
-    /// Keeps a message in its subscription as a dead letter. A subscription that keeps none drops the message.
-    pub(crate) fn dead_letter_in_place(
-        &mut self,
-        queue: &'static str,
-        position: usize,
-        attempts: u32,
-        reason: DeathReason,
-    ) {
-        if self.subscriptions[queue].config.dead_letters.messages_max > 0 {
-            return self.retain_dead_letter(queue, position, attempts, reason);
-        }
-
-        let place =
-            if reason == DeathReason::Expired { MessageState::Expired } else { MessageState::Dropped };
-        self.set_state(queue, position, place);
-    }
-
     pub(crate) fn retain_dead_letter(
         &mut self,
         queue: &'static str,
         position: usize,
         attempts: u32,
         reason: DeathReason,
+        is_pending: bool,
     ) {
         let state = self.subscriptions.get_mut(queue).unwrap();
         let number = state.next_dead_letter;
@@ -83,7 +67,7 @@ impl Model {
         self.set_state(
             queue,
             position,
-            MessageState::Dead { number, attempts, reason, dead_lettered_at: self.now },
+            MessageState::Dead { number, attempts, reason, dead_lettered_at: self.now, is_pending },
         );
     }
 
@@ -107,12 +91,13 @@ impl Model {
         Ok(())
     }
 
-    /// Drops the dead letters that have reached their maximum age.
+    /// Drops the dead letters that have reached their maximum age, up to the first pending one.
     pub(crate) fn expire_dead_letters(&mut self, queue: &'static str) {
         let queue = self.subscriptions.get_mut(queue).unwrap();
         let age = queue.dead_letter_age();
+        let end = queue.first_pending().map_or(u64::MAX, |(number, _)| number);
         for message in &mut queue.messages {
-            if matches!(message.state, MessageState::Dead { dead_lettered_at, .. } if dead_lettered_at + age <= self.now)
+            if matches!(message.state, MessageState::Dead { number, dead_lettered_at, .. } if number < end && dead_lettered_at + age <= self.now)
             {
                 message.state = MessageState::Dropped;
             }
@@ -132,7 +117,7 @@ impl Model {
                 if backfill_cursor.is_some_and(|cursor| *cursor <= message.offset) {
                     continue;
                 }
-                if queue.exceeds_limit(queue.unsettled() + 1) {
+                if queue.exceeds_limit(queue.counted() + 1) {
                     let last = range.last.min(queue.next_dead_letter - 1);
                     let left = Some(DeadLetterRange { first: number, last }).filter(|_| messages > 0);
                     return left.map_or(Err(Reason::BacklogFull), |left| {
@@ -179,7 +164,7 @@ impl Model {
                     |queue: &&'static str| *queue != name && self.subscriptions.contains_key(queue);
                 let Some(origin) = origin.filter(|queue| waits && is_other_existing(queue)) else { continue };
                 let target = &self.subscriptions[origin];
-                if target.exceeds_limit(target.unsettled() + 1) {
+                if target.exceeds_limit(target.counted() + 1) {
                     let left = DeadLetterRange { first: position, last: (*last).min(end - 1) };
                     let done = Answer::DeadLetters { messages, remaining: Some(left) };
                     return if messages > 0 { Ok(done) } else { Err(Reason::BacklogFull) };
@@ -191,6 +176,7 @@ impl Model {
                     expires: 0,
                     revocations: 0,
                     redriven,
+                    options: self.options_before_death[&(message.topic, message.offset)],
                     ..message
                 };
                 self.subscription_mut(origin)?.messages.push(message);

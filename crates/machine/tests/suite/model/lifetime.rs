@@ -80,5 +80,9 @@ impl Model {
         self.consumers.retain(|_, consumer| consumer.subscription != name);
         self.used_positions = self.used_positions.max(queue.messages.len());
         queue.bindings.keys().for_each(|(topic, _)| self.delete_if_unused(topic));
+
+        if queue.first_pending().is_some() {
+            self.deleted_subscriptions.push(queue);
+        }
     }
 }

@@ -10,6 +10,7 @@ mod case;
 mod compare;
 mod consumers;
 mod copies;
+mod dead_letter_moves;
 mod dead_letters;
 mod grants;
 mod lifetime;

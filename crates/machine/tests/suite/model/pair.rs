@@ -47,6 +47,9 @@ impl Pair {
         if let Action::Scan { count, .. } = action {
             return self.scan(count);
         }
+        if let Action::MoveDeadLetters { count, .. } = action {
+            return self.move_dead_letters(count);
+        }
 
         let Some(step) = self.translator.translate(&mut self.driver, &action) else {
             // If no lease exists to settle, purge instead. That keeps backlogs short and comparisons fast.
@@ -126,6 +129,22 @@ impl Pair {
         self.compare(&effects);
     }
 
+    fn move_dead_letters(&mut self, count: u64) {
+        let op = common::move_dead_letters(self.driver.state(), count, |topic, offset| {
+            let message = self.model.message(topic, offset);
+            (message.subject.clone(), message.options)
+        });
+        let Some(op) = op else { return };
+
+        let (reply, effects) = self.driver.run_leader(op);
+        assert_eq!(reply, Ok(Answer::Done));
+
+        self.model.now = self.driver.time;
+        self.model.move_dead_letters(count);
+        self.model.finish_entry();
+        self.compare(&effects);
+    }
+
     /// Applies an entry with one session operation, and checks that the model gives the same reply.
     pub(crate) fn send(&mut self, step: &Step) -> Reply {
         if matches!(step.envelope.op, Op::Shard(ShardOp::Seek { .. })) {
@@ -195,9 +214,10 @@ impl Pair {
         }
         let Some((topic, stored)) = self.model.topics.get(COMPACTABLE_TOPIC) else { return };
         let state = self.driver.state();
-        for (at, message) in stored.iter().enumerate() {
+        for (at, message) in stored.iter().enumerate().filter(|(_, message)| !message.is_dead_letter) {
             let key = message.options.key;
-            let newest = key.is_some() && !stored[at + 1..].iter().any(|later| later.options.key == key);
+            let newest = key.is_some()
+                && !stored[at + 1..].iter().any(|later| later.options.key == key && !later.is_dead_letter);
             assert!(!newest || state.locate(*topic, at as u64, 1).len() == 1, "{key:?} lost offset {at}");
         }
     }

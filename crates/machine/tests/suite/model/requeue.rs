@@ -1,12 +1,12 @@
 //! The end of a lease in the model: a message is acked, requeued with or without a delay, or dead-lettered. Also models
 //! timeouts and expiry.
 
+use crate::model::backlog::can_dead_letter;
+use crate::model::dead_letter_moves::dropped;
 use crate::model::shard::Model;
 use crate::model::subscription::{Message, MessageState, ModelSubscription, is_held};
-use crate::model::topics::StoredMessage;
 use quorate_machine::{
-    Backoff, DeathReason, MessageOptions, SettleResult, Settlement, SubscriptionConfig, SubscriptionKind,
-    Verdict,
+    Backoff, DeathReason, SettleResult, Settlement, SubscriptionConfig, SubscriptionKind, Verdict,
 };
 use quorate_types::{ConsumerId, Reason, TopicId};
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ pub(crate) struct ExpectedProvenance {
 
 impl ExpectedProvenance {
     /// Subscriptions that have dead-lettered the message since it was last rejected. It is not routed to them again.
-    fn excluded_subscriptions(&self) -> BTreeSet<&'static str> {
+    pub(crate) fn excluded_subscriptions(&self) -> BTreeSet<&'static str> {
         let automatic = self.deaths.iter().take_while(|(_, reason, ..)| *reason != DeathReason::Rejected);
         automatic.map(|(by, ..)| *by).collect()
     }
@@ -147,7 +147,9 @@ impl Model {
             _ => None,
         };
         let dead = |queue: &ModelSubscription, m: &Message| match m.state {
-            MessageState::Dead { dead_lettered_at, .. } => Some(dead_lettered_at + queue.dead_letter_age()),
+            MessageState::Dead { dead_lettered_at, is_pending: false, .. } => {
+                Some(dead_lettered_at + queue.dead_letter_age())
+            }
             _ => None,
         };
         let first = |name: &&'static str| {
@@ -202,7 +204,11 @@ impl Model {
     pub(crate) fn finish_entry(&mut self) {
         self.revoke_out_of_order_leases();
         self.delete_ended_subscriptions();
-        self.expire_and_evict();
+
+        for name in Vec::from_iter(self.subscriptions.keys().copied()) {
+            self.expire(name);
+        }
+        self.evict(false);
     }
 
     pub(crate) fn revoke_out_of_order_leases(&mut self) {
@@ -268,39 +274,14 @@ impl Model {
         reason: DeathReason,
     ) {
         let config = &self.subscriptions[queue].config;
-        let expired = reason == DeathReason::Expired;
-        if expired && !config.dead_letter_expired {
-            return self.set_state(queue, position, MessageState::Expired);
+        let is_pending = config.dead_letter_topic.is_some();
+        let is_wanted = reason != DeathReason::Expired || config.dead_letter_expired;
+
+        if is_wanted && can_dead_letter(config) {
+            self.retain_dead_letter(queue, position, attempts, reason, is_pending);
+        } else {
+            self.set_state(queue, position, dropped(reason));
         }
-        let target = config.dead_letter_topic.clone();
-        let message = &self.subscriptions[queue].messages[position];
-        let (topic, offset) = (message.topic, message.offset);
-        let mut provenance = match self.provenance.get(&(topic, offset)) {
-            Some(before) => before.clone(),
-            None => ExpectedProvenance {
-                topic: self.topic_name(topic).to_owned(),
-                offset,
-                stored: self.timestamps[&(topic, offset)],
-                deaths: Vec::new(),
-            },
-        };
-        let same = |(by, why, ..): &(&str, DeathReason, u32, u32)| (*by, *why) == (queue, reason);
-        let before = provenance.deaths.iter().position(same).map_or(0, |at| provenance.deaths.remove(at).3);
-        provenance.deaths.insert(0, (queue, reason, attempts, before + 1));
-        let excluded = provenance.excluded_subscriptions();
-        let target = target.filter(|target| self.would_store(target.as_str(), queue, false, &excluded));
-        let Some(target) = target else {
-            return self.dead_letter_in_place(queue, position, attempts, reason);
-        };
-        self.set_state(queue, position, MessageState::DeadLettered);
-        let has_header = self.message(topic, offset).has_header;
-        let (subject, options, at) = (queue.to_owned(), MessageOptions::default(), self.now);
-        let stored =
-            StoredMessage { subject, has_header, options, at, timed: false, is_dead_letter: true, excluded };
-        let dead_offset =
-            self.append(target.as_str(), &[stored]).map(|appended| appended.first_offset).unwrap();
-        let target = self.topics[target.as_str()].0;
-        self.provenance.insert((target, dead_offset), provenance);
     }
 
     pub(crate) fn topic_name(&self, id: TopicId) -> &'static str {

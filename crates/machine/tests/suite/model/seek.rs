@@ -91,7 +91,7 @@ impl Model {
         let mut redriven: Vec<_> = queue.messages.iter().enumerate().filter_map(redriven).collect();
         redriven.sort_by_key(|(rank, ..)| *rank);
         for (_, position, attempts, reason) in &redriven {
-            self.retain_dead_letter(name, *position, *attempts, *reason);
+            self.retain_dead_letter(name, *position, *attempts, *reason, false);
         }
         redriven.len() as u64
     }

@@ -10,9 +10,9 @@ use crate::model::requeue::{ExpectedProvenance, completes};
 use crate::model::subscription::{Message, MessageState, ModelSubscription, is_held};
 use crate::model::topics::{DeletedTopic, StoredMessage};
 use quorate_machine::{
-    Answer, Appended, Backoff, Commit, DeadLetterAction, DeadLetterSource, Deletion, LeaseRun, Op, OpError,
-    Reply, RunView, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, TopicConfig,
-    Verdict, WhenFull,
+    Answer, Appended, Backoff, Commit, DeadLetterAction, DeadLetterSource, Deletion, LeaseRun,
+    MessageOptions, Op, OpError, Reply, RunView, SessionOp, Settlement, ShardOp, Start, SubscriptionConfig,
+    SubscriptionKind, TopicConfig, Verdict, WhenFull,
 };
 use quorate_types::{ConsumerId, LogId, Reason, Selector, SessionId, SubscriptionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +42,10 @@ pub(crate) struct Model {
     pub(crate) used_positions: usize,
     pub(crate) subscriptions: BTreeMap<&'static str, ModelSubscription>,
     pub(crate) consumers: BTreeMap<ConsumerId, ModelConsumer>,
+    /// Deleted subscriptions that still have pending dead letters.
+    pub(crate) deleted_subscriptions: Vec<ModelSubscription>,
+    /// The key and priority that each dead letter in a topic had in the subscription that gave it up.
+    pub(crate) options_before_death: BTreeMap<(TopicId, u64), MessageOptions>,
     /// The delivery that a pull in this entry must cause.
     pub(crate) pulled: Option<(ConsumerId, Vec<LeaseRun>)>,
     pub(crate) replies: BTreeMap<SessionId, Vec<Reply>>,
@@ -216,10 +220,7 @@ impl Model {
 
     fn bind(&mut self, topic: &str, name: &str, selector: &Selector, start: Start) -> Result<Answer, Reason> {
         let binding = self.binding(topic, selector);
-        if self.subscription_mut(name)?.config.dead_letter_topic.as_ref().is_some_and(|t| t.as_str() == topic)
-        {
-            return Err(Reason::InvalidArgument);
-        }
+        self.subscription_mut(name)?;
         let (topic, filter) = binding?;
         if self.routes_by_name.contains(topic) {
             return Err(Reason::InvalidArgument);
@@ -277,7 +278,7 @@ impl Model {
             }
             let filters: Vec<&str> = queue.filters_at(topic, at).collect();
             let next = &stored[usize::try_from(at).unwrap()];
-            let needs_scan = next.timed || (queue.needs_options() && !next.is_dead_letter);
+            let needs_scan = next.timed || queue.needs_options();
             let matches_all = filters.iter().any(|filter| common::selector(filter).matches_all());
             if !filters.is_empty() && (needs_scan || !matches_all) {
                 return;
@@ -342,7 +343,7 @@ impl Model {
                 } else if queue.wants(name, offset, message)
                     || (routes_by_name && message.subject == queue.name)
                 {
-                    queue.messages.push(message.to_message((topic, offset), ttl, now));
+                    queue.messages.push(message.to_message((topic, offset), queue.ttl_with(ttl), now));
                 }
             }
             routed += u32::from(queue.messages.len() > before);
@@ -450,8 +451,7 @@ impl Model {
         let name = static_name(&SUBSCRIPTIONS, name);
         self.check_lifetime(config.lifetime)?;
         let conflicting = config.priority_max > 0 && config.kind == SubscriptionKind::KeyShared;
-        let needs_dead_letters = config.dead_letter_expired || config.dead_letter_topic.is_some();
-        let no_target = needs_dead_letters && !backlog::can_dead_letter(config);
+        let no_target = config.dead_letter_expired && !backlog::can_dead_letter(config);
         if config.max_attempts == Some(0) || conflicting || no_target || backlog::has_invalid_limit(config) {
             return Err(Reason::InvalidArgument);
         }
@@ -492,6 +492,9 @@ impl Model {
         }
         if !self.topics.is_empty() || !self.subscriptions.is_empty() {
             return Err(Reason::NamespaceNotEmpty);
+        }
+        if !self.deleted_subscriptions.is_empty() {
+            return Err(OpError::NamespaceCleanupPending.reason());
         }
         self.closing = (revision, true);
         Ok(Answer::Done)

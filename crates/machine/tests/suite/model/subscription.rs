@@ -29,6 +29,8 @@ pub(crate) enum MessageState {
         attempts: u32,
         reason: DeathReason,
         dead_lettered_at: u64,
+        /// The leader has yet to move it to the dead-letter topic.
+        is_pending: bool,
     },
     /// No message has this position: it was redriven, or a deleted subscription used the position.
     Vacant,
@@ -46,6 +48,10 @@ impl MessageState {
 
     pub(crate) fn is_dead(self) -> bool {
         matches!(self, Self::Dead { .. })
+    }
+
+    pub(crate) fn is_pending(self) -> bool {
+        matches!(self, Self::Dead { is_pending: true, .. })
     }
 
     /// Whether the subscription still has the message.
@@ -139,6 +145,12 @@ impl ModelSubscription {
             as u64
     }
 
+    /// The time to live of messages from a topic with this time to live, in milliseconds.
+    pub(crate) fn ttl_with(&self, topic_ttl: Option<u64>) -> Option<u64> {
+        let own = self.config.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap());
+        own.into_iter().chain(topic_ttl).min()
+    }
+
     pub(crate) fn needs_options(&self) -> bool {
         self.config.priority_max > 0 || self.config.kind == SubscriptionKind::KeyShared
     }
@@ -221,7 +233,7 @@ impl ModelSubscription {
     ) {
         let offset = self.cursors[topic];
         if self.wants(topic, offset, message) {
-            let mut copy = message.to_message((id, offset), ttl, now);
+            let mut copy = message.to_message((id, offset), self.ttl_with(ttl), now);
             let death = |m: &Message| match m.state {
                 MessageState::Dead { number, reason, .. } if (m.topic, m.offset) == (id, offset) => {
                     Some((number, reason))

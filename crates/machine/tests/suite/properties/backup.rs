@@ -34,9 +34,15 @@ pub(crate) fn backup_and_restore(
         let answer = apply(&mut target, op.clone(), fragment.clone()).unwrap();
         let Answer::Restored { hash, .. } = answer else { panic!("{answer:?}") };
         assert_eq!(apply(&mut target, op, fragment), Ok(answer), "a retried step must get the same reply");
-        target.check();
         last_hash = Some(hash);
     }
+
+    // Leased messages become ready, so they can exceed a limit on waiting messages until the next tick.
+    if target.state().subscriptions().iter().all(|subscription| !subscription.config.backlog.excludes_leased)
+    {
+        target.check();
+    }
+
     assert_eq!(last_hash, Some(backup.finish()));
     assert_eq!(target.state().restored_hash(&TOKEN), last_hash);
     (target, last_hash)

@@ -85,7 +85,7 @@ impl ScenarioRunner {
     }
 
     /// Checks that publishes did not push a backlog beyond its limit in messages or bytes. Entries that dead-letter
-    /// messages are exempt.
+    /// messages are exempt, and so are limits that a requeue can exceed.
     fn check_limits(&self, before: &[SubscriptionView]) {
         let after = self.driver.state().subscriptions();
         let dead_lettered =
@@ -97,7 +97,7 @@ impl ScenarioRunner {
             let messages = s.counters.ready + s.counters.leased + s.counters.delayed;
             (messages, s.backlog_bytes.unwrap_or_default())
         };
-        for is in &after {
+        for is in after.iter().filter(|is| !is.config.backlog.excludes_leased) {
             let Some(was) = before.iter().find(|was| was.id == is.id) else { continue };
             let (was, (messages, bytes), limit) = (size(was), size(is), is.config.backlog);
             assert!(messages <= limit.messages_max.unwrap_or(u64::MAX).max(was.0), "{} overflows", is.name);

@@ -2,26 +2,33 @@
 
 use super::exchanges::publish_rules;
 use super::permissions::Access;
+use super::queues::QueueKind;
 use super::{VirtualHost, refused};
 use quorate_amqp::topology::{Binding, Destination, ExchangeKind};
 use quorate_amqp::{Exception, ReplyCode};
 use quorate_machine::{ShardOp, Start};
-use quorate_types::{Filter, Reason, Refusal};
+use quorate_types::{Filter, Reason, Refusal, Selector, SubscriptionName, TopicName};
+
+/// The end and the condition of a binding in the shard.
+enum Route {
+    ToSubscription(SubscriptionName, Selector),
+    /// To the topic of an exchange or of a stream.
+    ToTopic(TopicName, Filter),
+}
 
 impl VirtualHost {
     pub(in crate::amqp) async fn bind(&self, binding: &Binding) -> Result<(), Exception> {
-        let filter = self.check_binding(binding).await?;
         let source = binding.source.clone();
 
-        let op = match binding.destination.clone() {
-            Destination::Queue(subscription) => ShardOp::Bind {
+        let op = match self.check_binding(binding).await? {
+            Route::ToSubscription(subscription, selector) => ShardOp::Bind {
                 topic: source,
                 subscription,
-                selectors: vec![filter.into()],
+                selectors: vec![selector],
                 start: Start::Latest,
                 create_topic: false,
             },
-            Destination::Exchange(to) => {
+            Route::ToTopic(to, filter) => {
                 // The delay is read when a message is published, so this exchange would deliver at once.
                 if self.read(|shard| Ok(publish_rules(shard, &to).has_delays))? {
                     return Err(Exception::unsupported(
@@ -37,17 +44,17 @@ impl VirtualHost {
 
     /// As in RabbitMQ, it is no error if the binding or one of its ends is missing.
     pub(in crate::amqp) async fn unbind(&self, binding: &Binding) -> Result<(), Exception> {
-        let filter = match self.check_binding(binding).await {
+        let route = match self.check_binding(binding).await {
             Err(exception) if exception.code == ReplyCode::NotFound => return Ok(()),
             checked => checked?,
         };
         let source = binding.source.clone();
 
-        let op = match binding.destination.clone() {
-            Destination::Queue(subscription) => {
-                ShardOp::Unbind { topic: source, subscription, selector: filter.into() }
+        let op = match route {
+            Route::ToSubscription(subscription, selector) => {
+                ShardOp::Unbind { topic: source, subscription, selector }
             }
-            Destination::Exchange(to) => ShardOp::UnbindTopic { from: source, to, filter },
+            Route::ToTopic(to, filter) => ShardOp::UnbindTopic { from: source, to, filter },
         };
 
         let Err(refusal) = self.call(op).await? else { return Ok(()) };
@@ -57,8 +64,8 @@ impl VirtualHost {
         }
     }
 
-    /// Checks the permissions and both ends of a binding, and returns its filter.
-    async fn check_binding(&self, binding: &Binding) -> Result<Filter, Exception> {
+    /// Checks the permissions and both ends of a binding, and returns its route.
+    async fn check_binding(&self, binding: &Binding) -> Result<Route, Exception> {
         let destination = match &binding.destination {
             Destination::Queue(queue) => self.queue(queue),
             Destination::Exchange(exchange) => self.exchange(exchange),
@@ -68,14 +75,22 @@ impl VirtualHost {
 
         let kind =
             self.look_up(|shard| self.find_exchange(shard, &binding.source).map(ExchangeKind::of)).await?;
-        match &binding.destination {
-            Destination::Queue(queue) => self.check_usable(queue).await?,
+        let topic = match &binding.destination {
+            Destination::Queue(queue) => match self.check_usable(queue).await? {
+                QueueKind::Queue => return Ok(Route::ToSubscription(queue.clone(), binding.selector(kind)?)),
+                QueueKind::Stream(topic) => topic,
+            },
             Destination::Exchange(exchange) => {
-                self.look_up(|shard| self.find_exchange(shard, exchange).map(drop)).await?
+                self.look_up(|shard| self.find_exchange(shard, exchange).map(drop)).await?;
+                exchange.clone()
             }
-        }
+        };
 
-        kind.filter(&binding.key)
+        // The shard forwards a message to other topics before its headers are compared.
+        match binding.selector(kind)? {
+            Selector { filter, headers: None } => Ok(Route::ToTopic(topic, filter)),
+            _ => Err(Exception::unsupported("a binding from a headers exchange to an exchange or a stream")),
+        }
     }
 
     fn binding_exception(&self, binding: &Binding, refusal: &Refusal) -> Exception {

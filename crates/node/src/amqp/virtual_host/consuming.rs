@@ -1,9 +1,10 @@
 //! Attaches consumers, and serves `basic.get`.
 
+use super::queues::QueueKind;
 use super::{VirtualHost, is_final, unavailable};
 use crate::amqp::event::Attachment;
 use crate::data::consumer::{AttachRequest, Consumer, DeliveryRun, ReadLimits};
-use quorate_amqp::topology::QueueDeclaration;
+use quorate_amqp::topology::{QueueDeclaration, is_stream_topic};
 use quorate_amqp::{AttachedConsumer, ConsumeRequest, Deliveries, Exception, Pulled, ReplyCode};
 use quorate_machine::{Answer, ConsumerIdentity, ConsumerMode, Machine, Shard, ShardOp, SubscriptionKind};
 use quorate_types::{Reason, Refusal, SubscriptionName};
@@ -12,15 +13,18 @@ use tokio::time::timeout_at;
 
 impl VirtualHost {
     pub(in crate::amqp) async fn consume(&self, request: ConsumeRequest) -> Result<Attachment, Exception> {
-        let ConsumeRequest { queue, credit, priority, exclusive } = request;
-        self.check_may_consume(&queue)?;
-        self.check_usable(&queue).await?;
+        let queue = &request.queue;
+        self.check_may_consume(queue)?;
 
-        let mode = if exclusive { ConsumerMode::Exclusive } else { ConsumerMode::Normal };
-        let attachment = self.attach(&queue, credit, priority, mode).await?;
+        let mode = if request.exclusive { ConsumerMode::Exclusive } else { ConsumerMode::Normal };
+        let mut attachment = match self.check_usable(queue).await? {
+            QueueKind::Queue => self.attach(queue, request.credit, request.priority, mode).await?,
+            QueueKind::Stream(topic) => Box::pin(self.consume_stream(&request, topic)).await?,
+        };
+        attachment.names.ack_timeout = request.ack_timeout.or(attachment.names.ack_timeout);
 
         // The connection checks its consumers when roles change, but did not know this one during the attach.
-        self.check_may_consume(&queue)?;
+        self.check_may_consume(queue)?;
         Ok(attachment)
     }
 
@@ -36,7 +40,7 @@ impl VirtualHost {
         }
 
         let attachment = self.attach(&queue.name, credit, 0, ConsumerMode::Exclusive).await?;
-        Ok(Attachment { is_for_replies: true, ..attachment })
+        Ok(Attachment { checked_queue: None, ..attachment })
     }
 
     /// Leases the first ready message of a queue to `getter`. Attaches a getter if it is missing, or if its queue was
@@ -59,7 +63,7 @@ impl VirtualHost {
                 Some(attachment) => attachment,
                 None => getter.insert(self.attach(queue, 1, 0, ConsumerMode::Passive).await?),
             };
-            let consumer = Some(attachment.names);
+            let consumer = Some(*attachment.names.clone());
 
             match self.call(ShardOp::Pull { consumer: attachment.names.id }).await? {
                 Ok(Answer::Pulled { run: Some(_), remaining }) => {
@@ -86,6 +90,10 @@ impl VirtualHost {
 
     /// A pull is needed if a message is ready, or to restart the queue's `x-expires`.
     fn needs_pull(&self, shard: &Shard, queue: &SubscriptionName) -> Result<bool, Exception> {
+        if let QueueKind::Stream(_) = self.kind_of(shard, queue)? {
+            return Err(self.refuse_for_stream("basic.get", queue));
+        }
+
         let state = self.find_queue(shard, queue)?;
 
         if state.config.kind == SubscriptionKind::Failover {
@@ -117,37 +125,42 @@ impl VirtualHost {
         Ok(Some(deliveries_of(run)))
     }
 
-    async fn attach(
+    pub(super) async fn attach(
         &self,
         queue: &SubscriptionName,
         credit: u32,
         priority: i32,
         mode: ConsumerMode,
     ) -> Result<Attachment, Exception> {
-        let entropy = &self.client.entropy;
+        let entropy = &self.entropy;
         let token = (u128::from(entropy.next_u64()) << 64 | u128::from(entropy.next_u64())).to_le_bytes();
-
-        let may_lose_leases = self.read(|shard| {
-            let config = shard.subscription_state(queue.as_str()).map(|state| state.config);
-            Ok(config.is_some_and(|config| {
-                config.lease_timeout.is_some() || config.kind == SubscriptionKind::KeyShared
-            }))
-        })?;
 
         let identity = Some(ConsumerIdentity { token, epoch: 0 });
         let request =
             AttachRequest { subscription: queue.clone(), credit, priority, identity, mode, held: Vec::new() };
 
-        match Arc::clone(&self.consumer_scope).attach(request).await {
-            Ok(consumer) => Ok(Attachment {
-                names: AttachedConsumer { id: consumer.id(), token, may_lose_leases },
-                credit,
-                is_for_replies: false,
-                consumer: Box::new(consumer),
-            }),
-            Err(refusal) if !is_final(&refusal) => Err(unavailable(&refusal)),
-            Err(refusal) => Err(self.queue_exception(queue, &refusal)),
-        }
+        let consumer = match Arc::clone(&self.consumer_scope).attach(request).await {
+            Ok(consumer) => Box::new(consumer),
+            Err(refusal) if !is_final(&refusal) => return Err(unavailable(&refusal)),
+            Err(refusal) => return Err(self.queue_exception(queue, &refusal)),
+        };
+
+        let names = self.look_up(|shard| {
+            let config = self.find_queue(shard, queue)?.config;
+
+            Ok(AttachedConsumer {
+                id: consumer.id(),
+                token,
+                may_lose_leases: config.lease_timeout.is_some() || config.kind == SubscriptionKind::KeyShared,
+                ack_timeout: shard
+                    .subscription_annotations(queue.as_str())
+                    .and_then(QueueDeclaration::ack_timeout),
+                stream_reader: None,
+            })
+        });
+        let names = Box::new(names.await?);
+
+        Ok(Attachment { consumer, names, credit, checked_queue: Some(queue.clone()) })
     }
 }
 
@@ -156,7 +169,9 @@ pub(in crate::amqp) fn deliveries_of(run: DeliveryRun) -> Deliveries {
     Deliveries {
         first_position: run.first_position,
         attempt: run.attempt,
-        topic: run.messages.published_topic().to_owned(),
+        topic: run.messages.addressed_topic().to_owned(),
+        deaths: run.messages.deaths().to_vec(),
+        first_stream_offset: is_stream_topic(&run.messages.run.topic).then_some(run.messages.first),
         messages: run.messages.run.messages,
     }
 }

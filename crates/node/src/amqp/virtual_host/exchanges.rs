@@ -3,10 +3,13 @@
 use super::permissions::Access;
 use super::{VirtualHost, refused};
 use futures::future::try_join_all;
-use quorate_amqp::topology::{DEFAULT_EXCHANGE, ExchangeDeclaration, PublishRules, is_reserved};
+use quorate_amqp::topology::{
+    DEFAULT_EXCHANGE, ExchangeDeclaration, ExchangeKind, PublishRules, is_reserved, is_stream_topic,
+};
 use quorate_amqp::{Exception, PublishTarget, ReplyCode};
 use quorate_machine::{Annotations, Answer, Shard, ShardOp};
 use quorate_types::{Reason, TopicName};
+use std::sync::atomic::Ordering;
 
 impl VirtualHost {
     pub(in crate::amqp) async fn declare_exchange(
@@ -73,9 +76,7 @@ impl VirtualHost {
         let is_default = exchange.is_none();
         let topic = match exchange {
             Some(topic) => topic,
-            None => {
-                TopicName::parse(DEFAULT_EXCHANGE).map_err(|error| ReplyCode::InternalError.because(error))?
-            }
+            None => default_exchange()?,
         };
         let resource = self.exchange(&topic);
         self.check_permission(Access::Write, resource)?;
@@ -85,6 +86,10 @@ impl VirtualHost {
                 return Err(
                     ReplyCode::AccessRefused.because(format_args!("cannot publish to internal {resource}"))
                 );
+            }
+
+            if shard.topic_annotations(topic.as_str()).map(ExchangeKind::of) == Some(ExchangeKind::Headers) {
+                self.uses_headers_exchange.store(true, Ordering::Relaxed);
             }
 
             Ok(PublishTarget {
@@ -109,14 +114,15 @@ impl VirtualHost {
         created.map(drop).map_err(|exception| Exception { code: ReplyCode::ConnectionForced, ..exception })
     }
 
-    /// Returns the annotations of an exchange. Clients cannot name the topic of the default exchange.
+    /// Returns the annotations of an exchange. Clients cannot name the topics of the default exchange and of streams.
     pub(super) fn find_exchange<'s>(
         &self,
         shard: &'s Shard,
         name: &TopicName,
     ) -> Result<&'s Annotations, Exception> {
-        let annotations =
-            shard.topic_annotations(name.as_str()).filter(|_| name.as_str() != DEFAULT_EXCHANGE);
+        let is_hidden = name.as_str() == DEFAULT_EXCHANGE || is_stream_topic(name.as_str());
+        let annotations = shard.topic_annotations(name.as_str()).filter(|_| !is_hidden);
+
         annotations.ok_or_else(|| self.exchange(name).not_found())
     }
 
@@ -153,4 +159,8 @@ pub(super) fn publish_rules(shard: &Shard, exchange: &TopicName) -> PublishRules
     let topic = shard.topic_config(exchange.as_str()).zip(shard.topic_annotations(exchange.as_str()));
 
     topic.map(|(config, annotations)| PublishRules::of(config, annotations)).unwrap_or_default()
+}
+
+pub(super) fn default_exchange() -> Result<TopicName, Exception> {
+    TopicName::parse(DEFAULT_EXCHANGE).map_err(|error| ReplyCode::InternalError.because(error))
 }

@@ -3,12 +3,15 @@
 //! The local replica can lag behind the leader. A check that passes there is trusted, because the shard checks the
 //! operation again. An error or a count is reported only after the replica has caught up.
 
+mod audit;
 mod bindings;
 mod consuming;
 mod exchanges;
 mod exclusive;
+mod header_routing;
 mod permissions;
 mod queues;
+mod streams;
 
 pub(super) use consuming::deliveries_of;
 
@@ -26,7 +29,9 @@ use quorate_amqp::topology::namespace_of;
 use quorate_amqp::{Exception, ReplyCode};
 use quorate_machine::{Owner, RenderedReply, Shard, ShardOp};
 use quorate_types::{Entropy, GroupId, Kind, NamespaceName, Reason, Refusal};
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -37,6 +42,8 @@ const QUOTA_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 pub(super) struct Client {
     pub(super) caller: Caller,
     pub(super) admission: Arc<Admission>,
+    /// The client's own address, even if another node relays its connection.
+    pub(super) remote: SocketAddr,
     /// The source of the tokens that name the client's consumers in commits.
     pub(super) entropy: Arc<dyn Entropy>,
 }
@@ -47,7 +54,10 @@ pub(super) struct VirtualHost {
     /// The name that the client has sent.
     name: String,
     namespace: NamespaceName,
-    client: Client,
+    /// Replaced when the client sends a new token.
+    caller: Mutex<Caller>,
+    remote: SocketAddr,
+    entropy: Arc<dyn Entropy>,
     gateway: Gateway,
     local_group: LocalGroup,
     /// Identifies the connection in the shard.
@@ -57,6 +67,8 @@ pub(super) struct VirtualHost {
     created_queues: Mutex<CreatedQueues>,
     /// Held while a channel creates an exclusive queue.
     creating_exclusive_queue: tokio::sync::Mutex<()>,
+    /// Whether the connection has published to a headers exchange.
+    uses_headers_exchange: AtomicBool,
 }
 
 impl VirtualHost {
@@ -85,7 +97,9 @@ impl VirtualHost {
         let virtual_host = Self {
             name,
             namespace,
-            client,
+            remote: client.remote,
+            caller: Mutex::new(client.caller),
+            entropy: client.entropy,
             gateway,
             local_group,
             connection,
@@ -93,6 +107,7 @@ impl VirtualHost {
             quota,
             created_queues: Mutex::default(),
             creating_exclusive_queue: tokio::sync::Mutex::default(),
+            uses_headers_exchange: AtomicBool::new(false),
         };
         virtual_host.create_standard_exchanges().await?;
         Ok(Arc::new(virtual_host))
@@ -135,6 +150,7 @@ impl VirtualHost {
             charged.map_err(|exceeded| unavailable(&exceeded.refusal))?;
         }
 
+        let header_routing = self.header_routing(&op, &fragment);
         let session = self.connection.session;
         let group = self.group();
         let operation = Operation {
@@ -149,14 +165,25 @@ impl VirtualHost {
         Ok(async move {
             match wait_for_answer(pending, deadline, group).await.reply {
                 Err(refusal) if !is_final(&refusal) => Err(unavailable(&refusal)),
-                reply => Ok(reply),
+                mut reply => {
+                    if let Some((routing, answer)) = header_routing.zip(reply.as_mut().ok()) {
+                        Box::pin(routing.complete(answer)).await;
+                    }
+                    Ok(reply)
+                }
             }
         })
     }
 
     /// Submits an operation without payloads, and waits for the shard's final reply.
     pub(super) async fn call(&self, op: ShardOp) -> Result<RenderedReply, Exception> {
-        self.submit(op, Bytes::new()).await?.await
+        let event = self.audit_event(&op);
+        let reply = self.submit(op, Bytes::new()).await?.await?;
+
+        if let Some(event) = event {
+            event.log_outcome(&reply);
+        }
+        Ok(reply)
     }
 
     /// Reads the local replica, which may lag.

@@ -4,7 +4,7 @@
 //! both queues and exchanges.
 
 use super::{VirtualHost, unavailable};
-use crate::auth::Requirement;
+use crate::auth::{Caller, Requirement};
 use futures::future::BoxFuture;
 use quorate_amqp::topology::Resource;
 use quorate_amqp::{Exception, ReplyCode};
@@ -21,14 +21,22 @@ pub(super) enum Access {
 }
 
 impl VirtualHost {
+    pub(in crate::amqp) fn caller(&self) -> Caller {
+        self.caller.lock().clone()
+    }
+
+    pub(in crate::amqp) fn replace_caller(&self, caller: Caller) {
+        *self.caller.lock() = caller;
+    }
+
     /// Completes when users or roles change.
     pub(in crate::amqp) fn access_changed(&self) -> BoxFuture<'static, ()> {
-        self.client.caller.with_cache().changed()
+        self.caller().with_cache().changed()
     }
 
     /// Checks that the login is still valid, and that the user still has a permission in the virtual host.
     pub(in crate::amqp) fn check_access(&self) -> Result<(), Refusal> {
-        self.client.caller.check(Requirement::AnyInNamespace(self.namespace.as_str()))
+        self.caller().check(Requirement::AnyInNamespace(self.namespace.as_str()))
     }
 
     pub(in crate::amqp) fn check_may_consume(&self, queue: &SubscriptionName) -> Result<(), Exception> {
@@ -46,12 +54,15 @@ impl VirtualHost {
             Access::Inspect => ("configure", Requirement::AnyOnName(namespace, name)),
         };
 
-        self.client.caller.check(required).map_err(|refusal| {
+        self.caller().check(required).map_err(|refusal| {
             if refusal.reason != Reason::PermissionDenied {
                 return unavailable(&refusal);
             }
 
-            let user = self.client.caller.user().unwrap_or_default();
+            self.audit(word, name).log_outcome::<()>(&Err(refusal));
+
+            let caller = self.caller();
+            let user = caller.user().unwrap_or_default();
             ReplyCode::AccessRefused
                 .because(format_args!("{word} access to {resource} refused for user '{user}'"))
         })

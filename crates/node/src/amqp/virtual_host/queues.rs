@@ -1,11 +1,19 @@
 //! Declares, inspects, purges and deletes queues.
 
 use super::permissions::Access;
+use super::streams::{find_stream, stream_status};
 use super::{VirtualHost, refused};
 use quorate_amqp::topology::QueueDeclaration;
 use quorate_amqp::{Exception, QueueStatus, ReplyCode};
 use quorate_machine::{Answer, DeleteConditions, RenderedReply, Shard, ShardOp, SubscriptionState};
-use quorate_types::{Reason, Refusal, SubscriptionName};
+use quorate_types::{Reason, Refusal, SubscriptionName, TopicName};
+
+/// What the name of a queue stands for.
+pub(super) enum QueueKind {
+    Queue,
+    /// A stream with this topic.
+    Stream(TopicName),
+}
 
 /// The facts about an existing queue that a declaration needs.
 struct ExistingQueue {
@@ -30,9 +38,15 @@ impl VirtualHost {
     ) -> Result<QueueStatus, Exception> {
         let name = &declaration.name;
         self.check_permission(Access::Configure, self.queue(name))?;
+        if let Some(exchange) = declaration.dead_letter_exchange() {
+            self.check_permission(Access::Read, self.queue(name))?;
+            self.check_permission(Access::Write, self.exchange(exchange))?;
+        }
 
         // Applications declare their queues again and again. That needs no log entry.
-        let mut may_exist = self.read(|shard| Ok(shard.subscription_state(name.as_str()).is_some()))?;
+        let mut may_exist = self.read(|shard| {
+            Ok(shard.subscription_state(name.as_str()).is_some() || find_stream(shard, name).is_some())
+        })?;
 
         // Another connection can create or delete the queue between the two steps.
         loop {
@@ -62,8 +76,13 @@ impl VirtualHost {
     ) -> Result<QueueStatus, Exception> {
         self.check_permission(Access::Inspect, self.queue(name))?;
 
-        let existing =
-            self.read_current(|shard| self.find_queue(shard, name).map(ExistingQueue::from)).await?;
+        let existing = self.read_current(|shard| match self.kind_of(shard, name)? {
+            QueueKind::Queue => self.find_queue(shard, name).map(ExistingQueue::from),
+            QueueKind::Stream(topic) => {
+                Ok(ExistingQueue { status: stream_status(shard, &topic), expires: false })
+            }
+        });
+        let existing = existing.await?;
         if self.renew(name, &existing).await? {
             Ok(existing.status)
         } else {
@@ -89,7 +108,9 @@ impl VirtualHost {
     /// Returns the number of purged messages.
     pub(in crate::amqp) async fn purge_queue(&self, name: &SubscriptionName) -> Result<u64, Exception> {
         self.check_permission(Access::Read, self.queue(name))?;
-        self.check_usable(name).await?;
+        if let QueueKind::Stream(_) = self.check_usable(name).await? {
+            return Err(self.refuse_for_stream("queue.purge", name));
+        }
 
         let reply = self.call(ShardOp::Purge { subscription: name.clone(), before: None }).await?;
         removed_messages(reply).map_err(|refusal| self.queue_exception(name, &refusal))
@@ -105,7 +126,9 @@ impl VirtualHost {
         self.check_permission(Access::Configure, self.queue(name))?;
 
         let deleted = async {
-            self.check_usable(name).await?;
+            if let QueueKind::Stream(topic) = self.check_usable(name).await? {
+                return self.delete_stream(name, topic, if_unused, if_empty).await;
+            }
 
             let conditions = DeleteConditions { if_unused, if_empty, owner: None };
             let reply =
@@ -122,16 +145,24 @@ impl VirtualHost {
         }
     }
 
-    /// Checks that a queue exists, and is not exclusive to another connection.
-    pub(super) async fn check_usable(&self, name: &SubscriptionName) -> Result<(), Exception> {
+    /// Checks that a queue or stream exists, and is not exclusive to another connection.
+    pub(super) async fn check_usable(&self, name: &SubscriptionName) -> Result<QueueKind, Exception> {
         let is_own = self.created_queues.lock().is_newest(name);
 
-        let checked = self.look_up(|shard| match self.find_queue(shard, name) {
+        let checked = self.look_up(|shard| match self.kind_of(shard, name) {
             // The replica may not have applied the connection's own declaration yet.
-            Err(exception) if is_own && exception.code == ReplyCode::NotFound => Ok(()),
-            found => found.map(drop),
+            Err(exception) if is_own && exception.code == ReplyCode::NotFound => Ok(QueueKind::Queue),
+            found => found,
         });
         checked.await
+    }
+
+    /// Finds a stream, or a queue that is not exclusive to another connection.
+    pub(super) fn kind_of(&self, shard: &Shard, name: &SubscriptionName) -> Result<QueueKind, Exception> {
+        match self.find_queue(shard, name) {
+            Ok(_) => Ok(QueueKind::Queue),
+            Err(exception) => find_stream(shard, name).map(QueueKind::Stream).ok_or(exception),
+        }
     }
 
     /// Finds a queue that is not exclusive to another connection.
@@ -177,7 +208,10 @@ impl VirtualHost {
         let (Some(state), Some(annotations)) =
             (shard.subscription_state(name), shard.subscription_annotations(name))
         else {
-            return Ok(None);
+            return match find_stream(shard, &declaration.name) {
+                Some(_) => Err(declaration.differs_from_stream(&self.name)),
+                None => Ok(None),
+            };
         };
 
         declaration.check_equivalent(state.config, annotations, self.connection, &self.name)?;
@@ -201,7 +235,7 @@ impl VirtualHost {
 
         let op = ShardOp::CreateSubscription {
             subscription: name.clone(),
-            config: declaration.config(self.connection),
+            config: Box::new(declaration.config(self.connection)),
             annotations: declaration.annotations(),
             create_topic: false,
         };

@@ -7,7 +7,7 @@ use super::{BlockReader, MessageSource, origin_headers};
 use crate::data::amqp_properties;
 use crate::net::Admission;
 use bytes::Bytes;
-use quorate_machine::{BlockSlice, Provenance};
+use quorate_machine::{BlockSlice, Death, Provenance};
 use quorate_types::{Refusal, SubscriptionName, TopicId};
 use quorate_wire::v1;
 use std::collections::VecDeque;
@@ -33,15 +33,15 @@ impl MessageRun {
         self.first + self.run.messages.len() as u64
     }
 
-    /// The topic to which the messages were published, before any forwarding or dead-lettering.
-    pub(crate) fn published_topic(&self) -> &str {
-        self.provenance.as_ref().map_or(&self.run.topic, |origin| origin.topic.as_str())
+    /// The topic to which the messages were published or last dead-lettered, before any forwarding.
+    pub(crate) fn addressed_topic(&self) -> &str {
+        let Some(origin) = &self.provenance else { return &self.run.topic };
+        origin.death().map_or(&origin.topic, |death| &death.next_address.topic).as_str()
     }
 
-    /// For dead letters: the subscription that dead-lettered them. Its name is their routing key, instead of their
-    /// subject.
-    pub(crate) fn routed_by(&self) -> Option<&SubscriptionName> {
-        Some(&self.provenance.as_ref()?.death()?.subscription)
+    /// The deaths of dead letters, newest first. Empty for other messages.
+    pub(crate) fn deaths(&self) -> &[Death] {
+        self.provenance.as_ref().map_or(&[], |origin| &origin.deaths)
     }
 }
 
@@ -75,6 +75,11 @@ impl MessageReader {
     /// Creates a reader for the messages of a replica.
     pub(crate) fn new(messages: Arc<dyn MessageSource>) -> Self {
         Self { reader: BlockReader::new(messages), subscription: None, form: MessageForm::Grpc }
+    }
+
+    /// Makes the reader return the stored bytes.
+    pub(crate) fn in_stored_form(self) -> Self {
+        Self { form: MessageForm::Stored, ..self }
     }
 
     /// Applies the limit on concurrent disk reads of a connection's user.

@@ -2,13 +2,18 @@
 
 use bytes::Bytes;
 use quorate_machine::{BlockSlice, Provenance};
-use quorate_wire::{add_headers, v1};
+use quorate_wire::{add_headers, replace_subject, v1};
 
-/// Appends origin headers to messages that came from another topic. Other messages are left unchanged.
+/// Appends origin headers to messages that came from another topic, and gives dead letters their new subject, if
+/// any. Other messages are left unchanged.
 pub(super) fn append(messages: &mut [Bytes], slice: &BlockSlice) {
     let Some(provenance) = &slice.provenance else { return };
     for (offset, message) in (provenance.offset..).zip(messages) {
         *message = add_headers(message, headers(provenance, offset, slice.timestamp.get()));
+
+        if let Some(subject) = provenance.replaced_subject() {
+            *message = replace_subject(message, subject.as_str());
+        }
     }
 }
 
@@ -48,14 +53,10 @@ mod tests {
             payload: Bytes::from_static(b"payload"),
             ..v1::Message::default()
         };
-        let death = Death {
-            subscription: SubscriptionName::parse("packing").unwrap(),
-            reason: DeathReason::MaxAttempts,
-            attempts: 3,
-            count: 1,
-            at: Millis::new(200),
-            topic: TopicName::parse("orders").unwrap(),
-        };
+        let orders = TopicName::parse("orders").unwrap();
+        let packing = SubscriptionName::parse("packing").unwrap();
+        let death =
+            Death { attempts: 3, ..Death::new(packing, DeathReason::MaxAttempts, orders.clone(), orders) };
         let forwarded = Provenance {
             topic: TopicName::parse("orders").unwrap(),
             offset: 7,

@@ -5,8 +5,8 @@ use crate::config::Config;
 use quorate_types::Limits;
 use std::time::Duration;
 
-/// Maximum encoded size of one publish. It equals the size limit of an entry, so that no publish stalls replication.
-pub(crate) const PUBLISH_BYTES_MAX: usize = 4 << 20;
+/// Maximum encoded size of one publish. It has room for the largest message and a few others.
+pub(crate) const PUBLISH_BYTES_MAX: usize = 18 << 20;
 /// The credit, in messages, of a consumer that does not specify one.
 pub(crate) const CREDIT_DEFAULT: u32 = 1_000;
 

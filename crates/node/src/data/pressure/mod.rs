@@ -181,6 +181,11 @@ impl Pressure {
         }
     }
 
+    /// Asks the allocator to return freed memory to the OS now. Does not wait.
+    pub(crate) fn release_unused_memory(&self) {
+        self.memory.release_unused();
+    }
+
     /// Measures this node's disk and memory, and updates the shortages of the groups that this node leads.
     pub(crate) async fn measure(&self, me: NodeId, storage: &Storage, registry: &Registry) {
         // On a timeout the free space is unknown. The sync statistics show that the disk is slow.

@@ -37,6 +37,7 @@ pub(crate) fn topic_config_to_proto(config: &TopicConfig) -> v1::TopicConfig {
     let routing = match config.routing {
         Routing::Filters => v1::Routing::Filters,
         Routing::Name => v1::Routing::Name,
+        Routing::Hash => v1::Routing::Hash,
     };
 
     v1::TopicConfig {
@@ -67,7 +68,11 @@ fn header_match_to_proto(header_match: &HeaderMatch) -> v1::HeaderMatch {
         MatchRule::Any => v1::MatchRule::Any,
     };
     let header = |(name, value): (&str, &Bytes)| v1::Header { name: name.to_owned(), value: value.clone() };
-    v1::HeaderMatch { rule: rule.into(), headers: header_match.pairs().map(header).collect() }
+    v1::HeaderMatch {
+        rule: rule.into(),
+        headers: header_match.pairs().map(header).collect(),
+        names: header_match.names().map(str::to_owned).collect(),
+    }
 }
 
 fn dead_letter_limits_to_proto(limits: &DeadLetterLimits) -> v1::DeadLetterLimits {
@@ -84,8 +89,8 @@ fn backlog_limit_to_proto(limit: &BacklogLimit) -> v1::BacklogLimit {
         WhenFull::DropOldest => v1::WhenFull::DropOldest,
         WhenFull::DeadLetterOldest => v1::WhenFull::DeadLetterOldest,
     };
-    let BacklogLimit { messages_max, bytes_max, .. } = *limit;
-    v1::BacklogLimit { messages_max, bytes_max, when_full: when_full.into() }
+    let BacklogLimit { messages_max, bytes_max, excludes_leased, .. } = *limit;
+    v1::BacklogLimit { messages_max, bytes_max, when_full: when_full.into(), excludes_leased }
 }
 
 pub(crate) fn subscription_config_to_proto(config: &SubscriptionConfig) -> v1::SubscriptionConfig {
@@ -112,9 +117,11 @@ pub(crate) fn subscription_config_to_proto(config: &SubscriptionConfig) -> v1::S
         backoff: Some(v1::Backoff { kind: Some(backoff) }),
         kind: kind.into(),
         dead_letter_topic: config.dead_letter_topic.as_ref().map(ToString::to_string).unwrap_or_default(),
+        dead_letter_subject: config.dead_letter_subject.as_ref().map(ToString::to_string),
+        ttl_ms: config.ttl.map(millis),
         dead_letters: Some(dead_letter_limits_to_proto(&config.dead_letters)),
         dead_letter_expired: config.dead_letter_expired,
-        backlog: config.backlog.is_set().then(|| backlog_limit_to_proto(&config.backlog)),
+        backlog: (config.backlog != BacklogLimit::default()).then(|| backlog_limit_to_proto(&config.backlog)),
         priority_max: config.priority_max.into(),
         annotations: AnnotationMap::new(),
         delete_when_unused: config.lifetime.delete_when_unused,

@@ -152,7 +152,7 @@ impl ShardChange for v1::CreateSubscriptionRequest {
         let config = parse_subscription_config(self.config.clone())?;
         let mut operations = vec![Op::Shard(ShardOp::CreateSubscription {
             subscription,
-            config,
+            config: Box::new(config),
             create_topic: create_topics,
             annotations: annotations::of_new(self.config.as_ref().map(|config| &config.annotations)),
         })];

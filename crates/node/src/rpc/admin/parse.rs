@@ -33,6 +33,7 @@ fn parse_routing(routing: i32) -> Result<Routing, Refusal> {
     match v1::Routing::try_from(routing) {
         Ok(v1::Routing::Unspecified | v1::Routing::Filters) => Ok(Routing::Filters),
         Ok(v1::Routing::Name) => Ok(Routing::Name),
+        Ok(v1::Routing::Hash) => Ok(Routing::Hash),
         Err(_) => Err(unknown(&format!("routing {routing}"))),
     }
 }
@@ -51,7 +52,9 @@ pub(crate) fn parse_selector(binding: &v1::Binding) -> Result<Selector, Refusal>
     Ok(Selector { filter, headers: binding.headers.as_ref().map(parse_header_match).transpose()? })
 }
 
-fn parse_header_match(v1::HeaderMatch { rule, headers }: &v1::HeaderMatch) -> Result<HeaderMatch, Refusal> {
+fn parse_header_match(
+    v1::HeaderMatch { rule, headers, names }: &v1::HeaderMatch,
+) -> Result<HeaderMatch, Refusal> {
     let rule = match v1::MatchRule::try_from(*rule) {
         Ok(v1::MatchRule::Unspecified | v1::MatchRule::All) => MatchRule::All,
         Ok(v1::MatchRule::Any) => MatchRule::Any,
@@ -60,7 +63,13 @@ fn parse_header_match(v1::HeaderMatch { rule, headers }: &v1::HeaderMatch) -> Re
         }
     };
     let pairs = headers.iter().map(|header| (header.name.clone(), header.value.clone()));
-    HeaderMatch::new(rule, pairs).map_err(Refusal::invalid)
+    let condition = if names.is_empty() {
+        HeaderMatch::new(rule, pairs)
+    } else {
+        HeaderMatch::with_names(rule, pairs, names.clone())
+    };
+
+    condition.map_err(Refusal::invalid)
 }
 
 /// Converts a subscription's configuration and fills in the defaults.
@@ -83,6 +92,8 @@ pub(crate) fn parse_subscription_config(
         max_attempts: config.max_attempts,
         backoff: config.backoff.and_then(|backoff| backoff.kind).map_or(default.backoff, parse_backoff),
         dead_letter_topic: optional_topic(&config.dead_letter_topic)?,
+        dead_letter_subject: config.dead_letter_subject.as_deref().map(wire::subject).transpose()?,
+        ttl: config.ttl_ms.map(Duration::from_millis),
         dead_letters: config.dead_letters.map_or(default.dead_letters, parse_dead_letter_limits),
         dead_letter_expired: config.dead_letter_expired,
         backlog: config.backlog.map(parse_backlog_limit).transpose()?.unwrap_or_default(),
@@ -117,7 +128,12 @@ fn parse_backlog_limit(limit: v1::BacklogLimit) -> Result<BacklogLimit, Refusal>
         Ok(v1::WhenFull::DeadLetterOldest) => WhenFull::DeadLetterOldest,
         Err(_) => return Err(unknown(&format!("policy {} for a full backlog", limit.when_full))),
     };
-    Ok(BacklogLimit { messages_max: limit.messages_max, bytes_max: limit.bytes_max, when_full })
+    Ok(BacklogLimit {
+        messages_max: limit.messages_max,
+        bytes_max: limit.bytes_max,
+        when_full,
+        excludes_leased: limit.excludes_leased,
+    })
 }
 
 fn parse_kind(kind: i32) -> Result<SubscriptionKind, Refusal> {
@@ -187,12 +203,19 @@ mod tests {
         let policies =
             [WhenFull::RejectPublish, WhenFull::DropOldest, WhenFull::DeadLetterOldest, WhenFull::DropOldest];
         for (backoff, when_full) in backoffs.into_iter().zip(policies) {
-            let backlog = BacklogLimit { messages_max: Some(8), bytes_max: Some(1 << 40), when_full };
+            let backlog = BacklogLimit {
+                messages_max: Some(8),
+                bytes_max: Some(1 << 40),
+                when_full,
+                excludes_leased: true,
+            };
             let config = SubscriptionConfig {
                 lease_timeout: (backoff != Backoff::None).then_some(ms(7)),
                 max_attempts: Some(3),
                 backoff,
                 dead_letter_topic: Some(wire::topic("dead").unwrap()),
+                dead_letter_subject: Some(wire::subject("").unwrap()),
+                ttl: Some(ms(6)),
                 dead_letters: DeadLetterLimits { age: ms(8), messages_max: 0, bytes_max: 1 << 40 },
                 dead_letter_expired: true,
                 backlog,
@@ -250,7 +273,7 @@ mod tests {
             };
             assert_eq!(parse_selector(&binding_to_proto(&view)), Ok(selector));
         }
-        let rule = |rule| v1::HeaderMatch { rule, headers: vec![v1::Header::default()] };
+        let rule = |rule| v1::HeaderMatch { rule, headers: vec![v1::Header::default()], names: Vec::new() };
         for headers in [rule(9), rule(0), v1::HeaderMatch::default()] {
             let wrong = v1::Binding { headers: Some(headers), ..Default::default() };
             assert!(parse_selector(&wrong).is_err());

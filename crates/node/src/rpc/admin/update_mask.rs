@@ -52,6 +52,12 @@ pub(super) fn subscription_settings(
         ),
         ("backoff", proto.backoff.is_some(), S::Backoff(new.backoff)),
         ("dead_letter_topic", new.dead_letter_topic.is_some(), S::DeadLetterTopic(new.dead_letter_topic)),
+        (
+            "dead_letter_subject",
+            proto.dead_letter_subject.is_some(),
+            S::DeadLetterSubject(new.dead_letter_subject),
+        ),
+        ("ttl_ms", proto.ttl_ms.is_some(), S::Ttl(new.ttl)),
         ("dead_letter_expired", proto.dead_letter_expired, S::DeadLetterExpired(new.dead_letter_expired)),
         ("dead_letters.age_ms", dead.age_ms.is_some(), S::DeadLetterAge(age)),
         ("dead_letters.messages_max", dead.messages_max.is_some(), S::DeadLetterMessagesMax(messages_max)),
@@ -59,6 +65,11 @@ pub(super) fn subscription_settings(
         ("backlog.messages_max", backlog.messages_max.is_some(), S::BacklogMessagesMax(backlog.messages_max)),
         ("backlog.bytes_max", backlog.bytes_max.is_some(), S::BacklogBytesMax(backlog.bytes_max)),
         ("backlog.when_full", backlog.when_full != 0, S::WhenFull(new.backlog.when_full)),
+        (
+            "backlog.excludes_leased",
+            backlog.excludes_leased,
+            S::BacklogExcludesLeased(backlog.excludes_leased),
+        ),
         ("delete_when_unused", proto.delete_when_unused, S::DeleteWhenUnused(proto.delete_when_unused)),
         ("expires_after_ms", proto.expires_after_ms.is_some(), S::ExpiresAfter(new.lifetime.expires_after)),
     ];
@@ -127,7 +138,12 @@ mod tests {
     #[test]
     fn mask_resets_named_fields_and_ignores_others() {
         assert_eq!(selected(&["backlog.bytes_max"]), Ok(vec![BacklogBytesMax(None)]));
-        let whole = vec![BacklogMessagesMax(None), BacklogBytesMax(None), WhenFull(Default::default())];
+        let whole = vec![
+            BacklogMessagesMax(None),
+            BacklogBytesMax(None),
+            WhenFull(Default::default()),
+            SubscriptionSetting::BacklogExcludesLeased(false),
+        ];
         assert_eq!(selected(&["backlog"]), Ok(whole));
     }
 

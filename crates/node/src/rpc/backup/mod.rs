@@ -24,6 +24,10 @@ const BATCH_ENTRIES_MAX: usize = 256;
 /// No further entry is read for a batch once its payloads reach this size.
 const BATCH_BYTES: usize = 1 << 20;
 
+/// Freed memory is returned to the OS each time that a backup has read this many bytes. The allocator puts the buffers of large
+/// entries into one free area after another, so all of its free memory would otherwise become resident again.
+const BYTES_PER_TRIM: usize = 16 << 20;
+
 /// Streams the backup of a shard from its replica on this node.
 pub(super) async fn export(
     gateway: &Gateway,
@@ -48,6 +52,7 @@ pub(super) async fn export(
         _frozen: frozen,
         parts: once(header_part(&shard_backup)).chain(rows).collect(),
         source: Some(shard_backup),
+        bytes_since_trim: 0,
     };
     Ok(Box::pin(try_unfold(backup, |mut backup| async move {
         let part = backup.next().await.map_err(|refusal| backup.gateway.status(&refusal))?;
@@ -65,6 +70,7 @@ struct BackupStream {
     parts: VecDeque<Part>,
     /// Provides the remaining entries and the rows after them. `None` once all of them are in `parts`.
     source: Option<ShardBackup>,
+    bytes_since_trim: usize,
 }
 
 impl BackupStream {
@@ -112,6 +118,13 @@ impl BackupStream {
             bytes += parts.iter().map(|part| part.payload.len()).sum::<usize>();
             batch.extend(parts);
         }
+
+        self.bytes_since_trim += bytes;
+        if self.bytes_since_trim >= BYTES_PER_TRIM {
+            self.bytes_since_trim = 0;
+            self.gateway.pressure().release_unused_memory();
+        }
+
         Ok(entries_parts(batch).collect())
     }
 }

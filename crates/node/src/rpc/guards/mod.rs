@@ -53,7 +53,7 @@ const AUDITED_NAME_BYTES_MAX: usize = 512;
 static DENIED_LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 /// An administrative action, which is logged with the target `audit`.
-struct AuditEvent {
+pub(crate) struct AuditEvent {
     /// The name of the method.
     act: &'static str,
     /// The object of the action, such as a topic or a user.
@@ -63,6 +63,11 @@ struct AuditEvent {
 }
 
 impl AuditEvent {
+    /// An action of a client that does not use gRPC.
+    pub(crate) fn new(act: &'static str, on: String, caller: Caller, remote: std::net::SocketAddr) -> Self {
+        Self { act, on, caller, remote: Some(remote) }
+    }
+
     /// `on` is the object of the action. If it is `None`, the call is not logged and the result is `None`.
     fn of<R>(act: &'static str, on: Option<String>, caller: &Caller, request: &Request<R>) -> Option<Self> {
         // The connection of a proxied call is from a node, so the address that came with the caller has priority.
@@ -70,7 +75,7 @@ impl AuditEvent {
         Some(Self { act, on: on?, caller: caller.clone(), remote: caller.remote().or(remote) })
     }
 
-    fn log_outcome<T>(&self, outcome: &Result<T, Refusal>) {
+    pub(crate) fn log_outcome<T>(&self, outcome: &Result<T, Refusal>) {
         let Self { act, on, caller, remote } = self;
         let on = &on[..on.floor_char_boundary(AUDITED_NAME_BYTES_MAX)];
         let user = caller.user().unwrap_or("(anybody)");

@@ -17,11 +17,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
 
-/// Maximum number of received but undecoded bytes per connection. Enough for 16 concurrent publishes of the maximum
+/// Maximum number of received but undecoded bytes per connection. Enough for three concurrent publishes of the maximum
 /// size.
 pub(super) const UNREAD_BYTES_MAX: usize = 64 << 20;
 
-/// How long the node waits for the rest of a request. The largest publish, 4 MiB, takes this long at 70 kB/s.
+/// How long the node waits for the rest of a request. The largest publish, 18 MiB, takes this long at 315 kB/s.
 pub(super) const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Methods whose client may pause between messages for any length of time.

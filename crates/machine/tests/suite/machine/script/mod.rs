@@ -10,8 +10,8 @@
 //! | `open-producer P MS [as=INSTANCE]`, `delete-producer P` | open and delete producers |
 //! | `as ID: OP`, `as ID#N: OP` | run OP in session ID (default 1), with the next sequence number or with number N |
 //! | `again` | apply the operations of the previous entry again, unchanged |
-//! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread] [by-name] [delete-when-unused]`, `configure-topic …`, `delete-topic T [if-unused]` | manage topics |
-//! | `create-subscription S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [dead=T] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-subscription S`, `purge S` | manage subscriptions |
+//! | `create-topic T [age=MS] [bytes=N] [ttl=MS] [alternate=T] [window=MS] [compacted] [spread] [by-name] [by-hash] [delete-when-unused]`, `configure-topic …`, `delete-topic T [if-unused]` | manage topics |
+//! | `create-subscription S [lease=MS] [lease=none] [attempts=N] [no-isolation] [backoff=KIND:MS[:MAX_MS]] [ttl=MS] [dead=T] [dead-subject=SUBJECT] [expired] [dead-letters-max=N] [dead-letters-bytes=N] [dead-letters-age=MS] [priority-max=N] [KIND] [messages-max=N] [bytes-max=N] [excludes-leased] [drop-oldest] [dead-letter-oldest] [auto]`, `delete-subscription S`, `purge S` | manage subscriptions |
 //! | `create-subscription S … [owner=SESSION.CONNECTION] [delete-when-unused] [expires=MS]`, `renew S` | limit and renew the lifetime of a subscription |
 //! | `delete-subscription S [if-unused] [if-empty] [owner=SESSION.CONNECTION]` | delete a subscription under conditions |
 //! | `change-topic T OPTION… [yes] [dry-run]`, `change-subscription S …` | change only the named settings; `!OPTION` resets one |
@@ -42,6 +42,7 @@
 //! | `prepare-sparse-compaction` | no entry: prepare a compaction of entries with few unsettled messages for a later `compact` |
 //! | `move` | propose the prepared move, or else a new one if there are small consecutive blocks |
 //! | `prepare-move` | no entry: prepare a move for a later `move` |
+//! | `hold-dead-letters`, `move-dead-letters` | stop and resume the moves of pending dead letters, which otherwise follow each entry |
 //! | `reload` | no entry: reload the state machine from its rows |
 //! | `show` | no entry: print the state |
 //! | `peek S [from=N] [limit=N] [ready] [leased] [delayed] [dead]` | no entry: print the messages of a subscription |
@@ -49,6 +50,7 @@
 //! | `blocks T` | no entry: print the location and provenance of each block of a topic |
 
 mod annotations;
+mod leader;
 mod lifetime;
 mod show;
 
@@ -62,7 +64,7 @@ use quorate_machine::{
 };
 use quorate_types::{
     BootId, ConsumerId, GroupId, Millis, NamespaceId, NamespaceName, NodeId, SessionId, ShardPlace, Shards,
-    SubscriptionId, TopicId, UserName,
+    Subject, SubscriptionId, TopicId, UserName,
 };
 use std::time::Duration;
 
@@ -72,11 +74,17 @@ pub(crate) struct Script {
     last: Vec<Step>,
     /// A compaction or move that the leader has prepared but not yet proposed.
     prepared: Option<Step>,
+    leader: leader::Leader,
 }
 
 impl Script {
     pub(crate) fn new() -> Self {
-        Self { driver: Driver::new(common::SHARD), last: Vec::new(), prepared: None }
+        Self {
+            driver: Driver::new(common::SHARD),
+            last: Vec::new(),
+            prepared: None,
+            leader: leader::Leader::default(),
+        }
     }
 
     /// Executes one line and returns its output.
@@ -101,6 +109,14 @@ impl Script {
             ["reload"] => {
                 self.driver.machine = self.driver.reloaded();
                 return Vec::new();
+            }
+            ["hold-dead-letters"] => {
+                self.leader.is_held = true;
+                return Vec::new();
+            }
+            ["move-dead-letters"] => {
+                self.leader.is_held = false;
+                return self.leader.move_dead_letters(&mut self.driver);
             }
             ["again"] => {}
             ["prepare-compaction"] => {
@@ -134,7 +150,11 @@ impl Script {
         }
         let applied = self.driver.apply(&self.last);
         self.driver.check();
-        show::applied(&applied)
+        self.leader.record(&self.last, &applied.replies);
+
+        let mut output = show::applied(&applied);
+        output.extend(self.leader.move_dead_letters(&mut self.driver));
+        output
     }
 
     /// The refusal that a node returns for a `cancel` without proposing it, if any.
@@ -331,7 +351,7 @@ fn metadata_op(name: &str, args: &[&str]) -> Option<Op> {
             let create_topic = options.contains(&"auto");
             Op::Shard(ShardOp::CreateSubscription {
                 subscription: sub(s),
-                config: subscription_config(options),
+                config: Box::new(subscription_config(options)),
                 create_topic,
                 annotations: annotations::parse(options),
             })
@@ -521,7 +541,11 @@ fn topic_config(options: &[&str]) -> TopicConfig {
         compacted: options.contains(&"compacted"),
         message_id_window: number_option(options, "window").map(Duration::from_millis),
         spread_by_key: options.contains(&"spread"),
-        routing: if options.contains(&"by-name") { Routing::Name } else { Routing::Filters },
+        routing: match options {
+            _ if options.contains(&"by-name") => Routing::Name,
+            _ if options.contains(&"by-hash") => Routing::Hash,
+            _ => Routing::Filters,
+        },
         delete_when_unused: options.contains(&"delete-when-unused"),
     }
 }
@@ -538,6 +562,9 @@ fn subscription_config(options: &[&str]) -> SubscriptionConfig {
         max_attempts: number_option(options, "attempts").map(|n| u32::try_from(n).unwrap()),
         backoff: text_option(options, "backoff").map_or(Backoff::None, backoff),
         dead_letter_topic: text_option(options, "dead").map(topic),
+        dead_letter_subject: text_option(options, "dead-subject")
+            .map(|subject| Subject::parse(subject).unwrap()),
+        ttl: number_option(options, "ttl").map(Duration::from_millis),
         dead_letters: DeadLetterLimits {
             age: number_option(options, "dead-letters-age")
                 .map_or(default.dead_letters.age, Duration::from_millis),
@@ -549,6 +576,7 @@ fn subscription_config(options: &[&str]) -> SubscriptionConfig {
         backlog: BacklogLimit {
             messages_max: number_option(options, "messages-max"),
             bytes_max: number_option(options, "bytes-max"),
+            excludes_leased: options.contains(&"excludes-leased"),
             when_full: match options {
                 _ if options.contains(&"drop-oldest") => WhenFull::DropOldest,
                 _ if options.contains(&"dead-letter-oldest") => WhenFull::DeadLetterOldest,

@@ -5,7 +5,7 @@ use quorate_wire::v1;
 
 /// Maximum number of connections on a page. The lists of topics and subscriptions have the same limit.
 const CONNECTIONS_MAX: usize = 1_000;
-/// A page ends when it lists this many consumers. Each takes up to 800 bytes, so the page fits into a response of 8 MiB.
+/// A page ends when it lists this many consumers. Each takes up to 800 bytes, so the page fits into one response.
 const CONSUMERS_MAX: usize = 5_000;
 
 /// A page that is being filled.

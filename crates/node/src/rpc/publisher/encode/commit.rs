@@ -118,6 +118,6 @@ mod tests {
         assert_eq!(reason(vec![many(5_000), many(5_001)], &[]), Reason::LimitReached);
         let good = || vec![settle("s", 16, &[1])];
         assert_eq!(reason(good(), &[("a", 1), ("no\nname", 1)]), Reason::InvalidArgument);
-        assert_eq!(reason(good(), &[("a", 1), ("b", 1 << 20)]), Reason::MessageTooLarge);
+        assert_eq!(reason(good(), &[("a", 1), ("b", 17 << 20)]), Reason::MessageTooLarge);
     }
 }

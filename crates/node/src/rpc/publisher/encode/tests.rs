@@ -47,10 +47,10 @@ fn messages_stay_encoded_and_consecutive_equal_subjects_share_a_run() {
 fn refusal_of_a_publish_above_a_limit_names_the_limit() {
     assert_eq!(refused(vec![]).reason, Reason::InvalidArgument);
     assert_eq!(refused(vec![Bytes::new(); 10_001]).reason, Reason::LimitReached);
-    let large = refused(vec![encoded("a", 1), encoded("a", 1 << 20)]);
+    let large = refused(vec![encoded("a", 1), encoded("a", 17 << 20)]);
     assert_eq!(large.reason, Reason::MessageTooLarge);
-    assert!(large.message.contains("message 1") && large.message.contains("1048576"), "{large}");
-    assert_eq!(refused(vec![encoded("a", 1_000_000); 5]).reason, Reason::MessageTooLarge);
+    assert!(large.message.contains("message 1") && large.message.contains("17825792"), "{large}");
+    assert_eq!(refused(vec![encoded("a", 4_000_000); 5]).reason, Reason::MessageTooLarge);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn more(topic: &'static [u8], messages: Vec<Bytes>) -> v1::TopicMessages {
 #[test]
 fn each_topic_is_refused_on_its_own_and_accepted_fragments_are_concatenated() {
     let (a, b) = (encoded("a", 3), encoded("b", 300));
-    let large = encoded("a", 1 << 20);
+    let large = encoded("a", 17 << 20);
     let request = v1::PublishRequest {
         extra_topics: vec![
             more(b"no\ntopic", vec![a.clone()]),
@@ -130,7 +130,7 @@ fn limits_apply_to_all_topics_of_a_request_together() {
     };
     let many = |count| vec![Bytes::new(); count];
     assert_eq!(refused(many(5_000), vec![more(b"stock", many(5_001))]), Reason::LimitReached);
-    let large = |count| vec![encoded("a", 1_000_000); count];
+    let large = |count| vec![encoded("a", 4_000_000); count];
     assert_eq!(refused(large(2), vec![more(b"b", large(1)), more(b"c", large(2))]), Reason::MessageTooLarge);
 }
 

@@ -1,0 +1,34 @@
+//! The headers `CC` and `BCC`, which give a message further routing keys (<https://www.rabbitmq.com/docs/sender-selected>).
+//!
+//! Both headers are stored, because a dead letter is routed by them again. `BCC` is removed from each delivery.
+
+use crate::codec::{Table, Value};
+use quorate_types::{SUBJECT_SEPARATOR, Subject};
+
+pub(crate) const CC: &str = "CC";
+pub(crate) const BCC: &str = "BCC";
+
+/// Appends the keys in `CC` and `BCC` to a [subject list](SUBJECT_SEPARATOR). Skips keys that no binding can have.
+pub fn append_further_routing_keys(headers: Table<'_>, subject_list: &mut String) {
+    for key in keys_in(headers, CC).chain(keys_in(headers, BCC)) {
+        if let Ok(key) = std::str::from_utf8(key)
+            && Subject::check(key).is_ok()
+        {
+            subject_list.push(SUBJECT_SEPARATOR);
+            subject_list.push_str(key);
+        }
+    }
+}
+
+/// The strings in one of the two headers. Other values are ignored, as in RabbitMQ.
+pub(crate) fn keys_in<'a>(headers: Table<'a>, name: &str) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let array = match headers.get(name) {
+        Some(Value::Array(array)) => Some(array),
+        _ => None,
+    };
+
+    array.into_iter().flat_map(|array| array.values()).filter_map(|value| match value {
+        Value::String(key) => Some(key),
+        _ => None,
+    })
+}

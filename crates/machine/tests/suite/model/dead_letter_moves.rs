@@ -1,0 +1,128 @@
+//! The moves of pending dead letters in the model, one message at a time.
+
+use crate::model::requeue::ExpectedProvenance;
+use crate::model::shard::Model;
+use crate::model::subscription::{Message, MessageState, ModelSubscription};
+use crate::model::topics::StoredMessage;
+use quorate_machine::{DeathReason, KeyHash, MessageOptions, SubscriptionKind};
+use quorate_types::SubscriptionId;
+
+/// The final state of a message that a subscription gave up on and does not keep.
+pub(crate) fn dropped(reason: DeathReason) -> MessageState {
+    if reason == DeathReason::Expired { MessageState::Expired } else { MessageState::Dropped }
+}
+
+impl ModelSubscription {
+    /// The number and position of the oldest pending dead letter.
+    pub(crate) fn first_pending(&self) -> Option<(u64, usize)> {
+        let pending =
+            self.messages.iter().enumerate().filter_map(|(position, message)| match message.state {
+                MessageState::Dead { number, is_pending: true, .. } => Some((number, position)),
+                _ => None,
+            });
+
+        pending.min()
+    }
+
+    /// The options by which the subscription orders a message.
+    fn ordering_options(&self, message: &Message) -> MessageOptions {
+        let is_key_shared = self.config.kind == SubscriptionKind::KeyShared;
+
+        MessageOptions {
+            key: if is_key_shared { message.options.key } else { KeyHash::NONE },
+            priority: message.options.priority.min(self.config.priority_max),
+            ..MessageOptions::default()
+        }
+    }
+}
+
+impl Model {
+    /// The oldest subscription that has pending dead letters. It may be deleted.
+    pub(crate) fn first_with_pending(&self) -> Option<SubscriptionId> {
+        let all = self.subscriptions.values().chain(&self.deleted_subscriptions);
+        all.filter(|queue| queue.first_pending().is_some()).map(|queue| queue.id).min()
+    }
+
+    /// Moves, keeps or drops up to `count` pending dead letters of the oldest subscription that has any.
+    pub(crate) fn move_dead_letters(&mut self, count: u64) {
+        let id = self.first_with_pending().unwrap();
+
+        for _ in 0..count {
+            let queue = self.any_subscription(id).clone();
+            let Some((_, position)) = queue.first_pending() else { break };
+
+            let state = self.move_dead_letter(&queue, &queue.messages[position]);
+            self.any_subscription(id).messages[position].state = state;
+        }
+
+        self.deleted_subscriptions.retain(|queue| queue.first_pending().is_some());
+    }
+
+    fn any_subscription(&mut self, id: SubscriptionId) -> &mut ModelSubscription {
+        let mut all = self.subscriptions.values_mut().chain(&mut self.deleted_subscriptions);
+        all.find(|queue| queue.id == id).unwrap()
+    }
+
+    /// Returns the new state of the message in its subscription.
+    fn move_dead_letter(&mut self, queue: &ModelSubscription, message: &Message) -> MessageState {
+        let MessageState::Dead { number, attempts, reason, dead_lettered_at, .. } = message.state else {
+            panic!("not a dead letter: {message:?}")
+        };
+        let kept = MessageState::Dead { number, attempts, reason, dead_lettered_at, is_pending: false };
+        let is_deleted = self.deleted_subscriptions.iter().any(|deleted| deleted.id == queue.id);
+        let can_keep = queue.config.dead_letters.messages_max > 0 && !is_deleted;
+
+        let target = queue.config.dead_letter_topic.as_ref().unwrap().as_str();
+        let Some((target_id, _)) = self.topics.get(target) else {
+            return if can_keep { kept } else { dropped(reason) };
+        };
+        let target_id = *target_id;
+
+        let provenance = self.provenance_after_death(queue.name, message, attempts, reason);
+        let original = self.message(message.topic, message.offset);
+        let stored = StoredMessage {
+            subject: queue
+                .config
+                .dead_letter_subject
+                .as_ref()
+                .map_or(original.subject.clone(), ToString::to_string),
+            has_header: original.has_header,
+            options: original.options.of_dead_letter(),
+            at: self.now,
+            timed: false,
+            is_dead_letter: true,
+            excluded: provenance.excluded_subscriptions(),
+        };
+        if can_keep && !self.would_store(target, &stored.subject, false, &stored.excluded) {
+            return kept;
+        }
+
+        let offset = self.append(target, &[stored]).unwrap().first_offset;
+        self.provenance.insert((target_id, offset), provenance);
+        self.options_before_death.insert((target_id, offset), queue.ordering_options(message));
+
+        MessageState::DeadLettered
+    }
+
+    fn provenance_after_death(
+        &self,
+        queue: &'static str,
+        message: &Message,
+        attempts: u32,
+        reason: DeathReason,
+    ) -> ExpectedProvenance {
+        let key = (message.topic, message.offset);
+        let mut provenance = self.provenance.get(&key).cloned().unwrap_or_else(|| ExpectedProvenance {
+            topic: self.topic_name(message.topic).to_owned(),
+            offset: message.offset,
+            stored: self.timestamps[&key],
+            deaths: Vec::new(),
+        });
+
+        let same = provenance.deaths.iter().position(|(by, why, ..)| *by == queue && *why == reason);
+        let earlier_count = same.map_or(0, |index| provenance.deaths.remove(index).3);
+        provenance.deaths.insert(0, (queue, reason, attempts, earlier_count + 1));
+
+        provenance
+    }
+}
