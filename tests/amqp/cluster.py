@@ -160,6 +160,14 @@ class Node:
         with open(directory / f"node-{self.number}.log", "a") as log:
             self._process = subprocess.Popen(command, env=ENVIRONMENT, stdin=subprocess.PIPE, stdout=log, stderr=log)
 
+    def stop(self):
+        """Sends SIGTERM, and waits until the node has exited."""
+        self._process.terminate()
+        try:
+            self._process.wait(DEADLINE_S)
+        except subprocess.TimeoutExpired:
+            raise Failure(f"node {self.number} did not exit after SIGTERM") from None
+
     def kill(self):
         """Does `kill -9`."""
         self._process.kill()

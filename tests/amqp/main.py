@@ -9,6 +9,7 @@ from pathlib import Path
 
 from cluster import Cluster, Failure
 from failover import COMMANDS, check_failover
+from frameworks.driver import FRAMEWORKS, check_framework
 from guide import check_guide
 
 HERE = Path(__file__).resolve().parent
@@ -22,6 +23,7 @@ def parse_arguments():
     checks = parser.add_subparsers(dest="check", required=True)
     checks.add_parser("conformance").add_argument("pattern", nargs="?", default="")
     checks.add_parser("examples").add_argument("languages", nargs="+", choices=COMMANDS)
+    checks.add_parser("framework").add_argument("name", choices=FRAMEWORKS)
     checks.add_parser("guide")
     checks.add_parser("logins")
     return parser.parse_args()
@@ -54,6 +56,8 @@ def main():
         with Cluster(options.binary, directory, has_tls=options.check == "logins") as cluster:
             if options.check == "conformance":
                 check_conformance(cluster, options.pattern)
+            elif options.check == "framework":
+                check_framework(cluster, options.name)
             elif options.check == "guide":
                 check_guide(cluster)
             elif options.check == "logins":
