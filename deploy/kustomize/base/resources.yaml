@@ -14,6 +14,7 @@ data:
     data_dir = "/var/lib/quorate"
 
     [listen]
+    amqp = "0.0.0.0:5672"
     client = "0.0.0.0:7411"
     http = "0.0.0.0:7431"
     peer = "0.0.0.0:7421"
@@ -74,6 +75,8 @@ spec:
       ports:
         - protocol: TCP
           port: client
+        - protocol: TCP
+          port: amqp
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -159,6 +162,9 @@ spec:
       port: 7411
       targetPort: client
       appProtocol: kubernetes.io/h2c
+    - name: amqp
+      port: 5672
+      targetPort: amqp
 ---
 apiVersion: v1
 kind: Service
@@ -235,7 +241,7 @@ spec:
         app.kubernetes.io/version: 0.1.0
         app.kubernetes.io/part-of: quorate
       annotations:
-        checksum/config: 0277ecfc23bd2cfd9f53b5a36bd5500a38da6785c9537ee47f985a9006af2c02
+        checksum/config: a5581e3da75b64f390f2c39d40932ea177120991e97102ed1d0dd0f47a9bb9ff
     spec:
       serviceAccountName: quorate
       automountServiceAccountToken: false
@@ -305,6 +311,9 @@ spec:
               protocol: TCP
             - name: http
               containerPort: 7431
+              protocol: TCP
+            - name: amqp
+              containerPort: 5672
               protocol: TCP
           startupProbe:
             httpGet:

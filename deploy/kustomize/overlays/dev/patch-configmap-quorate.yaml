@@ -9,6 +9,7 @@
     disk_free_bytes_min = 268435456
 
     [listen]
+    amqp = "0.0.0.0:5672"
     client = "0.0.0.0:7411"
     http = "0.0.0.0:7431"
     peer = "0.0.0.0:7421"

@@ -1,7 +1,7 @@
 # Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
 - op: replace
   path: /spec/template/metadata/annotations/checksum~1config
-  value: c6f0deb36cafa9e0c5b549acd9dcbe02aeae901d6be9118ff4b9123cf59752fd
+  value: 245bbdc104a5e3ca4eb668383b608868fab107ef6906aaff1ce4ffaaa51416a6
 - op: replace
   path: /spec/template/spec/terminationGracePeriodSeconds
   value: 60

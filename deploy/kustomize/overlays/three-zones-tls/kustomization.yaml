@@ -6,6 +6,14 @@ resources:
   - ../../base
   - resources.yaml
 patches:
+  - path: patch-configmap-quorate.yaml
+    target:
+      kind: ConfigMap
+      name: quorate
+  - path: patch-networkpolicy-quorate-clients.yaml
+    target:
+      kind: NetworkPolicy
+      name: quorate-clients
   - path: patch-service-quorate.yaml
     target:
       kind: Service

@@ -1,5 +1,8 @@
 # Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
 - op: replace
+  path: /spec/template/metadata/annotations/checksum~1config
+  value: 873d22ff73f985d4dee4b4efd2385db97b8b71e95c0022d044a0c193ae91b6ac
+- op: replace
   path: /spec/template/spec/topologySpreadConstraints/0/whenUnsatisfiable
   value: DoNotSchedule
 - op: replace
@@ -58,6 +61,12 @@
   value:
     name: QUORATE_PASSWORD_FILE
     value: /etc/quorate-admin/password
+- op: replace
+  path: /spec/template/spec/containers/0/ports/3/name
+  value: amqps
+- op: replace
+  path: /spec/template/spec/containers/0/ports/3/containerPort
+  value: 5671
 - op: add
   path: /spec/template/spec/containers/0/volumeMounts/-
   value:

@@ -1,0 +1,4 @@
+# Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
+- op: replace
+  path: /spec/ingress/0/ports/1/port
+  value: amqps
