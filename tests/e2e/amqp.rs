@@ -87,23 +87,23 @@ async fn rule_4_amqp_connections_to_followers_survive_leader_crash() -> Result<(
 async fn nodes_without_a_replica_relay_amqp_connections_with_their_user() -> Result<()> {
     // The default namespace is on the first three nodes.
     let cluster = start_with_auth(5, no_extra_arguments).await?;
-    cluster.create_subscribed_topic("orders").await?;
+    cluster.create_subscribed_topic("shop").await?;
     cluster.create_clerk(&[]).await?;
     cluster
         .client(0)?
-        .put_role("clerk", vec![grant("publish", "^orders$"), grant("consume", "^orders$")])
+        .put_role("clerk", vec![grant("publish", "^shop$"), grant("consume", "^shop$")])
         .await?;
 
     let mut consumer = wait_until("the grants to apply", async || {
         let mut consumer = connect(&cluster, 3, CLERK).await?;
-        consumer.consume(CHANNEL, "orders").await?;
+        consumer.consume(CHANNEL, "shop").await?;
         Ok(consumer)
     })
     .await?;
 
     let publisher = wait_until("the user to exist", async || connect(&cluster, 4, CLERK).await).await?;
     let mut publisher = Publisher::new(publisher).await?;
-    publisher.send("orders", 0..500).await?;
+    publisher.send("shop", 0..500).await?;
     publisher.wait_for_confirms().await?;
     expect_orders(&mut consumer, 0..500).await?;
 

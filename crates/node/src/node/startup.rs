@@ -152,7 +152,9 @@ impl Startup {
         let stop = || self.stop.clone();
         let (access, raft) = (self.access.clone(), self.raft.clone());
         let ports = (listeners.peer, Arc::clone(&listeners.client.connection_table));
-        let servers = (self.clients.clone(), Arc::clone(&self.amqp));
+        let amqp = Arc::clone(&self.amqp);
+        let servers =
+            (self.clients.clone(), move |connection, admission| amqp.serve_relayed(connection, admission));
         let peers = serve_peers(ports, self.peers.clone(), raft, servers, access, stop());
         let clients = serve_clients(listeners.client, self.clients.clone(), self.access.clone(), stop());
         let mut tasks = vec![supervisor.spawn("peer port", peers), supervisor.spawn("client port", clients)];

@@ -1,7 +1,6 @@
 //! The gRPC servers of a node, one for peers and one for clients. They listen from startup, and serve once the node
 //! belongs to a cluster.
 
-use crate::amqp::AmqpServer;
 use crate::auth::{AccessControl, AuthLayer};
 use crate::net::{Admission, ConnectionTable, Port, Protocol};
 use crate::rpc::deferred_service::DeferredService;
@@ -92,12 +91,15 @@ impl ClientServices {
 /// Serves the peer port until stopped. One server handles Raft, `Peers`, and the `Admin` and `Cluster` calls that nodes
 /// make to each other. A second server handles the connections that carry proxied client calls. Each of those counts as
 /// a connection of its user in `client_table`, so the limits on memory and CPU time are the same as for a client that
-/// is connected directly. The same holds for relayed AMQP connections.
-pub(crate) async fn serve_peers(
+/// is connected directly. The same holds for relayed AMQP connections, which go to `serve_relayed`.
+pub(crate) async fn serve_peers<F: Future<Output = ()> + Send + 'static>(
     (port, client_table): (Port, Arc<ConnectionTable>),
     peers: PeersService,
     raft: DeferredRaft,
-    (clients, amqp): (ClientServices, Arc<AmqpServer>),
+    (clients, serve_relayed): (
+        ClientServices,
+        impl FnOnce(Connection, Arc<Admission>) -> F + Clone + Send + 'static,
+    ),
     access: Option<AccessControl>,
     stop: CancellationToken,
 ) {
@@ -124,8 +126,7 @@ pub(crate) async fn serve_peers(
         proxy_port.serve(stop.clone(), move |connection, admission| proxied.serve(connection, admission));
 
     let (relay_sender, relay_port) = port_for_clients_of_peers(&port, &client_table);
-    let serve_relays = relay_port
-        .serve(stop.clone(), move |connection, admission| amqp.serve_relayed(connection, admission));
+    let serve_relays = relay_port.serve(stop.clone(), serve_relayed);
 
     // A connection that gets this far is from a node: it has passed mutual TLS, or the port is trusted without TLS.
     let dispatch = move |mut connection: Connection, admission: Arc<Admission>| async move {

@@ -152,7 +152,7 @@ fn large_messages_are_not_copied_if_they_make_up_most_of_a_request() {
     );
     // Otherwise they would keep other parts of the request in memory that no budget counts: small messages, and refused parts.
     assert_eq!(stays(&request([vec![large.clone()], vec![encoded("b", 99); 500]].concat())), 0);
-    let refused = more(b"stock", vec![encoded("b", 1 << 20)]);
+    let refused = more(b"stock", vec![encoded("b", 17 << 20)]);
     assert_eq!(stays(&v1::PublishRequest { extra_topics: vec![refused], ..shared.clone() }), 0);
     let name = v1::TopicMessages { topic: vec![b'x'; 1 << 20].into(), ..Default::default() };
     assert_eq!(stays(&v1::PublishRequest { extra_topics: vec![name], ..shared }), 0);
