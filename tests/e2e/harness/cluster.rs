@@ -241,7 +241,9 @@ impl Cluster {
                 let voters: BTreeSet<u64> = voters.map(|r| r.node).collect();
                 let target: BTreeSet<u64> = group.target_voters.iter().copied().collect();
                 ensure!(voters == target, "group {} has the voters {voters:?}", group.id);
-                let is_complete = if nodes.len() > 3 { target.len() == 3 } else { target == nodes };
+                // All founding nodes vote in the system group.
+                let has_all_nodes = target == nodes && (nodes.len() <= 3 || group.id == 0);
+                let is_complete = has_all_nodes || (nodes.len() > 3 && target.len() == 3);
                 ensure!(
                     is_complete && target.is_subset(&nodes),
                     "group {} has the target voters {target:?}",
