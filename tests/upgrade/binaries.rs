@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "a2becd7ab35528145f9f60bda50af77588a5df36";
+pub(crate) const OLDER_COMMIT: &str = "f7e80e58611a495fb832a3f3de14312ac4c63fa0";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]

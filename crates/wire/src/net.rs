@@ -138,10 +138,10 @@ const PROXY_MARKER: u8 = 1;
 /// The first byte of a relayed AMQP connection.
 pub const RELAY_MARKER: u8 = 2;
 
-/// What another node uses a connection to the peer port for.
+/// The purpose of a connection from another node to the peer port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerUse {
-    /// Its own calls, such as those of Raft.
+    /// The node's own calls, such as Raft requests.
     OwnCalls,
     /// The gRPC calls of one user.
     Proxy,

@@ -34,7 +34,7 @@ impl Message {
 /// Messages that are not yet submitted, in order.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    /// The stored forms of all messages, and the subject lists of those that have several subjects.
+    /// The stored forms of all messages, and a subject list for each message with several subjects.
     stored: Vec<u8>,
     messages: Vec<BatchedMessage>,
     publishes: Vec<Publish>,

@@ -86,7 +86,7 @@ struct DeliveryState {
     amqp_ack: Option<AmqpAck>,
 }
 
-/// Who acked a message over AMQP, and when.
+/// A committed ack of an AMQP consumer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AmqpAck {
     /// The consumer that acked.

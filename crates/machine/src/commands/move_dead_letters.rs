@@ -1,6 +1,6 @@
 //! Moves pending dead letters to their subscription's dead-letter topic, by the subjects that the leader has read.
 //!
-//! The topic gets blocks that refer to the original payloads. Nothing is copied.
+//! The topic gets blocks that refer to the original payloads. Payloads are not copied.
 
 use crate::context::Context;
 use crate::expected::Expected;

@@ -149,7 +149,7 @@ pub(crate) async fn serve_peers<F: Future<Output = ()> + Send + 'static>(
     }
 }
 
-/// A port whose connections are sent to it from the peer port, and count as those of clients.
+/// A port that receives its connections from the peer port, and counts them as client connections.
 fn port_for_clients_of_peers(
     peer_port: &Port,
     client_table: &Arc<ConnectionTable>,

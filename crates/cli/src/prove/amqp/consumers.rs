@@ -124,7 +124,7 @@ async fn start_consumer(client: &mut Client, queue: &str, exclusive: bool) -> Re
         .await
 }
 
-/// Waits for a delivery, and returns it with those that follow within [`BATCH_TIME`].
+/// Waits for a delivery, and then collects further deliveries for [`BATCH_TIME`].
 async fn next_batch(client: &mut Client) -> Result<Vec<Delivery>, Interrupted> {
     let mut batch = vec![next_delivery(client).await?];
 

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_bucket_takes_its_share_and_nothing_else_moves() {
+    fn keys_move_only_to_a_new_bucket() {
         let mut moved = 0;
 
         for number in 0..10_000_u32 {

@@ -5,7 +5,7 @@
 //! were batched into entries. One large publish can displace millions of small blocks from many subscriptions, so eviction has
 //! a budget of its own, and ticks continue where it ran out.
 //!
-//! The messages that *count* towards the limit are all unsettled ones, or only those that are not leased.
+//! The messages that *count* towards the limit are all unsettled ones, or only the waiting ones.
 
 use crate::config::backlog::WhenFull;
 use crate::context::Context;

@@ -187,7 +187,7 @@ pub fn route_by_message<'a>(
     Op::Shard(ShardOp::Backfill { topic, subscription, version, from, to, matches })
 }
 
-/// The operation that the leader proposes after it has read up to `count` pending dead letters, or `None` if there are none.
+/// The operation that the leader proposes after it has read up to `count` pending dead letters, or `None` without any.
 /// `message` returns the published subject and options at an offset of a topic.
 pub fn move_dead_letters(
     shard: &Shard,

@@ -44,7 +44,7 @@ impl VirtualHost {
 }
 
 impl HeaderRouting {
-    /// Waits until the local replica has routed the messages, and lists those that match no binding as discarded.
+    /// Waits until the local replica has routed the messages, and lists each message without a matching binding as discarded.
     pub(super) async fn complete(&self, answer: &mut Answer) {
         let (mut outcomes, log_id): (Vec<Option<&mut Appended>>, _) = match answer {
             Answer::Published { outcomes, log_id } => {

@@ -8,7 +8,7 @@ use quorate_amqp::{Exception, QueueStatus, ReplyCode};
 use quorate_machine::{Answer, DeleteConditions, RenderedReply, Shard, ShardOp, SubscriptionState};
 use quorate_types::{Reason, Refusal, SubscriptionName, TopicName};
 
-/// What the name of a queue stands for.
+/// The subscription or stream behind the name of a queue.
 pub(super) enum QueueKind {
     Queue,
     /// A stream with this topic.
