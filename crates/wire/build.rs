@@ -3,6 +3,7 @@
 use protox::prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MessageDescriptor};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use tonic_prost_build::Builder;
 
 /// The public API. Server reflection lists these files.
 const PUBLIC: &[&str] = &[
@@ -16,8 +17,37 @@ const PUBLIC: &[&str] = &[
     "quorate/v1/cluster.proto",
     "quorate/v1/backup.proto",
     "quorate/v1/access.proto",
+    "quorate/v1/definitions.proto",
 ];
 const PEER: &[&str] = &["quorate/peer/v1/peer.proto"];
+
+/// The messages that appear in a definitions file, or in the report of its import.
+const IN_DEFINITIONS: &[&str] = &[
+    "TopicConfig",
+    "SubscriptionConfig",
+    "DeadLetterLimits",
+    "BacklogLimit",
+    "LinearBackoff",
+    "ExponentialBackoff",
+    "Binding",
+    "TopicBinding",
+    "HeaderMatch",
+    "Header",
+    "UserRole",
+    "Grant",
+    "ImportedObject",
+];
+
+/// Their fields that are written by the module of the same name in `enum_names`.
+const NAMED_FIELDS: &[(&str, &str)] = &[
+    ("TopicConfig", "routing"),
+    ("SubscriptionConfig", "kind"),
+    ("BacklogLimit", "when_full"),
+    ("Binding", "filter_kind"),
+    ("TopicBinding", "filter_kind"),
+    ("HeaderMatch", "rule"),
+    ("Header", "value"),
+];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
@@ -31,7 +61,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("repeated_fields.rs"), repeated_fields_table(&public.descriptor_pool()))?;
 
     let all = protox::compile([PUBLIC, PEER].concat(), [&root])?;
-    tonic_prost_build::configure()
+    with_serde(tonic_prost_build::configure())
         .codec_path("crate::codec::Codec")
         .bytes(".")
         // Maps keep their order, so that equal messages have equal bytes.
@@ -42,6 +72,24 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .extern_path(".quorate.v1.TopicMessages", "crate::raw_messages::TopicMessages")
         .compile_fds(all)?;
     Ok(())
+}
+
+/// Derives serde's traits for a definitions file, so that a new setting appears there without further code.
+fn with_serde(mut builder: Builder) -> Builder {
+    let derive = |options| format!("#[derive(serde::Serialize, serde::Deserialize)] #[serde({options})]");
+
+    for message in IN_DEFINITIONS {
+        builder = builder
+            .message_attribute(format!(".quorate.v1.{message}"), derive("default, deny_unknown_fields"));
+    }
+    for (message, field) in NAMED_FIELDS {
+        let attribute = format!(r#"#[serde(with = "crate::enum_names::{field}")]"#);
+        builder = builder.field_attribute(format!(".quorate.v1.{message}.{field}"), attribute);
+    }
+
+    builder
+        .message_attribute(".quorate.v1.Backoff", derive("transparent"))
+        .enum_attribute(".quorate.v1.Backoff.kind", derive(r#"rename_all = "snake_case""#))
 }
 
 /// Generates the table of the module `decode_limits`: every request type that has repeated fields, with these fields.

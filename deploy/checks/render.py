@@ -37,6 +37,7 @@ class Variant:
 
 # Files in a repository must not contain a password, so users of kustomize create the Secret themselves.
 OWN_PASSWORD = {"auth": {"generateAdminPassword": False}}
+MANAGEMENT = {"management": {"expose": True}}
 BASE = Variant("base", values={"insecure": True}, about="Three nodes, without encryption and authentication.")
 OVERLAYS = [
     Variant("overlays/dev", ["values-dev.yaml"], about="Three small nodes that may share one machine."),
@@ -46,11 +47,16 @@ OVERLAYS = [
         {"insecure": True},
         "One node in each of three zones, without encryption and authentication.",
     ),
-    Variant("overlays/tls", ["values-tls.yaml"], OWN_PASSWORD, about="Encrypted and authenticated; needs cert-manager."),
+    Variant(
+        "overlays/tls",
+        ["values-tls.yaml"],
+        OWN_PASSWORD | MANAGEMENT,
+        about="Encrypted and authenticated; needs cert-manager.",
+    ),
     Variant(
         "overlays/three-zones-tls",
         ["values-three-zones.yaml", "values-tls.yaml"],
-        OWN_PASSWORD,
+        OWN_PASSWORD | MANAGEMENT,
         about="One node in each of three zones, encrypted and authenticated; needs cert-manager.",
     ),
 ]

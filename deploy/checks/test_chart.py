@@ -77,6 +77,20 @@ class Dashboard(unittest.TestCase):
             rendered("base", insecure=True, dashboard={"expose": True})
 
 
+class Management(unittest.TestCase):
+    def test_management_port_is_off_by_default(self):
+        self.assertNotIn("management", consistency.Objects(rendered("base").values()).ports)
+
+    def test_exposed_management_port_is_in_the_service_for_clients(self):
+        o = secure(management={"expose": True})
+        self.assertEqual(consistency.problems(o.all), [])
+        self.assertIn(15672, [port["port"] for port in o.named("Service", "quorate")["spec"]["ports"]])
+
+    def test_management_port_is_not_exposed_without_authentication(self):
+        with self.assertRaisesRegex(Exception, "management.expose needs"):
+            rendered("base", insecure=True, management={"expose": True})
+
+
 class Security(unittest.TestCase):
     def test_authentication_without_tls_is_refused(self):
         with self.assertRaisesRegex(Exception, "auth.enabled needs tls.enabled"):

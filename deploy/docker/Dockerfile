@@ -25,7 +25,7 @@ ENV QUORATE_DATA_DIR=/var/lib/quorate \
     QUORATE_LISTEN_HTTP=0.0.0.0:7431
 USER 10001:10001
 VOLUME /var/lib/quorate
-EXPOSE 5671 5672 7411 7421 7431
+EXPOSE 5671 5672 7411 7421 7431 15672
 STOPSIGNAL SIGTERM
 # The image has no shell or curl, so the binary itself queries the node's HTTP port.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=60s --retries=3 CMD ["/quorate", "health"]

@@ -96,17 +96,18 @@ class Cluster:
 
     def _create_certificates(self):
         """Writes certificates and their keys. Nodes with authentication need TLS on the peer port."""
-        self._create_certificate("ca")
-        self._create_certificate("node", authority="ca")
+        self.create_certificate("ca")
+        self.create_certificate("node", authority="ca")
 
         # A certificate that a node accepts from clients must not be valid for a peer.
-        self._create_certificate("client-ca")
-        self._create_certificate("admin", authority="client-ca")
-        self._create_certificate("stranger", authority="client-ca")
+        self.create_certificate("client-ca")
+        self.create_certificate("admin", authority="client-ca")
+        self.create_certificate("stranger", authority="client-ca")
 
-    def _create_certificate(self, name, authority=None):
+    def create_certificate(self, name, authority=None, subject=None):
+        subject = subject or f"/CN={name}"
         command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
-        command += f" -subj /CN={name} -keyout {name}.key -out {name}.crt"
+        command += f" -subj {subject} -keyout {name}.key -out {name}.crt"
         if authority:
             command += f" -CA {authority}.crt -CAkey {authority}.key"
             command += " -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
@@ -122,7 +123,7 @@ class Node:
     def __init__(self, cluster, number, ports):
         self.cluster = cluster
         self.number = number
-        self.addresses = {name: f"127.0.0.1:{next(ports)}" for name in ("client", "peer", "http", "dashboard", "amqp")}
+        self.addresses = {name: f"127.0.0.1:{next(ports)}" for name in ("client", "peer", "http", "dashboard", "amqp", "management")}
         if cluster.has_tls:
             self.addresses["amqps"] = f"127.0.0.1:{next(ports)}"
         self.url = f"amqp://admin:{cluster.password}@{self.addresses['amqp']}"

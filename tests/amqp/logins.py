@@ -46,7 +46,7 @@ def check_audit_log(cluster, node):
         raise Failure("the audit log lacks the declaration of a queue")
 
 
-def connect(node, credentials, certificate=None):
+def connect(node, credentials, certificate=None, virtual_host="/"):
     directory = node.cluster.directory
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(directory / "ca.crt")
@@ -55,7 +55,7 @@ def connect(node, credentials, certificate=None):
 
     host, port = node.addresses["amqps"].split(":")
     options = pika.SSLOptions(context, host)
-    return pika.BlockingConnection(pika.ConnectionParameters(host, int(port), credentials=credentials, ssl_options=options))
+    return pika.BlockingConnection(pika.ConnectionParameters(host, int(port), virtual_host, credentials, ssl_options=options))
 
 
 def publish_as(user, connection):

@@ -7,9 +7,10 @@ import sys
 import tempfile
 from pathlib import Path
 
-from cluster import Cluster, Failure
+from cluster import ENVIRONMENT, Cluster, Failure
 from failover import COMMANDS, check_failover
 from frameworks.driver import FRAMEWORKS, check_framework
+from frameworks.tutorials import check_tutorials
 from guide import check_guide
 
 HERE = Path(__file__).resolve().parent
@@ -24,6 +25,8 @@ def parse_arguments():
     checks.add_parser("conformance").add_argument("pattern", nargs="?", default="")
     checks.add_parser("examples").add_argument("languages", nargs="+", choices=COMMANDS)
     checks.add_parser("framework").add_argument("name", choices=FRAMEWORKS)
+    checks.add_parser("watermill-suite")
+    checks.add_parser("tutorials").add_argument("checkout", type=Path)
     checks.add_parser("guide")
     checks.add_parser("logins")
     return parser.parse_args()
@@ -35,11 +38,43 @@ def check_conformance(cluster, pattern):
         HERE / "conformance/run.py",
         f"--url={cluster.nodes[0].url}",
         f"--url2={cluster.nodes[1].url}",
+        f"--api=http://{cluster.nodes[0].addresses['management']}",
         f"--known-failures={HERE / 'known-failures.txt'}",
         pattern,
     ]
     if subprocess.run(command).returncode != 0:
         raise Failure("the conformance cases did not pass")
+
+
+def check_watermill_suite(cluster):
+    """Runs the tests that are part of Watermill's Go module, in the version that the application uses."""
+    command = ["go", "test", "-short", "-count=1", "-parallel=8", "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"]
+    environment = {**ENVIRONMENT, "WATERMILL_TEST_AMQP_URI": cluster.nodes[0].url}
+
+    with open(cluster.directory / "watermill-suite.log", "w") as log:
+        result = subprocess.run(command, cwd=HERE / "frameworks/watermill", env=environment, stdout=log, stderr=log)
+
+    if result.returncode != 0:
+        raise Failure("Watermill's own tests did not pass")
+    print("watermill-suite: all tests passed")
+
+
+def check_with_cluster(options, directory):
+    with Cluster(options.binary, directory, has_tls=options.check == "logins") as cluster:
+        if options.check == "conformance":
+            check_conformance(cluster, options.pattern)
+        elif options.check == "framework":
+            check_framework(cluster, options.name)
+        elif options.check == "watermill-suite":
+            check_watermill_suite(cluster)
+        elif options.check == "guide":
+            check_guide(cluster)
+        elif options.check == "logins":
+            # The other checks run without pika.
+            from logins import check_logins
+            check_logins(cluster)
+        else:
+            check_failover(cluster, options.languages)
 
 
 def print_log_ends(directory):
@@ -53,19 +88,10 @@ def main():
     directory = Path(tempfile.mkdtemp(prefix="quorate-amqp-"))
 
     try:
-        with Cluster(options.binary, directory, has_tls=options.check == "logins") as cluster:
-            if options.check == "conformance":
-                check_conformance(cluster, options.pattern)
-            elif options.check == "framework":
-                check_framework(cluster, options.name)
-            elif options.check == "guide":
-                check_guide(cluster)
-            elif options.check == "logins":
-                # The other checks run without pika.
-                from logins import check_logins
-                check_logins(cluster)
-            else:
-                check_failover(cluster, options.languages)
+        if options.check == "tutorials":
+            check_tutorials(options.binary, options.checkout, directory)
+        else:
+            check_with_cluster(options, directory)
     except Failure as failure:
         print_log_ends(directory)
         print(f"\nFAILED: {failure}\nThe logs and data are in {directory}")

@@ -179,6 +179,7 @@ fn choose_config(rng: &mut Rng) -> Config {
             dashboard: None,
             amqp: Some(format!("0.0.0.0:{AMQP_PORT}")),
             amqps: None,
+            management: None,
         },
         // The simulated network has no untrusted hosts.
         insecure: true,

@@ -13,6 +13,7 @@ pub const PROBES: &[&str] = &[
     "AMQP message fetched",
     "AMQP message redelivered",
     "AMQP message returned",
+    "AMQP policy applied to a queue",
     "AMQP messages published again",
     "AMQP publish nacked",
     "AMQP temporary queue delivered",

@@ -34,7 +34,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("node", &["types", "machine", "storage", "wire", "amqp", "consensus"]),
     ("client", &["types", "wire"]),
     // Uses the node only for its port, logins and grants. It gets all data through the client, as the command line does.
-    ("dashboard", &["types", "node", "client"]),
+    ("dashboard", &["types", "amqp", "node", "client"]),
     // Manages arbitrary processes from outside. It only knows the command line that starts a node.
     ("processes", &[]),
     ("bench", &["types", "amqp", "client", "processes"]),

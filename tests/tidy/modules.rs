@@ -20,6 +20,7 @@ const FOLDERS: &[(&str, &[&str])] = &[
             "leader",
             "rpc",
             "amqp",
+            "management",
             "node",
         ],
     ),

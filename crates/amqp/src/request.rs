@@ -186,6 +186,11 @@ pub struct PublishTarget {
     /// Whether a full queue can refuse a publish. Each message then needs its own publish, or its neighbours would be
     /// refused with it.
     pub may_be_refused: bool,
+    /// Whether a queue has a limit in bytes. Only messages of the same size can then share a publish, because the shard
+    /// counts their average.
+    pub needs_exact_sizes: bool,
+    /// Whether the property `user_id` may name another user than the publisher.
+    pub may_impersonate: bool,
     /// How the exchange's messages get their options.
     pub rules: PublishRules,
 }

@@ -33,6 +33,7 @@ impl Channel {
         backup -> v1::backup_client::BackupClient<Self>;
         cluster -> v1::cluster_client::ClusterClient<Self>;
         consumer -> v1::consumer_client::ConsumerClient<Self>;
+        definitions -> v1::definitions_client::DefinitionsClient<Self>;
         publisher -> v1::publisher_client::PublisherClient<Self>;
         quotas -> v1::quotas_client::QuotasClient<Self>;
         reader -> v1::reader_client::ReaderClient<Self>;

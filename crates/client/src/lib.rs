@@ -44,6 +44,7 @@ mod commit;
 mod consumer;
 mod credentials;
 mod dead_letters;
+mod definitions;
 mod entropy;
 mod error;
 #[cfg(test)]

@@ -11,6 +11,7 @@ mod config;
 mod data;
 mod environment;
 mod leader;
+mod management;
 mod net;
 mod node;
 mod observe;

@@ -24,6 +24,8 @@ pub struct Ports {
     pub dashboard: u16,
     /// The port for AMQP clients.
     pub amqp: u16,
+    /// A second port for the dashboard and the management API.
+    pub management: Option<u16>,
 }
 
 /// Why ports could not be allocated.
@@ -73,11 +75,12 @@ impl Ports {
             http: client + 2 * STRIDE,
             dashboard: client + 3 * STRIDE,
             amqp: client + 4 * STRIDE,
+            management: None,
         };
         Ok((base..base + nodes).map(ports).collect())
     }
 
-    /// All ports of the node.
+    /// The ports that every node has.
     pub fn all(self) -> [u16; 5] {
         [self.client, self.peer, self.http, self.dashboard, self.amqp]
     }
@@ -96,7 +99,14 @@ impl Ports {
         let mut next = || free.next().ok_or(PortsError::NoneFree { needed: 5 * nodes });
         (0..nodes)
             .map(|_| {
-                Ok(Self { client: next()?, peer: next()?, http: next()?, dashboard: next()?, amqp: next()? })
+                Ok(Self {
+                    client: next()?,
+                    peer: next()?,
+                    http: next()?,
+                    dashboard: next()?,
+                    amqp: next()?,
+                    management: None,
+                })
             })
             .collect()
     }
@@ -110,8 +120,14 @@ mod tests {
     #[test]
     fn base_port_gives_the_documented_blocks() {
         let ports = Ports::from_base(7411, 3).unwrap();
-        assert_eq!(ports[0], Ports { client: 7411, peer: 7421, http: 7431, dashboard: 7441, amqp: 7451 });
-        assert_eq!(ports[2], Ports { client: 7413, peer: 7423, http: 7433, dashboard: 7443, amqp: 7453 });
+        assert_eq!(
+            ports[0],
+            Ports { client: 7411, peer: 7421, http: 7431, dashboard: 7441, amqp: 7451, management: None }
+        );
+        assert_eq!(
+            ports[2],
+            Ports { client: 7413, peer: 7423, http: 7433, dashboard: 7443, amqp: 7453, management: None }
+        );
         assert!(matches!(Ports::from_base(65_530, 3), Err(PortsError::BaseTooHigh { .. })));
         assert_eq!(Ports::from_base(7411, 10), Err(PortsError::TooManyNodes { nodes: 10 }));
     }

@@ -18,11 +18,23 @@ pub enum Permission {
     /// Create, delete and restore namespaces. If granted for all namespaces, also take backups and administer the
     /// cluster, its users, roles and quotas.
     Administer,
+    /// See the settings and counters of topics and subscriptions, but not their messages. If granted for all namespaces, also
+    /// see the statistics and connections of the cluster.
+    Observe,
 }
 
 impl Permission {
     /// All permissions.
-    pub const ALL: [Self; 4] = [Self::Publish, Self::Consume, Self::Configure, Self::Administer];
+    pub const ALL: [Self; 5] =
+        [Self::Publish, Self::Consume, Self::Configure, Self::Administer, Self::Observe];
+
+    /// The permissions that applications use. The others are for operators.
+    pub const MESSAGING: [Self; 3] = [Self::Publish, Self::Consume, Self::Configure];
+
+    /// Whether a holder of this permission also has `other`. An administrator may observe.
+    pub fn includes(self, other: Self) -> bool {
+        self == other || (self == Self::Administer && other == Self::Observe)
+    }
 
     /// Returns the name that users type.
     #[must_use]
@@ -32,6 +44,7 @@ impl Permission {
             Self::Consume => "consume",
             Self::Configure => "configure",
             Self::Administer => "administer",
+            Self::Observe => "observe",
         }
     }
 
@@ -53,7 +66,7 @@ const USER_BYTES_MAX: usize = 254;
 /// The text is not a valid user name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "{name:?} is not a valid user name: use 1 to {USER_BYTES_MAX} letters, digits or the characters . _ - @ + | / ="
+    "{name:?} is not a valid user name: use 1 to {USER_BYTES_MAX} bytes of text without colons and control characters"
 )]
 pub struct UserNameError {
     /// The invalid name, truncated to the maximum length.
@@ -62,7 +75,7 @@ pub struct UserNameError {
 
 /// The name of a user.
 ///
-/// 1 to 254 ASCII letters, digits and `. _ - @ + | / =`, so that email addresses and token subjects are valid names. A
+/// 1 to 254 bytes of printable text, so that email addresses and the subjects of certificates are valid names. A
 /// colon is not allowed, because it ends the name in an authorization header. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UserName(Arc<str>);
@@ -76,7 +89,7 @@ impl UserName {
     /// # Errors
     /// [`UserNameError`] if the name is empty, too long, or contains an invalid character.
     pub fn parse(name: &str) -> Result<Self, UserNameError> {
-        let allowed = |c: char| c.is_ascii_alphanumeric() || "._-@+|/=".contains(c);
+        let allowed = |c: char| c != ':' && !c.is_control();
         if name.is_empty() || name.len() > USER_BYTES_MAX || !name.chars().all(allowed) {
             return Err(UserNameError { name: name.chars().take(USER_BYTES_MAX).collect() });
         }
@@ -92,10 +105,10 @@ mod tests {
 
     #[test]
     fn user_name_allows_email_addresses_but_no_colon() {
-        for good in ["ann", "ann@example.com", "auth0|5f7c8", "spiffe=a/b", "1"] {
+        for good in ["ann", "ann@example.com", "auth0|5f7c8", "spiffe=a/b", "1", "CN=Jürgen,O=North Pier"] {
             assert_eq!(UserName::parse(good).map(|n| n.to_string()), Ok(good.to_owned()));
         }
-        for bad in ["", "a:b", "a b", "ü", "a\n", &"x".repeat(255)] {
+        for bad in ["", "a:b", "a\n", &"x".repeat(255)] {
             assert!(UserName::parse(bad).is_err(), "{bad:?}");
         }
     }

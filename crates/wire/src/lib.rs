@@ -13,6 +13,7 @@ pub mod vectored_body;
 mod change;
 mod codec;
 mod decode_limits;
+mod enum_names;
 mod fields;
 #[cfg(test)]
 mod fuzz;
@@ -37,11 +38,11 @@ pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
 pub use limits::{
     CLIENT_BYTES_MAX, CONCURRENT_STREAMS_MAX, CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL,
-    KEEP_ALIVE_TIMEOUT, PEER_BYTES_MAX, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES,
+    KEEP_ALIVE_TIMEOUT, PEER_BYTES_MAX, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES, slow_transfer_time,
 };
 pub use net::{
     AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, Io, Listen, Listener, PeerUse,
-    RELAY_MARKER, ReadMeter, Socket, channel, open, server,
+    RELAY_MARKER, ReadMeter, Socket, Traffic, channel, open, server,
 };
 pub use parse::{
     check_subject, filter, mark, message_view, namespace, producer, subject, subscription, topic,

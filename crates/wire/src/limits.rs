@@ -37,3 +37,9 @@ pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Servers and the client library close a connection whose ping is not answered within this time, which is long enough
 /// for intercontinental links.
 pub const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time that `bytes` need on the slowest supported link between nodes, which carries 1 MB/s. Timeouts grow by this
+/// time. Otherwise a large message would be sent again and again.
+pub const fn slow_transfer_time(bytes: usize) -> Duration {
+    Duration::from_micros(bytes as u64)
+}

@@ -117,6 +117,16 @@ impl ChannelOptions {
         }
     }
 
+    /// Adapts these settings to what the connection carries. A ping waits behind the bulk data that is already in the
+    /// socket's buffer, so it gets more time.
+    #[must_use]
+    pub fn for_traffic(&self, traffic: Traffic) -> Self {
+        match traffic {
+            Traffic::Control => self.clone(),
+            Traffic::Bulk => Self { keep_alive_timeout: 3 * self.keep_alive_timeout, ..self.clone() },
+        }
+    }
+
     /// Settings for client calls that a node proxies to another node.
     ///
     /// The connection's window is the largest that HTTP/2 allows, so that streams whose clients do not read cannot use
@@ -130,6 +140,16 @@ impl ChannelOptions {
             ..Self::peer()
         }
     }
+}
+
+/// What a connection between nodes carries. Each kind has its own connections, so that a heartbeat never waits behind a
+/// large message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Traffic {
+    /// Small calls, such as heartbeats and votes.
+    Control,
+    /// Payloads, log entries and snapshots.
+    Bulk,
 }
 
 /// The first byte of a connection that carries proxied calls. HTTP/2 itself always starts with `P`.

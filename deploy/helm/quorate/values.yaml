@@ -59,6 +59,11 @@ amqp:
   # With tls.enabled, also serve port 5672. Passwords and messages are not encrypted there.
   allowPlaintext: false
 
+management:
+  # Serve RabbitMQ's management API and the dashboard to all clients, on port 15672. Needs tls.enabled and auth.enabled. The port
+  # uses TLS unless amqp.allowPlaintext is set.
+  expose: false
+
 dashboard:
   # false: each pod's dashboard listens on 127.0.0.1, for `kubectl port-forward`. true: the headless Service and the podServices
   # also have the port 7441. Needs tls.enabled and auth.enabled.

@@ -57,6 +57,8 @@ pub struct Delivery {
     pub tag: u64,
     /// Whether the message may have been delivered before.
     pub redelivered: bool,
+    /// For the result of `basic.get`, the number of ready messages that remain.
+    pub remaining: Option<u32>,
     /// The message.
     pub message: Message,
 }

@@ -165,6 +165,7 @@ impl PartialMessage {
                 consumer_tag: payload.slice_ref(deliver.consumer_tag),
                 tag: deliver.delivery_tag,
                 redelivered: deliver.redelivered,
+                remaining: None,
                 message: message(deliver.exchange, deliver.routing_key),
             }))),
             Method::BasicGetOk(fetched) => Ok(Incoming::Fetched(Delivery {
@@ -172,6 +173,7 @@ impl PartialMessage {
                 consumer_tag: Bytes::new(),
                 tag: fetched.delivery_tag,
                 redelivered: fetched.redelivered,
+                remaining: Some(fetched.message_count),
                 message: message(fetched.exchange, fetched.routing_key),
             })),
             Method::BasicReturn(returned) => Ok(Incoming::Event(Event::Returned {

@@ -191,6 +191,19 @@ fn read_value<'a>(name: &'a [u8], reader: &mut Reader<'a>) -> Result<Entry<'a>, 
 pub struct TableBuilder(BytesMut);
 
 impl TableBuilder {
+    /// Encodes the fields of a JSON object. This reverses [`Value::to_json`].
+    pub fn from_json(object: &serde_json::Map<String, serde_json::Value>) -> Self {
+        let mut table = Self::default();
+
+        let mut writer = Writer::new(&mut table.0);
+        for (name, value) in object {
+            writer.write(&name.as_bytes());
+            write_json(value, &mut writer);
+        }
+
+        table
+    }
+
     /// Appends an entry. A name is cut to 255 bytes, and numbers get the widest type.
     pub fn push(&mut self, name: &str, value: Value<'_>) -> &mut Self {
         let mut writer = Writer::new(&mut self.0);
@@ -257,6 +270,26 @@ fn write_value(value: Value<'_>, writer: &mut Writer<'_>) {
         Value::String(bytes) => write_tagged(b'S', &LongString(bytes), writer),
         Value::Array(Array(values)) => write_tagged(b'A', &LongString(values), writer),
         Value::Table(table) => write_tagged(b'F', &table, writer),
+    }
+}
+
+fn write_json(json: &serde_json::Value, writer: &mut Writer<'_>) {
+    use serde_json::Value as Json;
+
+    match json {
+        Json::Null => write_value(Value::Void, writer),
+        Json::Bool(value) => write_value(Value::Bool(*value), writer),
+        Json::Number(number) => {
+            let float = Value::Float(number.as_f64().unwrap_or_default());
+            write_value(number.as_i64().map_or(float, Value::Integer), writer);
+        }
+        Json::String(text) => write_value(Value::String(text.as_bytes()), writer),
+        Json::Array(values) => {
+            let mut array = ArrayBuilder::default();
+            values.iter().for_each(|value| write_json(value, &mut Writer::new(&mut array.0)));
+            write_value(Value::Array(array.array()), writer);
+        }
+        Json::Object(object) => write_value(Value::Table(TableBuilder::from_json(object).table()), writer),
     }
 }
 

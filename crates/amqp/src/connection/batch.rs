@@ -9,6 +9,9 @@ use quorate_machine::{MessageOptions, PublishView, Publishes, PublishesBuilder, 
 use quorate_types::{TopicName, subjects};
 use std::ops::Range;
 
+/// The sizes of consecutive messages in a publish differ by at most this factor.
+const SIZE_FACTOR_MAX: usize = 2;
+
 /// A message that a client has sent completely.
 #[derive(Debug)]
 pub(super) struct Message {
@@ -104,7 +107,7 @@ impl Batch {
         let Message { target, mandatory, stored, subject, further_subjects, options } = message;
 
         let start = self.stored.len();
-        let follows_id = self.messages.last().is_some_and(|last| last.options.message_id.is_some());
+        let suits_previous = self.messages.last().is_some_and(|previous| previous.can_share_publish(message));
 
         self.stored.extend_from_slice(stored);
         let end = self.stored.len();
@@ -120,7 +123,7 @@ impl Batch {
         self.steps = self.steps.saturating_add(message.steps());
 
         match self.publishes.last_mut() {
-            Some(last) if last.channel == channel && !follows_id && last.can_include(message) => {
+            Some(last) if last.channel == channel && suits_previous && last.can_include(message) => {
                 last.count += 1
             }
             _ => self.publishes.push(Publish {
@@ -175,6 +178,17 @@ impl Batch {
             fragments,
             submitted: SubmittedBatch { publishes, fragments: returnable },
         }
+    }
+}
+
+impl BatchedMessage {
+    fn can_share_publish(&self, next: &Message) -> bool {
+        // A queue can get a limit in bytes later, so the average size of a publish must never be far off.
+        let factor_max = if next.target.needs_exact_sizes { 1 } else { SIZE_FACTOR_MAX };
+        let smaller = self.stored.len().min(next.stored.len());
+        let larger = self.stored.len().max(next.stored.len());
+
+        larger <= smaller * factor_max && !self.options.message_id.is_some()
     }
 }
 

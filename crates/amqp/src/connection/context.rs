@@ -9,6 +9,7 @@ use crate::codec::{Method, encode_content};
 use crate::message::{PropertiesBuilder, StoredMessage};
 use crate::request::Request;
 use quorate_types::Parts;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ pub(super) struct Context {
     pub(super) output: Parts,
     pub(super) operations: Operations,
     pub(super) targets: Targets,
+    /// The channels whose description may have changed.
+    pub(super) changed_channels: BTreeSet<u16>,
     /// The time since the start of the connection.
     pub(super) now: Duration,
     /// No unacked message of a channel has an earlier deadline. `None` if none has a deadline.
@@ -51,6 +54,7 @@ impl Context {
             output: Parts::default(),
             operations: Operations::default(),
             targets: Targets::default(),
+            changed_channels: BTreeSet::new(),
             now: Duration::ZERO,
             ack_check_at: None,
             spare_buffer: Vec::new(),

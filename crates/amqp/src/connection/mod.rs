@@ -166,12 +166,24 @@ impl Connection {
 
     /// The memory of input that is not yet submitted, in bytes.
     pub fn buffered_bytes(&self) -> usize {
-        self.unparsed.capacity() + self.deferred_bytes + self.channel_bytes
+        let open_channels = self.channels.len() * size_of::<Channel>();
+
+        self.unparsed.capacity() + self.deferred_bytes + self.channel_bytes + open_channels
     }
 
     /// Removes the next request for the node.
     pub fn next_request(&mut self) -> Option<Request> {
         self.context.operations.next_request()
+    }
+
+    /// Removes the number of a channel whose settings or consumers may have changed since [`Self::describe_channel`].
+    pub fn next_changed_channel(&mut self) -> Option<u16> {
+        self.context.changed_channels.pop_first()
+    }
+
+    /// The settings and consumers of a channel. `None` unless it is open.
+    pub fn describe_channel(&self, number: u16) -> Option<quorate_wire::v1::AmqpChannel> {
+        self.channels.get(&number)?.describe()
     }
 
     /// Removes the bytes for the client.
@@ -184,6 +196,7 @@ impl Connection {
 
     /// Answers a [`Request::Call`].
     pub fn replied(&mut self, channel: u16, result: Result<Reply, Exception>) {
+        self.context.changed_channels.insert(channel);
         self.with_channel(channel, |channel, context| channel.finish_call(result, context));
         self.continue_closing();
     }
@@ -209,6 +222,7 @@ impl Connection {
 
     /// Reports that the shard has detached a consumer, because its queue was deleted.
     pub fn queue_deleted(&mut self, channel: u16, consumer: ConsumerId) {
+        self.context.changed_channels.insert(channel);
         self.with_channel(channel, |channel, context| {
             channel.queue_deleted(consumer, context);
             Ok(())

@@ -1,18 +1,19 @@
 //! The optional arguments of a declaration, and the annotations that store a declaration.
 
-use super::Resource;
+use super::{EffectivePolicy, Resource};
 use crate::codec::{Table, Value};
 use crate::exception::Exception;
 use quorate_machine::Annotations;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 
-const ARGUMENTS_KEY: &str = "amqp.arguments";
+pub(super) const ARGUMENTS_KEY: &str = "amqp.arguments";
 pub(super) const DURABLE_KEY: &str = "amqp.durable";
 
 /// All arguments of a queue or an exchange, including unknown ones. They are kept as JSON, in which integers of different
 /// widths are equal.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Arguments(Map<String, Json>);
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Arguments(pub Map<String, Json>);
 
 impl Arguments {
     pub(super) fn from_table(table: Table<'_>) -> Self {
@@ -22,8 +23,14 @@ impl Arguments {
         }
     }
 
-    /// An administrator can change annotations, so invalid JSON counts as no arguments.
-    pub(super) fn from_annotations(annotations: &Annotations) -> Self {
+    /// The arguments of the declaration, combined with those that policies add.
+    pub fn in_effect(annotations: &Annotations) -> Self {
+        EffectivePolicy::stored(annotations)
+            .map_or_else(|| Self::from_annotations(annotations), |policy| policy.arguments)
+    }
+
+    /// The arguments of the declaration. An administrator can change annotations, so invalid JSON counts as no arguments.
+    pub fn from_annotations(annotations: &Annotations) -> Self {
         let parsed = annotations.get(ARGUMENTS_KEY).and_then(|json| serde_json::from_str(json).ok());
         Self(parsed.unwrap_or_default())
     }
@@ -58,6 +65,16 @@ impl Arguments {
         }
         Ok(())
     }
+}
+
+/// Whether the topic or subscription with these annotations was declared over AMQP.
+pub fn is_declared(annotations: &Annotations) -> bool {
+    annotations.get(DURABLE_KEY).or(annotations.get(ARGUMENTS_KEY)).is_some()
+}
+
+/// The flag `durable` of the exchange or queue with these annotations.
+pub fn is_durable(annotations: &Annotations) -> bool {
+    stored_flag(annotations, DURABLE_KEY).unwrap_or(true)
 }
 
 /// The annotation that stores a flag.

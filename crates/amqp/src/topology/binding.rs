@@ -1,10 +1,10 @@
 //! Bindings from an exchange to a queue or to another exchange.
 
-use super::ExchangeKind;
+use super::{Arguments, ExchangeKind};
 use crate::codec::{Entry, Table, Value};
 use crate::exception::{Exception, ReplyCode};
 use bytes::Bytes;
-use quorate_types::{Filter, FilterKind, HeaderMatch, MatchRule, Selector, SubscriptionName, TopicName};
+use quorate_types::{Filter, HeaderMatch, MatchRule, Selector, SubscriptionName, TopicName};
 
 const MATCH: &str = "x-match";
 
@@ -30,12 +30,8 @@ pub enum Destination {
 }
 
 impl Binding {
-    pub(crate) fn new(
-        source: TopicName,
-        destination: Destination,
-        key: String,
-        arguments: Table<'_>,
-    ) -> Self {
+    /// Creates a binding. [`Self::selector`] validates the key and the arguments.
+    pub fn new(source: TopicName, destination: Destination, key: String, arguments: Table<'_>) -> Self {
         Self { source, destination, key, headers: Box::new(parse_header_match(arguments)) }
     }
 
@@ -44,18 +40,29 @@ impl Binding {
     /// # Errors
     /// 406 if the key has control characters, or if the key or the arguments are invalid for the kind.
     pub fn selector(&self, source_kind: ExchangeKind) -> Result<Selector, Exception> {
-        let kind = match source_kind {
-            ExchangeKind::Direct => FilterKind::Exact,
-            ExchangeKind::ConsistentHash => self.check_weight().map(|()| FilterKind::Exact)?,
-            ExchangeKind::Fanout | ExchangeKind::Headers | ExchangeKind::ModulusHash => FilterKind::All,
-            ExchangeKind::Topic => FilterKind::Pattern,
-        };
+        if source_kind == ExchangeKind::ConsistentHash {
+            self.check_weight()?;
+        }
 
-        let filter =
-            Filter::new(kind, &self.key).map_err(|error| ReplyCode::PreconditionFailed.because(error))?;
+        let filter = Filter::new(source_kind.filter_kind(), &self.key)
+            .map_err(|error| ReplyCode::PreconditionFailed.because(error))?;
         let headers = (source_kind == ExchangeKind::Headers).then(|| *self.headers.clone()).transpose()?;
 
         Ok(Selector { filter, headers })
+    }
+
+    /// The arguments from which [`Self::selector`] derives this condition on headers. All values become text.
+    pub fn arguments_of(headers: &HeaderMatch) -> Arguments {
+        let pairs =
+            headers.pairs().map(|(name, value)| (name.to_owned(), String::from_utf8_lossy(value).into()));
+        let names = headers.names().map(|name| (name.to_owned(), serde_json::Value::Null));
+        let mut arguments = Arguments(pairs.chain(names).collect());
+
+        let rule = if headers.rule() == MatchRule::All { "all" } else { "any" };
+        let suffix = if arguments.0.keys().any(|name| name.starts_with("x-")) { "-with-x" } else { "" };
+        arguments.0.insert(MATCH.to_owned(), format!("{rule}{suffix}").into());
+
+        arguments
     }
 
     fn check_weight(&self) -> Result<(), Exception> {

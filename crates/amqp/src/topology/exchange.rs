@@ -2,17 +2,17 @@
 
 use super::Resource;
 use super::argument_reader::ArgumentReader;
-use super::arguments::{Arguments, DURABLE_KEY, flag_annotation, stored_flag};
+use super::arguments::{Arguments, DURABLE_KEY, flag_annotation, is_durable, stored_flag};
 use super::names::{DEFAULT_EXCHANGE, parse_exchange_name};
 use crate::codec::method::ExchangeDeclare;
 use crate::exception::{Exception, ReplyCode};
 use quorate_machine::{Annotations, Routing, TopicConfig};
-use quorate_types::TopicName;
+use quorate_types::{FilterKind, TopicName};
 use std::time::Duration;
 
-const TYPE_KEY: &str = "amqp.type";
-const INTERNAL_KEY: &str = "amqp.internal";
-const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
+pub(super) const TYPE_KEY: &str = "amqp.type";
+pub(super) const INTERNAL_KEY: &str = "amqp.internal";
+pub(super) const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
 const CACHE_TTL: &str = "x-cache-ttl";
 const DEDUPLICATION_WINDOW: &str = "x-deduplication-window";
 const DELAYED_KIND: &str = "x-delayed-type";
@@ -77,6 +77,15 @@ impl ExchangeKind {
         kind.unwrap_or(Self::Topic)
     }
 
+    /// How the key of a binding is compared with a routing key.
+    pub const fn filter_kind(self) -> FilterKind {
+        match self {
+            Self::Direct | Self::ConsistentHash => FilterKind::Exact,
+            Self::Fanout | Self::Headers | Self::ModulusHash => FilterKind::All,
+            Self::Topic => FilterKind::Pattern,
+        }
+    }
+
     /// The name in `exchange.declare`.
     pub const fn name(self) -> &'static str {
         match self {
@@ -135,7 +144,16 @@ impl ExchangeDeclaration {
         stored_flag(annotations, INTERNAL_KEY).unwrap_or(false)
     }
 
-    pub(crate) fn parse(method: &ExchangeDeclare<'_>, virtual_host: &str) -> Result<Self, Exception> {
+    /// The type in the declaration of the exchange with these annotations.
+    pub fn type_of(annotations: &Annotations) -> &str {
+        type_name(annotations)
+    }
+
+    /// Validates a declaration.
+    ///
+    /// # Errors
+    /// 406 for an invalid name, type or argument. 403 for the default exchange.
+    pub fn parse(method: &ExchangeDeclare<'_>, virtual_host: &str) -> Result<Self, Exception> {
         let name = parse_exchange_name(method.exchange)?;
         let resource = Resource::exchange(name.as_str(), virtual_host);
 
@@ -146,26 +164,18 @@ impl ExchangeDeclaration {
             DELAYED_TYPE => (DELAYED_TYPE, parse_delayed_kind(arguments)?),
             other => parse_kind(other).map(|kind| (kind.name(), kind))?,
         };
-        match kind {
-            ExchangeKind::ConsistentHash => arguments.refuse_unsupported(&UNSUPPORTED_HASH_SOURCES)?,
-            // The shard chooses the alternate exchange before the headers are compared.
-            ExchangeKind::Headers => arguments.refuse_unsupported(&[ALTERNATE_EXCHANGE])?,
-            _ => {}
+        if kind == ExchangeKind::ConsistentHash {
+            arguments.refuse_unsupported(&UNSUPPORTED_HASH_SOURCES)?;
         }
 
-        let deduplication_window = if type_name == DEDUPLICATION_TYPE {
-            arguments.duration(CACHE_TTL)?.or(Some(CACHE_TTL_DEFAULT))
-        } else {
-            arguments.duration(DEDUPLICATION_WINDOW)?
-        };
-        arguments.flag(KEY_FROM_ROUTING_KEY)?;
+        let TopicConfig { alternate_topic, message_id_window, .. } = parse_arguments(arguments, type_name)?;
 
         Ok(Self {
-            alternate_exchange: arguments.exchange(ALTERNATE_EXCHANGE)?,
+            alternate_exchange: alternate_topic,
             name,
             type_name,
             kind,
-            deduplication_window,
+            deduplication_window: message_id_window,
             durable: method.durable,
             auto_delete: method.auto_delete,
             internal: method.internal,
@@ -212,11 +222,7 @@ impl ExchangeDeclaration {
         let resource = Resource::exchange(self.name.as_str(), virtual_host);
 
         resource.check_equal("type", self.type_name, type_name(annotations))?;
-        resource.check_equal(
-            "durable",
-            self.durable,
-            stored_flag(annotations, DURABLE_KEY).unwrap_or(true),
-        )?;
+        resource.check_equal("durable", self.durable, is_durable(annotations))?;
         resource.check_equal("auto_delete", self.auto_delete, config.delete_when_unused)?;
         resource.check_equal("internal", self.internal, Self::is_internal(annotations))?;
 
@@ -227,6 +233,25 @@ impl ExchangeDeclaration {
 /// The type in the declaration of the exchange with these annotations.
 pub(super) fn type_name(annotations: &Annotations) -> &str {
     annotations.get(TYPE_KEY).unwrap_or(ExchangeKind::Topic.name())
+}
+
+/// The settings that the arguments of an exchange of this type determine.
+pub(super) fn parse_arguments(
+    arguments: ArgumentReader<'_>,
+    type_name: &str,
+) -> Result<TopicConfig, Exception> {
+    let message_id_window = if type_name == DEDUPLICATION_TYPE {
+        arguments.duration(CACHE_TTL)?.or(Some(CACHE_TTL_DEFAULT))
+    } else {
+        arguments.duration(DEDUPLICATION_WINDOW)?
+    };
+    arguments.flag(KEY_FROM_ROUTING_KEY)?;
+
+    Ok(TopicConfig {
+        alternate_topic: arguments.exchange(ALTERNATE_EXCHANGE)?,
+        message_id_window,
+        ..TopicConfig::default()
+    })
 }
 
 fn parse_kind(name: &str) -> Result<ExchangeKind, Exception> {

@@ -10,24 +10,34 @@ mod arguments;
 mod binding;
 mod consumer_arguments;
 mod exchange;
+mod labels;
 mod names;
+mod policy;
+mod policy_effect;
 mod publish_rules;
 mod queue;
 mod queue_arguments;
 mod resource;
+mod route;
 mod stream;
 
-pub use arguments::Arguments;
+pub use arguments::{Arguments, is_declared, is_durable};
 pub use binding::{Binding, Destination};
 pub(crate) use consumer_arguments::ConsumerArguments;
 pub use exchange::{ExchangeDeclaration, ExchangeKind};
-pub use names::{DEFAULT_EXCHANGE, is_reply_address, is_reserved, namespace_of};
+pub use labels::label_annotations;
+pub use names::{DEFAULT_EXCHANGE, is_reply_address, is_reserved, namespace_of, virtual_host_of};
 pub(crate) use names::{
     DIRECT_REPLY_TO, exchange_of_topic, generate_name, generate_reply_address, parse_exchange_name,
     parse_queue_name,
 };
+pub use policy::{ObjectType, Policy, PolicyKind};
+pub use policy_effect::{EffectivePolicy, PolicyChange};
 pub use publish_rules::{Deduplication, PublishRules};
 pub use queue::QueueDeclaration;
 pub use resource::Resource;
+pub use route::Route;
 pub(crate) use stream::STREAM_OFFSET;
-pub use stream::{StreamDeclaration, StreamStart, is_stream_reader, is_stream_topic, stream_topic};
+pub use stream::{
+    StreamDeclaration, StreamStart, is_stream_reader, is_stream_topic, stream_name, stream_topic,
+};

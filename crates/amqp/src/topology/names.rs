@@ -15,9 +15,19 @@ const REPLY_ADDRESS_PREFIX: &str = "amq.rabbitmq.reply-to.";
 /// Number of random characters in a generated name, as in RabbitMQ. They hold 132 bits.
 const RANDOM_CHARACTERS: usize = 22;
 
-/// The name of the namespace that a virtual host stands for.
+/// The name of the namespace that a virtual host stands for. The two default names are swapped, so that the virtual hosts
+/// `/` and `default` stay apart.
 pub fn namespace_of(virtual_host: &str) -> &str {
-    if virtual_host == "/" { "default" } else { virtual_host }
+    match virtual_host {
+        "/" => "default",
+        "default" => "/",
+        other => other,
+    }
+}
+
+/// The inverse of [`namespace_of`].
+pub fn virtual_host_of(namespace: &str) -> &str {
+    namespace_of(namespace)
 }
 
 /// Whether only the server may create a queue or an exchange with this name.

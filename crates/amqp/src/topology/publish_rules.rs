@@ -2,6 +2,7 @@
 
 use super::arguments::Arguments;
 use super::exchange::{DEDUPLICATION_TYPE, DELAYED_TYPE, KEY_FROM_ROUTING_KEY, type_name};
+use crate::exception::Exception;
 use quorate_machine::{Annotations, TopicConfig};
 
 /// How the messages that clients publish to an exchange get their delay, key and ID. Messages from another exchange keep
@@ -29,10 +30,24 @@ pub enum Deduplication {
 }
 
 impl PublishRules {
+    /// Checks that an exchange with these rules can receive messages from another exchange.
+    ///
+    /// # Errors
+    /// 406 if it delays messages. The delay is read when a message is published, so the exchange would deliver at once.
+    pub fn check_can_be_bound(self) -> Result<(), Exception> {
+        if self.has_delays {
+            return Err(Exception::unsupported(
+                "a binding from an exchange to an x-delayed-message exchange",
+            ));
+        }
+
+        Ok(())
+    }
+
     /// The rules of the exchange whose topic has these settings and annotations.
     pub fn of(config: &TopicConfig, annotations: &Annotations) -> Self {
         let type_name = type_name(annotations);
-        let arguments = Arguments::from_annotations(annotations);
+        let arguments = Arguments::in_effect(annotations);
 
         let deduplication = match config.message_id_window {
             None => Deduplication::Off,

@@ -1,7 +1,7 @@
 //! Queues, and the subscriptions that implement them.
 
 use super::argument_reader::ArgumentReader;
-use super::arguments::{Arguments, DURABLE_KEY, flag_annotation, stored_flag};
+use super::arguments::{Arguments, DURABLE_KEY, flag_annotation, is_durable};
 use super::queue_arguments::{COMPARED, CONSUMER_TIMEOUT, QUEUE_TYPE};
 use super::{Resource, queue_arguments};
 use crate::codec::method::QueueDeclare;
@@ -24,8 +24,11 @@ pub struct QueueDeclaration {
 }
 
 impl QueueDeclaration {
-    /// `name` replaces the name in the method, which may be empty.
-    pub(crate) fn parse(
+    /// Validates a declaration. `name` replaces the name in the method, which may be empty.
+    ///
+    /// # Errors
+    /// 406 for an invalid argument.
+    pub fn parse(
         name: SubscriptionName,
         method: &QueueDeclare<'_>,
         virtual_host: &str,
@@ -44,9 +47,9 @@ impl QueueDeclaration {
     }
 
     /// The settings of the queue's subscription. `connection` becomes the owner of an exclusive queue.
-    pub fn config(&self, connection: Owner) -> SubscriptionConfig {
+    pub fn config(&self, connection: Option<Owner>) -> SubscriptionConfig {
         let mut config = SubscriptionConfig::clone(&self.config);
-        config.lifetime.owner = self.exclusive.then_some(connection);
+        config.lifetime.owner = connection.filter(|_| self.exclusive);
 
         config
     }
@@ -58,7 +61,7 @@ impl QueueDeclaration {
 
     /// How long the consumers of the queue with these annotations may leave a message unacked.
     pub fn ack_timeout(annotations: &Annotations) -> Option<Duration> {
-        Arguments::from_annotations(annotations).get(CONSUMER_TIMEOUT)?.as_u64().map(Duration::from_millis)
+        Arguments::in_effect(annotations).get(CONSUMER_TIMEOUT)?.as_u64().map(Duration::from_millis)
     }
 
     /// The exception for this declaration if a stream has its name.
@@ -86,21 +89,17 @@ impl QueueDeclaration {
         &self,
         config: &SubscriptionConfig,
         annotations: &Annotations,
-        connection: Owner,
+        connection: Option<Owner>,
         virtual_host: &str,
     ) -> Result<(), Exception> {
         let resource = Resource::queue(self.name.as_str(), virtual_host);
-        if config.lifetime.owner != self.exclusive.then_some(connection) {
+        if config.lifetime.owner != connection.filter(|_| self.exclusive) {
             return Err(resource.locked());
         }
 
         // RabbitMQ makes every exclusive queue transient, so it accepts either value.
         if !self.exclusive {
-            resource.check_equal(
-                "durable",
-                self.durable,
-                stored_flag(annotations, DURABLE_KEY).unwrap_or(true),
-            )?;
+            resource.check_equal("durable", self.durable, is_durable(annotations))?;
         }
         let auto_delete = self.config.lifetime.delete_when_unused;
         resource.check_equal("auto_delete", auto_delete, config.lifetime.delete_when_unused)?;

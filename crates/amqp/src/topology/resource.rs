@@ -22,6 +22,11 @@ impl<'a> Resource<'a> {
         Self { kind: "exchange", name, virtual_host }
     }
 
+    /// A policy, whose keys are checked like arguments.
+    pub(super) fn policy(name: &'a str, virtual_host: &'a str) -> Self {
+        Self { kind: "policy", name, virtual_host }
+    }
+
     /// The name of the queue or exchange.
     pub fn name(self) -> &'a str {
         self.name

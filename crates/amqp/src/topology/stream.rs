@@ -29,14 +29,19 @@ pub fn stream_topic(name: &SubscriptionName) -> Option<TopicName> {
     TopicName::parse(&format!("{TOPIC_PREFIX}{name}")).ok()
 }
 
+/// The name of the stream with this topic. `None` for other topics.
+pub fn stream_name(topic: &str) -> Option<&str> {
+    topic.strip_prefix(TOPIC_PREFIX)
+}
+
 /// Whether the topic with this name is a stream.
 pub fn is_stream_topic(topic: &str) -> bool {
     topic.starts_with(TOPIC_PREFIX)
 }
 
 /// Whether the subscription with this name belongs to a consumer of a stream.
-pub fn is_stream_reader(subscription: &SubscriptionName) -> bool {
-    subscription.as_str().starts_with(READER_PREFIX)
+pub fn is_stream_reader(subscription: &str) -> bool {
+    subscription.starts_with(READER_PREFIX)
 }
 
 /// A valid declaration of a stream.
@@ -52,11 +57,16 @@ pub struct StreamDeclaration {
 }
 
 impl StreamDeclaration {
-    pub(crate) fn is_requested(method: &QueueDeclare<'_>) -> bool {
+    /// Whether a method declares a stream.
+    pub fn is_requested(method: &QueueDeclare<'_>) -> bool {
         method.arguments.get(QUEUE_TYPE) == Some(Value::String(b"stream"))
     }
 
-    pub(crate) fn parse(
+    /// Validates a declaration.
+    ///
+    /// # Errors
+    /// 406 for a flag or an argument that a stream cannot have.
+    pub fn parse(
         name: SubscriptionName,
         method: &QueueDeclare<'_>,
         virtual_host: &str,
@@ -84,13 +94,7 @@ impl StreamDeclaration {
 
         let topic = stream_topic(&name)
             .ok_or_else(|| ReplyCode::PreconditionFailed.because("the name is too long for a stream"))?;
-        let retention_age = arguments.string(MAX_AGE)?.map(|age| parse_age(age).ok_or(age)).transpose();
-        let config = TopicConfig {
-            retention_age: retention_age.map_err(|_| arguments.invalid(MAX_AGE, "invalid_max_age"))?,
-            // Without limits, a stream keeps all messages.
-            retention_bytes: arguments.count(MAX_LENGTH_BYTES)?.or(Some(u64::MAX)),
-            ..TopicConfig::default()
-        };
+        let config = parse_arguments(arguments)?;
 
         Ok(Self { name, topic, config, arguments: Arguments::from_table(method.arguments) })
     }
@@ -167,6 +171,18 @@ impl StreamStart {
 
         start.ok_or_else(|| arguments.invalid(STREAM_OFFSET, "invalid_stream_offset_arg"))
     }
+}
+
+/// The settings of the topic of a stream with these arguments.
+pub(super) fn parse_arguments(arguments: ArgumentReader<'_>) -> Result<TopicConfig, Exception> {
+    let retention_age = arguments.string(MAX_AGE)?.map(|age| parse_age(age).ok_or(age)).transpose();
+
+    Ok(TopicConfig {
+        retention_age: retention_age.map_err(|_| arguments.invalid(MAX_AGE, "invalid_max_age"))?,
+        // Without limits, a stream keeps all messages.
+        retention_bytes: arguments.count(MAX_LENGTH_BYTES)?.or(Some(u64::MAX)),
+        ..TopicConfig::default()
+    })
 }
 
 /// Parses a positive number with one of RabbitMQ's units, such as `7D`.

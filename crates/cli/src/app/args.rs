@@ -1,9 +1,9 @@
 //! The list of commands, and the option `--output`. Each command declares its own arguments next to its code.
 
 use crate::commands::{
-    backup, bench, cluster, completion, connection, consume, dead_letters, dev, export, health, import,
-    move_messages, namespace, producer, profile, prove, publish, quota, read, request, restore, role, serve,
-    subscription, token, top, topic, user,
+    backup, bench, cluster, completion, connection, consume, dead_letters, definitions, dev, export, health,
+    import, move_messages, namespace, producer, profile, prove, publish, quota, read, request, restore, role,
+    serve, subscription, token, top, topic, user,
 };
 use crate::output::COMMON_OPTIONS;
 use crate::output::Format;
@@ -85,6 +85,9 @@ pub(crate) enum Command {
     Backup(backup::BackupArgs),
     /// Restore namespaces from a backup.
     Restore(restore::RestoreArgs),
+    /// Export and import queues, policies and users, also from RabbitMQ.
+    #[command(subcommand)]
+    Definitions(definitions::DefinitionsCommand),
     /// Write the messages of a topic or subscription as JSON lines.
     Export(export::ExportArgs),
     /// Publish JSON lines, each exactly once.

@@ -24,7 +24,7 @@ Topics and subscriptions                  Backup
   subscription  Manage subscriptions        restore  Restore a backup
   namespace     Manage namespaces           export   Write messages as JSON
   producer      Manage named publishers     import   Publish messages from JSON
-  connection    List and close connections";
+  connection    List and close connections  definitions  Copy queues and users";
 
 /// The headings in [`COMMANDS`], which are printed in bold.
 const HEADINGS: [&str; 6] = ["Start", "Messages", "Topics and subscriptions", "Cluster", "Access", "Backup"];

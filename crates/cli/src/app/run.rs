@@ -62,6 +62,7 @@ fn run(cli: Cli, invocation: &Invocation, output: Output) -> Result<(), Failure>
         Command::Cluster(args) => Box::pin(commands::cluster::run(args, output)),
         Command::Backup(args) => Box::pin(commands::backup::run(args, output)),
         Command::Restore(args) => Box::pin(commands::restore::run(args, output)),
+        Command::Definitions(args) => Box::pin(commands::definitions::run(args, client()?, output)),
         Command::Export(args) => Box::pin(commands::export::run(args, output)),
         Command::Import(args) => Box::pin(commands::import::run(args, output)),
         Command::Bench(args) => Box::pin(commands::bench::run(args, output)),

@@ -2,6 +2,7 @@
 
 use crate::output::terminal::escape_line;
 use clap::Args;
+use quorate_amqp::topology::label_annotations;
 use std::collections::BTreeMap;
 
 #[derive(Args, Debug, Default, PartialEq)]
@@ -33,9 +34,11 @@ impl AnnotationArgs {
     }
 }
 
-/// Formats each annotation as one line of `KEY=VALUE`.
-pub(super) fn format_annotations(annotations: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
-    annotations.iter().map(|(key, value)| escape_line(&format!("{key}={value}")))
+/// Formats the annotations as lines, each with a label.
+pub(super) fn format_annotations(
+    annotations: &BTreeMap<String, String>,
+) -> impl Iterator<Item = (String, String)> {
+    label_annotations(annotations).into_iter().map(|(label, text)| (label.to_lowercase(), escape_line(&text)))
 }
 
 fn parse_annotation(text: &str) -> Result<Annotation, &'static str> {

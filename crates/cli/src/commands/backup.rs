@@ -6,11 +6,11 @@ use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::output::terminal;
 use crate::process::input;
-use crate::process::partial_file::{partial_path, sync_and_rename};
+use crate::process::partial_file::{create_partial, partial_path, sync_and_rename};
 use clap::Args;
 use futures::TryFutureExt;
 use quorate_client::{
-    BackupError, BackupSource, BackupWriter, Client, FormatError, NamespaceSummary, ShardSummary,
+    BackupError, BackupSource, BackupWriter, Client, FormatError, NamespaceSummary, ShardSummary, v1,
 };
 use quorate_node::SystemClock;
 use quorate_types::Clock;
@@ -43,7 +43,7 @@ The command checks that the backup can be restored, and prints a content hash fo
 pub(crate) struct BackupArgs {
     /// Namespaces to back up [default: the value of --namespace].
     namespaces: Vec<String>,
-    /// Back up all namespaces.
+    /// Back up all namespaces, users, roles and quotas.
     #[arg(long, conflicts_with = "namespaces")]
     all: bool,
     /// Copy a single replica, even if no majority is available.
@@ -73,7 +73,7 @@ pub(crate) async fn run(args: BackupArgs, output: Output) -> Result<(), Failure>
         return Ok(());
     }
     let temporary_path = partial_path(&args.file);
-    let file = File::create(&temporary_path).await.map_err(Failure::cannot_use(&temporary_path))?;
+    let file = create_partial(&args.file).await.map_err(Failure::cannot_use(&temporary_path))?;
     let written = write_file(&args, file, output).await;
     if written.is_err() {
         // The partial file is useless. The backup's error matters more than a failure to delete the file.
@@ -122,6 +122,16 @@ async fn write_backup<W: AsyncWrite + Unpin>(
     let cluster = client.status().await?.cluster_id;
     let now = SystemClock.now().get();
     let mut backup = BackupWriter::begin(out, &cluster, now).await.map_err(BackupError::from)?;
+
+    if args.all {
+        let request = v1::ExportDefinitionsRequest {
+            virtual_host: None,
+            access_only: true,
+            from_replica: args.from_replica,
+        };
+        backup.access(&client.export_definitions(request).await?).await.map_err(BackupError::from)?;
+    }
+
     let source = if args.from_replica { BackupSource::Replica } else { BackupSource::Majority };
     let spinner = output.spinner("backing up");
     for namespace in selected_namespaces(args, &client).await? {

@@ -7,6 +7,7 @@ use crate::output::failure::Failure;
 use crate::output::json_line;
 use crate::output::terminal;
 use crate::output::{Output, counted, write_failure};
+use crate::process::partial_file::PRIVATE_MODE;
 use clap::Args;
 use quorate_client::syntax;
 use quorate_client::{Client, PeekOptions, ReadFrom, ReadOptions, StoredMessage};
@@ -62,7 +63,7 @@ pub(crate) async fn run(args: ExportArgs, output: Output) -> Result<(), Failure>
     let mut out = if is_stdout {
         Destination::new(tokio::io::stdout())
     } else {
-        let file = OpenOptions::new().append(true).create(true).open(&args.file).await;
+        let file = OpenOptions::new().append(true).create(true).mode(PRIVATE_MODE).open(&args.file).await;
         Destination::new(file.map_err(Failure::cannot_use(&args.file))?)
     };
     let next_offset = match (&args.topic, &args.subscription) {

@@ -13,6 +13,7 @@ pub(crate) mod connection;
 pub(crate) mod consume;
 mod copies;
 pub(crate) mod dead_letters;
+pub(crate) mod definitions;
 pub(crate) mod dev;
 pub(crate) mod export;
 pub(crate) mod health;

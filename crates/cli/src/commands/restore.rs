@@ -1,12 +1,13 @@
 //! `quorate restore`: restores namespaces from a backup, optionally under new names.
 
 use super::backup::shard_lines;
+use super::definitions::format_report;
 use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::process::input;
 use clap::Args;
-use quorate_client::{BackupItem, BackupReader, FormatError, NamespaceSummary, RestoreError};
+use quorate_client::{BackupItem, BackupReader, FormatError, NamespaceSummary, RestoreError, v1};
 use quorate_node::BackupCheck;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ const EXAMPLES: &str = "\
 The target namespace must not exist, or must be empty. It refuses requests with NAMESPACE_RESTORING until
 the restore is complete. Each restored shard is compared with the backup. A failed restore leaves no data
 behind.
+
+If you name no namespace, the users, roles and quotas of `backup --all` are restored too. Existing ones stay as they are.
 
 Examples:
   quorate restore --file shop.backup
@@ -73,13 +76,30 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     let progress = |parts: u64| spinner.set_message(format!("{parts} parts restored"));
     let restored = client.restore(&mut backup, &names, progress).await?;
     spinner.finish_and_clear();
-    let lines: String = restored.iter().map(|r| shard_lines(&r.namespace, &r.source)).collect();
+
+    let mut lines: String = restored.iter().map(|r| shard_lines(&r.namespace, &r.source)).collect();
+    let mut access = v1::ImportDefinitionsResponse::default();
+    if let Some(file) = backup.access().filter(|_| names.is_empty()).cloned() {
+        let request = v1::ImportDefinitionsRequest { file, is_restore: true, ..Default::default() };
+        let imported = client.import_definitions(request).await;
+        access = imported.inspect_err(|_| {
+            output.note("the namespaces are restored, but the users, roles and quotas are not")
+        })?;
+    }
+    if !access.objects.is_empty() {
+        lines += &format!("\n\n{}", format_report(&access, false));
+    }
+
     let namespaces: Vec<Value> = restored
         .iter()
         .map(|r| json!({ "namespace": r.namespace, "of": r.source.namespace, "shards": r.source.shards }))
         .collect();
-    let document =
-        json!({ "cluster": backup.cluster(), "created_ms": backup.created_ms(), "namespaces": namespaces });
+    let document = json!({
+        "cluster": backup.cluster(),
+        "created_ms": backup.created_ms(),
+        "namespaces": namespaces,
+        "access": access.objects,
+    });
     output.result(format!("restored{lines}"), &document)
 }
 

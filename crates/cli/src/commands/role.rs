@@ -10,8 +10,8 @@ use quorate_types::{Permission, RoleName};
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
-A grant is PERMISSIONS@NAMESPACE:NAMES. PERMISSIONS is a comma-separated list of publish, consume, configure
-and administer. The namespace * means all namespaces. NAMES is a filter over the names of topics and
+A grant is PERMISSIONS@NAMESPACE:NAMES. PERMISSIONS is a comma-separated list of publish, consume, configure, administer
+and observe. The namespace * means all namespaces. NAMES is a filter over the names of topics and
 subscriptions: * matches one word between dots, and # any number of words. NAMESPACE defaults to `default`,
 and NAMES to all names.
 

@@ -69,7 +69,7 @@ async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure
         started = Node::start(settings.node.clone(), environment) => started?,
     };
     let addresses = node.addresses();
-    if addresses.dashboard.is_some() {
+    if addresses.dashboard.or(addresses.management).is_some() {
         node.serve_web(quorate_dashboard::router(node.services()));
     }
     tracing::info!(
@@ -79,6 +79,7 @@ async fn serve(settings: Settings, exit_with_parent: bool) -> Result<(), Failure
         dashboard = addresses.dashboard.map(|bound| tracing::field::display(settings.node.dashboard_url(bound))),
         amqp = addresses.amqp.map(tracing::field::display),
         amqps = addresses.amqps.map(tracing::field::display),
+        management = addresses.management.map(tracing::field::display),
         data_dir = %settings.data_dir.display(),
         "listening"
     );

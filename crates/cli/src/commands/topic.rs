@@ -161,9 +161,10 @@ pub(crate) struct TopicBinding {
     filter: FilterArgs,
 }
 
-impl From<TopicBinding> for v1::TopicBinding {
-    fn from(TopicBinding { from, to, filter }: TopicBinding) -> Self {
-        Self { from, to, filter_kind: filter.kind().into(), filter: filter.filter }
+impl TopicBinding {
+    async fn into_proto(self, client: &Client) -> v1::TopicBinding {
+        let filter_kind = self.filter.kind(client, &self.from).await.into();
+        v1::TopicBinding { from: self.from, to: self.to, filter_kind, filter: self.filter.filter }
     }
 }
 
@@ -211,12 +212,12 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
         }
         TopicCommand::Trace(trace) => inspect::trace(&client, trace, output).await,
         TopicCommand::Bind(binding) => {
-            let binding = v1::TopicBinding::from(binding);
+            let binding = binding.into_proto(&client).await;
             client.add_topic_binding(binding.clone()).await?;
             report_forwarding("added", &binding, output)
         }
         TopicCommand::Unbind(binding) => {
-            let binding = v1::TopicBinding::from(binding);
+            let binding = binding.into_proto(&client).await;
             client.remove_topic_binding(binding.clone()).await?;
             report_forwarding("removed", &binding, output)
         }
@@ -290,8 +291,8 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     if let Some(to) = alternate(&topic) {
         text += &format!("\nunmatched    -> topic {to}");
     }
-    for annotation in format_annotations(&config.annotations) {
-        text += &format!("\nannotation   {annotation}");
+    for (label, value) in format_annotations(&config.annotations) {
+        text += &format!("\n{label:<13}{value}");
     }
     for shard in &topic.shards {
         text += &format!(
@@ -372,7 +373,10 @@ fn shard_document(shard: &v1::TopicShard) -> Value {
 fn format_retention(topic: &v1::Topic) -> String {
     let config = topic.config.clone().unwrap_or_default();
     let age = config.retention_ms.map(syntax::format_duration_ms);
-    let bytes = config.retention_bytes.map(|bytes| format!("{bytes} bytes"));
+    let bytes = config.retention_bytes.map(|bytes| match bytes {
+        u64::MAX => "any size".to_owned(),
+        _ => format!("{bytes} bytes"),
+    });
     match (age, bytes) {
         (None, None) => "until settled".to_owned(),
         (age, bytes) => [age, bytes].into_iter().flatten().collect::<Vec<_>>().join(", "),

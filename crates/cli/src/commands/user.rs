@@ -124,8 +124,16 @@ const COLUMNS: &[Column<v1::User>] = &[
     ("USER", |user| user.name.clone()),
     ("ROLES", |user| user.roles.join(", ")),
     ("PASSWORD", |user| if user.has_password { "yes" } else { "no" }.to_owned()),
+    ("TAGS", |user| user.tags.join(", ")),
+    ("OWN GRANTS", |user| user.grants.iter().map(format_grant).collect::<Vec<_>>().join(" ")),
 ];
 
 fn document(user: &v1::User) -> Value {
-    json!({ "user": user.name, "roles": user.roles, "has_password": user.has_password })
+    json!({
+        "user": user.name,
+        "roles": user.roles,
+        "has_password": user.has_password,
+        "tags": user.tags,
+        "grants": user.grants.iter().map(grant_document).collect::<Value>(),
+    })
 }

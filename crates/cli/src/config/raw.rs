@@ -127,6 +127,12 @@ section! {
         /// The usual port is 5671. It uses the certificate and the users of the client port.
         #[arg(id = "listen.amqps", long = "listen-amqps", value_name = "HOST:PORT", env = "QUORATE_LISTEN_AMQPS")]
         amqps: String,
+        /// Address for RabbitMQ's management API and the dashboard, or "off".
+        ///
+        /// The usual port is 15672. It uses TLS like the client port, unless amqp.allow_plaintext is set. The dashboard's port
+        /// serves the API too.
+        #[arg(id = "listen.management", long = "listen-management", value_name = "HOST:PORT", env = "QUORATE_LISTEN_MANAGEMENT")]
+        management: String,
     }
 }
 

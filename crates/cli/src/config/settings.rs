@@ -93,6 +93,7 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
     apply_address(&mut listen.dashboard, &mut config.listen.dashboard);
     apply_address(&mut listen.amqp, &mut config.listen.amqp);
     apply_address(&mut listen.amqps, &mut config.listen.amqps);
+    apply_address(&mut listen.management, &mut config.listen.management);
     config.advertise.client = advertise.client.clone();
     config.advertise.peer = advertise.peer.clone();
     config.advertise.dashboard = advertise.dashboard.clone();

@@ -166,7 +166,7 @@ fn export_reports_the_next_offset_only_for_one_shard() {
 #[test]
 fn built_in_role_can_be_shown() {
     let dev = Dev::start(&["--nodes=1", "--auth"]);
-    assert_eq!(dev.run("role show admin"), "publish,consume,configure,administer@*:#\n");
+    assert_eq!(dev.run("role show admin"), "publish,consume,configure,administer,observe@*:#\n");
 }
 
 #[test]

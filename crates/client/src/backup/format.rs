@@ -1,8 +1,9 @@
 //! The backup file format: the kinds of frames and their order. The `frames` module encodes a single frame.
 //!
 //! ```text
-//! file      = "quorate backup\r\n" header namespace* end
+//! file      = "quorate backup\r\n" header access? namespace* end
 //! header    = frame of kind 1: JSON { format, cluster, created_ms, version }
+//! access    = frame of kind 5: a definitions file with users, roles and quotas
 //! namespace = frame of kind 2: JSON { namespace, shards }, then the parts of each shard, in order
 //! part      = frame of kind 3: a protobuf message quorate.v1.BackupPart: header, rows, entries, rows, trailer
 //! end       = frame of kind 4: JSON { namespaces: [{ namespace, shards: [{ shard, term, index, content_hash }] }] }
@@ -25,6 +26,7 @@ const HEADER: u8 = 1;
 const NAMESPACE: u8 = 2;
 const PART: u8 = 3;
 const END: u8 = 4;
+const ACCESS: u8 = 5;
 
 /// The first frame of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,6 +108,14 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
         Ok(writer)
     }
 
+    /// Adds users, roles and quotas, as [`crate::Client::export_definitions`] returns them. Call it before the first namespace.
+    ///
+    /// # Errors
+    /// [`FormatError::Io`].
+    pub async fn access(&mut self, definitions: &[u8]) -> Result<(), FormatError> {
+        self.frames.write_frame(ACCESS, definitions).await
+    }
+
     /// Starts a namespace. The parts of its shards must follow in order.
     ///
     /// # Errors
@@ -174,6 +184,7 @@ pub struct BackupReader<R> {
     /// Number of unfinished shards in the current namespace, including the one being read.
     shards_remaining: u32,
     is_in_shard: bool,
+    access: Option<Bytes>,
 }
 
 impl<R: AsyncRead + Unpin> BackupReader<R> {
@@ -189,7 +200,14 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         if header.format != FORMAT {
             return Err(FormatError::Version { found: header.format, known: FORMAT });
         }
-        Ok(Self { frames, header, namespaces: Vec::new(), shards_remaining: 0, is_in_shard: false })
+        Ok(Self {
+            frames,
+            header,
+            namespaces: Vec::new(),
+            shards_remaining: 0,
+            is_in_shard: false,
+            access: None,
+        })
     }
 
     /// ID of the cluster that was backed up.
@@ -204,12 +222,24 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         self.header.created_ms
     }
 
+    /// The users, roles and quotas of the backup, for [`crate::Client::import_definitions`]. `None` if it has none, or before the
+    /// first item is read.
+    #[must_use]
+    pub fn access(&self) -> Option<&Bytes> {
+        self.access.as_ref()
+    }
+
     /// Reads the next item. Do not call it again after [`BackupItem::End`].
     ///
     /// # Errors
     /// [`FormatError`] if the backup is truncated or damaged.
     pub async fn next(&mut self) -> Result<BackupItem, FormatError> {
-        let (kind, body) = self.frames.next().await?;
+        let (mut kind, mut body) = self.frames.next().await?;
+        if kind == ACCESS && self.namespaces.is_empty() {
+            self.access = Some(body);
+            (kind, body) = self.frames.next().await?;
+        }
+
         match kind {
             NAMESPACE if self.shards_remaining == 0 => {
                 let NamespaceHeader { namespace, shards } = serde_json::from_slice(&body)

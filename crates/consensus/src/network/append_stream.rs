@@ -9,7 +9,7 @@ use futures::{Stream, StreamExt, stream};
 use openraft::AnyError;
 use quorate_types::simulation;
 use quorate_wire::peer::Frame;
-use quorate_wire::{PEER_BYTES_MAX, VectoredMessage, vectored_body};
+use quorate_wire::{PEER_BYTES_MAX, VectoredMessage, slow_transfer_time, vectored_body};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -28,10 +28,6 @@ const STREAM_APPEND: &str = "/quorate.peer.v1.Raft/StreamAppend";
 /// that both go in one request. This halves the requests for a publisher that waits for each confirm. The value is
 /// longer than a typical confirm takes. Only shards without consumers wait, because a delivery needs the commit index.
 const COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
-
-/// The slowest link on which appends do not time out, in bytes per second. On a slower one, the largest entry would be
-/// sent again and again.
-const LINK_BYTES_PER_SECOND_MIN: f64 = 1e6;
 
 /// An open append stream, which sends openraft's requests and yields the follower's responses.
 ///
@@ -66,7 +62,7 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
         // Cannot fail: the channel is empty.
         let _ = frames.try_send(frame);
         let queue = ReceiverStream::new(queue);
-        let mut channel = client.channel.clone().map_err(unreachable)?;
+        let mut channel = client.bulk_channel.clone().map_err(unreachable)?;
         let open = vectored_body::stream(&mut channel, STREAM_APPEND, queue, PEER_BYTES_MAX);
         let opened = timeout(request_timeout, open).await;
         let responses =
@@ -161,7 +157,7 @@ async fn wait_for_new_entries(commit_delay: Option<(u64, Instant)>, appended: &m
 /// Returns the frame, and the time that its response may take.
 fn append_frame(client: &Client, request: &AppendRequest) -> (VectoredMessage<Frame>, Duration) {
     let data = codec::encode_append(request);
-    let transfer_time = Duration::from_secs_f64(data.len() as f64 / LINK_BYTES_PER_SECOND_MIN);
+    let transfer_time = slow_transfer_time(data.len());
 
     (
         client.frame(Bytes::new()).with_data(data.into()),

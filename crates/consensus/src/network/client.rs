@@ -1,5 +1,5 @@
-//! Implements openraft's network traits. Each group has its own clients for each peer, but all groups share one channel
-//! per peer.
+//! Implements openraft's network traits. Each group has its own clients for each peer, but all groups share the channels
+//! to a peer.
 
 use super::append_stream::AppendStream;
 use super::peers::Peers;
@@ -20,9 +20,9 @@ use openraft::raft::StreamAppendError;
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, OptionalSend};
 use quorate_types::Voter;
-use quorate_wire::PEER_BYTES_MAX;
 use quorate_wire::peer::raft_client::RaftClient;
 use quorate_wire::peer::{Frame, Link};
+use quorate_wire::{PEER_BYTES_MAX, Traffic};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::timeout;
@@ -54,8 +54,10 @@ impl RaftNetworkFactory<TypeConfig> for ClientFactory {
 /// backs off at once after that error, but only after about ten timeouts or network errors.
 #[derive(Clone)]
 pub(crate) struct Client {
-    /// The channel to the peer, or the error if its address is invalid.
-    pub(super) channel: Result<Channel, Status>,
+    /// The channel for heartbeats and votes, or the error if the peer's address is invalid.
+    control_channel: Result<Channel, Status>,
+    /// The channel for entries and snapshots.
+    pub(super) bulk_channel: Result<Channel, Status>,
     /// The cluster, sender and receiver that every request names.
     pub(super) link: Link,
     /// Whether appends are unary calls instead of a stream. True for the heartbeat client.
@@ -81,10 +83,10 @@ pub(super) fn stub(channel: Channel) -> RaftClient<Channel> {
 
 impl Client {
     pub(super) fn new(peers: &Peers, replica: &Arc<Replica>, target: Voter, address: &str) -> Self {
-        let (channel, link) = (peers.channel(address), peers.link(target));
         Self {
-            channel,
-            link,
+            control_channel: peers.channel(address, Traffic::Control),
+            bulk_channel: peers.channel(address, Traffic::Bulk),
+            link: peers.link(target),
             is_unary: false,
             acknowledged_count: Arc::default(),
             replica: Arc::clone(replica),
@@ -111,7 +113,7 @@ impl Client {
     }
 
     fn stub(&self) -> Result<RaftClient<Channel>, RpcError> {
-        self.channel.clone().map(stub).map_err(unreachable)
+        self.control_channel.clone().map(stub).map_err(unreachable)
     }
 
     pub(super) fn frame(&self, data: Bytes) -> Frame {

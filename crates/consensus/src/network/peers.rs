@@ -8,13 +8,13 @@ use crate::tick_schedule::TickSchedule;
 use parking_lot::Mutex;
 use quorate_types::{ClusterId, Reason, Refusal, Voter};
 use quorate_wire::peer::Link;
-use quorate_wire::{Connect, member, status_of, voter};
+use quorate_wire::{Connect, Traffic, member, status_of, voter};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// This node's identity and one channel per peer, shared by all groups.
+/// This node's identity and its channels to each peer, shared by all groups.
 pub(crate) struct Peers {
     pub(crate) me: Voter,
     cluster: ClusterId,
@@ -22,7 +22,7 @@ pub(crate) struct Peers {
     pub(crate) options: Arc<ConsensusOptions>,
     /// The schedule on which all groups of this node send heartbeats.
     pub(crate) tick_schedule: TickSchedule,
-    channels: Mutex<BTreeMap<String, Channel>>,
+    channels: Mutex<BTreeMap<(String, Traffic), Channel>>,
 }
 
 impl Peers {
@@ -37,14 +37,17 @@ impl Peers {
     }
 
     /// Returns the channel to an address, creating it on first use. It reconnects automatically.
-    pub(crate) fn channel(&self, address: &str) -> Result<Channel, Status> {
+    pub(crate) fn channel(&self, address: &str, traffic: Traffic) -> Result<Channel, Status> {
+        let key = (address.to_owned(), traffic);
         let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(address) {
+        if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }
-        let channel = self.connect.channel(address, &self.options.channel);
+
+        let channel = self.connect.channel(address, &self.options.channel.for_traffic(traffic));
         let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
-        channels.insert(address.to_owned(), channel.clone());
+        channels.insert(key, channel.clone());
+
         Ok(channel)
     }
 

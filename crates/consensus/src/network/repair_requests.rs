@@ -6,6 +6,7 @@ use super::peers::Peers;
 use bytes::Bytes;
 use quorate_storage::{DamagedEntry, FoundEntry, Storage, StorageError};
 use quorate_types::{GroupId, LogId, Voter};
+use quorate_wire::Traffic;
 use quorate_wire::peer::find_entry_response::Result as Found;
 use quorate_wire::peer::{FindEntryRequest, FindEntryResponse, Frame};
 use tokio::time::timeout;
@@ -21,7 +22,7 @@ pub(crate) async fn request_entry(
     address: &str,
     entry: &DamagedEntry,
 ) -> Result<FoundEntry, Status> {
-    let mut stub = stub(peers.channel(address)?);
+    let mut stub = stub(peers.channel(address, Traffic::Bulk)?);
     let request = FindEntryRequest {
         link: Some(peers.link(voter)),
         group: entry.group.get(),
@@ -50,7 +51,7 @@ pub(crate) async fn request_snapshot(
     address: &str,
     group: GroupId,
 ) -> Result<(), Status> {
-    let mut stub = stub(peers.channel(address)?);
+    let mut stub = stub(peers.channel(address, Traffic::Bulk)?);
     let frame = Frame { link: Some(peers.link(voter)), group: group.get(), data: Bytes::new() };
     let sent = timeout(peers.options.transfer_timeout, stub.send_snapshot(frame)).await;
     sent.map_err(|_| Status::deadline_exceeded("the transfer took too long"))?.map(drop)

@@ -9,7 +9,7 @@ use quorate_machine::Answer;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use support::batch::{self, commit, stored_count, tick};
-use support::{Cluster, Publisher, TestNode, address, until, voter};
+use support::{Cluster, MemoryNetwork, Publisher, TestNode, address, until, voter};
 use tokio::time::Instant;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,6 +47,19 @@ async fn every_proposal_gets_one_reply_and_all_replicas_agree() {
         assert_eq!(status.members.voters, (1..=3).map(|node| voter(node, 1)).collect());
         assert_eq!(status.role == Role::Leader, status.leadership.is_leader);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn entry_that_travels_for_several_election_timeouts_is_committed() {
+    let cluster = Cluster::start_on(MemoryNetwork::slow()).await;
+    let entry = Publisher::open(&cluster).await.next_entry(&vec![0; 3 << 20]);
+
+    // A busy host can cause an election too, so one attempt may fail.
+    until("the entry is committed", || async {
+        let group = cluster.group(cluster.leader().await);
+        group.propose(entry.clone(), true).await.ok()?.outcome.await.ok()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -55,7 +55,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
             total.counted("user"),
             admins.choose("has", "have")
         );
-        Verdict::new(question, answer, "The others may do only what their roles permit.")
+        Verdict::new(question, answer, "The others may do only what their roles and their own grants permit.")
     };
     users.retain(|user| user.name.as_str() > visit.params.get("after"));
     let skipped = total - users.len() as u64;
@@ -73,7 +73,7 @@ impl Lists {
             return vec!["do everything".to_owned()];
         }
         let roles = self.roles.iter().filter(|role| user.roles.contains(&role.name));
-        let mut grants = roles.flat_map(|role| &role.grants);
+        let mut grants = roles.flat_map(|role| &role.grants).chain(&user.grants);
         let mut lines: Vec<String> = grants.by_ref().take(GRANTS_PER_USER_MAX).map(describe).collect();
         match grants.count() as u64 {
             _ if lines.is_empty() => lines.push("do nothing".to_owned()),

@@ -19,9 +19,9 @@ struct Connections<'a> {
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let question = "Who is connected, and what do they hold?";
-    if !visit.viewer.is_administrator() {
+    if !visit.viewer.observes_cluster() {
         let evidence =
-            "That needs the permission administer. The page of a subscription shows its own consumers.";
+            "That needs the permission observe. The page of a subscription shows its own consumers.";
         return Ok(Page::without_body(Verdict::new(question, "You may not see all connections.", evidence)));
     }
     let request = v1::ListConnectionsRequest {

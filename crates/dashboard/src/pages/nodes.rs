@@ -103,7 +103,7 @@ impl Nodes<'_> {
         let led: Vec<_> = self.status.groups.iter().filter(|group| group.leader == node.id).collect();
         let stats = self.visit.sample.nodes.iter().find(|stats| stats.node == node.id);
         let connections =
-            stats.filter(|_| self.visit.viewer.is_administrator()).map(|stats| stats.client_connections);
+            stats.filter(|_| self.visit.viewer.observes_cluster()).map(|stats| stats.client_connections);
         let effects = [
             (!led.is_empty()).then(|| format!("new leader for {}", name_groups(&led))),
             connections

@@ -162,6 +162,6 @@ impl Overview<'_> {
     /// The publish rate of a node. Like `quorate top`, it needs the permission to administer the cluster.
     fn publish_rate(&self, node: &quorate_client::v1::Node) -> String {
         let rate = self.visit.sample.history.rate(Key::Node(node.id), Counter::Published);
-        format_rate(rate.filter(|_| self.visit.viewer.is_administrator()))
+        format_rate(rate.filter(|_| self.visit.viewer.observes_cluster()))
     }
 }

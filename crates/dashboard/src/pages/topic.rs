@@ -151,11 +151,12 @@ fn arrows(visit: &Visit, details: &v1::DescribeTopicResponse, config: &v1::Topic
 
 fn facts(config: &v1::TopicConfig) -> Vec<Fact> {
     let duration = |ms: Option<u64>| ms.map_or("not set".to_owned(), format_duration);
+    let size = |bytes: u64| if bytes == u64::MAX { "unlimited".to_owned() } else { bytes.size() };
     let yes_or_no = |is_set| if is_set { "yes" } else { "no" };
 
     let mut facts = vec![
         Fact::new("Retention age", duration(config.retention_ms)),
-        Fact::new("Retention size", config.retention_bytes.map_or("not set".to_owned(), u64::size)),
+        Fact::new("Retention size", config.retention_bytes.map_or("not set".to_owned(), size)),
         Fact::new("Time to live", duration(config.ttl_ms)),
         Fact::new("Message ID window", duration(config.message_id_window_ms)),
         Fact::new("Compacted", yes_or_no(config.compacted)),

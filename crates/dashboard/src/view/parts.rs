@@ -3,6 +3,7 @@
 use super::{Count, Sentence, Sparkline, Url};
 use askama::Template;
 use askama::filters::HtmlSafe;
+use quorate_amqp::topology::label_annotations;
 use std::collections::BTreeMap;
 
 /// The hidden field that every form with `method="post"` contains. Pages are shared among viewers, so the server fills in each
@@ -138,11 +139,11 @@ impl Fact {
         Self { name: name.into(), value: value.into(), note: String::new() }
     }
 
-    /// One fact for each annotation of a topic or subscription.
+    /// The facts in the annotations of a topic or subscription, such as the type of an exchange.
     pub(crate) fn annotations(annotations: &BTreeMap<String, String>) -> impl Iterator<Item = Self> {
-        annotations
-            .iter()
-            .map(|(key, value)| Self::new("Annotation", Sentence::default().code(format!("{key}={value}"))))
+        label_annotations(annotations)
+            .into_iter()
+            .map(|(label, text)| Self::new(label, Sentence::default().code(text)))
     }
 
     pub(crate) fn note(self, note: impl Into<String>) -> Self {

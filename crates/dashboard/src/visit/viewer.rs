@@ -50,6 +50,11 @@ impl Viewer {
         self.may_all(Permission::Administer, "*")
     }
 
+    /// Whether the user may see the statistics and connections of the whole cluster.
+    pub(crate) fn observes_cluster(&self) -> bool {
+        self.may_all(Permission::Observe, "*") || self.is_administrator()
+    }
+
     /// Whether the user has any permission in a namespace.
     pub(crate) fn sees_namespace(&self, namespace: &str) -> bool {
         self.matchers(None, namespace).next().is_some()

@@ -1,5 +1,6 @@
 //! Creates, changes and deletes users and roles.
 
+use crate::codec::encode_row;
 use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
@@ -14,6 +15,9 @@ const USERS_MAX: usize = 10_000;
 const ROLES_OF_USER_MAX: usize = 32;
 /// The maximum length of a password hash. A typical hash with its parameters has about 100 bytes.
 const HASH_BYTES_MAX: usize = 512;
+
+/// The largest row of a user. It has room for short patterns in each of 1,000 namespaces.
+const USER_BYTES_MAX: usize = 256 << 10;
 
 /// The most roles in a cluster: enough for one per team and application.
 const ROLES_MAX: usize = 1_000;
@@ -30,22 +34,21 @@ impl System {
             return Err(OpError::UserExists(existing.name.clone()));
         }
         refuse_if!(self.users.records().len() >= USERS_MAX, Limit::Users { max: USERS_MAX });
-        check_hash(user.password.as_ref())?;
-        self.check_roles(&user.roles)?;
-        ctx.touch_and_notify(RowKey::User(self.users.put(user.name.clone(), user.clone())));
-        Ok(Answer::Done)
+
+        self.put_user(user.clone(), ctx)
     }
 
     pub(crate) fn change_user(&mut self, name: &UserName, change: &UserChange, ctx: &mut Context) -> Reply {
-        let mut user = self.users.get(name).ok_or_else(|| OpError::UserNotFound(name.clone()))?.clone();
-        if let Some(password) = &change.password {
-            check_hash(password.as_ref())?;
-            user.password.clone_from(password);
-        }
-        if let Some(roles) = &change.roles {
-            self.check_roles(roles)?;
-            user.roles.clone_from(roles);
-        }
+        let user = self.users.get(name).ok_or_else(|| OpError::UserNotFound(name.clone()))?;
+
+        self.put_user(user.with(change), ctx)
+    }
+
+    fn put_user(&mut self, user: UserRecord, ctx: &mut Context) -> Reply {
+        check_hash(user.password.as_ref())?;
+        self.check_roles(&user.roles)?;
+        refuse_if!(encode_row(&user).len() > USER_BYTES_MAX, Limit::UserSize { max: USER_BYTES_MAX });
+
         ctx.touch_and_notify(RowKey::User(self.users.put(user.name.clone(), user)));
         Ok(Answer::Done)
     }
@@ -90,6 +93,8 @@ impl System {
 
 fn check_hash(password: Option<&PasswordHash>) -> Result<(), OpError> {
     let Some(PasswordHash(hash)) = password else { return Ok(()) };
-    refuse_if!(hash.len() > HASH_BYTES_MAX || !hash.starts_with("$argon2id$"), Invalid::PasswordHash);
+    let has_known_form = hash.starts_with("$argon2id$") || hash.starts_with("$salted-");
+
+    refuse_if!(hash.len() > HASH_BYTES_MAX || !has_known_form, Invalid::PasswordHash);
     Ok(())
 }

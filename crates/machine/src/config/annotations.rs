@@ -54,7 +54,8 @@ impl Annotations {
     }
 
     /// A copy to which the changes are applied in order.
-    pub(crate) fn with(&self, changes: &[AnnotationChange]) -> Self {
+    #[must_use]
+    pub fn with(&self, changes: &[AnnotationChange]) -> Self {
         let mut changed = self.clone();
         for AnnotationChange { key, value } in changes {
             match value {

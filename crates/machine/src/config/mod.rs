@@ -27,8 +27,8 @@ pub struct TopicConfig {
     pub retention_bytes: Option<u64>,
     /// The time to live of messages, at least 1 ms. A message can set a shorter one. `None` means no limit.
     pub ttl: Option<Duration>,
-    /// The topic that receives messages whose subject matches no binding to a subscription or a topic. A message that
-    /// fails only a binding's header condition is not sent there. The alternate topic is looked up by name for each
+    /// The topic that receives the messages that match no binding to a subscription or a topic. A message that fails only a
+    /// header condition is sent there if no subscription receives it. The alternate topic is looked up by name for each
     /// publish. While it does not exist, those messages are unrouted.
     pub alternate_topic: Option<TopicName>,
     /// Whether the newest message of each key is retained regardless of its age, for readers and later subscriptions.

@@ -30,6 +30,13 @@ macro_rules! settings {
                 vec![$($setting::$variant(self.$($field).+),)*]
             }
 
+            /// The changeable settings in which `new` differs from this configuration.
+            pub fn changes_to(&self, new: &Self) -> Vec<$setting> {
+                let pairs = self.clone().into_settings().into_iter().zip(new.clone().into_settings());
+
+                pairs.filter(|(old, new)| old != new).map(|(_, new)| new).collect()
+            }
+
             /// A copy in which the given settings are replaced.
             pub fn with(&self, settings: &[$setting]) -> Self {
                 let mut config = self.clone();

@@ -38,6 +38,8 @@ fn user() -> UserRecord {
         name: user_name(),
         password: Some(PasswordHash("$argon2id$v=19$m=19456,t=2,p=1$c2FsdA$aGFzaA".to_owned())),
         roles: vec![role_name()],
+        grants: role().grants,
+        tags: vec!["monitoring".to_owned()],
     }
 }
 
@@ -88,7 +90,13 @@ fn namespace_restores() -> [NamespaceRestore; 3] {
 
 fn access_changes() -> [AccessChange; 5] {
     let password = Some(Some(PasswordHash("$argon2id$".to_owned())));
-    let change = UserChange { password, roles: Some(vec![role_name()]) };
+    let change = UserChange {
+        password,
+        roles: Some(vec![role_name()]),
+        tags: Some(user().tags),
+        revoked: [namespace()].into(),
+        granted: role().grants,
+    };
     [
         AccessChange::CreateUser { user: user(), only_if_first: true },
         AccessChange::ChangeUser { user: user_name(), change },

@@ -142,6 +142,7 @@ fn options() -> MessageOptions {
         key: KeyHash::of(b"customer 7"),
         message_id: KeyHash::of(b"order 1"),
         tombstone: true,
+        is_unmatched: true,
         priority: 9,
         ttl_ms: 60_000,
         deliver_at: Millis::new(1 << 41),

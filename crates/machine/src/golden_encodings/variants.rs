@@ -104,5 +104,5 @@ variants! {
     "namespace_restore" NamespaceRestore { Begin Open Abort }
     "access" AccessChange { CreateUser ChangeUser DeleteUser PutRole DeleteRole }
     "quota_of" QuotaTarget { Namespace User }
-    "permission" Permission { Publish Consume Configure Administer }
+    "permission" Permission { Publish Consume Configure Administer Observe }
 }

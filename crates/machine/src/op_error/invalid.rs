@@ -131,7 +131,7 @@ pub enum Invalid {
     NoReplica { group: GroupId, node: NodeId },
 
     // Users, roles and quotas.
-    #[error("the password hash is not a valid argon2id hash")]
+    #[error("the password hash has an unknown form")]
     PasswordHash,
     #[error("role admin is built in and cannot be changed: choose another name")]
     AdminRoleChanged,

@@ -24,6 +24,10 @@ pub enum Limit {
     RolesOfUser { max: usize },
     #[error("a role can have at most {max} grants: split it into several roles")]
     GrantsOfRole { max: usize },
+    #[error(
+        "the permissions and tags of a user can have at most {max} bytes: use shorter patterns, or a role"
+    )]
+    UserSize { max: usize },
 
     // Limits of a shard.
     #[error("the shard has reached its limit of {max} sessions: close some, or wait until idle ones expire")]

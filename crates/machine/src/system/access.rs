@@ -4,6 +4,7 @@ use super::System;
 use super::users::{AccessChange, RoleRecord, UserRecord};
 use crate::context::Context;
 use crate::op::applied::Reply;
+use quorate_types::UserName;
 use std::collections::BTreeMap;
 
 /// Records by name. Each also has a row number, because row keys are numeric.
@@ -67,6 +68,11 @@ impl System {
             AccessChange::PutRole { role } => self.put_role(role, ctx),
             AccessChange::DeleteRole { role } => self.delete_role(role, ctx),
         }
+    }
+
+    /// Looks up a user by name.
+    pub fn user(&self, name: &UserName) -> Option<&UserRecord> {
+        self.users.get(name)
     }
 
     /// All users, ordered by name.

@@ -127,6 +127,11 @@ impl System {
         self.names.values().filter_map(|id| self.namespaces.get(id)).cloned().collect()
     }
 
+    /// The namespaces that are not being restored, ordered by name.
+    pub fn usable_namespaces(&self) -> Vec<NamespaceView> {
+        self.namespaces().into_iter().filter(|namespace| !self.is_restoring(namespace.id)).collect()
+    }
+
     /// The placements of all groups except the system group, ordered by group.
     pub fn groups(&self) -> Vec<Placement> {
         self.placements.values().cloned().collect()

@@ -2,6 +2,7 @@
 
 use quorate_types::{NamePattern, NamespaceName, Permission, RoleName, UserName};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// A password hash with its algorithm and parameters, in PHC string format. The state machine neither computes nor
@@ -24,6 +25,36 @@ pub struct UserRecord {
     pub password: Option<PasswordHash>,
     /// The user has the permissions of all of these roles.
     pub roles: Vec<RoleName>,
+    /// The user's own grants, in addition to those of the roles. Each names a namespace.
+    pub grants: Vec<Grant>,
+    /// Labels that the state machine does not interpret. Nodes derive permissions from those that RabbitMQ defines.
+    pub tags: Vec<String>,
+}
+
+impl UserRecord {
+    /// Creates a user without grants of its own, and without tags.
+    pub fn new(name: UserName, password: Option<PasswordHash>, roles: Vec<RoleName>) -> Self {
+        Self { name, password, roles, grants: Vec::new(), tags: Vec::new() }
+    }
+
+    /// A copy to which a change is applied. Its grants are sorted by namespace.
+    #[must_use]
+    pub fn with(&self, change: &UserChange) -> Self {
+        let UserChange { password, roles, tags, revoked, granted } = change.clone();
+
+        let mut grants = self.grants.clone();
+        grants.retain(|grant| grant.namespace.as_ref().is_none_or(|namespace| !revoked.contains(namespace)));
+        grants.extend(granted);
+        grants.sort_by(|a, b| a.namespace.cmp(&b.namespace));
+
+        Self {
+            name: self.name.clone(),
+            password: password.unwrap_or_else(|| self.password.clone()),
+            roles: roles.unwrap_or_else(|| self.roles.clone()),
+            grants,
+            tags: tags.unwrap_or_else(|| self.tags.clone()),
+        }
+    }
 }
 
 /// A role.
@@ -49,23 +80,32 @@ pub struct Grant {
 impl Grant {
     /// Whether the grant includes `permission` in the namespace, regardless of its names.
     pub fn applies_in(&self, permission: Permission, namespace: &str) -> bool {
-        self.permissions.contains(&permission)
-            && self.namespace.as_ref().is_none_or(|n| n.as_str() == namespace)
+        self.includes(permission) && self.namespace.as_ref().is_none_or(|n| n.as_str() == namespace)
     }
 
     /// Whether the grant includes `permission` for all names in all namespaces.
     pub fn permits_everywhere(&self, permission: Permission) -> bool {
-        self.permissions.contains(&permission) && self.namespace.is_none() && self.names.matches_all()
+        self.includes(permission) && self.namespace.is_none() && self.names.matches_all()
+    }
+
+    fn includes(&self, permission: Permission) -> bool {
+        self.permissions.iter().any(|granted| granted.includes(permission))
     }
 }
 
 /// Changes to a user. A field that is `None` leaves the current value unchanged.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserChange {
     /// The new password hash. `Some(None)` removes the password.
     pub password: Option<Option<PasswordHash>>,
     /// The new list of roles, which replaces the current list.
     pub roles: Option<Vec<RoleName>>,
+    /// The new list of tags.
+    pub tags: Option<Vec<String>>,
+    /// The user loses its own grants in these namespaces.
+    pub revoked: BTreeSet<NamespaceName>,
+    /// The user then receives these grants.
+    pub granted: Vec<Grant>,
 }
 
 /// A change of users or roles.
@@ -109,6 +149,8 @@ mod tests {
     #[test]
     fn debug_output_hides_the_password_hash() {
         let user = UserRecord {
+            grants: Vec::new(),
+            tags: Vec::new(),
             name: UserName::parse("ann@example.com").unwrap(),
             password: Some(PasswordHash("$argon2id$…".to_owned())),
             roles: Vec::new(),

@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::stream::FuturesUnordered;
 use quorate_amqp::{AttachedConsumer, Exception, Pulled, Reply};
-use quorate_types::{ConsumerId, Refusal, SubscriptionName};
+use quorate_types::{ConsumerId, NodeId, Refusal, SubscriptionName};
 use quorate_wire::Socket;
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(super) enum Event {
     TokenChecked(Result<Option<Caller>, Refusal>),
     Opened(Result<Arc<VirtualHost>, Exception>),
     /// Another node has taken over the connection, and waits for its bytes on this socket.
-    HandedOver(Socket),
+    HandedOver(NodeId, Socket),
     /// The consumers are detached, and the exclusive queues are deleted.
     Released,
     Open(OpenEvent),

@@ -2,15 +2,20 @@
 
 use super::relay;
 use super::task::ConnectionTask;
+use super::virtual_host::SharedHosts;
 use crate::auth::{AccessControl, Caller, Login, WebCredentials};
 use crate::config::Config;
 use crate::data::gateway::{Gateway, PUBLISH_BYTES_MAX};
-use crate::net::{Admission, Port};
+use crate::net::{Admission, Port, spawn_for_client};
 use quorate_amqp::{Credentials, Secret, Settings};
-use quorate_types::{Entropy, Limits, Reason, Refusal};
+use quorate_types::{Entropy, Limits, NodeId, Reason, Refusal};
 use quorate_wire::{Connect, Connection, ConnectionInfo};
 use std::sync::{Arc, OnceLock};
+use tokio::io::DuplexStream;
 use tokio_util::sync::CancellationToken;
+
+/// The capacity of each direction of a connection within the node. It holds a usual request or message.
+const PIPE_BYTES: usize = 16 << 10;
 
 /// The AMQP server of a node.
 pub(crate) struct AmqpServer {
@@ -21,6 +26,7 @@ pub(crate) struct AmqpServer {
     access: Option<AccessControl>,
     /// Set when the node belongs to a cluster.
     gateway: OnceLock<Gateway>,
+    pub(super) hosts: SharedHosts,
 }
 
 impl AmqpServer {
@@ -41,7 +47,13 @@ impl AmqpServer {
             entropy,
         };
 
-        Arc::new(Self { settings: Arc::new(settings), net, access, gateway: OnceLock::new() })
+        Arc::new(Self {
+            settings: Arc::new(settings),
+            net,
+            access,
+            gateway: OnceLock::new(),
+            hosts: SharedHosts::default(),
+        })
     }
 
     /// Starts to serve clients.
@@ -62,6 +74,19 @@ impl AmqpServer {
         port.serve(stop, handler).await;
     }
 
+    /// Serves a connection within this node, for a caller that has logged in on the connection of `admission`. Returns the
+    /// client's end. Its credentials are ignored.
+    pub(crate) fn connect_as(self: Arc<Self>, caller: Caller, admission: Arc<Admission>) -> DuplexStream {
+        let (client, server) = tokio::io::duplex(PIPE_BYTES);
+        let connection = Connection::new(server, admission.details().origin.remote);
+
+        let mut task = ConnectionTask::new(self, connection, Arc::clone(&admission));
+        task.act_for(caller);
+        spawn_for_client(admission, task.run());
+
+        client
+    }
+
     /// Serves one connection that another node relays.
     pub(crate) async fn serve_relayed(
         self: Arc<Self>,
@@ -80,10 +105,13 @@ impl AmqpServer {
             .map_or(Caller::Unrestricted, |access| access.caller_from_header(&handover.caller));
         let client_address = handover.client_address.parse().unwrap_or(connection.info().remote);
 
+        let relaying_node = NodeId::new(handover.relaying_node);
+        let Ok(liveness) = self.gateway().map(|gateway| gateway.liveness().clone()) else { return };
+
         let connection = Connection::new(connection, client_address);
         let mut task = ConnectionTask::new(self, connection, Arc::clone(&admission));
         task.take_over(caller, handover);
-        admission.run_in_turns(Box::pin(task.run())).await;
+        liveness.run_while_heard(relaying_node, admission.run_in_turns(Box::pin(task.run()))).await;
     }
 
     /// # Errors

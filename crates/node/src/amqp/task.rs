@@ -10,6 +10,7 @@ use crate::auth::Caller;
 use crate::net::{Admission, Charge};
 use futures::StreamExt;
 use quorate_amqp::{Connection, Credentials, Request, Secret};
+use quorate_types::NodeId;
 use quorate_wire::peer::AmqpHandover;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -35,6 +36,17 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a blocked connection checks whether the shortage of disk space or memory has ended.
 const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Where a connection comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// An AMQP port of this node.
+    Port,
+    /// Another node, which relays it.
+    Relay,
+    /// The management API. The admission belongs to the HTTP connection.
+    Management,
+}
+
 /// One AMQP connection. Dropping it detaches its consumers and deletes its exclusive queues.
 pub(super) struct ConnectionTask {
     server: Arc<AmqpServer>,
@@ -46,10 +58,11 @@ pub(super) struct ConnectionTask {
     caller: Option<Caller>,
     /// Set while a virtual host is open.
     open: Option<OpenConnection>,
-    /// Whether another node relays this connection to this one.
-    is_taken_over: bool,
-    /// The connection to the node that has taken over from this one.
-    relay_target: Option<quorate_wire::Socket>,
+    source: Source,
+    /// The connection serves the management API, of this node or of one that relays it.
+    is_for_management: bool,
+    /// The node that has taken over from this one, and the connection to it.
+    relay_target: Option<(NodeId, quorate_wire::Socket)>,
     /// Counts the buffers against the port's memory limit, from the login on.
     memory: Charge,
     started_at: Instant,
@@ -80,7 +93,8 @@ impl ConnectionTask {
             events: Events::new(),
             caller: None,
             open: None,
-            is_taken_over: false,
+            source: Source::Port,
+            is_for_management: false,
             relay_target: None,
             started_at: now,
             output_moved_at: now,
@@ -90,17 +104,25 @@ impl ConnectionTask {
 
     /// Continues the handshake of another node, which has checked the login.
     pub(super) fn take_over(&mut self, caller: Caller, handover: AmqpHandover) {
-        self.is_taken_over = true;
+        self.source = Source::Relay;
+        self.is_for_management = handover.is_for_management;
         self.protocol.take_over(handover);
         self.establish(caller);
+    }
+
+    /// Makes the login succeed as a user of the management API.
+    pub(super) fn act_for(&mut self, caller: Caller) {
+        self.source = Source::Management;
+        self.is_for_management = true;
+        self.caller = Some(caller);
     }
 
     pub(super) async fn run(mut self) {
         while !self.protocol.is_closed() {
             poll_fn(|context| self.poll_round(context)).await;
 
-            if let Some(target) = self.relay_target.take() {
-                return Box::pin(self.relay(target)).await;
+            if let Some((node, target)) = self.relay_target.take() {
+                return Box::pin(self.relay(node, target)).await;
             }
 
             if self.output_moved_at.elapsed() >= SEND_TIMEOUT {
@@ -120,12 +142,13 @@ impl ConnectionTask {
         self.socket.close().await;
     }
 
-    async fn relay(mut self, target: quorate_wire::Socket) {
+    async fn relay(mut self, node: NodeId, target: quorate_wire::Socket) {
         let Ok(gateway) = self.server.gateway() else { return };
         let early_input = self.protocol.take_early_input();
 
         let client = self.socket.into_connection().await;
-        relay::copy_bytes(client, &early_input, target, gateway.draining()).await;
+        let copying = relay::copy_bytes(client, &early_input, target, gateway.draining());
+        gateway.liveness().run_while_heard(node, copying).await;
     }
 
     /// Polls each source of work once, so that none can starve another. Ready if the next round may find more work.
@@ -146,6 +169,7 @@ impl ConnectionTask {
         if let Some(open) = &mut self.open {
             open.resume_waiting_consumers(&self.protocol);
         }
+        self.list_changed_channels();
         has_progressed |= self.poll_output(context, now);
 
         self.memory.set(self.protocol.buffered_bytes() + self.socket.output_bytes());
@@ -240,6 +264,12 @@ impl ConnectionTask {
         self.timer.as_mut().poll(context).is_ready()
     }
 
+    fn list_changed_channels(&mut self) {
+        while let Some(number) = self.protocol.next_changed_channel() {
+            self.admission.details().set_channel(number, self.protocol.describe_channel(number));
+        }
+    }
+
     fn is_output_full(&self) -> bool {
         self.socket.output_bytes() >= OUTPUT_BYTES_MAX
     }
@@ -270,6 +300,10 @@ impl ConnectionTask {
     }
 
     fn log_in(&mut self, credentials: Credentials) {
+        if let Some(caller) = self.caller.take() {
+            return self.establish(caller);
+        }
+
         let server = Arc::clone(&self.server);
         let connection = self.socket.info().clone();
 
@@ -303,7 +337,10 @@ impl ConnectionTask {
     }
 
     fn open_virtual_host(&mut self, virtual_host: String, connection_name: Option<&str>) {
-        self.admission.details().set_amqp(&virtual_host, connection_name);
+        if self.source != Source::Management {
+            let relayed_for = (self.source == Source::Relay).then(|| self.socket.info().remote);
+            self.admission.details().set_amqp(&virtual_host, connection_name, relayed_for);
+        }
 
         let gateway = match self.server.gateway() {
             Ok(gateway) => gateway.clone(),
@@ -314,9 +351,10 @@ impl ConnectionTask {
             admission: Arc::clone(&self.admission),
             remote: self.socket.info().remote,
             entropy: Arc::clone(&self.server.settings.entropy),
+            is_for_management: self.is_for_management,
         };
 
-        let handover = (!self.is_taken_over).then(|| AmqpHandover {
+        let handover = (self.source != Source::Relay).then(|| AmqpHandover {
             caller: client
                 .caller
                 .to_header()
@@ -324,20 +362,23 @@ impl ConnectionTask {
                 .unwrap_or_default(),
             client_address: client.remote.to_string(),
             connection_name: connection_name.map(str::to_owned),
+            relaying_node: gateway.me().node.get(),
+            is_for_management: self.is_for_management,
             ..self.protocol.handover()
         });
-        let net = Arc::clone(&self.server.net);
+        let server = Arc::clone(&self.server);
 
         self.events.push(Box::pin(async move {
             if let Some(handover) = handover
                 && let Some(target) = relay::find_target(&gateway, &virtual_host).await
             {
-                let handed_over = relay::hand_over(&*net, &target, &handover).await;
-                return handed_over
-                    .map_or_else(|refusal| Event::Opened(Err(unavailable(&refusal))), Event::HandedOver);
+                return match relay::hand_over(&*server.net, &target, &handover).await {
+                    Ok(socket) => Event::HandedOver(target.node, socket),
+                    Err(refusal) => Event::Opened(Err(unavailable(&refusal))),
+                };
             }
 
-            Event::Opened(VirtualHost::open(gateway, virtual_host, client).await)
+            Event::Opened(VirtualHost::open(gateway, &server.hosts, virtual_host, client).await)
         }));
     }
 
@@ -368,7 +409,7 @@ impl ConnectionTask {
                 open.check_pressure(&mut self.protocol);
             }
             Event::Opened(Err(exception)) => self.protocol.opened(Err(exception)),
-            Event::HandedOver(target) => self.relay_target = Some(target),
+            Event::HandedOver(node, socket) => self.relay_target = Some((node, socket)),
             Event::Released => self.protocol.released(),
             Event::Open(event) => {
                 if let Some(open) = &mut self.open {
@@ -379,7 +420,9 @@ impl ConnectionTask {
     }
 
     fn establish(&mut self, caller: Caller) {
-        if let Err(refusal) = self.admission.establish(caller.user()) {
+        if self.source != Source::Management
+            && let Err(refusal) = self.admission.establish(caller.user())
+        {
             return self.protocol.abort(unavailable(&refusal));
         }
 

@@ -113,7 +113,7 @@ impl AccessControl {
         let remote = connection.map(|connection| connection.remote);
         let Some(header) = headers.get(AUTHORIZATION).map(HeaderValue::as_bytes) else {
             let certified = connection.and_then(|connection| connection.certified.as_deref());
-            let mut names = certified.into_iter().flat_map(|names| names.all());
+            let mut names = certified.into_iter().flat_map(|names| names.user_names());
             let user = names.find(|name| view.users.contains_key(*name));
             return Ok(self.caller(user.ok_or_else(unauthenticated)?.to_owned(), Proof::Certificate, remote));
         };
@@ -228,13 +228,23 @@ impl AccessControl {
 
     pub(super) fn grants_of(&self, identity: &AuthenticatedUser) -> Result<Vec<Grant>, Refusal> {
         let view = self.view()?;
-        Ok(view.grants(&self.current_roles(&view, &identity.user, &identity.proof)?))
+
+        let mut grants = view.grants(&self.current_roles(&view, &identity.user, &identity.proof)?);
+        grants.extend(identity.account(&view).into_iter().flat_map(|user| user.grants()));
+
+        Ok(grants)
+    }
+
+    pub(super) fn tags_of(&self, identity: &AuthenticatedUser) -> Vec<String> {
+        let Ok(view) = self.view() else { return Vec::new() };
+
+        identity.account(&view).map(|user| user.tags.clone()).unwrap_or_default()
     }
 
     pub(super) fn check(&self, identity: &AuthenticatedUser, need: Requirement<'_>) -> Result<(), Refusal> {
         let view = self.view()?;
         let roles = self.current_roles(&view, &identity.user, &identity.proof)?;
-        if view.permits(&roles, need) {
+        if view.permits(&roles, need) || identity.account(&view).is_some_and(|user| user.permits(need)) {
             return Ok(());
         }
         let user = &identity.user;

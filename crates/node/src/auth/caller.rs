@@ -1,6 +1,7 @@
 //! The caller of a method, and the checks of its permissions.
 
 use super::access::AccessControl;
+use super::view::{AccessView, User};
 use futures::future::BoxFuture;
 use quorate_amqp::topology::DEFAULT_EXCHANGE;
 use quorate_machine::Grant;
@@ -21,10 +22,12 @@ pub(crate) enum Requirement<'a> {
     OnSomeName(Permission, &'a str),
     /// Any permission for the named topic or subscription. This is enough to see that it exists.
     AnyOnName(&'a str, &'a str),
-    /// At least one of two permissions for the named topic or subscription.
-    EitherOnName([Permission; 2], &'a str, &'a str),
+    /// At least one of these permissions for the named topic or subscription.
+    OneOfOnName(&'static [Permission], &'a str, &'a str),
     /// Any permission in the namespace.
     AnyInNamespace(&'a str),
+    /// One of [`Permission::MESSAGING`] in the namespace. An observer lacks these, and so cannot use up sessions or quotas.
+    MessagingIn(&'a str),
     /// The permission for all topics and subscriptions of the namespace.
     OnAllNames(Permission, &'a str),
     /// The permission for all names in all namespaces.
@@ -59,8 +62,12 @@ impl fmt::Display for Requirement<'_> {
             Self::AnyOnName(namespace, name) => {
                 write!(f, "any permission for {} in namespace {}", quoted(name), ns(namespace))
             }
-            Self::EitherOnName([first, second], namespace, name) => {
-                write!(f, "{first} or {second} for {} in namespace {}", quoted(name), ns(namespace))
+            Self::OneOfOnName(permissions, namespace, name) => {
+                let permissions: Vec<&str> = permissions.iter().copied().map(Permission::as_str).collect();
+                write!(f, "{} for {} in namespace {}", permissions.join(" or "), quoted(name), ns(namespace))
+            }
+            Self::MessagingIn(namespace) => {
+                write!(f, "publish, consume or configure in namespace {}", ns(namespace))
             }
             Self::AnyInNamespace(namespace) => write!(f, "any permission in namespace {}", ns(namespace)),
             Self::OnAllNames(permission, namespace) => {
@@ -107,6 +114,13 @@ pub(crate) struct AuthenticatedUser {
     pub(super) access: AccessControl,
 }
 
+impl AuthenticatedUser {
+    /// The user whose personal grants and tags apply. A token that names roles has only those roles.
+    pub(super) fn account<'v>(&self, view: &'v AccessView) -> Option<&'v User> {
+        view.users.get(&self.user).filter(|_| !matches!(self.proof, Proof::Token { roles: Some(_), .. }))
+    }
+}
+
 impl Caller {
     /// A constant to borrow as the default in [`Option::unwrap_or`].
     pub(crate) const ANONYMOUS: Self = Self::Anonymous;
@@ -145,7 +159,21 @@ impl Caller {
         roles.map(|roles| roles.to_vec()).unwrap_or_default()
     }
 
-    /// The grants of the caller's current roles.
+    /// The caller's current [tags](super::tags). Empty if it is not a user.
+    pub(crate) fn tags(&self) -> Vec<String> {
+        self.as_user().map(|identity| identity.access.tags_of(identity)).unwrap_or_default()
+    }
+
+    pub(crate) fn has_tag(&self, wanted: &str) -> bool {
+        self.tags().iter().any(|tag| tag == wanted)
+    }
+
+    /// Whether the caller currently has the required permission.
+    pub(crate) fn may(&self, required: Requirement<'_>) -> bool {
+        self.check(required).is_ok()
+    }
+
+    /// The grants of the caller's current roles, and its personal grants.
     ///
     /// # Errors
     /// `UNAUTHENTICATED` if the credentials are no longer valid.
@@ -248,12 +276,12 @@ impl CachedCaller {
         self.caller.check(Requirement::OnAllNames(permission, namespace))
     }
 
-    /// Checks that the caller has at least one permission in a namespace.
+    /// Checks that the caller may publish, consume or configure in a namespace.
     ///
     /// # Errors
     /// As [`Caller::check`].
     pub(crate) fn check_namespace(&self, namespace: &str) -> Result<(), Refusal> {
-        self.caller.check(Requirement::AnyInNamespace(namespace))
+        self.caller.check(Requirement::MessagingIn(namespace))
     }
 
     /// The user's name, if the caller is a user.

@@ -22,7 +22,7 @@ pub struct NameMatcher {
 }
 
 impl NameMatcher {
-    pub(super) fn new(pattern: NamePattern) -> Self {
+    pub(crate) fn new(pattern: NamePattern) -> Self {
         Self { pattern, regex: OnceLock::new() }
     }
 
@@ -39,8 +39,17 @@ impl NameMatcher {
             return Err(Refusal::invalid("a grant has both name_filter and name_regex: set only one"));
         }
 
+        Self::of_regex(text)
+    }
+
+    /// Compiles a regular expression.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if it is invalid or too large.
+    pub(crate) fn of_regex(text: &str) -> Result<Self, Refusal> {
         let regex = compile(text)?;
-        Ok(Self { pattern: NamePattern::Regex(text.clone()), regex: OnceLock::from(Some(regex)) })
+
+        Ok(Self { pattern: NamePattern::Regex(text.to_owned()), regex: OnceLock::from(Some(regex)) })
     }
 
     /// The pattern as it is stored.

@@ -1,6 +1,7 @@
 //! Hashes and checks passwords. This happens outside the state machine, which cannot draw a random salt.
 
 use super::queues::KeyedQueues;
+use super::rabbitmq_hash::matches_imported_hash;
 use argon2::password_hash::phc;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use parking_lot::Mutex;
@@ -68,6 +69,36 @@ impl Passwords {
                 format!("the password has {} bytes; it must have {BYTES_MIN} to {BYTES_MAX}", password.len());
             return Err(Refusal::invalid(text));
         }
+
+        self.hash_password(password).await
+    }
+
+    /// Returns `current` if it is a hash of the password, so that the user's connections stay open, and otherwise a new hash.
+    /// Applications already use an imported password, so it may be short.
+    ///
+    /// # Errors
+    /// As [`Self::hash_new_password`].
+    pub(crate) async fn hash_imported_password(
+        &self,
+        password: &str,
+        current: Option<&PasswordHash>,
+    ) -> Result<PasswordHash, Refusal> {
+        if password.len() > BYTES_MAX {
+            return Err(Refusal::invalid(format!("the password has more than {BYTES_MAX} bytes")));
+        }
+
+        match current {
+            Some(current) if self.matches(password, current).await? => Ok(current.clone()),
+            _ => self.hash_password(password).await,
+        }
+    }
+
+    /// Compares a password that an administrator has sent with a hash.
+    pub(crate) async fn matches(&self, password: &str, hash: &PasswordHash) -> Result<bool, Refusal> {
+        self.acquire_permit(None).await?.verify(password.into(), Some(hash.clone())).await
+    }
+
+    async fn hash_password(&self, password: &str) -> Result<PasswordHash, Refusal> {
         let [low, high] = [self.0.entropy.next_u64(), self.0.entropy.next_u64()].map(u128::from);
         let salt = (low | (high << 64)).to_le_bytes();
         let password = password.as_bytes().to_vec();
@@ -86,16 +117,25 @@ pub(super) struct HashPermit {
 }
 
 impl HashPermit {
-    /// Returns whether a password matches a hash. With no hash (an unknown user, or one without a password) it returns
-    /// `false` after the same amount of work, so that timing does not reveal which users exist.
+    /// Returns whether a password matches a hash. Every failure takes the same amount of work, also with an imported hash or
+    /// with none, so that timing does not reveal which users exist.
     ///
     /// # Errors
     /// `UNAVAILABLE` if the node is stopping.
     pub(super) async fn verify(self, password: Vec<u8>, hash: Option<PasswordHash>) -> Result<bool, Refusal> {
         let compare = move |memory: &mut Memory| {
-            let has_hash = hash.is_some();
-            let hash = hash.map_or_else(|| dummy_hash(memory), |PasswordHash(hash)| hash);
-            has_hash & matches_hash(&password, &hash, memory)
+            let is_match = match hash {
+                None => false,
+                Some(PasswordHash(hash)) => match matches_imported_hash(&password, &hash) {
+                    None => return matches_hash(&password, &hash, memory),
+                    Some(is_match) => is_match,
+                },
+            };
+
+            if !is_match {
+                std::hint::black_box(matches_hash(&password, &dummy_hash(memory), memory));
+            }
+            is_match
         };
         self.run(compare).await
     }

@@ -3,16 +3,31 @@
 
 use super::caller::Requirement;
 use super::name_matcher::NameMatcher;
+use super::tags::personal_grants;
+use quorate_amqp::topology::{is_stream_reader, stream_name};
 use quorate_machine::{Grant, PasswordHash, System};
 use quorate_types::{NAME_BYTES_MAX, NamePattern, Permission, RoleName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A user's password and roles.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A user's password, roles, tags and personal grants.
+#[derive(Debug, Default)]
 pub(super) struct User {
     pub(super) password: Option<PasswordHash>,
     pub(super) roles: Arc<[String]>,
+    pub(super) tags: Vec<String>,
+    grants: Vec<CompiledGrant>,
+}
+
+impl User {
+    /// Returns whether a personal grant meets the requirement.
+    pub(super) fn permits(&self, required: Requirement<'_>) -> bool {
+        self.grants.iter().any(|grant| required.widened().is_met_by(grant))
+    }
+
+    pub(super) fn grants(&self) -> impl Iterator<Item = Grant> {
+        self.grants.iter().map(|compiled| compiled.grant.clone())
+    }
 }
 
 /// All users and roles, as of one log entry of group 0.
@@ -40,7 +55,9 @@ impl AccessView {
     pub(crate) fn from_system(system: &System) -> Self {
         let users = system.users().into_iter().map(|user| {
             let roles = user.roles.iter().map(ToString::to_string).collect();
-            (user.name.to_string(), User { password: user.password, roles })
+            let grants = compile(personal_grants(&user));
+
+            (user.name.to_string(), User { password: user.password, roles, tags: user.tags, grants })
         });
         let roles = system.roles().into_iter().map(|role| (role.name.to_string(), compile(role.grants)));
         Self { users: users.collect(), roles: roles.collect() }
@@ -94,7 +111,7 @@ impl VisibleNames {
     pub(crate) fn contains(&self, name: &str) -> bool {
         match self {
             Self::All => true,
-            Self::Matching(matchers) => matchers.iter().any(|names| names.matches(name)),
+            Self::Matching(matchers) => matchers.iter().any(|names| covers(names, name)),
         }
     }
 }
@@ -109,13 +126,13 @@ impl Requirement<'_> {
 
         match self {
             Self::OnName(permission, namespace, name) => {
-                includes_any(&[permission], namespace) && names.matches(matched_part(name))
+                includes_any(&[permission], namespace) && covers(names, name)
             }
-            Self::EitherOnName(permissions, namespace, name) => {
-                includes_any(&permissions, namespace) && names.matches(matched_part(name))
+            Self::OneOfOnName(permissions, namespace, name) => {
+                includes_any(permissions, namespace) && covers(names, name)
             }
             Self::AnyOnName(namespace, name) => {
-                includes_any(&Permission::ALL, namespace) && names.matches(matched_part(name))
+                includes_any(&Permission::ALL, namespace) && covers(names, name)
             }
             Self::OnSomeName(permission, namespace) => {
                 includes_any(&[permission], namespace) && !grant.names.matches_none()
@@ -124,15 +141,22 @@ impl Requirement<'_> {
                 includes_any(&[permission], namespace) && grant.names.matches_all()
             }
             Self::AnyInNamespace(namespace) => includes_any(&Permission::ALL, namespace),
+            Self::MessagingIn(namespace) => includes_any(&Permission::MESSAGING, namespace),
             Self::Global(permission) => grant.permits_everywhere(permission),
         }
     }
 }
 
-/// The part of a name that grants are matched against: all of a valid name, and only the start of a name that may be
-/// megabytes long. A call with such a name is refused as invalid if it passes the permission check.
-fn matched_part(name: &str) -> &str {
-    &name[..name.floor_char_boundary(NAME_BYTES_MAX)]
+/// Whether the names of a grant include the topic or subscription `name`.
+fn covers(names: &NameMatcher, name: &str) -> bool {
+    // The name may be megabytes long. Such a call is refused as invalid if it passes the permission check.
+    let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
+
+    // The name of a reader does not say which stream its messages come from.
+    if is_stream_reader(name) {
+        return names.pattern().matches_all();
+    }
+    names.matches(stream_name(name).unwrap_or(name))
 }
 
 /// Maps an empty namespace name to `default`.
@@ -146,7 +170,7 @@ impl AccessView {
     pub(super) fn with_user(name: &str, password: Option<PasswordHash>, grants: Vec<Grant>) -> Self {
         let roles = [name.to_owned()].into();
         Self {
-            users: BTreeMap::from([(name.to_owned(), User { password, roles })]),
+            users: BTreeMap::from([(name.to_owned(), User { password, roles, ..User::default() })]),
             roles: BTreeMap::from([(name.to_owned(), compile(grants))]),
         }
     }
@@ -163,6 +187,18 @@ mod tests {
             namespace: namespace.map(|n| NamespaceName::parse(n).unwrap()),
             names: NamePattern::Filter(Filter::parse(names).unwrap()),
         }
+    }
+
+    #[test]
+    fn name_of_a_stream_decides_for_its_topic() {
+        let grants = ["amq.#", "mine"].map(|names| grant(Permission::Consume, None, names));
+        let view = AccessView::with_user("clerk", None, grants.to_vec());
+        let may_read =
+            |name| view.permits(&["clerk".to_owned()], Requirement::OnName(Permission::Consume, "", name));
+
+        assert!(may_read("amq.stream.mine"));
+        assert!(!may_read("amq.stream.secret"));
+        assert!(!may_read("amq.stream-reader.x"));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 /// The heartbeat state of this node. Written by the heartbeat task and the peer service; read by delivery, the leader's
 /// tasks and the status reports. Cheap to clone.
@@ -113,6 +113,23 @@ impl Liveness {
         self.last_heartbeat_at(node).is_some_and(|at| at.elapsed() < age)
     }
 
+    /// Runs `work`, but drops it if no heartbeat of `node` arrives for a session timeout.
+    pub(crate) async fn run_while_heard(&self, node: NodeId, work: impl Future<Output = ()>) {
+        let silence = async {
+            sleep_until(Instant::now() + self.session_timeout).await;
+            while let Some(at) = self.last_heartbeat_at(node).filter(|at| at.elapsed() < self.session_timeout)
+            {
+                sleep_until(at + self.session_timeout).await;
+            }
+        };
+
+        tokio::select! {
+            biased;
+            () = work => {}
+            () = silence => {}
+        }
+    }
+
     /// Returns the last heartbeat received from `node`.
     pub(crate) fn last_heartbeat(&self, node: NodeId) -> Option<LastHeartbeat> {
         self.inner.lock().heartbeats.get(&node).copied()
@@ -146,6 +163,21 @@ mod tests {
     use super::*;
 
     const GROUP: GroupId = GroupId::new(7);
+
+    #[tokio::test(start_paused = true)]
+    async fn work_ends_a_session_timeout_after_the_last_heartbeat() {
+        let liveness = Liveness::new(Duration::from_secs(10));
+        let started_at = Instant::now();
+
+        let work = async {
+            sleep_until(started_at + Duration::from_secs(7)).await;
+            liveness.record_heartbeat(NodeId::new(2), 1);
+            std::future::pending().await
+        };
+        liveness.run_while_heard(NodeId::new(2), work).await;
+
+        assert_eq!(started_at.elapsed().as_secs(), 17);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn delivery_stops_half_a_session_timeout_after_the_last_answered_heartbeat_was_sent() {

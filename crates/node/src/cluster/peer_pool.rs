@@ -1,18 +1,18 @@
-//! A cache of gRPC channels to the other nodes (*peers*), one per address. Raft does not use it and has its own channels.
+//! A cache of gRPC channels to the other nodes (*peers*). Raft does not use it and has its own channels.
 
 use parking_lot::Mutex;
 use quorate_types::Refusal;
 use quorate_wire::peer::peers_client::PeersClient;
-use quorate_wire::{ChannelOptions, Connect, PEER_BYTES_MAX};
+use quorate_wire::{ChannelOptions, Connect, PEER_BYTES_MAX, Traffic};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::transport::Channel;
 
-/// Creates and caches one channel per peer address.
+/// Creates and caches one channel for each peer address and kind of traffic.
 pub(crate) struct PeerPool {
     connect: Arc<dyn Connect>,
     options: ChannelOptions,
-    channels: Mutex<BTreeMap<String, Channel>>,
+    channels: Mutex<BTreeMap<(String, Traffic), Channel>>,
 }
 
 impl PeerPool {
@@ -31,7 +31,7 @@ impl PeerPool {
     /// # Errors
     /// `INVALID_ARGUMENT` if the address is malformed.
     pub(crate) fn client(&self, address: &str) -> Result<PeersClient<Channel>, Refusal> {
-        Ok(PeersClient::new(self.channel(address)?)
+        Ok(PeersClient::new(self.channel(address, Traffic::Control)?)
             .max_decoding_message_size(PEER_BYTES_MAX)
             .max_encoding_message_size(PEER_BYTES_MAX))
     }
@@ -40,14 +40,17 @@ impl PeerPool {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the address is malformed.
-    pub(crate) fn channel(&self, address: &str) -> Result<Channel, Refusal> {
+    pub(crate) fn channel(&self, address: &str, traffic: Traffic) -> Result<Channel, Refusal> {
+        let key = (address.to_owned(), traffic);
         let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(address) {
+        if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }
-        let result = self.connect.channel(address, &self.options);
-        let channel = result.map_err(Refusal::invalid)?;
-        channels.insert(address.to_owned(), channel.clone());
+
+        let channel =
+            self.connect.channel(address, &self.options.for_traffic(traffic)).map_err(Refusal::invalid)?;
+        channels.insert(key, channel.clone());
+
         Ok(channel)
     }
 }

@@ -3,7 +3,8 @@
 /// The settings of the AMQP port. Its address is [`crate::ListenConfig::amqp`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AmqpConfig {
-    /// Allows the port, which has no TLS, on an address that other hosts can reach. Default: off.
+    /// Allows the port, which has no TLS, on an address that other hosts can reach. Also turns TLS off on
+    /// [`crate::ListenConfig::management`]. Default: off.
     pub allow_plaintext: bool,
     /// The product that the node names in `connection.start`. Default `RabbitMQ`, because clients choose their
     /// behaviour by the product and its version.

@@ -110,6 +110,9 @@ pub struct ListenConfig {
     pub amqp: Option<String>,
     /// For clients that use AMQP 0-9-1 with TLS. Needs [`TlsConfig::client_cert`]. Default `None`: not served.
     pub amqps: Option<String>,
+    /// A second port for the management API and the dashboard. It uses TLS if the client port does, unless
+    /// [`AmqpConfig::allow_plaintext`] is set. Default `None`: not served.
+    pub management: Option<String>,
 }
 
 /// The addresses that the node advertises. Each defaults to the bound address, except as noted.
@@ -198,6 +201,7 @@ impl Default for Config {
                 dashboard: None,
                 amqp: None,
                 amqps: None,
+                management: None,
             },
             advertise: AdvertiseConfig::default(),
             peers: BTreeMap::new(),
@@ -246,6 +250,7 @@ impl Config {
             ("listen.dashboard", &self.listen.dashboard),
             ("listen.amqp", &self.listen.amqp),
             ("listen.amqps", &self.listen.amqps),
+            ("listen.management", &self.listen.management),
             ("advertise.client", &self.advertise.client),
             ("advertise.peer", &self.advertise.peer),
             ("trace.collector", &self.trace.collector),

@@ -145,8 +145,13 @@ impl Config {
             return Ok(());
         }
 
-        let mut for_clients =
-            std::iter::once(&self.listen.client).chain(&self.listen.dashboard).chain(&self.listen.amqps);
+        let plain_management = self.listen.management.as_ref().filter(|_| self.amqp.allow_plaintext);
+        let other_management = self.listen.management.as_ref().filter(|_| !self.amqp.allow_plaintext);
+
+        let mut for_clients = std::iter::once(&self.listen.client)
+            .chain(&self.listen.dashboard)
+            .chain(&self.listen.amqps)
+            .chain(other_management);
         if let Some(address) = for_clients.find(|address| !is_loopback(address)).cloned() {
             if self.tls.client_cert.is_none() {
                 return Err(ExposureError::ClientsInPlainText { address });
@@ -156,7 +161,9 @@ impl Config {
             }
         }
 
-        if let Some(address) = self.listen.amqp.clone().filter(|address| !is_loopback(address)) {
+        if let Some(address) =
+            self.listen.amqp.iter().chain(plain_management).find(|address| !is_loopback(address)).cloned()
+        {
             if !self.amqp.allow_plaintext {
                 return Err(ExposureError::AmqpInPlainText { address });
             }

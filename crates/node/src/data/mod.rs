@@ -7,6 +7,7 @@ pub(crate) mod delivery;
 pub(crate) mod forwarder;
 pub(crate) mod gateway;
 pub(crate) mod header_match;
+pub(crate) mod host_settings;
 pub(crate) mod inboxes;
 pub(crate) mod message_options;
 pub(crate) mod pressure;

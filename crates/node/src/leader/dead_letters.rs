@@ -7,9 +7,12 @@
 use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::data::amqp_properties::subject_list;
 use crate::data::delivery::MessageReader;
+use crate::data::header_match;
 use crate::data::message_options::routing_options;
+use bytes::Bytes;
+use quorate_consensus::Group;
 use quorate_machine::{DeadLetterRun, Op, PendingRun, ShardOp};
-use quorate_types::{Reason, Refusal, Rope, SubscriptionId};
+use quorate_types::{Reason, Refusal, Rope, Subject, SubscriptionId, TopicName};
 use quorate_wire as wire;
 use std::sync::Arc;
 
@@ -62,10 +65,11 @@ impl Mover {
             first_subscription.get_or_insert(pending.subscription);
             self.last_subscription = Some(pending.subscription);
 
+            let destination = Destination::needing_headers(&term.group, pending.subscription);
             let mut runs = Vec::new();
             for run in pending.runs {
                 if self.bytes_left > 0 {
-                    self.read(run, &mut runs).await?;
+                    self.read(run, destination.as_ref(), &mut runs).await?;
                 }
             }
 
@@ -80,7 +84,12 @@ impl Mover {
     ///
     /// # Errors
     /// A block cannot be read, or the messages were discarded in the meantime.
-    async fn read(&mut self, pending: PendingRun, runs: &mut Vec<DeadLetterRun>) -> Result<(), Refusal> {
+    async fn read(
+        &mut self,
+        pending: PendingRun,
+        destination: Option<&Destination<'_>>,
+        runs: &mut Vec<DeadLetterRun>,
+    ) -> Result<(), Refusal> {
         let range = self.reader.read(pending.topic, pending.offset, pending.count, self.bytes_left).await?;
         if range.runs.first().is_none_or(|run| run.first != pending.offset) {
             let text = format!("dead letter {} of topic {} could not be read", pending.offset, pending.topic);
@@ -95,7 +104,8 @@ impl Mover {
             {
                 let view = wire::message_view(message)?;
                 let subject = subject_list(&view);
-                let options = routing_options(&view).of_dead_letter();
+                let mut options = routing_options(&view).of_dead_letter();
+                options.is_unmatched = destination.is_some_and(|to| to.is_unmatched(&subject, message));
 
                 match runs.last_mut() {
                     Some(last)
@@ -116,5 +126,39 @@ impl Mover {
         }
 
         Ok(())
+    }
+}
+
+/// The dead-letter topic and subject of a subscription.
+struct Destination<'a> {
+    group: &'a Group,
+    topic: TopicName,
+    subject: Option<Subject>,
+}
+
+impl<'a> Destination<'a> {
+    /// Returns `None` unless the headers of a dead letter may decide if it goes to an alternate topic.
+    fn needing_headers(group: &'a Group, subscription: SubscriptionId) -> Option<Self> {
+        group.read(|machine| {
+            let shard = machine.shard()?;
+            let config = shard.subscription_config(subscription)?;
+            let topic = config.dead_letter_topic.clone()?;
+
+            shard.alternate_may_depend_on_headers(topic.as_str()).then(|| Self {
+                group,
+                topic,
+                subject: config.dead_letter_subject.clone(),
+            })
+        })
+    }
+
+    fn is_unmatched(&self, own_subjects: &str, message: &Bytes) -> bool {
+        let subjects = self.subject.as_ref().map_or(own_subjects, Subject::as_str);
+
+        self.group.read(|machine| {
+            machine.shard().is_some_and(|shard| {
+                header_match::is_unmatched(shard, self.topic.as_str(), subjects, message.clone())
+            })
+        })
     }
 }

@@ -11,6 +11,7 @@ mod machine_version;
 mod membership;
 
 mod placement;
+mod policies;
 mod rewrite;
 
 mod tasks;

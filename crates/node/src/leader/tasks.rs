@@ -6,11 +6,11 @@
 
 use super::block_work::LeaderTerm;
 use super::cooldown::Cooldown;
-use super::{Handover, backfill, dead_letters, machine_version, membership, rewrite};
+use super::{Handover, backfill, dead_letters, machine_version, membership, policies, rewrite};
 use crate::cluster::leader_clock::SKEW_MAX;
 use crate::config::Config;
 use crate::data::gateway::Gateway;
-use futures::future::join4;
+use futures::future::join5;
 use quorate_consensus::{Group, TickSchedule};
 use quorate_machine::{NodeRecord, Op, SessionOp, SystemOp};
 use quorate_types::simulation::{self, Fact};
@@ -59,10 +59,11 @@ impl LeaderTasks {
             let Ok(local_group) = self.gateway.local_group(group.id()) else { return };
             let messages = local_group.delivery.replica();
             let term = LeaderTerm { gateway: self.gateway.clone(), group: group.clone(), number, messages };
-            let background = join4(
+            let background = join5(
                 self.watch_for_shortage(&group),
                 backfill::run(&term),
                 dead_letters::run(&term),
+                policies::run(&term),
                 rewrite::run(&term, &self.config),
             );
             // `background` never finishes. It is dropped when `lead` returns at the end of the term.

@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 use quorate_types::{ConsumerId, GroupId, NamespaceName, SubscriptionName};
+use quorate_wire::v1::AmqpChannel;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -78,7 +79,12 @@ impl ConnectionDetails {
     }
 
     /// Records what an AMQP client has said in its handshake. Only the first call has an effect. A long name is cut.
-    pub(crate) fn set_amqp(&self, virtual_host: &str, connection_name: Option<&str>) {
+    pub(crate) fn set_amqp(
+        &self,
+        virtual_host: &str,
+        connection_name: Option<&str>,
+        relayed_for: Option<SocketAddr>,
+    ) {
         let name = connection_name.unwrap_or_default();
         let name = &name[..name.floor_char_boundary(CONNECTION_NAME_BYTES_MAX)];
 
@@ -86,7 +92,19 @@ impl ConnectionDetails {
             virtual_host: virtual_host.to_owned(),
             // The name is shown on operators' terminals.
             connection_name: name.replace(char::is_control, " "),
+            relayed_for,
+            channels: Mutex::default(),
         });
+    }
+
+    /// Records the state of an AMQP channel, or with `None` that it is closed.
+    pub(crate) fn set_channel(&self, number: u16, channel: Option<AmqpChannel>) {
+        let Some(amqp) = self.amqp() else { return };
+
+        match channel {
+            Some(channel) => amqp.channels.lock().insert(number, channel),
+            None => amqp.channels.lock().remove(&number),
+        };
     }
 
     /// `None` until an AMQP client has opened a virtual host, and for other protocols.
@@ -112,6 +130,16 @@ pub(crate) struct AmqpDetails {
     pub(crate) virtual_host: String,
     /// The name that the client has given its connection. Empty if it has given none.
     pub(crate) connection_name: String,
+    /// The client's address, if another node relays the connection.
+    pub(crate) relayed_for: Option<SocketAddr>,
+    channels: Mutex<BTreeMap<u16, AmqpChannel>>,
+}
+
+impl AmqpDetails {
+    /// The open channels, by number.
+    pub(crate) fn channels(&self) -> Vec<AmqpChannel> {
+        self.channels.lock().values().cloned().collect()
+    }
 }
 
 /// The facts about a consumer that a list of connections shows.

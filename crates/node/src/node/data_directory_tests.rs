@@ -17,7 +17,15 @@ struct TestNode {
 
 fn addresses() -> Addresses {
     let nowhere = "127.0.0.1:1".parse().unwrap();
-    Addresses { client: nowhere, peer: nowhere, http: None, dashboard: None, amqp: None, amqps: None }
+    Addresses {
+        client: nowhere,
+        peer: nowhere,
+        http: None,
+        dashboard: None,
+        amqp: None,
+        amqps: None,
+        management: None,
+    }
 }
 
 impl TestNode {

@@ -54,6 +54,8 @@ async fn create_admin(gateway: &Gateway, file: &Path, passwords: &Passwords) -> 
     let text = tokio::fs::read_to_string(file).await.map_err(unreadable)?;
     let password = passwords.hash_new_password(text.trim_end_matches(['\r', '\n'])).await?;
     let user = UserRecord {
+        grants: Vec::new(),
+        tags: Vec::new(),
         name: UserName::parse(UserName::ADMIN).map_err(Refusal::invalid)?,
         password: Some(password),
         roles: vec![RoleName::parse(RoleName::ADMIN).map_err(Refusal::invalid)?],

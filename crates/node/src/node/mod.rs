@@ -95,6 +95,8 @@ pub struct Addresses {
     pub amqp: Option<SocketAddr>,
     /// The port for AMQP with TLS, if enabled.
     pub amqps: Option<SocketAddr>,
+    /// The second port for the management API and the dashboard, if enabled.
+    pub management: Option<SocketAddr>,
 }
 
 /// A running node. Dropping it stops nothing: call [`Node::shutdown`].
@@ -130,7 +132,9 @@ impl Node {
         self.addresses
     }
 
-    /// Serves `router` on the dashboard port until the node stops. Each request has a [`crate::WebConnection`] in its
+    /// Serves `router`, and the management API under `/api`, on the dashboard and management ports until the node stops.
+    ///
+    /// Each request has a [`crate::WebConnection`] in its
     /// extensions. Does nothing if the port is off, or if it already has a router.
     pub fn serve_web(&mut self, router: Router) {
         if let Some(sender) = self.web_router.take() {

@@ -1,8 +1,9 @@
 //! Binds the ports of a node (clients, peers, HTTP, dashboard and AMQP), and gives each its TLS settings and connection limits.
 
-use super::StartError;
+use super::{Addresses, StartError};
 use crate::config::Config;
 use crate::environment::Environment;
+use crate::management::Listener;
 use crate::net::{ConnectionTable, Port, PortLimits, Protocol};
 use crate::observe::metrics::{Connections, DataMetrics};
 use quorate_wire::ServerTls;
@@ -16,6 +17,42 @@ pub(super) struct Listeners {
     pub(super) dashboard: Option<Port>,
     pub(super) amqp: Option<Port>,
     pub(super) amqps: Option<Port>,
+    pub(super) management: Option<Port>,
+}
+
+impl Listeners {
+    pub(super) fn addresses(&self) -> Addresses {
+        let address = |port: &Option<Port>| port.as_ref().map(|port| port.listener.address);
+
+        Addresses {
+            client: self.client.listener.address,
+            peer: self.peer.listener.address,
+            http: address(&self.http),
+            dashboard: address(&self.dashboard),
+            amqp: address(&self.amqp),
+            amqps: address(&self.amqps),
+            management: address(&self.management),
+        }
+    }
+
+    /// The ports that RabbitMQ also has, under its names for their protocols.
+    pub(super) fn for_management_api(&self) -> Vec<Listener> {
+        let optional = [&self.amqp, &self.amqps, &self.management, &self.dashboard];
+
+        let mut listeners = Vec::new();
+        for port in optional.into_iter().flatten().chain([&self.peer]) {
+            let protocol = match (port.protocol, port.tls.is_some()) {
+                (Protocol::Amqp, false) => "amqp",
+                (Protocol::Amqp, true) => "amqp/ssl",
+                (Protocol::Peer, _) => "clustering",
+                (_, false) => "http",
+                (_, true) => "https",
+            };
+            listeners.push(Listener { protocol, address: port.listener.address });
+        }
+
+        listeners
+    }
 }
 
 /// Binds all ports of the configuration.
@@ -50,7 +87,8 @@ pub(super) async fn bind(
     let table = ConnectionTable::new(limits, metrics.peer_connections.clone());
     let peer = open("peers", &listen.peer, Protocol::Peer, environment.peer_tls.clone(), table).await?;
 
-    let mut ports = Listeners { client, peer, http: None, dashboard: None, amqp: None, amqps: None };
+    let mut ports =
+        Listeners { client, peer, http: None, dashboard: None, amqp: None, amqps: None, management: None };
     if let Some(address) = &listen.http {
         let table = ConnectionTable::new(limits, Connections::default());
         ports.http = Some(open("HTTP", address, Protocol::Http, None, table).await?);
@@ -64,6 +102,15 @@ pub(super) async fn bind(
     if let Some(address) = &listen.amqp {
         let table = Arc::clone(&ports.client.connection_table);
         ports.amqp = Some(open("AMQP", address, Protocol::Amqp, None, table).await?);
+    }
+    if let Some(address) = &listen.management {
+        let tls = environment
+            .client_tls
+            .as_ref()
+            .filter(|_| !config.amqp.allow_plaintext)
+            .map(ServerTls::for_http1);
+        let table = Arc::clone(&ports.client.connection_table);
+        ports.management = Some(open("the management API", address, Protocol::Dashboard, tls, table).await?);
     }
     if let Some(address) = &listen.amqps {
         let tls = environment.client_tls.as_ref().map(ServerTls::for_amqp);

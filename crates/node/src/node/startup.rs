@@ -27,6 +27,7 @@ use crate::data::inboxes::Inboxes;
 use crate::data::pressure::{Pressure, Watermarks};
 use crate::environment::Environment;
 use crate::leader::{Cooldown, Handover, LeaderTasks};
+use crate::management::{ManagementApi, Services};
 use crate::net::ConnectionTable;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Traces;
@@ -41,6 +42,7 @@ use crate::rpc::proxy::Proxy;
 use crate::rpc::servers::{ClientServices, DeferredRaft, serve_clients, serve_peers};
 use crate::rpc::web::WebServer;
 use axum::Router;
+use futures::FutureExt;
 use quorate_consensus::{Registry, StartError as GroupStartError, spawn_supervised};
 use quorate_machine::NodeRecord;
 use quorate_storage::Storage;
@@ -57,14 +59,7 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
     config.check_exposure()?;
     let metrics = DataMetrics::default();
     let listeners = bind(&config, &environment, &metrics).await?;
-    let addresses = Addresses {
-        client: listeners.client.listener.address,
-        peer: listeners.peer.listener.address,
-        http: listeners.http.as_ref().map(|port| port.listener.address),
-        dashboard: listeners.dashboard.as_ref().map(|port| port.listener.address),
-        amqp: listeners.amqp.as_ref().map(|port| port.listener.address),
-        amqps: listeners.amqps.as_ref().map(|port| port.listener.address),
-    };
+    let addresses = listeners.addresses();
     let (identity, storage) = data_directory::open(&config, &environment, &addresses).await?;
     let me = own_record(&config, &identity, &addresses);
     let (failure, stop, serving) = (FailureSignal::default(), CancellationToken::new(), Arc::default());
@@ -78,8 +73,12 @@ pub(super) async fn start(config: Config, environment: Environment) -> Result<No
     let tls = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
     let tls = tls.into_iter().filter_map(|(port, tls)| Some((port, tls.clone()?))).collect();
     let access = config.auth.enabled.then(new_access_control);
+    let amqp =
+        AmqpServer::new(&config, access.clone(), Arc::clone(entropy), Arc::clone(&environment.connect));
+
     let startup = Startup {
-        amqp: AmqpServer::new(&config, access.clone(), Arc::clone(entropy), Arc::clone(&environment.connect)),
+        management: ManagementApi::new(Arc::clone(&amqp), listeners.for_management_api()),
+        amqp,
         pages: Endpoints { metrics, tls, status: Arc::default(), is_restart: identity.cluster.is_some() },
         peers,
         raft: DeferredRaft::default(),
@@ -128,6 +127,7 @@ pub(super) struct Startup {
     raft: DeferredRaft,
     clients: ClientServices,
     amqp: Arc<AmqpServer>,
+    management: Arc<ManagementApi>,
     client_connections: Arc<ConnectionTable>,
     /// Empty if the node has no dashboard.
     dashboard_url: String,
@@ -164,12 +164,16 @@ impl Startup {
         for port in listeners.amqp.into_iter().chain(listeners.amqps) {
             tasks.push(supervisor.spawn("AMQP port", Arc::clone(&self.amqp).serve(port, stop())));
         }
-        if let Some(port) = listeners.dashboard {
+
+        let router = router.shared();
+        for port in listeners.dashboard.into_iter().chain(listeners.management) {
+            let router = router.clone();
+            let api = Arc::clone(&self.management);
             let server = WebServer::new(&self.config, self.clients.clone(), self.access.clone(), &port);
             let stop = stop();
             tasks.push(supervisor.spawn("dashboard port", async move {
                 if let Ok(router) = router.await {
-                    server.serve(port, router, stop).await;
+                    server.serve(port, api.in_front_of(router), stop).await;
                 }
             }));
         }
@@ -330,6 +334,11 @@ impl Startup {
         spawn_supervised("store cleanup", clean_up_stores(Arc::clone(&status), stores, self.stop.clone()));
         let cluster = ClusterService { local: Arc::clone(&status), handover };
         let access = AccessService { gateway: gateway.clone(), passwords: self.passwords() };
+        self.management.start(Services {
+            access: access.clone(),
+            cluster: cluster.clone(),
+            disk_free_bytes_min: self.config.disk_free_bytes_min,
+        });
         self.clients
             .serve(Guarded { gateway: gateway.clone(), inboxes, access, cluster: cluster.clone() }, proxy);
         self.amqp.start(gateway.clone());

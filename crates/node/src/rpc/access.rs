@@ -1,6 +1,6 @@
 //! `quorate.v1.Access`: manages users and roles, which are stored in the system group (group 0).
 
-use crate::auth::{NameMatcher, Passwords};
+use crate::auth::{NameMatcher, Passwords, tags};
 use crate::data::gateway::Gateway;
 use crate::rpc::read_system;
 use quorate_machine::{AccessChange, Grant, RoleRecord, SystemOp, UserChange, UserRecord};
@@ -8,6 +8,7 @@ use quorate_types::{GroupId, NamePattern, NamespaceName, Permission, Refusal, Ro
 use quorate_wire::v1;
 
 /// Serves `quorate.v1.Access`.
+#[derive(Clone)]
 pub(crate) struct AccessService {
     pub(crate) gateway: Gateway,
     pub(crate) passwords: Passwords,
@@ -15,7 +16,7 @@ pub(crate) struct AccessService {
 
 impl AccessService {
     /// Applies a change, and returns the response `R`, which has no fields.
-    async fn change<R: Default>(&self, change: AccessChange) -> Result<R, Refusal> {
+    pub(crate) async fn change<R: Default>(&self, change: AccessChange) -> Result<R, Refusal> {
         let gateway = &self.gateway;
         gateway.call(GroupId::SYSTEM, SystemOp::Access(change), gateway.deadline()).await?;
         // Wait for the local replica, so that the next call through this node sees the change.
@@ -31,7 +32,7 @@ impl AccessService {
             Some(password) => Some(self.passwords.hash_new_password(password).await?),
             None => None,
         };
-        let user = UserRecord { name, password, roles };
+        let user = UserRecord::new(name, password, roles);
         self.change(AccessChange::CreateUser { user, only_if_first: false }).await
     }
 
@@ -47,7 +48,9 @@ impl AccessService {
             (None, false) => None,
         };
         let roles = request.roles.as_ref().map(|new| roles(&new.names)).transpose()?;
-        self.change(AccessChange::ChangeUser { user, change: UserChange { password, roles } }).await
+
+        let change = UserChange { password, roles, ..UserChange::default() };
+        self.change(AccessChange::ChangeUser { user, change }).await
     }
 
     pub(super) async fn delete_user(
@@ -70,9 +73,9 @@ impl AccessService {
         &self,
         request: &v1::PutRoleRequest,
     ) -> Result<v1::PutRoleResponse, Refusal> {
-        let proto = request.role.clone().unwrap_or_default();
-        let grants = proto.grants.iter().map(grant).collect::<Result<_, _>>()?;
-        self.change(AccessChange::PutRole { role: RoleRecord { name: role(&proto.name)?, grants } }).await
+        let role = parse_role(&request.role.clone().unwrap_or_default())?;
+
+        self.change(AccessChange::PutRole { role }).await
     }
 
     pub(super) async fn delete_role(
@@ -100,7 +103,13 @@ fn role(name: &str) -> Result<RoleName, Refusal> {
     RoleName::parse(name).map_err(Refusal::invalid)
 }
 
-fn roles(names: &[String]) -> Result<Vec<RoleName>, Refusal> {
+pub(super) fn parse_role(proto: &v1::UserRole) -> Result<RoleRecord, Refusal> {
+    let grants = proto.grants.iter().map(grant).collect::<Result<_, _>>()?;
+
+    Ok(RoleRecord { name: role(&proto.name)?, grants })
+}
+
+pub(super) fn roles(names: &[String]) -> Result<Vec<RoleName>, Refusal> {
     names.iter().map(|name| role(name)).collect()
 }
 
@@ -135,9 +144,11 @@ fn user_to_proto(user: &UserRecord) -> v1::User {
         name: user.name.to_string(),
         roles: user.roles.iter().map(ToString::to_string).collect(),
         has_password: user.password.is_some(),
+        tags: user.tags.clone(),
+        grants: tags::personal_grants(user).iter().map(grant_to_proto).collect(),
     }
 }
 
-fn role_to_proto(role: &RoleRecord) -> v1::UserRole {
+pub(super) fn role_to_proto(role: &RoleRecord) -> v1::UserRole {
     v1::UserRole { name: role.name.to_string(), grants: role.grants.iter().map(grant_to_proto).collect() }
 }

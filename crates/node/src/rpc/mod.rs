@@ -4,11 +4,12 @@
 //! [`proxy`], has its permissions checked in [`guards`], and is then served by the module that is named after its service.
 
 pub(crate) mod access;
-mod admin;
+pub(crate) mod admin;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 mod consumer;
 pub(crate) mod deferred_service;
+pub(crate) mod definitions;
 #[cfg(test)]
 mod fuzz;
 pub(crate) mod guards;
@@ -58,7 +59,7 @@ fn not_from_client() -> tonic::Status {
 }
 
 /// Reads the state of the system group (group 0). The result reflects every change that was confirmed before the call.
-async fn read_system<R>(gateway: &Gateway, read: impl FnOnce(&System) -> R) -> Result<R, Refusal> {
+pub(crate) async fn read_system<R>(gateway: &Gateway, read: impl FnOnce(&System) -> R) -> Result<R, Refusal> {
     let replica = gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await?;
     let not_ready = || Refusal::new(Reason::NotReady, "group 0 has no system state");
     replica.read(|machine| machine.system().map(read)).ok_or_else(not_ready)

@@ -15,8 +15,9 @@ use quorate_wire::peer::peers_server::PeersServer;
 use quorate_wire::peer::raft_server::RaftServer;
 use quorate_wire::v1::{
     FILE_DESCRIPTOR_SET, access_server::AccessServer, admin_server::AdminServer, backup_server::BackupServer,
-    cluster_server::ClusterServer, consumer_server::ConsumerServer, publisher_server::PublisherServer,
-    quotas_server::QuotasServer, reader_server::ReaderServer, requests_server::RequestsServer,
+    cluster_server::ClusterServer, consumer_server::ConsumerServer, definitions_server::DefinitionsServer,
+    publisher_server::PublisherServer, quotas_server::QuotasServer, reader_server::ReaderServer,
+    requests_server::RequestsServer,
 };
 use quorate_wire::{
     CLIENT_BYTES_MAX, Connection, Listener, PEER_BYTES_MAX, PEER_STREAMS_MAX, PeerUse, server,
@@ -53,6 +54,7 @@ pub(crate) struct ClientServices {
     quotas: DeferredService<QuotasServer<Guarded>>,
     cluster: DeferredService<ClusterServer<Guarded>>,
     access: DeferredService<AccessServer<Guarded>>,
+    definitions: DeferredService<DefinitionsServer<Guarded>>,
     status: DeferredService<Arc<NodeStatus>>,
     proxy: DeferredService<Arc<Proxy>>,
 }
@@ -70,6 +72,8 @@ impl ClientServices {
         self.admin.set(AdminServer::from_arc(Arc::clone(&guarded)).max_decoding_message_size(max));
         self.quotas.set(QuotasServer::from_arc(Arc::clone(&guarded)).max_decoding_message_size(max));
         self.cluster.set(ClusterServer::from_arc(Arc::clone(&guarded)).max_decoding_message_size(max));
+        self.definitions
+            .set(DefinitionsServer::from_arc(Arc::clone(&guarded)).max_decoding_message_size(max));
         self.access.set(AccessServer::from_arc(guarded).max_decoding_message_size(max));
         self.proxy.set(proxy);
     }
@@ -85,6 +89,7 @@ impl ClientServices {
             .add_service(self.cluster)
             .add_service(Proxied::new(self.backup, self.proxy))
             .add_service(self.access)
+            .add_service(self.definitions)
     }
 }
 

@@ -87,7 +87,7 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- define "quorate.toml" -}}
 {{- $listen := dict "client" "0.0.0.0:7411" "peer" "0.0.0.0:7421" "http" "0.0.0.0:7431" -}}
 {{- if .Values.dashboard.expose }}{{ $_ := set $listen "dashboard" "0.0.0.0:7441" }}{{ end -}}
-{{- range $name, $port := include "quorate.amqpPorts" . | fromJson }}{{ $_ := set $listen $name (printf "0.0.0.0:%v" $port) }}{{ end -}}
+{{- range $name, $port := include "quorate.rabbitmqPorts" . | fromJson }}{{ $_ := set $listen $name (printf "0.0.0.0:%v" $port) }}{{ end -}}
 {{- $own := dict "data_dir" "/var/lib/quorate" "listen" $listen -}}
 {{- if .Values.amqp.allowPlaintext }}{{ $_ := set $own "amqp" (dict "allow_plaintext" true) }}{{ end -}}
 {{- $all := mergeOverwrite (deepCopy .Values.config) $own -}}
@@ -118,6 +118,9 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- if and .Values.dashboard.expose (not .Values.auth.enabled) -}}
 {{- fail "dashboard.expose needs tls.enabled and auth.enabled: use values-tls.yaml, or reach the dashboard with kubectl port-forward" -}}
 {{- end -}}
+{{- if and .Values.management.expose (not .Values.auth.enabled) -}}
+{{- fail "management.expose needs tls.enabled and auth.enabled: use values-tls.yaml, or reach the API on port 7441 with kubectl port-forward" -}}
+{{- end -}}
 {{- if and .Values.service.nodePort (eq .Values.service.type "ClusterIP") -}}
 {{- fail "service.nodePort needs service.type NodePort or LoadBalancer" -}}
 {{- end -}}
@@ -132,12 +135,13 @@ loadBalancerSourceRanges: {{ toJson .loadBalancerSourceRanges }}
 {{- end -}}
 {{- end -}}
 
-{{/* The AMQP ports that the nodes serve, by name, as JSON. */}}
-{{- define "quorate.amqpPorts" -}}
+{{/* The ports for AMQP and the management API that the nodes serve, by name, as JSON. */}}
+{{- define "quorate.rabbitmqPorts" -}}
 {{- $ports := dict -}}
 {{- if .Values.amqp.enabled -}}
 {{- if .Values.tls.enabled }}{{ $_ := set $ports "amqps" 5671 }}{{ end -}}
 {{- if or .Values.amqp.allowPlaintext (not .Values.tls.enabled) }}{{ $_ := set $ports "amqp" 5672 }}{{ end -}}
 {{- end -}}
+{{- if .Values.management.expose }}{{ $_ := set $ports "management" 15672 }}{{ end -}}
 {{- toJson $ports -}}
 {{- end -}}

@@ -20,7 +20,7 @@ spec:
         {{- end }}
       ports:
         - { protocol: TCP, port: client }
-        {{- range $name, $port := include "quorate.amqpPorts" $ | fromJson }}
+        {{- range $name, $port := include "quorate.rabbitmqPorts" $ | fromJson }}
         - { protocol: TCP, port: {{ $name }} }
         {{- end }}
 ---

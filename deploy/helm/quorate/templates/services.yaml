@@ -44,7 +44,7 @@ spec:
       {{- if not .Values.tls.enabled }}
       appProtocol: kubernetes.io/h2c
       {{- end }}
-    {{- range $name, $port := include "quorate.amqpPorts" $ | fromJson }}
+    {{- range $name, $port := include "quorate.rabbitmqPorts" $ | fromJson }}
     - { name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }} }
     {{- end }}
 {{- if .Values.podServices.enabled }}
@@ -74,7 +74,7 @@ spec:
       {{- with $.Values.podServices.firstNodePort }}
       nodePort: {{ add . $index }}
       {{- end }}
-    {{- range $name, $port := include "quorate.amqpPorts" $ | fromJson }}
+    {{- range $name, $port := include "quorate.rabbitmqPorts" $ | fromJson }}
     - { name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }} }
     {{- end }}
     {{- if $.Values.dashboard.expose }}

@@ -121,7 +121,7 @@ spec:
             - { name: client, containerPort: 7411, protocol: TCP }
             - { name: peer, containerPort: 7421, protocol: TCP }
             - { name: http, containerPort: 7431, protocol: TCP }
-            {{- range $name, $port := include "quorate.amqpPorts" $ | fromJson }}
+            {{- range $name, $port := include "quorate.rabbitmqPorts" $ | fromJson }}
             - { name: {{ $name }}, containerPort: {{ $port }}, protocol: TCP }
             {{- end }}
             {{- if .Values.dashboard.expose }}

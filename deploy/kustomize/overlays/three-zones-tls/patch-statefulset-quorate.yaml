@@ -1,7 +1,7 @@
 # Rendered from deploy/helm/quorate by `deploy/checks/run --write`: change the chart, not this file.
 - op: replace
   path: /spec/template/metadata/annotations/checksum~1config
-  value: 873d22ff73f985d4dee4b4efd2385db97b8b71e95c0022d044a0c193ae91b6ac
+  value: b3c4994f140d0b52ef1b08e5b1114fd8432dba9647855a5e0fb9f0ed6088b118
 - op: replace
   path: /spec/template/spec/topologySpreadConstraints/0/whenUnsatisfiable
   value: DoNotSchedule
@@ -67,6 +67,12 @@
 - op: replace
   path: /spec/template/spec/containers/0/ports/3/containerPort
   value: 5671
+- op: add
+  path: /spec/template/spec/containers/0/ports/-
+  value:
+    name: management
+    containerPort: 15672
+    protocol: TCP
 - op: add
   path: /spec/template/spec/containers/0/volumeMounts/-
   value:

@@ -2,3 +2,8 @@
 - op: replace
   path: /spec/ingress/0/ports/1/port
   value: amqps
+- op: add
+  path: /spec/ingress/0/ports/-
+  value:
+    protocol: TCP
+    port: management

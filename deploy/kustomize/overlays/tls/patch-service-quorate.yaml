@@ -10,3 +10,9 @@
 - op: replace
   path: /spec/ports/1/targetPort
   value: amqps
+- op: add
+  path: /spec/ports/-
+  value:
+    name: management
+    port: 15672
+    targetPort: management

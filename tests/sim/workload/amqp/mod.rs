@@ -10,6 +10,7 @@
 
 mod connection;
 mod consumer;
+mod policies;
 mod publisher;
 mod temporary;
 mod worker;
@@ -57,6 +58,7 @@ pub(super) async fn run(shared: Rc<Shared>, host: u64) {
     spawn_local(worker::run(Rc::clone(&shared), Rng::new(streams.next(), "worker")));
 
     if host == 0 {
+        spawn_local(policies::run(Rc::clone(&shared), Rng::new(streams.next(), "policies")));
         consumer::run(shared, RESULTS, streams).await;
     } else {
         temporary::run(shared, streams).await;

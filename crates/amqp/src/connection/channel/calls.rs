@@ -1,7 +1,9 @@
 //! Starts a channel's call, and answers the client when the node has replied.
 
 use super::{Channel, Context};
-use crate::codec::method::{BasicCancelOk, BasicConsumeOk, QueueDeclareOk, QueueDeleteOk, QueuePurgeOk};
+use crate::codec::method::{
+    BasicCancel, BasicCancelOk, BasicConsumeOk, QueueDeclareOk, QueueDeleteOk, QueuePurgeOk,
+};
 use crate::codec::{Method, MethodId};
 use crate::exception::{Exception, ReplyCode};
 use crate::request::{Call, QueueStatus, Reply, Request};
@@ -15,11 +17,17 @@ pub(super) struct PendingCall {
     /// The client wants no answer unless the method fails.
     no_wait: bool,
     continuation: Continuation,
+    /// The consumers that have lost their queue during a `queue.delete`. Clients expect the answer before the notifications.
+    pub(super) cancelled_tags: Vec<Box<[u8]>>,
 }
 
 impl PendingCall {
     pub(super) fn new(method: MethodId, continuation: Continuation) -> Self {
-        Self { method, no_wait: false, continuation }
+        Self { method, no_wait: false, continuation, cancelled_tags: Vec::new() }
+    }
+
+    pub(super) fn deletes_queue(&self) -> bool {
+        matches!(self.continuation, Continuation::DeleteQueue)
     }
 
     pub(super) fn with_no_wait(self, no_wait: bool) -> Self {
@@ -84,7 +92,7 @@ impl Channel {
         reply: Reply,
         context: &mut Context,
     ) -> Result<(), Exception> {
-        let PendingCall { no_wait, continuation, .. } = call;
+        let PendingCall { no_wait, continuation, cancelled_tags, .. } = call;
 
         match (continuation, reply) {
             (Continuation::Nothing, Reply::Done) => {}
@@ -106,6 +114,9 @@ impl Channel {
             }
             (Continuation::DeleteQueue, Reply::Removed(messages)) => {
                 self.answer(QueueDeleteOk { message_count: to_count(messages) }, no_wait, context);
+                for tag in &cancelled_tags {
+                    context.send(self.number, BasicCancel { consumer_tag: tag, no_wait: true });
+                }
             }
             (Continuation::Consume { queue, tag, no_ack }, Reply::Attached(consumer)) => {
                 self.answer(BasicConsumeOk { consumer_tag: &tag }, no_wait, context);

@@ -86,7 +86,10 @@ impl Channel {
         if let Some(Consumer { role: Role::Active { tag, .. }, .. }) = self.open.consumers.get_mut(id)
             && context.client.understands_cancel
         {
-            context.send(self.number, BasicCancel { consumer_tag: tag, no_wait: true });
+            match &mut self.call {
+                Some(call) if call.deletes_queue() => call.cancelled_tags.push(tag.clone()),
+                _ => context.send(self.number, BasicCancel { consumer_tag: tag, no_wait: true }),
+            }
         }
 
         self.open.consumers.record_queue_deleted(id, context);

@@ -119,7 +119,7 @@ impl Channel {
         };
 
         let pending = PendingCall::new(QueueDeclare::ID, Continuation::DeclareQueue(queue));
-        self.start_call(call, pending.with_no_wait(method.no_wait), context);
+        self.change_topology(call, pending.with_no_wait(method.no_wait), context);
         Ok(())
     }
 
@@ -204,7 +204,7 @@ impl Channel {
         parse_binding(exchange, Destination::Queue(name.clone()), key, arguments)
     }
 
-    /// Starts a call that can remove an exchange or change its routing, so that later publishes look it up again.
+    /// Starts a call that can remove an exchange, change its routing or add a limit. Later publishes look it up again.
     fn change_topology(&mut self, call: Call, pending: PendingCall, context: &mut Context) {
         context.targets.clear();
         self.start_call(call, pending, context);

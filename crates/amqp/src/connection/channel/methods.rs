@@ -33,6 +33,8 @@ impl Channel {
         method: Method<'_>,
         context: &mut Context,
     ) -> Result<(), Exception> {
+        context.changed_channels.insert(self.number);
+
         match method {
             Method::ChannelOpen(_) => {
                 return Err(ReplyCode::ChannelError.because("second 'channel.open' seen"));

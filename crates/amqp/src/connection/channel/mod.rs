@@ -12,6 +12,7 @@ mod calls;
 mod consumers;
 mod consuming;
 mod declarations;
+mod description;
 mod direct_replies;
 mod methods;
 mod prefetch;
@@ -196,6 +197,7 @@ impl Channel {
         context.send(self.number, close);
 
         self.phase = Phase::AwaitingCloseOk;
+        context.changed_channels.insert(self.number);
         self.open = OpenState::default();
     }
 
@@ -252,6 +254,7 @@ impl Channel {
         };
 
         self.phase = Phase::Open;
+        context.changed_channels.insert(self.number);
         context.send(self.number, ChannelOpenOk::default());
         Ok(())
     }

@@ -60,7 +60,9 @@ impl Content {
             properties,
             body_bytes: header.body_bytes,
         };
-        incoming.check_user(&context.user)?;
+        if !target.may_impersonate {
+            incoming.check_user(&context.user)?;
+        }
         let published = incoming.options(target.rules)?;
         *options = published.options;
 

@@ -1,6 +1,7 @@
 use super::harness::{Harness, consumer, deliveries, encode};
 use crate::codec::method::{
     BasicAck, BasicCancel, BasicConsume, BasicGet, BasicNack, BasicQos, BasicReject, ChannelClose,
+    QueueDelete,
 };
 use crate::{AttachedConsumer, Call, Pulled, Reply, Request};
 use quorate_fuzz::count_allocations;
@@ -194,4 +195,16 @@ fn message_that_stays_unacked_beyond_the_timeout_closes_its_channel() {
 
     harness.connection.tick(Duration::from_secs(3));
     assert_eq!(harness.requests(), [Request::Call { channel: 1, call: Call::Detach(vec![id]) }]);
+}
+
+#[test]
+fn channel_that_deletes_a_queue_gets_the_answer_before_the_cancel() {
+    let (mut harness, id) = holding(1);
+    harness.send(1, QueueDelete { queue: b"q", ..Default::default() });
+    harness.requests();
+
+    harness.connection.queue_deleted(1, id);
+    harness.connection.replied(1, Ok(Reply::Removed(0)));
+
+    assert_eq!(harness.output(), ["1 queue.delete-ok", "1 basic.cancel"]);
 }

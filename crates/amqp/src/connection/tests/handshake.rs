@@ -126,3 +126,14 @@ fn client_is_not_silent_while_the_server_does_not_read() {
 
     assert_eq!(harness.output(), ["0 heartbeat"]);
 }
+
+#[test]
+fn idle_channels_count_as_buffered_bytes() {
+    let mut harness = Harness::open();
+
+    for number in 10..110 {
+        harness.send(number, ChannelOpen::default());
+    }
+
+    assert!(harness.connection.buffered_bytes() > 100 * 100);
+}

@@ -195,7 +195,14 @@ pub(crate) fn encode_publish(
 
 pub(crate) fn target(exchange: Option<TopicName>) -> PublishTarget {
     let topic = exchange.unwrap_or_else(|| TopicName::parse("amq.default").unwrap());
-    PublishTarget { topic, steps_per_message: 10, may_be_refused: false, rules: PublishRules::default() }
+    PublishTarget {
+        topic,
+        steps_per_message: 10,
+        may_be_refused: false,
+        needs_exact_sizes: false,
+        may_impersonate: false,
+        rules: PublishRules::default(),
+    }
 }
 
 pub(crate) fn consumer(number: u64) -> AttachedConsumer {

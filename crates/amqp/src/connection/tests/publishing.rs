@@ -1,6 +1,6 @@
 use super::harness::{Harness, NO_PROPERTIES, encode_publish, target};
-use crate::codec::method::{BasicPublish, BasicQos, ChannelOpen, ConfirmSelect};
-use crate::{PublishTarget, Reply, ReplyCode, Request};
+use crate::codec::method::{BasicPublish, BasicQos, ChannelOpen, ConfirmSelect, QueueDeclare};
+use crate::{Call, PublishTarget, Reply, ReplyCode, Request};
 use quorate_fuzz::{count_allocations, peak_bytes};
 use quorate_machine::{Appended, Discarded, ShardOp, block};
 use quorate_types::{Reason, Refusal};
@@ -62,7 +62,7 @@ fn message_is_stored_unchanged_however_its_bytes_are_split() {
     assert_eq!(view.subject, "a.b");
     assert_eq!(view.amqp_properties, properties);
     assert_eq!(view.payload, body);
-    assert_eq!(harness.connection.buffered_bytes(), 0);
+    assert_eq!(harness.connection.buffered_bytes(), Harness::open().connection.buffered_bytes());
 }
 
 #[test]
@@ -239,4 +239,33 @@ fn incomplete_messages_on_many_channels_are_bounded() {
     }
 
     assert!(harness.output().last().unwrap().starts_with("0 connection.close RESOURCE_ERROR"));
+}
+
+#[test]
+fn messages_of_different_sizes_have_different_publishes_if_a_queue_limits_bytes() {
+    let mut harness = Harness::open();
+    prepare(&mut harness, PublishTarget { needs_exact_sizes: true, ..target(None) });
+
+    harness.publish(1, "q", b"mm");
+    harness.publish(1, "q", b"mm");
+
+    assert_eq!(counts(&harness.operations()), [[1, 2]]);
+}
+
+#[test]
+fn exchange_is_looked_up_again_after_a_queue_is_declared() {
+    let mut harness = Harness::open();
+    harness.publish(1, "q", b"m");
+    harness.operations();
+    harness.answer_publish(vec![Ok(Appended::default())]);
+    harness.send(1, QueueDeclare { queue: b"limited", ..Default::default() });
+    harness.requests();
+    harness.connection.replied(1, Ok(Reply::Queue(Default::default())));
+
+    harness.publish(1, "q", b"m");
+
+    assert!(matches!(
+        harness.connection.next_request(),
+        Some(Request::Call { call: Call::PreparePublish(_), .. })
+    ));
 }

@@ -45,7 +45,8 @@ pub(crate) struct DevArgs {
     /// Client port of the first node.
     ///
     /// The other nodes use the following ports. Peer ports are 10 higher, HTTP ports 20 higher, dashboard
-    /// ports 30 higher, and AMQP ports 40 higher. With the default, the AMQP ports start at 5672 if those are free.
+    /// ports 30 higher, and AMQP ports 40 higher. With the default, the AMQP ports start at 5672 and those of the
+    /// management API at 15672, if those are free.
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_BASE_PORT)]
     base_port: u16,
     /// Require clients to log in, and create the user `admin`.
@@ -163,6 +164,10 @@ fn print_welcome(
     let dashboards = processes.dashboard_urls();
     let amqp_urls: Vec<String> =
         processes.amqp_addresses().iter().map(|address| format!("amqp://{address}")).collect();
+    let ports = processes.nodes().iter().map(|node| node.spec().ports);
+    let api_urls: Vec<String> = ports
+        .map(|ports| format!("http://127.0.0.1:{}/api", ports.management.unwrap_or(ports.dashboard)))
+        .collect();
     let password_file = auth.map(|auth| auth.password_file.display().to_string());
     if output.is_json() {
         let pids: Vec<_> = processes.nodes().iter().map(|n| n.pid()).collect();
@@ -171,6 +176,7 @@ fn print_welcome(
             "nodes": addresses,
             "dashboards": dashboards,
             "amqp": amqp_urls,
+            "management": api_urls,
             "pids": pids,
             "password_file": password_file,
         }));
@@ -178,6 +184,7 @@ fn print_welcome(
     let mut dashboard = dashboards.first().cloned().unwrap_or_default();
     let amqp_login = if auth.is_some() { "log in as admin" } else { "any user, such as guest" };
     let amqp = format!("{} ({amqp_login})", amqp_urls.join(" "));
+    let api = api_urls.first().cloned().unwrap_or_default();
     let mut exports = String::new();
     // By default, commands connect to the default ports of `dev`.
     if args.base_port != DEFAULT_BASE_PORT {
@@ -191,7 +198,7 @@ fn print_welcome(
     let pids: Vec<String> =
         processes.nodes().iter().filter_map(|n| n.pid()).map(|pid| pid.to_string()).collect();
     output.text(format!(
-        "\nThe cluster is ready (processes {}).\n\nDashboard: {dashboard}\nAMQP:      {amqp}\n\n\
+        "\nThe cluster is ready (processes {}).\n\nDashboard: {dashboard}\nAMQP:      {amqp}\nHTTP API:  {api}\n\n\
          Try, in another terminal:\n\n{exports}  \
          quorate subscription create packing orders '*.paid'\n  \
          quorate publish orders 'a book' --subject 7.paid\n  \

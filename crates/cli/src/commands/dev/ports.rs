@@ -11,6 +11,9 @@ pub(super) const DEFAULT_BASE_PORT: u16 = 7411;
 /// The port that AMQP clients use if their URL names none.
 const STANDARD_AMQP_PORT: u16 = 5672;
 
+/// The port on which tools expect RabbitMQ's management API.
+const STANDARD_MANAGEMENT_PORT: u16 = 15672;
+
 /// Returns the ports of each node.
 ///
 /// Fails if a port is taken. Without this check, the nodes of another cluster could answer the readiness probes.
@@ -21,6 +24,10 @@ pub(super) fn choose(base_port: u16, nodes: u16) -> Result<Vec<Ports>, Failure> 
         // Clients of `amqp://localhost` may try IPv6 first, and must not reach another program there.
         let is_taken = |port| is_taken(Ipv4Addr::LOCALHOST, port) || is_taken(Ipv6Addr::LOCALHOST, port);
         prefer_standard_amqp_ports(&mut ports, is_taken);
+
+        for (node, port) in ports.iter_mut().zip(STANDARD_MANAGEMENT_PORT..) {
+            node.management = (!is_taken(port)).then_some(port);
+        }
     }
 
     check_free(&ports)?;

@@ -6,8 +6,10 @@ use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::output::message_text::parse_header;
 use clap::Args;
+use quorate_amqp::topology::ExchangeKind;
 use quorate_client::syntax::format_binding;
 use quorate_client::{Client, Start, v1};
+use quorate_types::FilterKind;
 use serde_json::{Value, json};
 
 /// The filter that matches every subject.
@@ -21,7 +23,8 @@ pub(in crate::commands) struct FilterArgs {
     pub(in crate::commands) filter: String,
     /// How the filter is compared with a subject.
     ///
-    /// Without this option the filter is a pattern, in which '*' and '#' must be whole words.
+    /// Without this option the filter is a pattern, in which '*' and '#' must be whole words. For an AMQP exchange, its type
+    /// decides.
     #[arg(long, value_name = "KIND", value_parser = one_of(FILTER_KINDS))]
     filter_kind: Option<v1::FilterKind>,
 }
@@ -33,8 +36,22 @@ const FILTER_KINDS: Choices<v1::FilterKind> = &[
 ];
 
 impl FilterArgs {
-    pub(in crate::commands) fn kind(&self) -> v1::FilterKind {
-        self.filter_kind.unwrap_or_default()
+    /// The kind that was given, or else the kind that an AMQP client would get for a binding from `topic`.
+    pub(in crate::commands) async fn kind(&self, client: &Client, topic: &str) -> v1::FilterKind {
+        if let Some(kind) = self.filter_kind {
+            return kind;
+        }
+
+        // If the topic cannot be described, the binding itself reports why.
+        let config =
+            client.describe_topic(topic).await.ok().and_then(|description| description.topic?.config);
+        let annotations = config.unwrap_or_default().annotations.into_iter().collect();
+
+        match ExchangeKind::of(&annotations).filter_kind() {
+            FilterKind::Exact if self.filter != MATCH_ALL => v1::FilterKind::Exact,
+            FilterKind::All => v1::FilterKind::All,
+            FilterKind::Exact | FilterKind::Pattern => v1::FilterKind::default(),
+        }
     }
 }
 
@@ -68,18 +85,18 @@ const RULES: Choices<v1::MatchRule> = &[
 
 impl Binding {
     pub(super) async fn add(&self, client: &Client, start: Start, output: Output) -> Result<(), Failure> {
-        let binding = self.to_proto();
+        let binding = self.to_proto(client).await;
         client.add_binding(binding.clone(), start).await?;
         report("added", &binding, output)
     }
 
     pub(super) async fn remove(&self, client: &Client, output: Output) -> Result<(), Failure> {
-        let binding = self.to_proto();
+        let binding = self.to_proto(client).await;
         client.remove_binding(binding.clone()).await?;
         report("removed", &binding, output)
     }
 
-    fn to_proto(&self) -> v1::Binding {
+    async fn to_proto(&self, client: &Client) -> v1::Binding {
         let headers: Vec<v1::Header> = self
             .headers
             .iter()
@@ -90,7 +107,7 @@ impl Binding {
             topic: self.topic.clone(),
             subscription: self.subscription.clone(),
             filter: self.filter.filter.clone(),
-            filter_kind: self.filter.kind().into(),
+            filter_kind: self.filter.kind(client, &self.topic).await.into(),
             headers: (!headers.is_empty()).then(|| v1::HeaderMatch {
                 rule: self.rule.into(),
                 headers,

@@ -37,8 +37,8 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
     for (label, text) in delivery_settings(&config, &subscription) {
         line(label, text);
     }
-    for annotation in format_annotations(&config.annotations) {
-        line("annotation", annotation);
+    for (label, text) in format_annotations(&config.annotations) {
+        line(&label, text);
     }
     for condition in syntax::format_lifetime(&config, description.owner.as_ref()) {
         line("deleted", condition);

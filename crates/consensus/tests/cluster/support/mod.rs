@@ -57,7 +57,10 @@ pub struct Cluster {
 impl Cluster {
     /// Starts three nodes as the initial voters of the group.
     pub async fn start() -> Self {
-        let hub = MemoryNetwork::default();
+        Self::start_on(MemoryNetwork::default()).await
+    }
+
+    pub async fn start_on(hub: MemoryNetwork) -> Self {
         let initial_voters: Vec<_> = (1..=3).map(|node| (voter(node, 1), address(node))).collect();
         let mut nodes = BTreeMap::new();
         for (me, address) in &initial_voters {

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use tokio::io::DuplexStream;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tonic::transport::Channel;
 
@@ -20,9 +21,15 @@ const BUFFER_BYTES: usize = 256 << 10;
 #[derive(Clone, Default)]
 pub struct MemoryNetwork {
     listeners: Arc<Mutex<BTreeMap<String, UnboundedSender<io::Result<Connection>>>>>,
+    is_slow: bool,
 }
 
 impl MemoryNetwork {
+    /// A network in which each connection carries 1 MB/s to its listener.
+    pub fn slow() -> Self {
+        Self { is_slow: true, ..Self::default() }
+    }
+
     /// Listens on an address, replacing any previous listener.
     pub fn listen(&self, address: &str) -> BoxStream<'static, io::Result<Connection>> {
         let (listener, connections) = unbounded_channel();
@@ -44,8 +51,27 @@ impl MemoryNetwork {
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         let from = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
         listener.send(Ok(Connection::new(far, from))).map_err(|_| refused())?;
-        Ok(near)
+        Ok(if self.is_slow { throttle(near) } else { near })
     }
+}
+
+/// Returns a stream whose writes reach `stream` at one byte per microsecond.
+fn throttle(stream: DuplexStream) -> DuplexStream {
+    let (near, far) = tokio::io::duplex(BUFFER_BYTES);
+    let (mut requests, mut to_client) = tokio::io::split(far);
+    let (mut responses, mut to_listener) = tokio::io::split(stream);
+
+    tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_client).await });
+    tokio::spawn(async move {
+        let mut buffer = vec![0; BUFFER_BYTES];
+        while let count @ 1.. = requests.read(&mut buffer).await? {
+            tokio::time::sleep(Duration::from_micros(count as u64)).await;
+            to_listener.write_all(&buffer[..count]).await?;
+        }
+        to_listener.shutdown().await
+    });
+
+    near
 }
 
 impl Connect for MemoryNetwork {

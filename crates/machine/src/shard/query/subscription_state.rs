@@ -30,6 +30,16 @@ impl Shard {
         })
     }
 
+    /// The settings of a subscription, even if it was deleted and only its dead letters remain.
+    pub fn subscription_config(&self, id: SubscriptionId) -> Option<&SubscriptionConfig> {
+        self.subscriptions.get(&id).map(|subscription| &subscription.config)
+    }
+
+    /// Number of subscriptions.
+    pub fn subscription_count(&self) -> usize {
+        self.subscription_names.len()
+    }
+
     /// Whether a key-shared subscription has ready messages for which its key window has no room.
     pub fn is_key_window_full(&self, name: &str, limits: &Limits) -> bool {
         self.find_subscription(name).is_some_and(|subscription| subscription.is_key_window_full(limits))

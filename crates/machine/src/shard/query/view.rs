@@ -16,6 +16,7 @@ use quorate_types::{
     TopicName,
 };
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 
 /// A binding from a topic to a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -219,6 +220,23 @@ impl Shard {
     /// The names of all topics, in order of creation.
     pub fn topic_names(&self) -> impl Iterator<Item = &TopicName> {
         self.live_topics().map(|topic| &topic.name)
+    }
+
+    /// The topics that were created after the one with this ID, in order of creation.
+    pub fn topics_after(&self, id: TopicId) -> impl Iterator<Item = (TopicId, &TopicName)> {
+        let later = self.topics.range((Excluded(id), Unbounded));
+
+        later.filter(|(_, topic)| !topic.is_deleted).map(|(id, topic)| (*id, &topic.name))
+    }
+
+    /// The subscriptions that were created after the one with this ID, in order of creation.
+    pub fn subscriptions_after(
+        &self,
+        id: SubscriptionId,
+    ) -> impl Iterator<Item = (SubscriptionId, &SubscriptionName)> {
+        let later = self.subscriptions.range((Excluded(id), Unbounded));
+
+        later.filter(|(_, one)| !one.deleting).map(|(id, one)| (*id, &one.name))
     }
 
     /// Looks up a subscription by name.

@@ -34,6 +34,12 @@ impl Shard {
         self.config_counts.rejecting > 0 || !self.at_dead_letter_limit.is_empty()
     }
 
+    /// Whether any subscription limits the bytes of its backlog. Each message counts as an equal share of its publish, so
+    /// the limit is exact only if messages of different sizes have different publishes.
+    pub fn has_byte_limit(&self) -> bool {
+        self.config_counts.tracking_bytes > 0
+    }
+
     /// Refuses all of the publishes if they would exceed a subscription's backlog limit, or reach a subscription whose
     /// dead letters are at their limit. `projection` holds the effects of the earlier parts of the same operation.
     pub(crate) fn check_backlogs<'a>(

@@ -1,6 +1,6 @@
 //! Forwarding between topics. A topic forwards a message to each topic whose binding matches it, and sends messages
-//! that match no binding to its *alternate topic*. Only subjects decide this: a binding that also compares headers
-//! counts as a match if its filter matches.
+//! that match no binding to its *alternate topic*. A binding that also compares headers counts as a match if its
+//! filter matches, unless the leader has marked the message as [unmatched](crate::MessageOptions::is_unmatched).
 //!
 //! Forwarding happens in the same log entry that stores the messages. [`RoutingPlan`] says which topic receives which
 //! messages. A downstream topic gets a [`Block`] that refers to the original payloads, which are not copied.

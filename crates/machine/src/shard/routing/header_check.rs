@@ -1,7 +1,8 @@
-//! Helps the leader to check the headers of a mandatory publish, which the state machine cannot read.
+//! Helps the leader to check headers, which the state machine cannot read, for mandatory publishes and alternate topics.
 
 use super::range_set::{MessageRange, difference, union};
-use crate::op::publishes::PublishView;
+use super::subject_index::Target;
+use crate::op::publishes::Runs;
 use crate::shard::{RoutingPlan, Shard};
 use quorate_types::Selector;
 
@@ -11,19 +12,33 @@ impl Shard {
         self.find_topic(topic).is_some_and(|topic| topic.forwards() || !topic.backfills.is_empty())
     }
 
+    /// Whether any topic has an alternate topic.
+    pub fn has_alternate_topics(&self) -> bool {
+        self.alternate_users.topics().next().is_some()
+    }
+
+    /// Whether the headers of a message that is published to this topic may decide if it goes to an alternate topic.
+    pub fn alternate_may_depend_on_headers(&self, topic: &str) -> bool {
+        let Some(source) = self.find_topic(topic).filter(|topic| topic.forwards()) else { return false };
+
+        let mut reached = self.downstream_topics(source.id).into_iter().filter_map(|id| self.topics.get(&id));
+        reached.any(|topic| topic.config.alternate_topic.is_some() && !topic.backfills.is_empty())
+    }
+
     /// Finds the messages of a publish that reach no subscription, although their subject matches a binding.
     ///
     /// `matches` says whether the message with a number matches a selector. It is called only for messages that
     /// depend on their headers, and at most `comparisons_max` times. The messages after that count as matched.
     pub fn unmatched_messages(
         &self,
-        publish: &PublishView<'_>,
+        topic: &str,
+        runs: Runs<'_>,
         comparisons_max: usize,
         mut matches: impl FnMut(u32, &Selector) -> bool,
     ) -> Vec<u32> {
         let mut steps_left = comparisons_max as u64;
-        let topic = self.topic_names.get(publish.topic);
-        let routing = topic.and_then(|topic| self.route_within(topic, publish.runs, &mut steps_left));
+        let topic = self.topic_names.get(topic);
+        let routing = topic.and_then(|topic| self.route_within(topic, runs, &mut steps_left));
         let Some(routing) = routing else { return Vec::new() };
 
         let certain = routing.topics.iter().flat_map(|reached| reached.certain_routes());
@@ -55,4 +70,27 @@ impl Shard {
             .filter_map(|reached| self.topics.get(&reached.topic))
             .flat_map(|topic| topic.bindings.values().flat_map(|selectors| selectors.keys()))
     }
+}
+
+/// The messages that a topic does not send to its alternate topic. `selected` has the bindings that their subjects match.
+pub(super) fn matched_messages(selected: &[(Target, MessageRange)], runs: Runs<'_>) -> Vec<MessageRange> {
+    let mut marked = Vec::new();
+    let mut start = 0;
+    for run in runs {
+        let range = MessageRange { start, count: run.count.into() };
+        marked.extend(run.options.is_unmatched.then_some(range));
+        start = range.end();
+    }
+
+    let mut matched = Vec::new();
+    let mut candidates = Vec::new();
+    for &(target, range) in selected {
+        match target {
+            Target::Candidate(_) => candidates.push(range),
+            Target::Subscription(_) | Target::Topic(_) => matched.push(range),
+        }
+    }
+
+    matched.extend(difference(&union(candidates), &union(marked)));
+    union(matched)
 }

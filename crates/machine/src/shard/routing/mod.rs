@@ -205,8 +205,7 @@ impl Shard {
             }
         }
         if let Some(alternate) = self.alternate_topic_id(&state.config) {
-            let matched = union(selected.iter().map(|(_, range)| *range).collect());
-            let rest = difference(&received, &matched);
+            let rest = difference(&received, &header_check::matched_messages(&selected, runs));
             forwarded.extend_from_slice(&rest);
             pending.entry(alternate).or_default().extend(rest);
         }
@@ -347,13 +346,15 @@ fn received_by_subject<'a>(
     })
 }
 
-/// Groups consecutive messages that have the same subject.
+/// Groups consecutive messages that have the same subject, and that the leader has marked alike.
 fn by_subject(runs: Runs<'_>) -> impl Iterator<Item = (&str, MessageRange)> {
     let (mut runs, mut next_number) = (runs.peekable(), 0);
     std::iter::from_fn(move || {
-        let RunView { subject, count, .. } = runs.next()?;
+        let RunView { subject, count, options } = runs.next()?;
         let (start, mut count) = (next_number, u64::from(count));
-        while let Some(next) = runs.next_if(|next| next.subject == subject) {
+        while let Some(next) =
+            runs.next_if(|next| next.subject == subject && next.options.is_unmatched == options.is_unmatched)
+        {
             count += u64::from(next.count);
         }
         next_number += count;

@@ -20,7 +20,7 @@ fn hash(text: &str) -> PasswordHash {
 }
 
 fn create_user(user: &str, role_names: &[&str], only_if_first: bool) -> Op {
-    let user = UserRecord { name: name(user), password: Some(hash(user)), roles: roles(role_names) };
+    let user = UserRecord::new(name(user), Some(hash(user)), roles(role_names));
     Op::System(SystemOp::Access(AccessChange::CreateUser { user, only_if_first }))
 }
 
@@ -62,17 +62,19 @@ fn roles_must_exist_and_cannot_be_deleted_while_in_use() {
     assert_eq!(reason(run(delete_role("admin"))), Reason::RoleInUse);
     assert_eq!(reason(run(put_role("admin", 1))), Reason::InvalidArgument);
     assert_eq!(reason(run(put_role("many", 101))), Reason::LimitReached);
-    let change = UserChange { password: Some(None), roles: Some(roles(&["nobody"])) };
+    let change =
+        UserChange { password: Some(None), roles: Some(roles(&["nobody"])), ..UserChange::default() };
     assert_eq!(reason(run(change_user("ann", change))), Reason::RoleNotFound);
-    let change = UserChange { password: None, roles: Some(Vec::new()) };
+    let change = UserChange { roles: Some(Vec::new()), ..UserChange::default() };
     assert_eq!(run(change_user("ann", change.clone())), Ok(Answer::Done));
     assert_eq!(reason(run(change_user("bob", change))), Reason::UserNotFound);
-    let change = UserChange { password: Some(Some(PasswordHash("plain text".to_owned()))), roles: None };
+    let change =
+        UserChange { password: Some(Some(PasswordHash("plain text".to_owned()))), ..UserChange::default() };
     assert_eq!(reason(run(change_user("ann", change))), Reason::InvalidArgument);
     assert_eq!(run(delete_role("clerk")), Ok(Answer::Done));
     assert_eq!(reason(run(delete_role("clerk"))), Reason::RoleNotFound);
     let user = driver.machine.system().unwrap().users().remove(0);
-    assert_eq!(user, UserRecord { name: name("ann"), password: Some(hash("ann")), roles: Vec::new() });
+    assert_eq!(user, UserRecord::new(name("ann"), Some(hash("ann")), Vec::new()));
 }
 
 #[test]

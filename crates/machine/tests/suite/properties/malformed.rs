@@ -33,6 +33,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
                     key,
                     message_id,
                     tombstone: priority % 3 == 1,
+                    is_unmatched: priority % 2 == 1,
                     priority,
                     ttl_ms,
                     deliver_at,

@@ -4,40 +4,19 @@ use super::exchanges::publish_rules;
 use super::permissions::Access;
 use super::queues::QueueKind;
 use super::{VirtualHost, refused};
-use quorate_amqp::topology::{Binding, Destination, ExchangeKind};
+use quorate_amqp::topology::{Binding, Destination, ExchangeKind, Route};
 use quorate_amqp::{Exception, ReplyCode};
-use quorate_machine::{ShardOp, Start};
-use quorate_types::{Filter, Reason, Refusal, Selector, SubscriptionName, TopicName};
-
-/// The end and the condition of a binding in the shard.
-enum Route {
-    ToSubscription(SubscriptionName, Selector),
-    /// To the topic of an exchange or of a stream.
-    ToTopic(TopicName, Filter),
-}
+use quorate_machine::ShardOp;
+use quorate_types::{Reason, Refusal};
 
 impl VirtualHost {
     pub(in crate::amqp) async fn bind(&self, binding: &Binding) -> Result<(), Exception> {
-        let source = binding.source.clone();
+        let route = self.check_binding(binding).await?;
+        if let Route::ToTopic(to, _) = &route {
+            self.read(|shard| publish_rules(shard, to).check_can_be_bound())?;
+        }
 
-        let op = match self.check_binding(binding).await? {
-            Route::ToSubscription(subscription, selector) => ShardOp::Bind {
-                topic: source,
-                subscription,
-                selectors: vec![selector],
-                start: Start::Latest,
-                create_topic: false,
-            },
-            Route::ToTopic(to, filter) => {
-                // The delay is read when a message is published, so this exchange would deliver at once.
-                if self.read(|shard| Ok(publish_rules(shard, &to).has_delays))? {
-                    return Err(Exception::unsupported(
-                        "a binding from an exchange to an x-delayed-message exchange",
-                    ));
-                }
-                ShardOp::BindTopic { from: source, to, filters: vec![filter] }
-            }
-        };
+        let op = route.bind(binding.source.clone());
 
         self.call(op).await?.map(drop).map_err(|refusal| self.binding_exception(binding, &refusal))
     }
@@ -86,11 +65,7 @@ impl VirtualHost {
             }
         };
 
-        // The shard forwards a message to other topics before its headers are compared.
-        match binding.selector(kind)? {
-            Selector { filter, headers: None } => Ok(Route::ToTopic(topic, filter)),
-            _ => Err(Exception::unsupported("a binding from a headers exchange to an exchange or a stream")),
-        }
+        Route::to_topic(topic, binding.selector(kind)?)
     }
 
     fn binding_exception(&self, binding: &Binding, refusal: &Refusal) -> Exception {

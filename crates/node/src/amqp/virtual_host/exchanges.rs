@@ -2,6 +2,7 @@
 
 use super::permissions::Access;
 use super::{VirtualHost, refused};
+use crate::auth::tags;
 use futures::future::try_join_all;
 use quorate_amqp::topology::{
     DEFAULT_EXCHANGE, ExchangeDeclaration, ExchangeKind, PublishRules, is_reserved, is_stream_topic,
@@ -81,6 +82,7 @@ impl VirtualHost {
         let resource = self.exchange(&topic);
         self.check_permission(Access::Write, resource)?;
 
+        let may_impersonate = self.caller().has_tag(tags::IMPERSONATOR);
         let target = self.look_up(|shard| {
             if !is_default && ExchangeDeclaration::is_internal(self.find_exchange(shard, &topic)?) {
                 return Err(
@@ -96,6 +98,8 @@ impl VirtualHost {
                 topic: topic.clone(),
                 steps_per_message: shard.publish_steps_per_message_bound(topic.as_str()),
                 may_be_refused: shard.has_rejecting_subscription(),
+                needs_exact_sizes: shard.has_byte_limit(),
+                may_impersonate,
                 rules: publish_rules(shard, &topic),
             })
         });
@@ -140,11 +144,9 @@ impl VirtualHost {
 
     /// Returns `false` if an exchange with this name exists.
     async fn create_exchange(&self, declaration: &ExchangeDeclaration) -> Result<bool, Exception> {
-        let op = ShardOp::CreateTopic {
-            topic: declaration.name.clone(),
-            config: declaration.config(),
-            annotations: declaration.annotations(),
-        };
+        let topic = declaration.name.clone();
+        let new = self.settings().new_topic(&topic, declaration.config(), declaration.annotations());
+        let op = ShardOp::CreateTopic { topic, config: new.config, annotations: new.annotations };
 
         match self.call(op).await? {
             Ok(answer) => Ok(answer == Answer::Created { is_new: true }),

@@ -4,10 +4,10 @@
 //! confirmed message in its queues, and a return for a mandatory message that matches no binding.
 
 use super::VirtualHost;
-use crate::data::header_match::unmatched_messages;
+use crate::data::header_match::{marked_runs, unmatched_messages};
 use bytes::Bytes;
 use quorate_consensus::Group;
-use quorate_machine::{Answer, Appended, Discarded, Publishes, Shard, ShardOp};
+use quorate_machine::{Answer, Appended, Discarded, PublishView, Publishes, Runs, Shard, ShardOp};
 use quorate_types::TopicName;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -84,6 +84,9 @@ impl HeaderRouting {
             if let Some(appended) = appended
                 && shard.may_compare_headers(publish.topic)
             {
+                let runs = marked_runs(shard, &publish, &self.payloads, position);
+                let publish = PublishView { runs: Runs::Listed(&runs), ..publish };
+
                 // A binding may be newer than the publish, so a message can be both discarded and unmatched.
                 let mut numbers = unmatched_messages(shard, &publish, &self.payloads, position);
                 numbers.extend(

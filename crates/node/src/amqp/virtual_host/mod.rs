@@ -11,9 +11,11 @@ mod exclusive;
 mod header_routing;
 mod permissions;
 mod queues;
+mod shared;
 mod streams;
 
 pub(super) use consuming::deliveries_of;
+pub(super) use shared::SharedHosts;
 
 use crate::auth::Caller;
 use crate::data::consumer::{ConsumerClient, ConsumerScope};
@@ -29,6 +31,8 @@ use quorate_amqp::topology::namespace_of;
 use quorate_amqp::{Exception, ReplyCode};
 use quorate_machine::{Owner, RenderedReply, Shard, ShardOp};
 use quorate_types::{Entropy, GroupId, Kind, NamespaceName, Reason, Refusal};
+use quorate_wire::slow_transfer_time;
+use shared::SharedHost;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -46,6 +50,8 @@ pub(super) struct Client {
     pub(super) remote: SocketAddr,
     /// The source of the tokens that name the client's consumers in commits.
     pub(super) entropy: Arc<dyn Entropy>,
+    /// The limit on connections does not apply to requests of the management API.
+    pub(super) is_for_management: bool,
 }
 
 /// An open virtual host. Its methods check the user's permissions, and fail with RabbitMQ's exceptions. Every method can
@@ -64,6 +70,7 @@ pub(super) struct VirtualHost {
     connection: Owner,
     consumer_scope: Arc<ConsumerScope>,
     quota: PublishQuota,
+    shared: Arc<SharedHost>,
     created_queues: Mutex<CreatedQueues>,
     /// Held while a channel creates an exclusive queue.
     creating_exclusive_queue: tokio::sync::Mutex<()>,
@@ -76,7 +83,12 @@ impl VirtualHost {
     ///
     /// # Errors
     /// 530 if the namespace does not exist, has several shards, or is closed to the user.
-    pub(super) async fn open(gateway: Gateway, name: String, client: Client) -> Result<Arc<Self>, Exception> {
+    pub(super) async fn open(
+        gateway: Gateway,
+        hosts: &SharedHosts,
+        name: String,
+        client: Client,
+    ) -> Result<Arc<Self>, Exception> {
         let refuse = |refusal: Refusal| open_exception(&name, &client.caller, &refusal);
         let namespace = quorate_wire::namespace(namespace_of(&name)).map_err(refuse)?;
 
@@ -95,6 +107,7 @@ impl VirtualHost {
         let connection = Owner { session, connection: client.admission.details().number };
 
         let virtual_host = Self {
+            shared: hosts.join(&name),
             name,
             namespace,
             remote: client.remote,
@@ -109,6 +122,10 @@ impl VirtualHost {
             creating_exclusive_queue: tokio::sync::Mutex::default(),
             uses_headers_exchange: AtomicBool::new(false),
         };
+
+        if !client.is_for_management {
+            virtual_host.check_connection_limit()?;
+        }
         virtual_host.create_standard_exchanges().await?;
         Ok(Arc::new(virtual_host))
     }
@@ -158,10 +175,16 @@ impl VirtualHost {
             op: op.into(),
             fragment: fragment.into(),
         };
-        let submitted = self.local_group.forwarder.submit_when_room(operation, self.gateway.deadline()).await;
+        let transfer_time = slow_transfer_time(operation.fragment.len());
+
+        let submitted = self
+            .local_group
+            .forwarder
+            .submit_when_room(operation, self.gateway.deadline() + transfer_time)
+            .await;
         let pending = submitted.map_err(|refusal| unavailable(&refusal))?;
 
-        let deadline = self.gateway.deadline();
+        let deadline = self.gateway.deadline() + transfer_time;
         Ok(async move {
             match wait_for_answer(pending, deadline, group).await.reply {
                 Err(refusal) if !is_final(&refusal) => Err(unavailable(&refusal)),

@@ -36,7 +36,7 @@ impl VirtualHost {
 
     /// Checks that the login is still valid, and that the user still has a permission in the virtual host.
     pub(in crate::amqp) fn check_access(&self) -> Result<(), Refusal> {
-        self.caller().check(Requirement::AnyInNamespace(self.namespace.as_str()))
+        self.caller().check(Requirement::MessagingIn(self.namespace.as_str()))
     }
 
     pub(in crate::amqp) fn check_may_consume(&self, queue: &SubscriptionName) -> Result<(), Exception> {
@@ -51,7 +51,9 @@ impl VirtualHost {
             Access::Configure => ("configure", Requirement::OnName(Permission::Configure, namespace, name)),
             Access::Write => ("write", Requirement::OnName(Permission::Publish, namespace, name)),
             Access::Read => ("read", Requirement::OnName(Permission::Consume, namespace, name)),
-            Access::Inspect => ("configure", Requirement::AnyOnName(namespace, name)),
+            Access::Inspect => {
+                ("configure", Requirement::OneOfOnName(&Permission::MESSAGING, namespace, name))
+            }
         };
 
         self.caller().check(required).map_err(|refusal| {

@@ -63,6 +63,7 @@ impl VirtualHost {
                 }
             }
 
+            self.check_queue_limit(name).await?;
             if self.create_queue(declaration).await? {
                 return Ok(QueueStatus::default());
             }
@@ -214,7 +215,7 @@ impl VirtualHost {
             };
         };
 
-        declaration.check_equivalent(state.config, annotations, self.connection, &self.name)?;
+        declaration.check_equivalent(state.config, annotations, Some(self.connection), &self.name)?;
         Ok(Some(state.into()))
     }
 
@@ -233,10 +234,15 @@ impl VirtualHost {
         let _creation =
             if declaration.exclusive { Some(self.begin_exclusive_queue(name).await?) } else { None };
 
+        let queue = self.settings().new_queue(
+            name,
+            declaration.config(Some(self.connection)),
+            declaration.annotations(),
+        );
         let op = ShardOp::CreateSubscription {
             subscription: name.clone(),
-            config: Box::new(declaration.config(self.connection)),
-            annotations: declaration.annotations(),
+            config: Box::new(queue.config),
+            annotations: queue.annotations,
             create_topic: false,
         };
         let is_new = match self.call(op).await? {

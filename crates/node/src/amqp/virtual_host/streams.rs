@@ -32,11 +32,9 @@ impl VirtualHost {
         self.check_permission(Access::Configure, self.queue(name))?;
         self.read_current(|shard| self.compare_stream(shard, declaration)).await?;
 
-        let create = ShardOp::CreateTopic {
-            topic: topic.clone(),
-            config: config.clone(),
-            annotations: declaration.annotations(),
-        };
+        let new = self.settings().new_topic(topic, config.clone(), declaration.annotations());
+        let create =
+            ShardOp::CreateTopic { topic: topic.clone(), config: new.config, annotations: new.annotations };
         if let Err(refusal) = self.call(create).await?
             && refusal.reason != Reason::TopicExists
         {
@@ -104,7 +102,7 @@ impl VirtualHost {
         })?;
 
         for binding in view.bindings {
-            if is_stream_reader(&binding.subscription) {
+            if is_stream_reader(binding.subscription.as_str()) {
                 self.delete_reader(binding.subscription).await?;
             }
         }

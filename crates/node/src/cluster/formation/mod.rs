@@ -122,18 +122,40 @@ pub(crate) async fn wait_for_foreign_peer(
 ) -> ForeignPeer {
     loop {
         let reports = identify_all(me, peer_list, pool).await;
-        for (node, state) in &reports {
-            if let PeerState::Formed { cluster, former_ids, .. } = state
-                && *cluster != own_cluster
-                && !own_former_ids.contains(cluster)
-            {
-                let is_recovered = former_ids.contains(&own_cluster);
-                return ForeignPeer { node: *node, cluster: *cluster, is_recovered };
-            }
+        if let Some(peer) = find_foreign_peer(&reports, own_cluster, own_former_ids) {
+            return peer;
         }
+
         let have_all_answered = reports.values().all(|s| *s != PeerState::Unreachable);
         sleep(if have_all_answered { RECOVERY_CHECK_INTERVAL } else { FOREIGN_CHECK_INTERVAL }).await;
     }
+}
+
+/// If a majority of the listed nodes is in this node's cluster, the stranger has the wrong directory, and only it must stop.
+fn find_foreign_peer(
+    reports: &BTreeMap<NodeId, PeerState>,
+    own_cluster: ClusterId,
+    own_former_ids: &[ClusterId],
+) -> Option<ForeignPeer> {
+    let mut members = 1;
+    let mut strangers = Vec::new();
+
+    for (node, state) in reports {
+        let PeerState::Formed { cluster, former_ids, .. } = state else { continue };
+
+        if *cluster == own_cluster {
+            members += 1;
+        } else if !own_former_ids.contains(cluster) {
+            strangers.push(ForeignPeer {
+                node: *node,
+                cluster: *cluster,
+                is_recovered: former_ids.contains(&own_cluster),
+            });
+        }
+    }
+
+    let has_majority = 2 * members > reports.len() + 1;
+    strangers.into_iter().find(|peer| peer.is_recovered || !has_majority)
 }
 
 async fn identify_all(me: &NodeRecord, peer_list: &PeerList, pool: &PeerPool) -> BTreeMap<NodeId, PeerState> {
@@ -180,4 +202,27 @@ pub(crate) fn record_from_proto(peer: &Peer) -> Option<NodeRecord> {
         peer_address: peer.peer_address.clone(),
         client_address: peer.client_address.clone(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stranger_does_not_stop_a_majority_unless_it_was_recovered() {
+        let own = ClusterId::new(1);
+        let formed = |id, former_ids| PeerState::Formed {
+            cluster: ClusterId::new(id),
+            founders: Vec::new(),
+            former_ids,
+        };
+        let must_stop = |second, third| {
+            let reports = BTreeMap::from([(NodeId::new(2), second), (NodeId::new(3), third)]);
+            find_foreign_peer(&reports, own, &[]).is_some()
+        };
+
+        assert!(!must_stop(formed(1, vec![]), formed(2, vec![])));
+        assert!(must_stop(PeerState::Unreachable, formed(2, vec![])));
+        assert!(must_stop(formed(1, vec![]), formed(2, vec![own])));
+    }
 }

@@ -102,14 +102,11 @@ impl EntryBuilder {
         self.queued.iter().map(|queued| &queued.submission.envelope.op).collect()
     }
 
-    /// The publishes of the first `count` operations that contain a mandatory one, each with its messages.
-    pub(super) fn mandatory_publishes(
-        &mut self,
-        count: usize,
-    ) -> impl Iterator<Item = (&mut Publishes, &Rope)> {
+    /// The publishes of the first `count` operations, each with its messages.
+    pub(super) fn publishes(&mut self, count: usize) -> impl Iterator<Item = (&mut Publishes, &Rope)> {
         self.queued.iter_mut().take(count).filter_map(|queued| {
             let Submission { envelope, fragment, .. } = &mut queued.submission;
-            let publishes = envelope.op.publishes_mut().filter(|publishes| publishes.has_mandatory())?;
+            let publishes = envelope.op.publishes_mut()?;
 
             Some((publishes, &*fragment))
         })

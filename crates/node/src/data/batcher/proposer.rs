@@ -30,8 +30,8 @@ pub(crate) trait Proposer: Send + Sync + 'static {
     /// ([`quorate_types::Limits::steps_max`]). May block while an entry is being applied.
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize;
 
-    /// Marks the mandatory publishes with a message whose headers match no binding. `fragments` has their messages.
-    fn check_headers(&self, publishes: &mut Publishes, fragments: &Rope);
+    /// Marks the messages whose headers match no binding. Each item has the publishes of an operation, and their messages.
+    fn check_headers<'a>(&self, operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a Rope)>);
 
     /// Returns the leader's timestamp for the next entry.
     fn timestamp(&self) -> Millis;
@@ -71,10 +71,14 @@ impl Proposer for GroupProposer {
         self.group.read(|machine| machine.operations_within(ops, steps_max))
     }
 
-    fn check_headers(&self, publishes: &mut Publishes, fragments: &Rope) {
+    fn check_headers<'a>(&self, operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a Rope)>) {
         self.group.read(|machine| {
-            if let Some(shard) = machine.shard() {
-                super::header_check::mark_unmatched(shard, publishes, fragments);
+            let Some(shard) = machine.shard() else { return };
+
+            for (publishes, fragments) in operations {
+                if publishes.has_mandatory() || shard.has_alternate_topics() {
+                    super::header_check::mark_unmatched(shard, publishes, fragments);
+                }
             }
         });
     }

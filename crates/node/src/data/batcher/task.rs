@@ -240,9 +240,7 @@ impl Task {
             ops => self.proposer.operations_within(ops, self.options.entry_steps_max).max(1),
         };
 
-        for (publishes, fragments) in self.builder.mandatory_publishes(count) {
-            self.proposer.check_headers(publishes, fragments);
-        }
+        self.proposer.check_headers(&mut self.builder.publishes(count));
 
         let EntryContents { ops, fragments, waiters } = self.builder.take(count, self.options.entry_max());
         let bytes = entry::encode_parts(self.proposer.timestamp(), &ops, &fragments);

@@ -51,7 +51,8 @@ impl Proposer for FakeProposer {
         ops.len().min(usize::try_from(steps_max / self.steps.load(Ordering::Relaxed)).unwrap())
     }
 
-    fn check_headers(&self, _: &mut quorate_machine::Publishes, _: &Rope) {}
+    fn check_headers<'a>(&self, _: &mut dyn Iterator<Item = (&'a mut quorate_machine::Publishes, &'a Rope)>) {
+    }
 
     fn timestamp(&self) -> Millis {
         Millis::new(5)

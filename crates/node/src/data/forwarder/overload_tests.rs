@@ -44,7 +44,11 @@ impl Proposer for SlowLeader {
         self.machine.lock().operations_within(ops, steps_max)
     }
 
-    fn check_headers(&self, _: &mut quorate_machine::Publishes, _: &quorate_types::Rope) {}
+    fn check_headers<'a>(
+        &self,
+        _: &mut dyn Iterator<Item = (&'a mut quorate_machine::Publishes, &'a quorate_types::Rope)>,
+    ) {
+    }
 
     fn timestamp(&self) -> Millis {
         Millis::new(1)

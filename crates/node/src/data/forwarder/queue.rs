@@ -71,6 +71,11 @@ impl Queue {
         self.ops.len()
     }
 
+    /// Returns the size of the oldest operation's payloads.
+    pub(super) fn first_fragment_bytes(&self) -> usize {
+        self.ops.front().map_or(0, |op| op.fragment.len())
+    }
+
     /// Returns the number of operations that were sent on the current link and are still in the queue.
     pub(super) fn in_flight(&self) -> usize {
         self.sent_count

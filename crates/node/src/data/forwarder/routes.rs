@@ -10,7 +10,7 @@ use quorate_consensus::{Group, Leadership};
 use quorate_machine::{Machine, RenderedReply, entry};
 use quorate_types::{BootId, ClusterId, Reason, Refusal, Voter};
 use quorate_wire::peer::{self, ForwardRequest, forward_response};
-use quorate_wire::{PEER_BYTES_MAX, member, refusal_of, refusal_of_forward, vectored_body};
+use quorate_wire::{PEER_BYTES_MAX, Traffic, member, refusal_of, refusal_of_forward, vectored_body};
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -58,7 +58,7 @@ impl Routes for GroupRoutes {
         let Route::Remote { leader, address } = route else {
             return Ok(Link::local(self.batcher.clone(), link, events, self.in_flight_ops_max));
         };
-        let mut channel = self.peers.channel(address)?;
+        let mut channel = self.peers.channel(address, Traffic::Bulk)?;
         let (requests, receiver) = mpsc::channel(self.in_flight_ops_max + 1);
         let (group, source, target) = (self.group.id().get(), Some(member(self.me)), Some(member(*leader)));
         let mut header = Some(peer::Link { cluster_id: self.cluster.to_string(), source, target });

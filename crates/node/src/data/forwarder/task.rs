@@ -9,6 +9,7 @@ use super::queue::{NextStep, Queue};
 use crate::data::batcher::{LinkResponse, Outcome};
 use quorate_machine::{Answer, Envelope, Op, Origin, SessionOp};
 use quorate_types::{Reason, Refusal, Rope, SessionId};
+use quorate_wire::slow_transfer_time;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -84,7 +85,7 @@ impl Task {
         let mut leadership = self.parts.routes.changed();
         loop {
             self.send_pending();
-            let answer_deadline = self.last_progress + self.parts.options.answer_timeout;
+            let answer_deadline = self.answer_deadline();
             let discard_at = self.quiet_since + DISCARD_INTERVAL;
             tokio::select! {
                 biased;
@@ -113,6 +114,12 @@ impl Task {
             }
         }
         self.finish();
+    }
+
+    /// The payloads cross the network twice before they are answered: to the leader, and on to a follower.
+    fn answer_deadline(&self) -> Instant {
+        let transfer_time = 2 * slow_transfer_time(self.queue.first_fragment_bytes());
+        self.last_progress + self.parts.options.answer_timeout + transfer_time
     }
 
     /// Fails all accepted operations. Those already sent may still be applied, but this node will not learn the result.

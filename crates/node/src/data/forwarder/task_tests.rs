@@ -167,6 +167,21 @@ async fn silent_link_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn link_gets_more_time_for_a_large_message() {
+    let mut fixture = Fixture::new(Some(remote(2)));
+    let mut link = fixture.link().await;
+    link.open(7).await;
+    let fragment = Bytes::from(vec![0; 500_000]).into();
+    let sent_at = Instant::now();
+
+    let _answer =
+        fixture.forwarder.submit(Operation { fragment, ..Operation::of_gateway(Op::Tick) }).unwrap();
+    fixture.link().await;
+
+    assert_eq!(sent_at.elapsed().as_secs(), 11);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_queue_refuses_as_overloaded() {
     let fixture = Fixture::new(None);
     let operation = || Operation { numbering: Numbering::Gateway, op: Op::Tick, fragment: Rope::new() };

@@ -16,6 +16,7 @@ use crate::observe::traces::Traces;
 use parking_lot::Mutex;
 use quorate_consensus::Group;
 use quorate_types::{ClusterId, GroupId, Reason, Refusal, Voter};
+use quorate_wire::Traffic;
 use quorate_wire::peer::peers_client::PeersClient;
 use quorate_wire::{peer, status_of};
 use std::collections::BTreeMap;
@@ -165,7 +166,7 @@ impl Gateway {
     /// # Errors
     /// `INVALID_ARGUMENT` if the address is malformed.
     pub(crate) fn channel(&self, address: &str) -> Result<Channel, Refusal> {
-        self.inner.parts.peers.channel(address)
+        self.inner.parts.peers.channel(address, Traffic::Control)
     }
 
     /// Builds the header of a peer request, which identifies the cluster, this node and the target.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const PATH_PREFIX: &str = "annotations.";
 
 /// Keys with this prefix hold the declarations of AMQP clients. They decide how exchanges and queues behave.
-const RESERVED_PREFIX: &str = "amqp.";
+pub(crate) const RESERVED_PREFIX: &str = "amqp.";
 
 /// Annotations as a request or response holds them.
 pub(crate) type AnnotationMap = BTreeMap<String, String>;

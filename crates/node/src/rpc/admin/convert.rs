@@ -54,7 +54,7 @@ pub(crate) fn topic_config_to_proto(config: &TopicConfig) -> v1::TopicConfig {
     }
 }
 
-fn filter_kind_to_proto(filter: &Filter) -> v1::FilterKind {
+pub(crate) fn filter_kind_to_proto(filter: &Filter) -> v1::FilterKind {
     match filter.kind() {
         FilterKind::Pattern => v1::FilterKind::Pattern,
         FilterKind::Exact => v1::FilterKind::Exact,
@@ -155,7 +155,7 @@ pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView) -> v1::Topic {
     }
 }
 
-pub(super) fn binding_to_proto(binding: &BindingView) -> v1::Binding {
+pub(crate) fn binding_to_proto(binding: &BindingView) -> v1::Binding {
     v1::Binding {
         topic: binding.topic.to_string(),
         subscription: binding.subscription.to_string(),

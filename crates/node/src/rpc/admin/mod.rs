@@ -4,7 +4,7 @@
 pub(super) mod annotations;
 pub(super) mod changes;
 pub(super) mod convert;
-pub(super) mod listing;
+pub(crate) mod listing;
 mod merge;
 pub(crate) mod namespaces;
 mod operations;

@@ -2,9 +2,9 @@
 //! The `guarded!` macro in `mod.rs` explains how to read the entries.
 
 use super::guarded;
-use crate::auth::Requirement::{self, EitherOnName, Global};
+use crate::auth::Requirement::{self, Global, OneOfOnName};
 use crate::rpc::cluster::ClusterService;
-use quorate_types::Permission::{Administer, Configure, Consume};
+use quorate_types::Permission::{Administer, Configure, Consume, Observe};
 use quorate_wire::v1::{self, cluster_server::Cluster};
 
 guarded! {
@@ -12,7 +12,7 @@ guarded! {
     // Clients call this to learn the layout of the cluster.
     status(StatusRequest) -> StatusResponse: |_m| [], None => ClusterService::status;
     // The statistics name the topics and subscriptions of all namespaces.
-    stats(StatsRequest) -> StatsResponse: |_m| [Global(Administer)], None => ClusterService::stats;
+    stats(StatsRequest) -> StatsResponse: |_m| [Global(Observe)], None => ClusterService::stats;
     transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse: |m| [Global(Administer)], Some(format!("group {}", m.group)) => ClusterService::transfer_leader;
     rebalance(RebalanceRequest) -> RebalanceResponse: |_m| [Global(Administer)], Some(String::new()) => ClusterService::rebalance;
     drain(DrainRequest) -> DrainResponse: |m| [Global(Administer)], Some(format!("node {}", m.node)) => ClusterService::drain;
@@ -27,7 +27,7 @@ guarded! {
 /// list names the subscriptions of all namespaces.
 fn to_list_connections(request: &v1::ListConnectionsRequest) -> Requirement<'_> {
     match request.subscription.as_str() {
-        "" => Global(Administer),
-        subscription => EitherOnName([Consume, Configure], &request.namespace, subscription),
+        "" => Global(Observe),
+        subscription => OneOfOnName(&[Consume, Configure, Observe], &request.namespace, subscription),
     }
 }

@@ -4,7 +4,7 @@
 use super::stream::while_permitted;
 use super::{caller, guarded};
 use crate::auth::Caller;
-use crate::auth::Requirement::{AnyInNamespace, OnName, OnSomeName};
+use crate::auth::Requirement::{MessagingIn, OnName, OnSomeName};
 use crate::rpc::publisher::sessions::{self, owner};
 use crate::rpc::reader::{self, inspect};
 use crate::rpc::{Responses, RpcResult, admission, consumer, publisher, requests};
@@ -31,10 +31,10 @@ guarded! {
             publisher::publish_stream(&self.gateway, request)
         }
     }
-    // Any permission is enough, because admin changes use sessions too.
-    open_session(OpenSessionRequest) -> OpenSessionResponse: |m| [AnyInNamespace(&m.namespace)], None => sessions::open_session with owner;
+    // Publishing need not be permitted, because admin changes use sessions too.
+    open_session(OpenSessionRequest) -> OpenSessionResponse: |m| [MessagingIn(&m.namespace)], None => sessions::open_session with owner;
     open_producer(OpenProducerRequest) -> OpenProducerResponse: |m| [OnSomeName(Publish, &m.namespace)], None => sessions::open_producer with owner;
-    close_session(CloseSessionRequest) -> CloseSessionResponse: |m| [AnyInNamespace(&m.namespace)], None => sessions::close_session;
+    close_session(CloseSessionRequest) -> CloseSessionResponse: |m| [MessagingIn(&m.namespace)], None => sessions::close_session;
 }
 
 #[tonic::async_trait]

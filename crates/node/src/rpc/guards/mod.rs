@@ -7,6 +7,7 @@ mod access;
 mod admin;
 mod backup;
 mod cluster;
+mod definitions;
 mod messaging;
 mod quotas;
 mod stream;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use h2::{FlowControl, RecvStream};
 use http_body::Frame;
 use quorate_types::{Reason, Refusal};
-use quorate_wire::status_of;
+use quorate_wire::{CLIENT_BYTES_MAX, status_of};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -35,6 +35,11 @@ const STREAMING_METHODS: [&str; 3] = [
 const SHARED_CHUNK_BYTES_MIN: usize = 256 << 10;
 /// The memory that a chunk takes in the queue, apart from its data.
 const QUEUED_CHUNK_BYTES: usize = 96;
+
+/// tonic reserves the announced size as soon as it sees the prefix of a message. It gets the prefix only when that is at
+/// most this many bytes, or this multiple of the bytes that have arrived.
+const RESERVED_BYTES_FREE: usize = 64 << 10;
+const RESERVED_BYTES_PER_RECEIVED_BYTE: usize = 16;
 
 enum Event {
     Data(Bytes, Charge),
@@ -145,7 +150,10 @@ impl http_body::Body for RequestBody {
             Poll::Ready(Some(Event::Data(bytes, charge))) => {
                 drop(charge);
                 self.account_for_chunk(&bytes);
-                return Poll::Ready(Some(Ok(Frame::data(bytes))));
+                return Poll::Ready(Some(Ok(Frame::data(self.message.withhold_start(bytes)))));
+            }
+            Poll::Ready(Some(Event::End)) if !self.message.withheld.is_empty() => {
+                Some(status_of(&Refusal::invalid("the request ends in the middle of a message")))
             }
             Poll::Ready(Some(Event::End)) => None,
             Poll::Ready(Some(Event::Failed(status))) => Some(*status),
@@ -166,9 +174,30 @@ struct MessageProgress {
     prefix: [u8; PREFIX_BYTES],
     /// Bytes of the current message so far, including its prefix. 0 between messages.
     received_bytes: usize,
+    /// The start of the current message, while too little of it has arrived.
+    withheld: Vec<u8>,
 }
 
 impl MessageProgress {
+    /// Returns the bytes that tonic may see, after [`Self::advance`] has read `chunk`.
+    fn withhold_start(&mut self, mut chunk: Bytes) -> Bytes {
+        let reservable = RESERVED_BYTES_FREE.max(self.received_bytes * RESERVED_BYTES_PER_RECEIVED_BYTE);
+        // tonic refuses a message above the limit without reserving anything.
+        let too_large_yet = reservable + 1..=PREFIX_BYTES + CLIENT_BYTES_MAX;
+        let must_wait = self.received_bytes >= PREFIX_BYTES && too_large_yet.contains(&self.total_bytes());
+
+        let kept_bytes = if must_wait { self.received_bytes.min(chunk.len()) } else { 0 };
+        let kept = chunk.split_off(chunk.len() - kept_bytes);
+
+        if !chunk.is_empty() && !self.withheld.is_empty() {
+            self.withheld.extend_from_slice(&chunk);
+            chunk = std::mem::take(&mut self.withheld).into();
+        }
+        self.withheld.extend_from_slice(&kept);
+
+        chunk
+    }
+
     fn advance(&mut self, mut chunk: &[u8]) {
         while let Some(first) = chunk.first() {
             let count = match self.prefix.get_mut(self.received_bytes) {
@@ -196,6 +225,21 @@ impl MessageProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn start_of_a_large_message_is_withheld_until_a_sixteenth_has_arrived() {
+        let mut progress = MessageProgress::default();
+        let mut pass = |chunk: &[u8]| {
+            progress.advance(chunk);
+            progress.withhold_start(Bytes::copy_from_slice(chunk))
+        };
+        let small_message = [0, 0, 0, 0, 1, 7];
+        let prefix_of_one_mib = [0, 0, 0x10, 0, 0];
+
+        assert_eq!(pass(&[&small_message[..], &prefix_of_one_mib].concat()), small_message[..]);
+        assert!(pass(&vec![1; 60_000]).is_empty());
+        assert_eq!(pass(&[1; 10_000]), [&prefix_of_one_mib[..], &vec![1; 70_000]].concat());
+    }
 
     #[test]
     fn message_boundaries_are_found_for_any_chunk_size() {

@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use quorate_machine::{NodeRecord, System};
 use quorate_types::simulation;
 use quorate_types::{Reason, Refusal};
-use quorate_wire::{ChannelOptions, Connect, status_of};
+use quorate_wire::{ChannelOptions, Connect, Traffic, status_of};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -63,7 +63,7 @@ impl Proxy {
             pools.clear();
         }
         let new_pool = || PeerPool::with_options(Arc::clone(&self.connect), ChannelOptions::proxy());
-        pools.entry(user.to_owned()).or_insert_with(new_pool).channel(address)
+        pools.entry(user.to_owned()).or_insert_with(new_pool).channel(address, Traffic::Bulk)
     }
 
     /// Keeps `has_all_groups` up to date with the placement of groups, until the node stops.

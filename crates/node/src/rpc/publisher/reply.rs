@@ -27,8 +27,8 @@ impl Pending {
     /// Waits for the answer until the deadline, and records it in metrics and traces.
     pub(super) async fn outcomes(self, metrics: &DataMetrics) -> Outcomes {
         let outcomes = match self.submitted {
-            Ok(Submitted { group, answer, contents }) => {
-                let reply = wait_for_answer(answer, self.deadline, group).await.reply;
+            Ok(Submitted { group, answer, transfer_time, contents }) => {
+                let reply = wait_for_answer(answer, self.deadline + transfer_time, group).await.reply;
                 match contents {
                     Ok(contents) => Outcomes::from_reply(group, reply, contents),
                     Err(refusal) => Outcomes::from_refused_request(group, reply, refusal),

@@ -8,12 +8,16 @@ use crate::data::forwarder::{Answer, Numbering, Operation};
 use crate::data::gateway::Gateway;
 use crate::rpc::session;
 use quorate_types::{GroupId, Refusal, Rope, SessionId};
+use quorate_wire::slow_transfer_time;
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// An operation whose answer is awaited.
 pub(super) struct Submitted {
     pub(super) group: GroupId,
     pub(super) answer: oneshot::Receiver<Answer>,
+    /// The time by which the deadline is extended for the size of the messages.
+    pub(super) transfer_time: Duration,
     /// The submitted messages; or the refusal of the request, if the operation only uses up its sequence number.
     pub(super) contents: Result<Contents, Refusal>,
 }
@@ -58,10 +62,12 @@ pub(super) async fn submit(
         Err(refusal) if numbering == Numbering::Gateway => return Err(refusal),
         Err(refusal) => (empty_publish(), Rope::new(), Err(refusal)),
     };
+
+    let transfer_time = slow_transfer_time(fragment.len());
     let operation = Operation { numbering, op, fragment };
     let answer = match call {
         Call::Unary => replica.forwarder.submit_while_awaited(operation)?,
         Call::Stream => replica.forwarder.submit(operation)?,
     };
-    Ok(Submitted { group, answer, contents })
+    Ok(Submitted { group, answer, transfer_time, contents })
 }

@@ -1,9 +1,10 @@
 //! The handle through which a request handler logs a user in and calls the node's services.
 
 use super::server::WebServer;
-use crate::auth::{Login, WebCredentials};
+use crate::auth::{Caller, Login, WebCredentials};
 use crate::net::{Admission, Charge};
 use crate::rpc::in_process::InProcessCaller;
+use axum::http::{Extensions, HeaderMap};
 use parking_lot::Mutex;
 use quorate_types::Refusal;
 use quorate_wire::{ConnectionInfo, InProcess};
@@ -75,6 +76,27 @@ impl WebConnection {
         let (connection, admission) = (info.clone(), Arc::clone(admission));
         Ok(InProcessCaller { caller, proxy_header: None, connection, admission }
             .services(server.routes.clone()))
+    }
+
+    /// Identifies the sender of a request by its header `Authorization` or by its certificate, as the client port does.
+    ///
+    /// # Errors
+    /// As [`Self::log_in`] and [`Self::services`].
+    pub(crate) async fn authenticate(&self, headers: &HeaderMap) -> Result<Caller, Refusal> {
+        let mut extensions = Extensions::new();
+        extensions.insert(self.0.info.clone());
+
+        let caller = match &self.0.server.access {
+            Some(access) => access.authenticate(headers, &extensions).await?,
+            None => Caller::Unrestricted,
+        };
+        self.establish(caller.user())?;
+
+        Ok(caller)
+    }
+
+    pub(crate) fn admission(&self) -> Arc<Admission> {
+        Arc::clone(&self.0.admission)
     }
 
     fn establish(&self, user: Option<&str>) -> Result<(), Refusal> {

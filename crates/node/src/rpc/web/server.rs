@@ -124,13 +124,16 @@ impl Client {
     async fn respond(self, mut request: Request<Incoming>) -> Result<Response<ChargedBody>, Infallible> {
         let Self { server, router, web, admission } = self;
         admission.note_request();
-        // Over TLS, the browser has already checked the host against the node's certificate.
-        let mut response = if server.is_tls || is_known_host(request.headers(), &server.advertised_hosts) {
-            request.extensions_mut().insert(web.clone());
-            router.oneshot(request).await?
-        } else {
-            (StatusCode::MISDIRECTED_REQUEST, UNKNOWN_HOST).into_response()
-        };
+        // Over TLS, the browser has already checked the host against the node's certificate. The management API needs credentials
+        // with each request, which a browser does not send to another host name.
+        let has_own_login = server.access.is_some() && request.uri().path().starts_with("/api/");
+        let mut response =
+            if server.is_tls || has_own_login || is_known_host(request.headers(), &server.advertised_hosts) {
+                request.extensions_mut().insert(web.clone());
+                router.oneshot(request).await?
+            } else {
+                (StatusCode::MISDIRECTED_REQUEST, UNKNOWN_HOST).into_response()
+            };
         if web.must_reconnect() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }

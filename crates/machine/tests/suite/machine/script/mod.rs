@@ -287,6 +287,7 @@ fn parse_run(word: &str) -> (&str, u32, MessageOptions) {
             Some(("at", ms)) => options.deliver_at = Millis::new(number(ms)),
             Some(("delay", ms)) => options.delay_ms = number(ms),
             None if part == "empty" => options.tombstone = true,
+            None if part == "unmatched" => options.is_unmatched = true,
             Some(("id", id)) => options.message_id = KeyHash::of(id.as_bytes()),
             _ => panic!("not an option: {part:?}"),
         }

@@ -3,6 +3,7 @@
 //! A listing takes two steps. It first fetches names or small summaries from every shard, and selects the page from the
 //! merged values. It then fetches full descriptions for that page only.
 
+pub(crate) mod catalog;
 mod selection;
 pub(crate) mod shard;
 

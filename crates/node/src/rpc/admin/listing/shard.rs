@@ -1,5 +1,6 @@
 //! Answers the queries of a listing from one replica, for this node or for another.
 
+use super::catalog::Catalog;
 use crate::rpc::admin::convert::{subscription_to_proto, topic_to_proto};
 use quorate_consensus::Group;
 use quorate_machine::{Shard, SubscriptionSummary};
@@ -48,6 +49,16 @@ pub(crate) fn answer(replica: &Group, query: &ListQuery) -> Result<ListResponse,
         Kind::Topics => {
             let views = read(replica, |shard| shard.topics_named(names()));
             response.topics = views.iter().map(|view| topic_to_proto(replica.id(), view)).collect();
+        }
+        Kind::TopicCatalog | Kind::SubscriptionCatalog => {
+            let copy = if query.kind() == Kind::TopicCatalog {
+                Catalog::of_topics
+            } else {
+                Catalog::of_subscriptions
+            };
+            let catalog = replica.read(|machine| machine.shard().map(|shard| copy(shard, &query.names)));
+            response.catalog =
+                serde_json::to_vec(&catalog.unwrap_or_default()).map_err(Refusal::invalid)?.into();
         }
         Kind::Unspecified => {
             return Err(Refusal::new(Reason::Upgrading, "this node does not support the query"));

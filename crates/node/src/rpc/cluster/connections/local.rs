@@ -21,6 +21,7 @@ pub(super) struct Query {
     pub(super) id: Option<ConnectionId>,
     after: Option<ConnectionId>,
     limit: u32,
+    with_channels: bool,
 }
 
 impl Query {
@@ -32,7 +33,17 @@ impl Query {
             name => Some((wire::namespace(&request.namespace)?, wire::subscription(name)?)),
         };
         let id = |text: &str| (!text.is_empty()).then(|| text.parse::<ConnectionId>()).transpose();
-        Ok(Self { subscription, id: id(&request.id)?, after: id(&request.after)?, limit: request.limit })
+
+        // Channels name other subscriptions, which the caller may not be allowed to see.
+        let with_channels = request.with_channels && subscription.is_none();
+
+        Ok(Self {
+            subscription,
+            with_channels,
+            id: id(&request.id)?,
+            after: id(&request.after)?,
+            limit: request.limit,
+        })
     }
 
     /// The consumers of a connection that match the query. `None` if the connection itself does not match.
@@ -82,7 +93,7 @@ impl LocalConnections {
                 page.response.total += 1;
                 page.response.unsettled += held.iter().map(|(_, count)| count).sum::<u64>();
                 if query.after.is_none_or(|after| id > after) {
-                    page.push(|| connection_to_proto(id, connection, &held, clock));
+                    page.push(|| connection_to_proto(id, connection, &held, clock, query));
                 }
             }
             if connections.len() < CONNECTIONS_PER_STEP {
@@ -138,6 +149,7 @@ fn connection_to_proto(
     connection: &ConnectionDetails,
     held: &[(&ConsumerDetails, u64)],
     clock: WallClock,
+    query: &Query,
 ) -> v1::ClientConnection {
     let consumers =
         held.iter().take(CONSUMERS_SHOWN_MAX).map(|&(consumer, outstanding)| v1::ConnectedConsumer {
@@ -161,6 +173,11 @@ fn connection_to_proto(
         tls: connection.origin.tls,
         virtual_host: amqp.map(|amqp| amqp.virtual_host.clone()).unwrap_or_default(),
         name: amqp.map(|amqp| amqp.connection_name.clone()).unwrap_or_default(),
+        relayed_for: amqp
+            .and_then(|amqp| amqp.relayed_for)
+            .map(|client| client.to_string())
+            .unwrap_or_default(),
+        channels: amqp.filter(|_| query.with_channels).map(|amqp| amqp.channels()).unwrap_or_default(),
         connected_at_ms: clock.ms_at(connection.opened_at),
         consumers: consumers.collect(),
         consumers_total: held.len() as u64,

@@ -5,7 +5,7 @@ use quorate_wire::v1;
 
 /// Maximum number of connections on a page. The lists of topics and subscriptions have the same limit.
 const CONNECTIONS_MAX: usize = 1_000;
-/// A page ends when it lists this many consumers. Each takes up to 800 bytes, so the page fits into one response.
+/// A page ends when it lists this many consumers and channels. Each takes up to 800 bytes, so the page fits into one response.
 const CONSUMERS_MAX: usize = 5_000;
 
 /// A page that is being filled.
@@ -31,6 +31,8 @@ impl Page {
         if !self.response.has_more {
             let connection = connection();
             self.consumers += connection.consumers.len();
+            self.consumers +=
+                connection.channels.iter().map(|channel| 1 + channel.consumers.len()).sum::<usize>();
             self.response.connections.push(connection);
         }
     }

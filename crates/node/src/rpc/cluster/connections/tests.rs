@@ -151,7 +151,7 @@ async fn id_of_another_node_or_an_earlier_start_closes_nothing() {
 async fn name_of_an_amqp_connection_is_short_and_has_no_control_characters() {
     let nodes = [node(1)];
     let connection = connect(&nodes[0]);
-    connection.details().set_amqp("/", Some(&format!("mail\n{}", "é".repeat(1_000))));
+    connection.details().set_amqp("/", Some(&format!("mail\n{}", "é".repeat(1_000))), None);
 
     let page = list(&nodes, &v1::ListConnectionsRequest::default()).await;
 

@@ -1,0 +1,130 @@
+//! `quorate definitions`: exports and imports everything except messages.
+
+use super::configure::suggest_yes;
+use crate::connect::clients::ClientArgs;
+use crate::output::failure::Failure;
+use crate::output::{Column, Output, counted, table_of};
+use crate::process::input;
+use crate::process::partial_file::{create_partial, sync_and_rename};
+use clap::Subcommand;
+use quorate_client::v1;
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
+
+const EXAMPLES: &str = "\
+Definitions are namespaces, topics, subscriptions, bindings, policies, users, roles and quotas. The import reads
+RabbitMQ's exports and Quorate's own. It deletes nothing, and lists what it skips.
+
+Examples:
+  quorate definitions import rabbitmq.json --dry-run
+  quorate definitions import rabbitmq.json
+  quorate definitions import shop.json --vhost shop       the export of one virtual host
+  quorate definitions export --file definitions.json";
+
+#[derive(Debug, Subcommand)]
+#[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
+pub(crate) enum DefinitionsCommand {
+    /// Write the definitions as JSON, including password hashes.
+    Export {
+        /// Output file, or `-` for standard output.
+        #[arg(long, short, value_name = "PATH", default_value = "-")]
+        file: PathBuf,
+        /// Export only this virtual host, without users.
+        #[arg(long, value_name = "NAME")]
+        vhost: Option<String>,
+    },
+    /// Create and change objects until they match a file.
+    Import {
+        /// Definitions file, or `-` for standard input.
+        #[arg(value_name = "PATH")]
+        file: PathBuf,
+        /// Import into this virtual host, without users.
+        #[arg(long, value_name = "NAME")]
+        vhost: Option<String>,
+        /// Only show what would change.
+        #[arg(long)]
+        dry_run: bool,
+        /// Import even if a policy or setting removes waiting messages.
+        #[arg(long, conflicts_with = "dry_run")]
+        yes: bool,
+    },
+}
+
+pub(crate) async fn run(
+    command: DefinitionsCommand,
+    args: ClientArgs,
+    output: Output,
+) -> Result<(), Failure> {
+    match command {
+        DefinitionsCommand::Export { file, vhost } => {
+            let request = v1::ExportDefinitionsRequest { virtual_host: vhost, ..Default::default() };
+
+            write_export(&args.connect().await?.export_definitions(request).await?, &file, output).await
+        }
+        DefinitionsCommand::Import { file, vhost, dry_run, yes } => {
+            let mut text = Vec::new();
+            input::open(&file).await?.read_to_end(&mut text).await.map_err(Failure::cannot_read(&file))?;
+
+            // The file can contain passwords.
+            args.lazy_client()?.check_can_send_password()?;
+
+            let request = v1::ImportDefinitionsRequest {
+                file: text.into(),
+                virtual_host: vhost,
+                dry_run,
+                allow_deletion: yes,
+                is_restore: false,
+            };
+            let report = args.connect().await?.import_definitions(request).await.map_err(suggest_yes)?;
+
+            let document = json!({ "dry_run": dry_run, "removed_messages": report.removed_messages, "objects": report.objects });
+            output.result(format_report(&report, dry_run), &document)
+        }
+    }
+}
+
+async fn write_export(definitions: &[u8], path: &Path, output: Output) -> Result<(), Failure> {
+    let json: Value = serde_json::from_slice(definitions).map_err(|error| Failure::Output(error.into()))?;
+    let text = format!("{json:#}\n");
+    if path == Path::new("-") {
+        return output.bytes(text.as_bytes());
+    }
+
+    let mut file = BufWriter::new(create_partial(path).await.map_err(Failure::cannot_use(path))?);
+    file.write_all(text.as_bytes()).await.map_err(Failure::Output)?;
+    sync_and_rename(file, path).await.map_err(Failure::Output)?;
+
+    output.result(
+        format!("exported the definitions to {}", path.display()),
+        &json!({ "file": path.display().to_string() }),
+    )
+}
+
+const COLUMNS: &[Column<v1::ImportedObject>] = &[
+    ("ACTION", |object| object.action.clone()),
+    ("KIND", |object| object.kind.clone()),
+    ("VHOST", |object| object.virtual_host.clone()),
+    ("NAME", |object| object.name.clone()),
+    ("DETAIL", |object| object.detail.clone()),
+];
+
+pub(super) fn format_report(report: &v1::ImportDefinitionsResponse, is_dry_run: bool) -> String {
+    let count = |action: &str| report.objects.iter().filter(|object| object.action == action).count();
+    let [created, changed, skipped] = ["create", "change", "skip"].map(count);
+    let removed = counted(report.removed_messages, "waiting message");
+
+    let mut text =
+        if report.objects.is_empty() { String::new() } else { table_of(COLUMNS, &report.objects) + "\n\n" };
+    if is_dry_run {
+        text += &format!("dry run: would create {created}, change {changed} and skip {skipped}");
+        text.extend(
+            (report.removed_messages > 0).then(|| format!("; would remove {removed}, which needs --yes")),
+        );
+    } else {
+        text += &format!("created {created}, changed {changed} and skipped {skipped}");
+        text.extend((report.removed_messages > 0).then(|| format!("; removed {removed}")));
+    }
+
+    text
+}

@@ -1,0 +1,28 @@
+//! An AMQP channel within the node, through which a request acts as its user.
+
+use super::error::ApiError;
+use super::request::{ApiRequest, Host};
+use quorate_amqp::client::{Client, ConnectOptions};
+use quorate_amqp::codec::Method;
+use std::sync::Arc;
+use tokio::io::DuplexStream;
+
+pub(super) const CHANNEL: u16 = 1;
+
+/// Opens [`CHANNEL`] on a new connection. Dropping the client ends the connection, and requeues its unacked messages.
+pub(super) async fn open(request: &ApiRequest<'_>, host: &Host) -> Result<Client<DuplexStream>, ApiError> {
+    let socket =
+        Arc::clone(&request.api.amqp).connect_as(request.caller.clone(), Arc::clone(&request.admission));
+
+    let mut client =
+        Client::connect(socket, ConnectOptions { virtual_host: &host.name, ..ConnectOptions::default() })
+            .await?;
+    client.open_channel(CHANNEL).await?;
+
+    Ok(client)
+}
+
+/// Performs one synchronous method.
+pub(super) async fn call(request: &ApiRequest<'_>, host: &Host, method: Method<'_>) -> Result<(), ApiError> {
+    Ok(Box::pin(open(request, host)).await?.call(CHANNEL, method).await?)
+}

@@ -1,0 +1,162 @@
+//! Reads the *catalog* of a shard, on this node or on another: its topics and subscriptions with their settings, annotations,
+//! bindings and counters. The management API and the definitions need all of these for many objects at once.
+
+use super::{Source, list_shards, query, sources};
+use crate::data::gateway::{Gateway, ShardLocation};
+use crate::data::host_settings::HostSettings;
+use quorate_amqp::topology::{DEFAULT_EXCHANGE, Route};
+use quorate_machine::{Annotations, MessageCounters, Shard, SubscriptionConfig, TopicConfig};
+use quorate_types::{Reason, Refusal, SubscriptionName, TopicName};
+use quorate_wire::peer::{ListResponse, list_query::Kind};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most objects of one query. The state machine is locked while they are copied, and with the largest annotations they still
+/// fit into one response.
+const QUERY_NAMES_MAX: usize = 250;
+
+/// Topics and subscriptions of one shard.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Catalog {
+    pub(crate) topics: BTreeMap<TopicName, TopicEntry>,
+    pub(crate) subscriptions: BTreeMap<SubscriptionName, SubscriptionEntry>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct TopicEntry {
+    pub(crate) config: TopicConfig,
+    pub(crate) annotations: Annotations,
+    pub(crate) routes: BTreeSet<Route>,
+    /// Number of messages that the topic has ever received. `unrouted` of them matched no binding.
+    pub(crate) received: u64,
+    pub(crate) unrouted: u64,
+    /// Number of retained messages.
+    pub(crate) messages: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SubscriptionEntry {
+    pub(crate) config: SubscriptionConfig,
+    pub(crate) annotations: Annotations,
+    pub(crate) counters: MessageCounters,
+    pub(crate) consumers: u32,
+}
+
+/// The topics, or the subscriptions, to read. Names that do not exist are left out.
+pub(crate) enum Names {
+    All,
+    Only(Vec<String>),
+}
+
+impl Names {
+    pub(crate) const NONE: Self = Self::Only(Vec::new());
+
+    pub(crate) fn of<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
+        Self::Only(names.into_iter().map(str::to_owned).collect())
+    }
+}
+
+impl Catalog {
+    /// Reads objects of a shard. The result reflects every change that was confirmed before the call. The caller must check
+    /// permissions.
+    ///
+    /// # Errors
+    /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_RESTORING`, or a retryable refusal.
+    pub(crate) async fn fetch(
+        gateway: &Gateway,
+        namespace: &str,
+        shard: u32,
+        topics: Names,
+        subscriptions: Names,
+    ) -> Result<Self, Refusal> {
+        let source = Box::pin(sources(gateway, namespace, Some(shard))).await?;
+
+        let topics = match topics {
+            Names::Only(names) => names,
+            Names::All => ask(gateway, &source, Kind::TopicNames, &[]).await?.topic_names,
+        };
+        let subscriptions = match subscriptions {
+            Names::Only(names) => names,
+            Names::All => {
+                let summaries = ask(gateway, &source, Kind::Summaries, &[]).await?.summaries;
+                summaries.into_iter().map(|summary| summary.name).collect()
+            }
+        };
+
+        let mut catalog = Self::default();
+        for (kind, names) in [(Kind::TopicCatalog, topics), (Kind::SubscriptionCatalog, subscriptions)] {
+            for names in names.chunks(QUERY_NAMES_MAX) {
+                let part = Self::decode(&ask(gateway, &source, kind, names).await?.catalog)?;
+                catalog.topics.extend(part.topics);
+                catalog.subscriptions.extend(part.subscriptions);
+
+                tokio::task::yield_now().await;
+            }
+        }
+
+        Ok(catalog)
+    }
+
+    /// The settings of the virtual host. The catalog must include the default exchange, if that exists.
+    pub(crate) fn host_settings(&self) -> HostSettings {
+        HostSettings::new(
+            self.topics.get(DEFAULT_EXCHANGE).map(|topic| topic.annotations.clone()).unwrap_or_default(),
+        )
+    }
+
+    pub(crate) fn decode(json: &[u8]) -> Result<Self, Refusal> {
+        serde_json::from_slice(json).map_err(|error| {
+            Refusal::new(Reason::Upgrading, format!("cannot read the catalog of another node: {error}"))
+        })
+    }
+
+    pub(super) fn of_topics(shard: &Shard, names: &[String]) -> Self {
+        let mut catalog = Self::default();
+
+        for view in shard.topics_named(names.iter().map(String::as_str)) {
+            let to_subscriptions =
+                view.bindings.into_iter().map(|to| Route::ToSubscription(to.subscription, to.selector));
+            let to_topics =
+                view.topic_bindings.into_iter().map(|binding| Route::ToTopic(binding.to, binding.filter));
+
+            let entry = TopicEntry {
+                config: view.config,
+                annotations: shard.topic_annotations(view.name.as_str()).cloned().unwrap_or_default(),
+                routes: to_subscriptions.chain(to_topics).collect(),
+                received: view.next_offset,
+                unrouted: view.unrouted,
+                messages: view.messages,
+            };
+            catalog.topics.insert(view.name, entry);
+        }
+
+        catalog
+    }
+
+    pub(super) fn of_subscriptions(shard: &Shard, names: &[String]) -> Self {
+        let mut catalog = Self::default();
+
+        for view in names.iter().filter_map(|name| shard.subscription(&SubscriptionName::parse(name).ok()?)) {
+            let entry = SubscriptionEntry {
+                config: view.config,
+                annotations: shard.subscription_annotations(view.name.as_str()).cloned().unwrap_or_default(),
+                counters: view.counters,
+                consumers: view.consumers,
+            };
+            catalog.subscriptions.insert(view.name, entry);
+        }
+
+        catalog
+    }
+}
+
+async fn ask(
+    gateway: &Gateway,
+    source: &[(ShardLocation, Source)],
+    kind: Kind,
+    names: &[String],
+) -> Result<ListResponse, Refusal> {
+    let mut responses = list_shards(gateway, source, query(kind, "", names.to_vec())).await?;
+
+    Ok(responses.pop().map(|(_, response)| response).unwrap_or_default())
+}

@@ -1,0 +1,115 @@
+//! Reads the fields of JSON objects as tolerantly as RabbitMQ does. An error names a field but never its value, which could be a
+//! password.
+
+use quorate_types::Refusal;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value as Json};
+
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// Parses a JSON object.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` with the line and column of the first mistake.
+pub(crate) fn decode_json(text: &[u8]) -> Result<Json, Refusal> {
+    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
+    let json: Json =
+        serde_json::from_slice(text).map_err(|error| Refusal::invalid(format!("invalid JSON: {error}")))?;
+
+    if json.is_object() { Ok(json) } else { Err(Refusal::invalid("the JSON text must be an object")) }
+}
+
+/// The fields of an object. A field that is `null` counts as missing, and any value other than an object has no fields.
+#[derive(Clone, Copy)]
+pub(crate) struct Fields<'a>(pub(crate) &'a Json);
+
+impl<'a> Fields<'a> {
+    pub(crate) fn get(self, name: &str) -> Option<&'a Json> {
+        self.0.get(name).filter(|value| !value.is_null())
+    }
+
+    pub(crate) fn nested(self, name: &str) -> Self {
+        Self(&self.0[name])
+    }
+
+    /// A text for a report. Empty if the field is missing or has another type.
+    pub(crate) fn label(self, name: &str) -> &'a str {
+        self.0[name].as_str().unwrap_or_default()
+    }
+
+    pub(crate) fn text(self, name: &str) -> Result<&'a str, Refusal> {
+        self.optional_text(name)?.ok_or_else(|| Refusal::invalid(format!("the field {name} is missing")))
+    }
+
+    pub(crate) fn optional_text(self, name: &str) -> Result<Option<&'a str>, Refusal> {
+        self.convert(name, "a string", Json::as_str)
+    }
+
+    pub(crate) fn flag(self, name: &str) -> Result<Option<bool>, Refusal> {
+        self.convert(name, "true or false", |value| value.as_bool().or_else(|| value.as_str()?.parse().ok()))
+    }
+
+    pub(crate) fn integer<T: TryFrom<i128>>(self, name: &str) -> Result<Option<T>, Refusal> {
+        self.convert(name, "an integer within its range", |value| {
+            let number = match value {
+                Json::Number(number) => number.as_i128()?,
+                other => other.as_str()?.parse().ok()?,
+            };
+            number.try_into().ok()
+        })
+    }
+
+    /// An object. Erlang writes an empty one as `[]`.
+    pub(crate) fn map(self, name: &str) -> Result<Map<String, Json>, Refusal> {
+        let map = self.convert(name, "an object", |value| {
+            value.as_object().cloned().or_else(|| value.as_array()?.is_empty().then(Map::new))
+        })?;
+
+        Ok(map.unwrap_or_default())
+    }
+
+    /// A list of objects. Empty if the field is missing.
+    pub(crate) fn list(self, name: &str) -> Result<Vec<Self>, Refusal> {
+        let list = self.convert(name, "a list", |value| match value {
+            Json::Array(items) => Some(items.iter().map(Self).collect()),
+            other => other.as_object()?.is_empty().then(Vec::new),
+        })?;
+
+        Ok(list.unwrap_or_default())
+    }
+
+    /// A list of strings, or one string with commas.
+    pub(crate) fn words(self, name: &str) -> Result<Option<Vec<String>>, Refusal> {
+        let words: Option<Vec<&str>> = self.convert(name, "a list of strings", |value| match value {
+            Json::String(text) => Some(text.split(',').collect()),
+            other => other.as_array()?.iter().map(Json::as_str).collect(),
+        })?;
+
+        Ok(words.map(|words| {
+            words.into_iter().map(str::trim).filter(|word| !word.is_empty()).map(str::to_owned).collect()
+        }))
+    }
+
+    /// Converts an object of Quorate's own format, without its field `namespace`. Its errors can quote values.
+    pub(crate) fn deserialize<T: DeserializeOwned>(self) -> Result<T, Refusal> {
+        let mut json = if self.0.is_null() { Map::new().into() } else { self.0.clone() };
+        if let Some(object) = json.as_object_mut() {
+            object.remove("namespace");
+        }
+
+        serde_json::from_value(json).map_err(Refusal::invalid)
+    }
+
+    fn convert<T>(
+        self,
+        name: &str,
+        expected: &str,
+        convert: impl FnOnce(&'a Json) -> Option<T>,
+    ) -> Result<Option<T>, Refusal> {
+        let Some(value) = self.get(name) else { return Ok(None) };
+
+        convert(value)
+            .map(Some)
+            .ok_or_else(|| Refusal::invalid(format!("the field {name} must be {expected}")))
+    }
+}

@@ -1,0 +1,115 @@
+//! Plans the import of a virtual host's policies, limits and metadata.
+
+use super::fields::Fields;
+use super::file::Part;
+use super::objects::{limit_change, metadata_changes};
+use super::policies::parse_policy;
+use super::steps::{Line, Object, Report};
+use quorate_amqp::topology::PolicyKind;
+use quorate_machine::{AnnotationChange, Annotations};
+use quorate_types::Refusal;
+use std::collections::BTreeMap;
+
+/// The components of the parameters that hold operator policies and limits.
+pub(super) const OPERATOR_POLICY: &str = "operator_policy";
+pub(super) const HOST_LIMITS: &str = "vhost-limits";
+
+/// The changes of a virtual host's settings, and the lines that report them.
+#[derive(Default)]
+pub(super) struct HostChanges {
+    pub(super) annotations: Vec<AnnotationChange>,
+    pub(super) lines: Vec<Line>,
+}
+
+/// Compares the file with the annotations of the default exchange.
+pub(super) fn plan(
+    virtual_host: &str,
+    part: &Part<'_>,
+    current: &Annotations,
+    report: &mut Report,
+) -> HostChanges {
+    let mut planner = Planner { virtual_host, report, wanted: BTreeMap::new() };
+
+    for host in part.list("vhosts") {
+        planner.add("metadata", "of the virtual host", metadata_changes(host));
+        planner.add_limits(host.nested("limits"));
+    }
+    for policy in part.list("policies") {
+        planner.add_policy(PolicyKind::User, policy, policy);
+    }
+    for parameter in part.list("parameters") {
+        planner.add_parameter(parameter);
+    }
+
+    let mut changes = HostChanges::default();
+    for (object, change) in planner.wanted.into_values() {
+        let old = current.get(&change.key);
+        if old != change.value.as_deref() {
+            changes.lines.push(if old.is_some() { object.changed("") } else { object.created() });
+            changes.annotations.push(change);
+        }
+    }
+
+    changes
+}
+
+struct Planner<'a> {
+    virtual_host: &'a str,
+    report: &'a mut Report,
+    /// By the key of the annotation, so that the last of two entries with one name applies.
+    wanted: BTreeMap<String, (Object, AnnotationChange)>,
+}
+
+impl Planner<'_> {
+    fn add(&mut self, kind: &'static str, name: &str, changes: Result<Vec<AnnotationChange>, Refusal>) {
+        let object = Object::new(kind, self.virtual_host, name);
+
+        for change in self.report.unless_skipped(&object, changes).unwrap_or_default() {
+            self.wanted.insert(change.key.clone(), (object.clone(), change));
+        }
+    }
+
+    /// The value of a skipped parameter is never reported, because its URIs contain passwords.
+    fn add_parameter(&mut self, parameter: Fields<'_>) {
+        let component = parameter.label("component");
+        let reason = match component {
+            OPERATOR_POLICY => {
+                return self.add_policy(PolicyKind::Operator, parameter, parameter.nested("value"));
+            }
+            HOST_LIMITS => return self.add_limits(parameter.nested("value")),
+            "shovel" => "Quorate has no shovels",
+            _ if component.starts_with("federation") => "Quorate has no federation",
+            _ => "Quorate does not know this component",
+        };
+
+        self.report.skip(
+            Object::new("parameter", self.virtual_host, format!("{component} {}", parameter.label("name"))),
+            reason,
+        );
+    }
+
+    fn add_limits(&mut self, limits: Fields<'_>) {
+        for name in limits.0.as_object().into_iter().flat_map(|limits| limits.keys()) {
+            let change = limits.integer(name).and_then(|value| limit_change(name, value));
+            self.add("limit", name, change.map(|change| vec![change]));
+        }
+    }
+
+    /// A policy is kept even if all of its keys are skipped, because it still hides the policies with a lower priority.
+    fn add_policy(&mut self, kind: PolicyKind, entry: Fields<'_>, value: Fields<'_>) {
+        let name = entry.label("name");
+        let mut policy = entry.text("name").and_then(|name| parse_policy(self.virtual_host, name, value));
+
+        if let Ok(policy) = &mut policy {
+            policy.definition.retain(|key, _| {
+                let Some(problem) = kind.problem_with_key(key) else { return true };
+                self.report
+                    .skip(Object::new("policy key", self.virtual_host, format!("{key} of {name}")), problem);
+                false
+            });
+        }
+
+        let label = if kind == PolicyKind::User { "policy" } else { "operator policy" };
+        self.add(label, name, policy.map(|policy| vec![kind.store(name, Some(&policy))]));
+    }
+}

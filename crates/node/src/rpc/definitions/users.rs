@@ -1,0 +1,96 @@
+//! Users and their permissions in RabbitMQ's JSON form. The three patterns of a permission are three grants of the user's own.
+
+use super::fields::Fields;
+use crate::auth::{Digest, NameMatcher, Passwords, RabbitMqHash};
+use quorate_amqp::topology::virtual_host_of;
+use quorate_machine::{Grant, PasswordHash, UserChange, UserRecord};
+use quorate_types::{NamePattern, NamespaceName, Permission, Refusal};
+use serde_json::{Value as Json, json};
+
+/// RabbitMQ's name for each permission.
+pub(super) const PATTERN_FIELDS: [(&str, Permission); 3] =
+    [("configure", Permission::Configure), ("write", Permission::Publish), ("read", Permission::Consume)];
+
+/// Describes a user with its password hash, which only an administrator may see.
+pub(crate) fn user_json(user: &UserRecord) -> Json {
+    let hash = RabbitMqHash::from_stored(user.password.as_ref());
+    let mut json = json!({
+        "name": user.name,
+        "password_hash": hash.base64,
+        "hashing_algorithm": hash.algorithm,
+        "tags": user.tags,
+        "limits": {},
+    });
+
+    if !user.roles.is_empty() {
+        json["roles"] = json!(user.roles);
+    }
+    json
+}
+
+/// Describes the permissions of a user in each virtual host.
+pub(crate) fn permissions_json(user: &UserRecord) -> Vec<Json> {
+    let mut permissions = Vec::new();
+
+    for grants in user.grants.chunk_by(|a, b| a.namespace == b.namespace) {
+        let Some(namespace) = &grants[0].namespace else { continue };
+        let mut json = json!({ "user": user.name, "vhost": virtual_host_of(namespace.as_str()) });
+
+        for (field, permission) in PATTERN_FIELDS {
+            json[field] = match grants.iter().find(|grant| grant.permissions.contains(&permission)) {
+                Some(Grant { names: NamePattern::Regex(regex), .. }) => regex.as_str().into(),
+                _ => "".into(),
+            };
+        }
+        permissions.push(json);
+    }
+
+    permissions
+}
+
+/// Adds the permissions for one virtual host to a change, in place of the previous ones.
+pub(crate) fn add_permissions(
+    change: &mut UserChange,
+    namespace: &NamespaceName,
+    fields: Fields<'_>,
+) -> Result<(), Refusal> {
+    let mut grants = Vec::new();
+    for (field, permission) in PATTERN_FIELDS {
+        let names = NameMatcher::of_regex(fields.text(field)?)?.pattern().clone();
+        grants.push(Grant { permissions: vec![permission], namespace: Some(namespace.clone()), names });
+    }
+
+    change.revoked.insert(namespace.clone());
+    change.granted.retain(|grant| grant.namespace.as_ref() != Some(namespace));
+    change.granted.extend(grants);
+
+    Ok(())
+}
+
+/// Parses the password and the tags of a user. A missing field changes nothing.
+pub(crate) async fn parse_user(
+    fields: Fields<'_>,
+    current: Option<&PasswordHash>,
+    default_digest: Digest,
+    passwords: &Passwords,
+) -> Result<UserChange, Refusal> {
+    let password = match (fields.optional_text("password")?, fields.optional_text("password_hash")?) {
+        (None, None) => None,
+        (Some(""), None) => Some(None),
+        (None | Some(""), Some(hash)) => {
+            let algorithm =
+                fields.optional_text("hashing_algorithm")?.filter(|name| !matches!(*name, "" | "undefined"));
+            let hash = RabbitMqHash {
+                algorithm: algorithm.unwrap_or(default_digest.algorithm()),
+                base64: hash.to_owned(),
+            };
+            Some(hash.to_stored()?)
+        }
+        (Some(password), None | Some("")) => {
+            Some(Some(passwords.hash_imported_password(password, current).await?))
+        }
+        (Some(_), Some(_)) => return Err(Refusal::invalid("give only one of password and password_hash")),
+    };
+
+    Ok(UserChange { password, tags: fields.words("tags")?, ..UserChange::default() })
+}

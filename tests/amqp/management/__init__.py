@@ -1,0 +1,1 @@
+"""Tests of the management API, definitions and policies. `tests/amqp/run management` runs them."""
