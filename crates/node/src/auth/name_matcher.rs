@@ -1,6 +1,6 @@
 //! Matches the names of topics and subscriptions against the pattern of a grant.
 
-use fancy_regex::{Regex, RegexBuilder};
+use fancy_regex::{Expr, Regex, RegexBuilder};
 use quorate_types::{Filter, NamePattern, Refusal};
 use quorate_wire::v1;
 use std::sync::OnceLock;
@@ -11,6 +11,8 @@ const REGEX_BYTES_MAX: usize = 4 << 10;
 const COMPILED_BYTES_MAX: usize = 4 << 20;
 /// Limits the time of one match to about a millisecond. Only expressions with look-around or backreferences backtrack.
 const BACKTRACKS_MAX: usize = 20_000;
+/// Limits the steps between two backtracks. Nested repetitions of an empty match could run for hours without one.
+const UNROLLED_SIZE_MAX: usize = 8 << 10;
 
 /// A [`NamePattern`] that can be matched.
 #[derive(Clone, Debug)]
@@ -77,11 +79,38 @@ fn compile(text: &str) -> Result<Regex, Refusal> {
         return Err(Refusal::invalid(text));
     }
 
+    let invalid = |error| Refusal::invalid(format!("{text:?} is not a valid regular expression: {error}"));
+    let expression = Expr::parse_tree(text).map_err(invalid)?.expr;
+    if unrolled_size(&expression) > UNROLLED_SIZE_MAX {
+        return Err(Refusal::invalid(format!(
+            "the regular expression {text:?} repeats too often, or calls a subroutine"
+        )));
+    }
+
     RegexBuilder::new(text)
         .backtrack_limit(BACKTRACKS_MAX)
-        .delegate_size_limit(COMPILED_BYTES_MAX)
+        .delegate_size_limit(COMPILED_BYTES_MAX / count_splits(&expression).max(1))
         .build()
-        .map_err(|error| Refusal::invalid(format!("{text:?} is not a valid regular expression: {error}")))
+        .map_err(invalid)
+}
+
+/// The number of elements that split an expression into parts. Each part is compiled on its own, with its own memory limit.
+fn count_splits(expression: &Expr) -> usize {
+    let is_split = matches!(expression, Expr::LookAround(..) | Expr::Backref { .. } | Expr::AtomicGroup(_));
+
+    usize::from(is_split) + expression.children_iter().map(count_splits).sum::<usize>()
+}
+
+/// The number of elements that an expression has when its counted repetitions are written out.
+fn unrolled_size(expression: &Expr) -> usize {
+    let copies = match *expression {
+        Expr::SubroutineCall(_) => return usize::MAX,
+        Expr::Repeat { lo, hi: usize::MAX, .. } => lo.max(1),
+        Expr::Repeat { lo, hi, .. } => hi.max(lo).max(1),
+        _ => 1,
+    };
+
+    expression.children_iter().map(unrolled_size).fold(0, usize::saturating_add).max(1).saturating_mul(copies)
 }
 
 #[cfg(test)]
@@ -106,6 +135,14 @@ mod tests {
         assert!(!matches(r"^(?!amq\.).*", "amq.topic"));
         assert!(!matches("", "orders"));
         assert!(!matches("^$", "orders"));
+    }
+
+    #[test]
+    fn expression_that_could_run_for_long_without_backtracking_is_refused() {
+        for regex in [r"()(?:(?:\1){99999}){99999}", r"()(?>\1{0,999}){0,999}", r"()(\g<1>\g<1>)"] {
+            assert!(NameMatcher::of_regex(regex).is_err(), "{regex}");
+        }
+        assert!(matches(r"^([a-z]{1,64}\.){1,8}$", "orders.paid."));
     }
 
     #[test]

@@ -31,6 +31,10 @@ pub(super) async fn get(request: &ApiRequest<'_>, name: &str) -> Reply {
 }
 
 pub(super) async fn close(request: &ApiRequest<'_>, selection: Selection<'_>) -> Reply {
+    if matches!(selection, Selection::User(user) if request.caller.user() != Some(user)) {
+        request.require(Administer)?;
+    }
+
     for connection in select(request, selection).await? {
         if request.caller.user() != Some(&connection.user) {
             request.require(Administer)?;

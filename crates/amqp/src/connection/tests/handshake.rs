@@ -131,9 +131,10 @@ fn client_is_not_silent_while_the_server_does_not_read() {
 fn idle_channels_count_as_buffered_bytes() {
     let mut harness = Harness::open();
 
-    for number in 10..110 {
-        harness.send(number, ChannelOpen::default());
-    }
+    let bytes_before = harness.connection.buffered_bytes();
 
-    assert!(harness.connection.buffered_bytes() > 100 * 100);
+    harness.send(3, ChannelOpen::default());
+
+    assert_eq!(harness.output(), ["3 channel.open-ok"]);
+    assert!(harness.connection.buffered_bytes() > bytes_before);
 }

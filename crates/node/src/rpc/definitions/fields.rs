@@ -7,16 +7,34 @@ use serde_json::{Map, Value as Json};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
+/// Limits the memory of a parsed text. It is enough for about 120,000 queues and bindings.
+const PARSED_BYTES_MAX: usize = 256 << 20;
+
 /// Parses a JSON object.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` with the line and column of the first mistake.
+/// `INVALID_ARGUMENT` with the line and column of the first mistake, or if the text has too many objects.
 pub(crate) fn decode_json(text: &[u8]) -> Result<Json, Refusal> {
+    if estimate_parsed_bytes(text) > PARSED_BYTES_MAX {
+        return Err(Refusal::invalid("the JSON text has too many objects: split it into several files"));
+    }
+
     let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
     let json: Json =
         serde_json::from_slice(text).map_err(|error| Refusal::invalid(format!("invalid JSON: {error}")))?;
 
     if json.is_object() { Ok(json) } else { Err(Refusal::invalid("the JSON text must be an object")) }
+}
+
+/// The smallest object takes one node of a `BTreeMap`, which is ninety times the size of its text.
+fn estimate_parsed_bytes(text: &[u8]) -> usize {
+    let cost = |byte: &u8| match byte {
+        b'{' => 700,
+        b'[' | b',' => 128,
+        _ => 0,
+    };
+
+    text.iter().map(cost).sum()
 }
 
 /// The fields of an object. A field that is `null` counts as missing, and any value other than an object has no fields.
@@ -111,5 +129,18 @@ impl<'a> Fields<'a> {
         convert(value)
             .map(Some)
             .ok_or_else(|| Refusal::invalid(format!("the field {name} must be {expected}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_with_too_many_small_objects_is_refused() {
+        let text = |objects| format!(r#"{{"list":[{}0]}}"#, r#"{"a":0},"#.repeat(objects));
+
+        assert!(decode_json(text(30_000).as_bytes()).is_ok());
+        assert!(decode_json(text(500_000).as_bytes()).is_err());
     }
 }

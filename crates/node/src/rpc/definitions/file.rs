@@ -56,6 +56,9 @@ impl<'a> File<'a> {
     pub(super) fn new(json: &'a Json, target: Option<&'a str>, report: &mut Report) -> Result<Self, Refusal> {
         let root = Fields(json);
         let native = root.nested(NATIVE);
+        if root.get(NATIVE).is_some_and(|section| !section.is_object()) {
+            return Err(Refusal::invalid(format!("{NATIVE} must be an object")));
+        }
         if native.integer("format")?.is_some_and(|format: u32| format > NATIVE_FORMAT) {
             return Err(Refusal::invalid("a newer version of Quorate wrote this file: upgrade the nodes"));
         }
