@@ -142,7 +142,7 @@ impl ChannelOptions {
     }
 }
 
-/// What a connection between nodes carries. Each kind has its own connections, so that a heartbeat never waits behind a
+/// The kind of traffic between two nodes. Each kind has its own connections, so that a heartbeat never waits behind a
 /// large message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Traffic {

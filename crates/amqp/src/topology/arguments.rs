@@ -23,7 +23,7 @@ impl Arguments {
         }
     }
 
-    /// The arguments of the declaration, combined with those that policies add.
+    /// The arguments of the declaration, combined with the arguments from policies.
     pub fn in_effect(annotations: &Annotations) -> Self {
         EffectivePolicy::stored(annotations)
             .map_or_else(|| Self::from_annotations(annotations), |policy| policy.arguments)

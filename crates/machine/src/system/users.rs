@@ -25,9 +25,9 @@ pub struct UserRecord {
     pub password: Option<PasswordHash>,
     /// The user has the permissions of all of these roles.
     pub roles: Vec<RoleName>,
-    /// The user's own grants, in addition to those of the roles. Each names a namespace.
+    /// The user's own grants, without the grants of the roles. Each names a namespace.
     pub grants: Vec<Grant>,
-    /// Labels that the state machine does not interpret. Nodes derive permissions from those that RabbitMQ defines.
+    /// Labels that the state machine does not interpret. Nodes derive permissions from the tags of RabbitMQ.
     pub tags: Vec<String>,
 }
 

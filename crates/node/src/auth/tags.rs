@@ -15,7 +15,7 @@ pub(crate) const POLICYMAKER: &str = "policymaker";
 /// May publish messages with the `user_id` of another user.
 pub(crate) const IMPERSONATOR: &str = "impersonator";
 
-/// The grants that a user has without its roles: its own, and those of its tags.
+/// A user's own grants, and the grants of the user's tags.
 pub(crate) fn personal_grants(user: &UserRecord) -> Vec<Grant> {
     let has_tag = |wanted| user.tags.iter().any(|tag| tag == wanted);
     let grant =

@@ -214,7 +214,7 @@ async fn between(request: &ApiRequest<'_>, host: &Host, ends: Ends<'_>) -> Resul
     Ok(visible_bindings(host, &catalog).filter(connects).collect())
 }
 
-/// The bindings of which the user sees both ends. Those of the default exchange come first.
+/// The bindings of which the user sees both ends. The default exchange comes first.
 fn visible_bindings<'a>(host: &'a Host, catalog: &'a Catalog) -> Box<dyn Iterator<Item = Json> + Send + 'a> {
     let implicit = visible_queues(host, catalog).into_iter().filter_map(|queue| {
         let route = Route::ToSubscription(

@@ -18,7 +18,7 @@ pub(super) struct List<'a, 'api> {
     request: &'a ApiRequest<'api>,
     names: Option<NameMatcher>,
     items: Vec<Item>,
-    /// Number of items, including those that the filter has removed.
+    /// Number of items before filtering.
     total: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Computes rates from the counters that consecutive requests have seen. So a node that nobody asks does no work for them.
+//! Computes rates from the counters that consecutive requests have seen. Without requests, they cost no work.
 
 use parking_lot::Mutex;
 use quorate_types::GroupId;

@@ -1,4 +1,4 @@
-//! One request of a user who has logged in, and the virtual hosts as this user sees them.
+//! One request of an authenticated user, and the virtual hosts as this user sees them.
 
 use super::error::ApiError;
 use super::{ManagementApi, Services};
@@ -149,7 +149,7 @@ impl<'a> ApiRequest<'a> {
         Ok(hosts)
     }
 
-    /// Reads objects of a virtual host as they are stored. The result includes those that the user may not see.
+    /// Reads objects of a virtual host as they are stored. The result is not filtered by permissions.
     pub(super) async fn stored_catalog(
         &self,
         host: &Host,

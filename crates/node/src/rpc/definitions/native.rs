@@ -1,4 +1,4 @@
-//! The objects of the section `quorate`. Their fields are those of the gRPC API.
+//! The objects of the section `quorate`. They have the fields of the gRPC API.
 
 use super::fields::Fields;
 use crate::data::host_settings::NewObject;
