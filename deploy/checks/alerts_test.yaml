@@ -106,3 +106,32 @@ tests:
           - { labels: '{alertname="QuorateDiskFilling"}', value: 1 }
           - { labels: '{alertname="QuorateSubscriptionBehind"}', value: 1 }
           - { labels: '{alertname="QuorateVersionsMixed"}', value: 1 }
+
+  # The subscriptions that a node reports without their names trigger the same alerts, next to those that have a name.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_subscription_messages{job="q", group="1", state="dead"}', values: 0+4x70 }
+      - { series: 'quorate_subscription_dead_letters_full{job="q", group="1"}', values: 1x70 }
+      - { series: 'quorate_subscription_dead_letters_full{job="q", group="1", subscription="s"}', values: 1x70 }
+      - { series: 'quorate_subscription_dead_letters_expiry_timestamp_seconds{job="q", group="1"}', values: 80000x70 }
+      - { series: 'quorate_subscription_oldest_due_timestamp_seconds{job="q", group="1"}', values: 0x70 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", subscription=""})
+        eval_time: 70m
+        exp_samples:
+          - { labels: '{alertname="QuorateDeadLettersGrow"}', value: 1 }
+          - { labels: '{alertname="QuorateDeadLettersExpiring"}', value: 1 }
+          - { labels: '{alertname="QuorateDeadLettersFull"}', value: 1 }
+          - { labels: '{alertname="QuorateSubscriptionBehind"}', value: 1 }
+    alert_rule_test:
+      - alertname: QuorateDeadLettersFull
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: q, group: "1" }
+            exp_annotations:
+              summary: Subscription (name omitted) of q has reached its dead-letter limit
+              description: Publishes that reach the subscription are refused.
+          - exp_labels: { severity: warning, job: q, group: "1", subscription: s }
+            exp_annotations:
+              summary: Subscription s of q has reached its dead-letter limit
+              description: Publishes that reach the subscription are refused.

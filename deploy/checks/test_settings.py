@@ -97,10 +97,10 @@ class Machines(unittest.TestCase):
         status, errors, printed = effective_config({}, text)
         self.assertEqual((status, errors), (0, []), printed)
 
-    def test_security_guide_installs_every_file_of_the_example_config(self):
+    def test_script_installs_every_file_of_the_example_config(self):
         named = re.findall(r'"(/etc/quorate/[^"]+)"', (render.DEPLOY / "quorate.toml").read_text())
-        steps = (ROOT / "docs" / "operations" / "security.md").read_text()
-        installed = re.findall(r"^install -m 640 -g quorate (.+) (\S+)$", steps, re.MULTILINE)
+        steps = (render.DEPLOY / "systemd" / "install").read_text()
+        installed = re.findall(r"^ *install -m 640 -g quorate (.+) (\S+)$", steps, re.MULTILINE)
         self.assertEqual(set(named), {f"{directory}/{file}" for files, directory in installed for file in files.split()})
 
     def test_systemd_unit_is_valid(self):
@@ -180,6 +180,14 @@ class Containers(unittest.TestCase):
 
 
 class Documents(unittest.TestCase):
+    def test_three_machines_need_at_most_ten_commands(self):
+        page = (ROOT / "docs" / "operations" / "install.md").read_text()
+        steps = page[page.index("## Build the binary") : page.index("## With Docker")]
+        commands = "".join(re.findall(r"```sh\n(.*?)```", steps, re.DOTALL)).replace("\\\n", "")
+        self.assertNotRegex(commands, r"[;&|]", "each line must be one command")
+        self.assertIn("quorate cluster init", commands)
+        self.assertLessEqual(len(commands.splitlines()), 10)
+
     def test_documented_commands_exist(self):
         chart = [render.CHART / "README.md", render.CHART / "templates" / "NOTES.txt"]
         guide = [ROOT / "docs" / "operations" / name for name in ["alerts.md", "install.md", "monitoring.md"]]

@@ -15,7 +15,6 @@ RUN target="$(rustc -vV | sed -n 's/^host: //p')" \
 FROM scratch
 LABEL org.opencontainers.image.title="Quorate" \
       org.opencontainers.image.description="A clustered, durable publish/subscribe broker" \
-      org.opencontainers.image.source="https://github.com/quorate/quorate" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /image/quorate /quorate
 COPY --from=build --chown=10001:10001 /image/data /var/lib/quorate

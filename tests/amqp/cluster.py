@@ -5,6 +5,7 @@ import json
 import os
 import random
 import secrets
+import signal
 import socket
 import subprocess
 import time
@@ -77,13 +78,14 @@ class Cluster:
         if self._default_group()["leader"] != node.number:
             raise Failure(f"node {node.number} did not become the leader")
 
-    def run(self, words, via=None):
+    def run(self, words, via=None, stdin=None):
         """Runs a `quorate` command as the administrator, and returns its output."""
         addresses = ",".join(node.addresses["client"] for node in via or self.nodes)
         options = [f"--nodes={addresses}", "--user=admin", f"--password-file={self.password_file}", "--output=json"]
         if self.has_tls:
             options.append(f"--ca={self.directory}/ca.crt")
-        result = subprocess.run([self.binary, *words.split(), *options], env=ENVIRONMENT, capture_output=True, text=True)
+        command = [self.binary, *words.split(), *options]
+        result = subprocess.run(command, input=stdin, env=ENVIRONMENT, capture_output=True, text=True)
 
         if result.returncode != 0:
             raise Failure(f"`quorate {words}` failed: {result.stderr}{result.stdout}")
@@ -168,6 +170,15 @@ class Node:
             self._process.wait(DEADLINE_S)
         except subprocess.TimeoutExpired:
             raise Failure(f"node {self.number} did not exit after SIGTERM") from None
+
+    @contextlib.contextmanager
+    def frozen(self):
+        """Pauses the node inside a `with` block. Its connections stay open."""
+        self._process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._process.send_signal(signal.SIGCONT)
 
     def kill(self):
         """Does `kill -9`."""

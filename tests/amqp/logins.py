@@ -24,9 +24,9 @@ def check_logins(cluster):
 
 
 def check_tokens(cluster, node):
-    def token(user, valid):
+    def token(user, valid, more_options=""):
         options = f"--key-file issuer.pem --issuer ops --audience quorate --subject {user} --role admin --valid {valid}"
-        return cluster.run_offline(f"token create {options}").strip()
+        return cluster.run_offline(f"token create {options}{more_options}").strip()
 
     short = token("ann", "5s")
     renewed = connect(node, PlainCredentials("ignored", short))
@@ -38,6 +38,11 @@ def check_tokens(cluster, node):
 
     publish_as("ann", renewed)
     expect_error("the token of another user", lambda: renewed.update_secret(token("bob", "1h"), "takeover"))
+
+    large = token("system:serviceaccount:shop:ann", "1h", f" --role {'r' * 235}" * 50)
+    revoked = connect(node, PlainCredentials("ignored", large))
+    (cluster.directory / "jwks.json").write_text("")
+    expect_error("a token whose key was removed", lambda: idle(revoked))
 
 
 def check_audit_log(cluster, node):

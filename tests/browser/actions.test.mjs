@@ -14,11 +14,12 @@ test("selected messages of a dead-letter topic are discarded, and the others ret
   await createTopic(shop, "payments", "receipts --dead-letter-topic failed", "ledger");
   await shop.publish("payments", ...numbered("payment", 4));
   await shop.consume("ledger", 4);
-  await shop.consume("receipts --reject --credit 1", 4);
+  await shop.consume("receipts --reject --failure <b>declined --credit 1", 4);
 
   const tab = await newTab(t, shop);
   await tab.open("/dead-letters?name=failures", { heading: /^4 messages failed/ });
   assert.match(await tab.text("main h2"), /receipts rejected 4 messages/);
+  assert.match(await tab.text("main tbody"), /<b>declined/);
   await tab.audit();
   for (const offset of [0, 2]) await tab.page.getByLabel(`Select failed@${offset}`).check();
   await tab.press("Discard");
@@ -206,4 +207,53 @@ test("closed connection gives its message back, and the audit log names the user
 
   await eventually(async () => assert.deepEqual(await shop.peek("billing --state ready"), ["held"]));
   await eventually(() => assert.deepEqual(tab.node.audited("close_connection"), [{ user: "ann", on: connection }]));
+});
+
+test("chosen binding is removed, and the topic is deleted", async (t) => {
+  await createTopic(shop, "tickets", "support");
+  await createTopic(shop, "archive");
+  await shop.run("subscription bind support tickets # --header tier=gold");
+  await shop.run("topic bind tickets archive");
+  const tab = await newTab(t, shop);
+  const choose = async (binding) => {
+    await tab.open("/topic?name=tickets");
+    await tab.press("Remove a binding");
+    await tab.fill({ Binding: binding });
+    await tab.press("Continue");
+  };
+
+  for (const binding of ["subscription support: #", "topic archive: #"]) {
+    await choose(binding);
+    await tab.confirm("tickets", "Remove the binding");
+  }
+  await shop.publish("tickets", "plain");
+  await shop.publish("tickets --header tier=gold", "gold");
+  await eventually(async () => assert.deepEqual(await shop.peek("support"), ["gold"]));
+  assert.deepEqual(await shop.run("read archive --linearizable"), []);
+
+  await tab.open("/subscription?name=support");
+  await tab.press("Remove");
+  await shop.paste(await tab.text(".cmd"));
+  await tab.confirm("tickets", "Remove the binding", { status: 404 });
+
+  await tab.open("/topic?name=tickets");
+  await tab.press("Delete");
+  await tab.confirm("tickets", "Delete the topic");
+  await assert.rejects(shop.topic("tickets"), /TOPIC_NOT_FOUND/);
+  assert.deepEqual(await shop.peek("support"), ["gold"]);
+});
+
+test("discard counts only the dead letters that still exist, and the history shows a retry", async (t) => {
+  await createTopic(shop, "scans", "ocr");
+  await shop.publish("scans", ...numbered("scan", 6));
+  await shop.consume("ocr --reject", 6);
+  await shop.run("redrive ocr --number 1");
+  const tab = await newTab(t, shop);
+
+  await tab.open("/actions/discard?name=ocr&range=0:0-2");
+  assert.equal(await tab.text("h1"), "Delete 2 dead letters from ocr?");
+
+  await shop.consume("ocr", 1);
+  await tab.open("/message?name=scans&offset=1");
+  assert.match(await tab.text("#history"), /ocr rejected it.*An operator retried it.*ocr acknowledged it/s);
 });

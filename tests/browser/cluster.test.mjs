@@ -71,6 +71,15 @@ test("node is drained and undrained", async (t) => {
   await tab.waitFor("h1", /^No\. Node 3 is drained/);
   await tab.audit();
   assert.deepEqual(await draining(), [3]);
+  assert.doesNotMatch(await tab.text("#nodes table"), /Drain node/);
+
+  const drained = await newTab(t, traffic, { node: cluster.nodes[2] });
+  await drained.open("/nodes", { heading: /^No\. Node 3 is drained/ });
+  await drained.notice(/This node is drained/);
+  for (const page of ["/subscription?name=counter", "/topic?name=clicks", "/topics"]) {
+    assert.doesNotMatch(await (await drained.page.request.get(drained.url(page))).text(), /"\/actions\//, page);
+  }
+
   await tab.press("Undrain node 3");
   await tab.waitFor("h1", /^Yes/);
   assert.deepEqual(await draining(), []);
@@ -103,7 +112,7 @@ async function measureVerdict(t, variant) {
   tab.expectOutage();
   const killedAt = performance.now();
   await leader.kill();
-  await tab.waitFor("h1", new RegExp(`^Node ${leader.id} is down\\. Confirmed messages are safe\\.`));
+  await tab.waitFor("h1", new RegExp(`^Node ${leader.id} does not answer\\.`));
   const elapsedMs = Math.round(performance.now() - killedAt);
   leader.start();
   await tab.waitFor("h1", /^Everything is safe/);
@@ -135,12 +144,24 @@ test("pages report that their own node is gone, and that the majority is lost", 
   assert.deepEqual(links, [second.url, third.url]);
   await orphan.audit();
 
+  await survivor.open("/topics");
+  await survivor.waitFor("#outage.warn", /Node 1 does not answer.*Confirmed messages are safe/s);
+  await survivor.audit();
+  await survivor.open("/");
+
   // A leader that survives alone still has figures, but they are out of date.
   await eventually(() => traffic.run(`cluster transfer-leader ${group.id} --to 3`));
   await second.kill();
-  await survivor.waitFor("h1", /^Publishing has stopped: 2 of 3 nodes are down\. Confirmed messages are safe on disk\./);
-  assert.equal(await survivor.text("#figures"), "");
+  await survivor.waitFor("h1", /^Outage: nodes 1 and 2 do not answer\./);
+  assert.equal(await survivor.text("#figures, #problems"), "");
   await survivor.audit();
+
+  for (const [page, status] of Object.entries({ "/subscriptions": 503, "/dead-letters": 503, "/topics": 503, "/nodes": 200, "/connections": 200, "/": 200 })) {
+    await survivor.open(page, { status });
+    assert.match(await survivor.text("#outage.bad"), /Outage: nodes 1 and 2 do not answer/, page);
+    assert.doesNotMatch(await survivor.text("main"), /elect|safe|down|Drain|Rebalance/, page);
+  }
+
   [first, second].forEach((node) => node.start());
   await survivor.waitFor("h1", /^Everything is safe/);
   // Sessions end with their node.

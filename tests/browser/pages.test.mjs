@@ -52,6 +52,8 @@ const ACTIONS = {
   "create-topic": ["", "name=added"],
   "configure-topic": ["name=orders", "ttl=1d"],
   bind: ["name=orders", "target=billing&filter=added"],
+  unbind: ["name=orders&target=billing", "confirm=orders"],
+  "delete-topic": ["name=orders", "confirm=orders"],
   publish: ["name=orders", "payload=added"],
   cancel: ["name=orders&offset=2", "confirm=orders"],
   drain: ["name=3", "confirm=3"],

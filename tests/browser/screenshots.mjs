@@ -1,4 +1,5 @@
 // Builds a small shop with a stuck consumer and 14 dead letters, and saves a screenshot of every page.
+// With --healthy, the shop has neither. With --outage, the pages are saved again with one and with two nodes down.
 
 import fs from "node:fs";
 import path from "node:path";
@@ -7,7 +8,10 @@ import { parseArgs } from "node:util";
 import { Tab, VARIANTS, launchBrowser } from "./support/browser.mjs";
 import { Cluster } from "./support/cluster.mjs";
 
-const USAGE = "Usage: node screenshots.mjs DIRECTORY [--wait SECONDS] [--keep]";
+const USAGE = "Usage: node screenshots.mjs DIRECTORY [--wait SECONDS] [--healthy] [--outage] [--keep]";
+
+/** Long enough for the remaining nodes to notice a failure and to elect new leaders. */
+const ELECTION_MS = 5_000;
 
 const order = (n) => JSON.stringify({ order: 48_200 + n, customer: 1_000 + ((n * 37) % 900), items: 1 + (n % 4), total: price(n) });
 const payment = (n) => JSON.stringify({ payment: `pay_${91_400 + n}`, order: 48_200 + n, amount: price(n), currency: "EUR" });
@@ -49,13 +53,14 @@ async function createDeadLetters(shop) {
   await shop.consume("receipts --reject", 3);
 }
 
-function startTraffic(shop) {
+function startTraffic(shop, { healthy }) {
   const [checkout, json] = [shop.as("checkout"), "--header content-type=application/json"];
   checkout.startPublisher(`orders --subject web.created ${json}`, 21, order);
   checkout.startPublisher(`orders --subject web.paid ${json}`, 19, order);
   checkout.startPublisher(`payments --subject card.captured ${json}`, 18, payment);
   checkout.startPublisher(`emails --subject order.confirmed ${json}`, 8, email);
-  shop.as("billing").startStuckConsumer("billing --credit 50");
+  if (healthy) shop.as("billing").start("consume billing --credit 50");
+  else shop.as("billing").startStuckConsumer("billing --credit 50");
   const consumers = [
     ["warehouse", "packing --credit 100"],
     ["warehouse", "packing --credit 100"],
@@ -68,7 +73,7 @@ function startTraffic(shop) {
   for (const [user, words] of consumers) shop.as(user).start(`consume ${words}`);
 }
 
-async function saveScreenshots(cluster, directory) {
+async function saveScreenshots(cluster, directory, { outage }) {
   const browser = await launchBrowser();
   const newTab = async (variant) => Tab.create(await browser.newContext(variant), { node: cluster.nodes[1], namespace: "shop", variant });
   const save = async (tab, name, page) => {
@@ -97,10 +102,20 @@ async function saveScreenshots(cluster, directory) {
     await other.signIn("admin");
     await save(other, name, "/");
   }
+  
+  const failures = outage ? { "one-down": cluster.nodes[0], "two-down": cluster.nodes[2] } : {};
+  for (const [prefix, node] of Object.entries(failures)) {
+    await node.kill();
+    await sleep(ELECTION_MS);
+    for (const [name, page] of Object.entries(pages)) {
+      await tab.page.goto(tab.url(page));
+      await tab.page.screenshot({ path: path.join(directory, `${prefix}-${name}.png`) });
+    }
+  }
   await browser.close();
 }
 
-const options = { wait: { type: "string", default: "600" }, keep: { type: "boolean" } };
+const options = { wait: { type: "string", default: "600" }, healthy: { type: "boolean" }, outage: { type: "boolean" }, keep: { type: "boolean" } };
 const { values, positionals } = parseArgs({ options, allowPositionals: true });
 if (positionals.length !== 1 || !(Number(values.wait) >= 0)) {
   console.error(USAGE);
@@ -115,12 +130,12 @@ const cluster = await Cluster.start();
 const shop = await cluster.namespace("shop");
 await createUsers(cluster);
 await createTopics(shop);
-await createDeadLetters(shop);
-startTraffic(shop);
+if (!values.healthy) await createDeadLetters(shop);
+startTraffic(shop, values);
 if (values.keep) console.log(`Dashboard: ${cluster.nodes[1].url}\nSign in as admin, with the password ${cluster.password}`);
 console.log(`Waiting ${values.wait} s for the charts to fill.`);
 await sleep(values.wait * 1_000);
-await saveScreenshots(cluster, directory);
+await saveScreenshots(cluster, directory, values);
 console.log(`The screenshots are in ${directory}.`);
 if (values.keep) console.log("Ctrl-C stops the cluster.");
 else await cluster.stop();

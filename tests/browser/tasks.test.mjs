@@ -55,10 +55,13 @@ for (const [name, variant] of Object.entries(VARIANTS)) {
     await createTopic(shop, topic, `${mailer} --max-attempts 2 --backoff none`, archive);
     await shop.publish(topic, "welcome");
     await shop.consume(archive, 1);
-    await shop.consume(`${mailer} --nack`, 2);
+    await shop.consume(`${mailer} --nack --failure mailbox-full`, 2);
 
     const tab = await newTab(t, shop, { variant });
+    await tab.open(`/message?name=${topic}&offset=0`);
+    assert.match(await tab.text("#history"), /mailbox-full/);
     await tab.open(`/dead-letters?name=${mailer}`, { heading: /^1 message failed/ });
+    assert.match(await tab.text("main tbody"), /mailbox-full/);
     await tab.press(`Retry 1 message in ${mailer}`);
     await tab.notice(new RegExp(`1 message is back in ${mailer}`));
     // A second press, for example in another tab, must not deliver it again.

@@ -2,7 +2,7 @@
 //!
 //! `admin` is the initial user, with all permissions. `clerk` is a user whose permissions each test chooses.
 
-use crate::harness::{Authority, Cluster, run, wait_until};
+use crate::harness::{Authority, Cluster, get, run, wait_until};
 use anyhow::{Context, Result, bail, ensure};
 use futures::stream;
 use quorate_client::v1::admin_client::AdminClient;
@@ -39,9 +39,33 @@ pub async fn start_with_auth(
         node.start()?;
     }
     cluster.wait_ready().await?;
-    let admin = cluster.client(0)?;
-    wait_until("the admin user to exist", async || Ok(admin.who_am_i().await?)).await?;
+    cluster.client(0)?.who_am_i().await.context("a ready node must know the first user")?;
     Ok(cluster)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_is_not_ready_until_its_first_user_exists() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    let file = cluster.directory()?.join("admin.txt");
+    cluster.options.credentials = Some(Credentials::password("admin", ADMIN_PASSWORD)?);
+    cluster.nodes[0].arguments = peer_tls(cluster.directory()?)?;
+    cluster.nodes[0]
+        .arguments
+        .extend(["--auth".to_owned(), format!("--auth-admin-password-file={}", file.display())]);
+    cluster.nodes[0].start()?;
+
+    let options = ClientOptions { call_timeout: Duration::ZERO, ..cluster.options.clone() };
+    let impatient = Client::new(&cluster.addresses(), options)?;
+    wait_until("the node to lack only its first user", async || {
+        let (status, text) = get(cluster.nodes[0].ports.http, "/readyz").await?;
+        ensure!(status == 503 && text.contains("first user"), "{text}");
+        ensure!(impatient.who_am_i().await.is_err_and(|error| error.refusal().reason == Reason::NotReady));
+        Ok(())
+    })
+    .await?;
+
+    std::fs::write(&file, ADMIN_PASSWORD)?;
+    cluster.finish().await
 }
 
 /// The arguments for mutual TLS between nodes, which `--auth` requires.

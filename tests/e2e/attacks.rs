@@ -7,6 +7,8 @@ use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use quorate_client::v1::admin_client::AdminClient;
 use quorate_client::v1::cluster_client::ClusterClient;
+use quorate_client::v1::publish_response::Outcome;
+use quorate_client::v1::publisher_client::PublisherClient;
 use quorate_client::v1::reader_client::ReaderClient;
 use quorate_client::v1::requests_client::RequestsClient;
 use quorate_client::v1::{self, backup_client::BackupClient};
@@ -183,6 +185,60 @@ async fn nodes_still_forward_cluster_commands_with_auth() -> Result<()> {
     })
     .await?;
     cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn user_cannot_use_the_session_or_the_producer_of_another_user() -> Result<()> {
+    let cluster = start_with_auth(1, no_extra_arguments).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    cluster.create_clerk(&[(&["publish", "configure"], "#")]).await?;
+    let mut publisher = PublisherClient::new(channel(&cluster)?);
+    let session =
+        publisher.open_session(as_admin(v1::OpenSessionRequest::default())).await?.into_inner().session;
+
+    let publish = futures::stream::iter([v1::PublishRequest {
+        session,
+        sequence: 1,
+        topic: "orders".to_owned(),
+        messages: vec![Default::default()],
+        ..Default::default()
+    }]);
+    let response = publisher.publish_stream(as_clerk(publish.clone())).await?.into_inner().message().await?;
+    let outcome = response.and_then(|response| response.outcome);
+    ensure!(
+        matches!(&outcome, Some(Outcome::Error(error)) if error.reason == "SESSION_NOT_FOUND"),
+        "{outcome:?}"
+    );
+
+    let request_id = Some(v1::RequestId { session, sequence: 1 });
+    let create =
+        as_clerk(v1::CreateTopicRequest { topic: "bills".to_owned(), request_id, ..Default::default() });
+    let created = AdminClient::new(channel(&cluster)?).create_topic(create).await;
+    ensure!(created.is_err_and(|status| status.code() == Code::NotFound));
+
+    let close = as_clerk(v1::CloseSessionRequest { session, ..Default::default() });
+    ensure!(publisher.close_session(close).await.is_err_and(|status| status.code() == Code::NotFound));
+
+    let response = publisher.publish_stream(as_admin(publish)).await?.into_inner().message().await?;
+    let outcome = response.and_then(|response| response.outcome);
+    ensure!(matches!(&outcome, Some(Outcome::Receipt(receipt)) if !receipt.duplicate), "{outcome:?}");
+
+    let open = v1::OpenProducerRequest { producer: "billing".to_owned(), ..Default::default() };
+    publisher.open_producer(as_admin(open.clone())).await?;
+    ensure!(
+        publisher
+            .open_producer(as_clerk(open))
+            .await
+            .is_err_and(|status| status.code() == Code::PermissionDenied)
+    );
+    cluster.finish().await
+}
+
+fn as_admin<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    let credentials = MetadataValue::from_static("Basic YWRtaW46YS1wYXNzd29yZC1vZi10aGUtYWRtaW4=");
+    request.metadata_mut().insert("authorization", credentials);
+    request
 }
 
 /// Opens a new connection to the first node.

@@ -3,27 +3,34 @@
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, ensure};
 use quorate_client::v1::{Backoff, SubscriptionConfig, TopicConfig, backoff::Kind};
-use quorate_client::{ConsumerOptions, Delivery, Message, PublisherOptions, ReadFrom, ReadOptions};
+use quorate_client::{Client, ConsumerOptions, Delivery, Message, PublisherOptions, ReadFrom, ReadOptions};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// Long enough to measure, short enough to keep the test fast.
 const BACKOFF: Duration = Duration::from_millis(300);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dead_letters_are_readable_through_another_node() -> Result<()> {
-    let cluster = Cluster::start(3).await?;
-    let client = cluster.client(0)?;
+/// Creates the subscription `packing` of `orders`, which moves a message to `failed` after two attempts.
+async fn create_packing(client: &Client) -> Result<()> {
     client.create_topic("orders", TopicConfig::default()).await?;
     let retained = TopicConfig { retention_ms: Some(3_600_000), ..Default::default() };
     client.create_topic("failed", retained).await?;
+
     let config = SubscriptionConfig {
         max_attempts: Some(2),
         backoff: Some(Backoff { kind: Some(Kind::FixedMs(u64::try_from(BACKOFF.as_millis())?)) }),
         dead_letter_topic: "failed".to_owned(),
         ..SubscriptionConfig::default()
     };
-    client.create_subscription("packing", config, &[("orders", "#")]).await?;
+    Ok(client.create_subscription("packing", config, &[("orders", "#")]).await?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dead_letters_are_readable_through_another_node() -> Result<()> {
+    let cluster = Cluster::start(3).await?;
+    let client = cluster.client(0)?;
+    create_packing(&client).await?;
+
     let publisher = client.publisher(PublisherOptions::default());
     for payload in ["fine", "broken", "difficult"] {
         let message = Message::new(payload).subject("7.paid").header("own", "1");
@@ -35,7 +42,7 @@ async fn dead_letters_are_readable_through_another_node() -> Result<()> {
         Ok(timeout(WAIT_TIMEOUT, consumer.next()).await?.context("the consumer ended")??)
     };
     next().await?.ack().await?;
-    next().await?.reject().await?;
+    next().await?.with_failure("it is broken").reject().await?;
     let difficult = next().await?;
     difficult.extend().await?;
     difficult.nack().await?;
@@ -43,7 +50,7 @@ async fn dead_letters_are_readable_through_another_node() -> Result<()> {
     let redelivered = next().await?;
     ensure!(redelivered.attempt == 2, "{redelivered:?}");
     ensure!(start.elapsed() > BACKOFF / 2, "redelivered before the backoff, after {:?}", start.elapsed());
-    redelivered.nack_after(Duration::from_secs(3_600)).await?;
+    redelivered.with_failure("it is difficult").nack_after(Duration::from_secs(3_600)).await?;
     wait_until("two dead letters", async || {
         let counters = cluster.counters("packing").await?;
         ensure!((counters.acked, counters.dead_lettered, counters.delayed) == (1, 2, 0), "{counters:?}");
@@ -64,7 +71,13 @@ async fn dead_letters_are_readable_through_another_node() -> Result<()> {
             let found = stored.message.headers.iter().find(|(n, _)| n == name);
             found.map(|(_, value)| String::from_utf8_lossy(value).into_owned())
         };
+
+        let failure = format!("it is {payload}");
+        let trace = client.trace("orders", offset.parse()?, true).await?;
+        ensure!(trace.routes[0].history[0].failure == failure, "{trace:?}");
+
         let expected = [
+            ("quorate-dead-letter-failure", failure.as_str()),
             ("own", "1"),
             ("quorate-dead-letter-topic", "orders"),
             ("quorate-dead-letter-offset", offset),

@@ -2,6 +2,7 @@
 
 use crate::harness::{Cluster, TestLock, consume, get, numbered_payloads, publish, run, wait_until};
 use anyhow::{Context, Result, ensure};
+use futures::{StreamExt, stream};
 use quorate_client::v1::{
     self, access_client::AccessClient, cluster_client::ClusterClient, requests_client::RequestsClient,
 };
@@ -100,4 +101,46 @@ async fn bench_measures_a_short_overload() -> Result<()> {
     ensure!(report["flood"]["failed"] == 0, "{report}");
     ensure!(report["nodes"].as_array().map(Vec::len) == Some(3), "{report}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn proxied_consumer_is_listed_with_its_own_address() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.create_subscribed_topic("orders").await?;
+    cluster.add_node()?.start()?;
+    cluster.wait_ready().await?;
+
+    let proxy = Endpoint::from_shared(format!("http://{}", cluster.nodes[3].address()))?;
+    let channel = proxy.local_address(Some([127, 0, 0, 2].into())).connect().await?;
+    let attach = v1::Attach { subscription: "orders".to_owned(), ..Default::default() };
+    let attach = v1::ConsumeRequest { request: Some(v1::consume_request::Request::Attach(attach)) };
+    let mut request = tonic::Request::new(stream::iter([attach]).chain(stream::pending()));
+    request.metadata_mut().insert("quorate-client-address", "192.0.2.1:1".parse()?);
+    let mut responses =
+        v1::consumer_client::ConsumerClient::new(channel).consume(request).await?.into_inner();
+    responses.message().await?.context("the consumer was not attached")?;
+
+    let admin = cluster.client(0)?;
+    let address = wait_until("the consumer to be listed", async || {
+        let list = admin.list_connections(v1::ListConnectionsRequest::default()).await?;
+        let mut consumers = list.connections.into_iter().flat_map(|connection| connection.consumers);
+        Ok(consumers.next().context("no consumer")?.address)
+    })
+    .await?;
+
+    ensure!(address.starts_with("127.0.0.2:"), "{address}");
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_names_the_configured_memory_limit() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    cluster.nodes[0].arguments.push("--memory-bytes-max=900MB".to_owned());
+    cluster.nodes[0].start()?;
+    cluster.wait_ready().await?;
+
+    let status = cluster.client(0)?.status().await?;
+    assert_eq!(status.nodes[0].memory_limit_bytes, 900_000_000);
+    cluster.finish().await
 }

@@ -145,6 +145,7 @@ async fn settling_unleased_messages_is_stale_and_changes_nothing() -> Result<()>
         attempt,
         verdict: Verdict::Ack.into(),
         delay_ms: None,
+        failure: String::new(),
     };
     let settle = quorate_client::v1::Settle {
         id: 1,

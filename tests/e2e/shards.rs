@@ -2,6 +2,7 @@
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use anyhow::{Context, Result, ensure};
+use quorate_client::v1::publisher_client::PublisherClient;
 use quorate_client::v1::{self, SubscriptionConfig, SubscriptionKind, TopicConfig};
 use quorate_client::{
     Client, Commit, Consumer, ConsumerOptions, Message, PublishError, PublisherOptions, ReadOptions, Reason,
@@ -236,5 +237,35 @@ async fn cross_shard_commit_is_refused_by_client_and_node() -> Result<()> {
     let subscriptions: Vec<v1::Subscription> = client.subscriptions().await?;
     assert!(subscriptions.iter().all(|subscription| subscription.name != "careful"));
     consumer.close().await;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn topic_determines_the_shard_although_no_node_has_all_shards() -> Result<()> {
+    let cluster = Cluster::start(5).await?;
+    let client = cluster.client(0)?.namespace("shop");
+    prepare(&client).await?;
+    client.create_topic("orders", TopicConfig::default()).await?;
+
+    for address in cluster.addresses() {
+        let mut publisher = PublisherClient::connect(format!("http://{address}")).await?;
+
+        for (topic, key) in [("orders", "k0"), ("clicks", ""), ("clicks", "k0"), ("clicks", "k1")] {
+            // The encoding of a message that has only a key.
+            let message = [&[0x12, u8::try_from(key.len())?], key.as_bytes()].concat();
+            let request = v1::PublishRequest {
+                namespace: "shop".to_owned(),
+                topic: topic.to_owned(),
+                messages: vec![message.into()],
+                ..Default::default()
+            };
+            wait_until("the publish to be confirmed", async || {
+                Ok(publisher.publish(request.clone()).await?)
+            })
+            .await?;
+        }
+    }
+
     cluster.finish().await
 }

@@ -3,6 +3,7 @@
 use crate::harness::{Cluster, Node, consume, get, numbered_payloads, publish, quorate, wait_until};
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
+use std::io::Write;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -90,7 +91,11 @@ async fn terminate_pid_1(mut unshare: Child) -> Result<Option<i32>> {
 #[ignore = "run by `cargo e2e`"]
 async fn pid_1_handles_sigterm_while_waiting_and_while_serving() -> Result<()> {
     let Some(arguments) = pid_namespace_arguments() else {
-        eprintln!("SKIPPED: PID namespaces are unavailable, so running as PID 1 was not tested");
+        // The test harness would hide the output of `eprintln!`.
+        writeln!(
+            std::io::stderr(),
+            "SKIPPED: PID namespaces are unavailable, so running as PID 1 was not tested"
+        )?;
         return Ok(());
     };
     let waiting = Cluster::new(3)?;

@@ -112,6 +112,12 @@ async fn plaintext_on_a_tls_port_is_refused_immediately() -> Result<()> {
     let plain = Client::new(&[node.address()], ClientOptions::default())?;
     let refusal = into_refusal(plain.status().await)?;
     ensure!(refusal.reason == Reason::PermissionDenied, "{refusal}");
+    ensure!(refusal.message.contains("requires TLS"), "{refusal}");
+    wait_until("the failure to be logged", async || {
+        ensure!(node.log().contains("the TLS handshake of an incoming connection failed"));
+        Ok(())
+    })
+    .await?;
     ensure!(started_at.elapsed() < Duration::from_secs(5), "the refusal took {:?}", started_at.elapsed());
     for port in [node.ports.client, node.ports.peer] {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
@@ -164,6 +170,39 @@ async fn peer_without_trusted_certificate_is_rejected() -> Result<()> {
         !dial(Some(client_certificate)).await?,
         "a peer with a certificate from the client authority was accepted"
     );
+    secured.cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by `cargo e2e`"]
+async fn unusable_renewal_and_expiry_of_the_ca_are_reported() -> Result<()> {
+    /// 1 January 2100.
+    const CA_EXPIRY_MS: u64 = 4_102_444_800_000;
+    let secured = TlsCluster::start(1, false).await?;
+
+    secured.peers.issue_for("peer-1", 2200, &["another-host"])?;
+    wait_until("the certificate to be refused", async || {
+        let problems = secured.cluster.status().await?.problems;
+        ensure!(problems.iter().any(|problem| problem.text.contains("subjectAltName lacks")), "{problems:?}");
+        Ok(())
+    })
+    .await?;
+
+    let options = secured.peers.client_options(Some(secured.peers.issue("peer-9", EXPIRY_YEARS[0])?))?;
+    let address = format!("127.0.0.1:{}", secured.cluster.nodes[0].ports.peer);
+    quorate_wire::ping(options.connect.channel(&address, &options.channel)?).await?;
+
+    secured.peers.issue("peer-1", 2200)?;
+    secured.clients.issue("client-1", 2200)?;
+    wait_until("the CAs to expire first", async || {
+        let node = secured.cluster.status().await?.nodes.remove(0);
+        ensure!(
+            node.certificate_error.is_empty() && node.certificate_expires_at_ms == Some(CA_EXPIRY_MS),
+            "{node:?}"
+        );
+        Ok(())
+    })
+    .await?;
     secured.cluster.finish().await
 }
 

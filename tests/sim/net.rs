@@ -58,6 +58,15 @@ pub(crate) fn set_names_resolve(resolve: bool) {
     NAMES_RESOLVE.set(resolve);
 }
 
+thread_local! {
+    static STALE_HOST: RefCell<Option<String>> = const { RefCell::new(None) };
+}
+
+/// Makes new connections to a host fail, as if its name resolved to a former address. Its own connections still work.
+pub(crate) fn set_stale_host(host: Option<String>) {
+    STALE_HOST.set(host);
+}
+
 /// A resolver whose servers do not answer gives up after this time, as glibc's does by default.
 const UNRESOLVED_AFTER: Duration = Duration::from_secs(10);
 
@@ -72,6 +81,12 @@ async fn resolve(address: String) -> io::Result<Vec<SocketAddr>> {
 }
 
 async fn connect(known: &KnownAddresses, address: &str) -> io::Result<TcpStream> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    if STALE_HOST.with_borrow(|stale| stale.as_deref() == Some(host)) {
+        tokio::time::sleep(REFUSED_AFTER).await;
+        return Err(io::ErrorKind::HostUnreachable.into());
+    }
+
     known.connect(address, resolve(address.to_owned()), TcpStream::connect::<SocketAddr>).await
 }
 

@@ -194,6 +194,11 @@ impl Scenario {
         crate::net::set_names_resolve(resolve);
     }
 
+    /// Chooses a node that the others try to reach at a former address.
+    pub fn set_stale_address(&mut self, node: Option<u64>) {
+        crate::net::set_stale_host(node.map(host_name));
+    }
+
     /// Holds all traffic between two nodes until it is released.
     pub fn hold(&mut self, one: u64, other: u64) {
         self.world.sim.hold(host_name(one), host_name(other));

@@ -1,12 +1,12 @@
-//! The producer loop for [`Pace::Flood`](crate::Pace::Flood), which offers messages at a fixed rate to overload a
-//! broker. A send waits while the producer's *window* (its limit on unconfirmed messages) is full. Messages that are
-//! more than `LATENESS_MAX` behind their schedule are skipped.
+//! The producer loop for [`Pace::Flood`](crate::Pace::Flood), which offers messages at a fixed rate to
+//! overload a broker. Messages that are more than `LATENESS_MAX` behind their schedule are skipped.
 
 use crate::load::StopCondition;
 use crate::payload::PayloadBuilder;
 use crate::producers::{ConfirmSender, ProducerTask};
 use crate::report::FloodStats;
 use crate::target::Producer;
+use std::num::NonZeroU64;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -36,13 +36,13 @@ impl<P: Producer> ProducerTask<P> {
     /// that fail immediately. The caller adds the confirms that fail.
     pub(crate) async fn flood(
         &mut self,
-        per_second: u64,
+        per_second: NonZeroU64,
         started_at: Instant,
         confirms: ConfirmSender<P>,
     ) -> FloodStats {
         // One producer's share of the rate can be fractional.
-        let rate = per_second as f64 / f64::from(self.shared.load.producers);
-        let payloads = PayloadBuilder::new(self.shared.load.message_bytes);
+        let rate = per_second.get() as f64 / f64::from(self.shared.load.producers);
+        let mut payloads = PayloadBuilder::new(self.shared.load.message_bytes, self.index);
         let subject = format!("{}.{}", self.shared.load.subject, self.index);
         let topics = &self.shared.layout.topics;
         // `next_index` counts the messages that were sent or skipped.
@@ -52,8 +52,7 @@ impl<P: Producer> ProducerTask<P> {
             // Skip messages that are overdue because the window was full or the generator was too slow.
             next_index = scheduled_count(rate, elapsed.saturating_sub(LATENESS_MAX)).max(next_index);
             if next_index >= scheduled_count(rate, elapsed) {
-                let next = started_at
-                    + Duration::from_secs_f64((next_index + 1) as f64 / rate.max(f64::MIN_POSITIVE));
+                let next = started_at + Duration::from_secs_f64((next_index + 1) as f64 / rate);
                 sleep_until(next.max(Instant::now() + SLEEP_MIN)).await;
                 continue;
             }

@@ -1,5 +1,6 @@
 //! Publish rates, and the timer that schedules messages at a fixed rate.
 
+use std::num::NonZeroU64;
 use std::thread;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -23,7 +24,7 @@ pub enum Pace {
     /// are counted and do not end the load.
     Flood {
         /// Messages per second, summed over all producers.
-        per_second: u64,
+        per_second: NonZeroU64,
     },
 }
 

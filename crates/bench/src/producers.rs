@@ -58,7 +58,7 @@ impl<P: Producer> ProducerTask<P> {
     /// Publishes one message to each topic, so that opening sessions and finding leaders is not part of the
     /// measurement.
     pub(crate) async fn warm_up(mut self) -> Result<Self, BenchError<P::Error>> {
-        let payloads = PayloadBuilder::new(self.shared.load.message_bytes);
+        let mut payloads = PayloadBuilder::new(self.shared.load.message_bytes, self.index);
         for topic in &self.shared.layout.topics {
             let payload = payloads.build(self.shared.started.elapsed());
             let send_result = self.producer.send(topic, &self.shared.load.subject, payload).await;
@@ -73,7 +73,7 @@ impl<P: Producer> ProducerTask<P> {
         started_at: Instant,
         confirm_sender: ConfirmSender<P>,
     ) -> Result<(), BenchError<P::Error>> {
-        let payloads = PayloadBuilder::new(self.shared.load.message_bytes);
+        let mut payloads = PayloadBuilder::new(self.shared.load.message_bytes, self.index);
         let subject = format!("{}.{}", self.shared.load.subject, self.index);
         let mut schedule = self.start_schedule(started_at);
         for (count, topic) in (0..).zip(self.shared.layout.topics.iter().cycle()) {

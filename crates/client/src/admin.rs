@@ -152,6 +152,38 @@ impl Client {
         self.change(request, async |node, r| node.admin().create_subscription(r).await).await.map(drop)
     }
 
+    /// Like [`Client::create_subscription_from`] with one binding, but deletes a new subscription again if the binding is
+    /// refused and the subscription is still unused. These are separate steps, so do not use this method if other clients
+    /// create the same subscription at the same moment.
+    ///
+    /// # Errors
+    /// [`CallError`]: as `create_subscription_from`.
+    pub async fn create_bound_subscription(
+        &self,
+        subscription: &str,
+        config: v1::SubscriptionConfig,
+        topic: &str,
+        filter: &str,
+        start: Start,
+    ) -> Result<(), CallError> {
+        let is_new = match self.describe_subscription(subscription).await {
+            Ok(_) => false,
+            Err(CallError::Refused(refusal)) => refusal.reason == Reason::SubscriptionNotFound,
+            Err(error) => return Err(error),
+        };
+
+        let created = self.create_subscription_from(subscription, config, &[(topic, filter)], start).await;
+
+        if is_new
+            && matches!(&created, Err(CallError::Refused(refusal)) if refusal.reason != Reason::SubscriptionExists)
+            && self.describe_subscription(subscription).await.is_ok_and(|described| is_unused(&described))
+            && let Err(error) = self.delete_subscription(subscription).await
+        {
+            tracing::warn!(subscription, %error, "cannot delete the subscription whose binding was refused");
+        }
+        created
+    }
+
     /// Deletes a subscription and disconnects its consumers.
     ///
     /// # Errors
@@ -411,6 +443,15 @@ impl Client {
 pub(crate) fn binding(topic: &str, subscription: &str, filter: &str) -> v1::Binding {
     let (topic, subscription, filter) = (topic.to_owned(), subscription.to_owned(), filter.to_owned());
     v1::Binding { topic, subscription, filter, ..Default::default() }
+}
+
+/// Whether a subscription has no bindings or consumers, and has never received a message.
+fn is_unused(described: &v1::DescribeSubscriptionResponse) -> bool {
+    let counters = described.subscription.as_ref().and_then(|subscription| subscription.counters);
+
+    described.bindings.is_empty()
+        && described.consumers.is_empty()
+        && counters.is_some_and(|counters| counters.routed == 0)
 }
 
 /// Fetches all pages of a listing. `fetch_page` returns the items after a name, and whether more follow.

@@ -1,8 +1,8 @@
 //! A gRPC channel to a node, over the network or within this process.
 
-use crate::credentials::Credentials;
+use crate::login::Login;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
-use quorate_wire::{CLIENT_BYTES_MAX, InProcess, v1};
+use quorate_wire::{CLIENT_BYTES_MAX, CLIENT_NAME_KEY, InProcess, v1};
 use std::task::{Context, Poll};
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
@@ -11,8 +11,8 @@ use tonic::transport;
 /// A channel to one node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) enum Channel {
-    /// A connection. The credentials become the `authorization` header of every call.
-    Network { inner: transport::Channel, credentials: Option<Credentials> },
+    /// A connection. The credentials and the client's name become headers of every call.
+    Network { inner: transport::Channel, name: Option<http::HeaderValue>, login: Option<Login> },
     /// The services of a node in this process.
     InProcess(InProcess),
 }
@@ -55,9 +55,12 @@ impl Service<http::Request<Body>> for Channel {
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         match self {
-            Self::Network { inner, credentials } => {
-                if let Some(credentials) = credentials {
-                    request.headers_mut().insert(http::header::AUTHORIZATION, credentials.header());
+            Self::Network { inner, name, login } => {
+                if let Some(name) = name {
+                    request.headers_mut().insert(CLIENT_NAME_KEY, name.clone());
+                }
+                if let Some(login) = login {
+                    login.add_to(request.headers_mut());
                 }
                 inner.call(request).boxed()
             }

@@ -19,8 +19,10 @@ impl Client {
         self.call(v1::StatusRequest {}, async |node, r| node.cluster().status(r).await).await
     }
 
-    /// Returns the statistics of every node. From the groups that it leads, each node reports the `limit` oldest topics
-    /// and the `limit` subscriptions that are furthest behind. The maximum is 1,000, and 0 selects the maximum. To
+    /// Returns the statistics of every node. Each node reports up to `limit` topics and as many subscriptions, divided evenly
+    /// among the groups that it leads: the oldest topics, and the subscriptions that are furthest behind.
+    ///
+    /// The maximum is 1,000, and 0 selects the maximum. To
     /// compute rates, subtract the results of two calls.
     ///
     /// # Errors

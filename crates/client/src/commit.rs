@@ -83,7 +83,8 @@ impl Commit {
     fn settle(mut self, delivery: &Delivery, verdict: v1::Verdict) -> Self {
         self.shards.insert(delivery.shard());
         let settles = self.settles.entry(delivery.lease_holder()).or_default();
-        settles.push(settlement(delivery.position, delivery.attempt, verdict));
+        let failure = delivery.failure_for(verdict);
+        settles.push(v1::Settlement { failure, ..settlement(delivery.position, delivery.attempt, verdict) });
         self
     }
 
@@ -102,7 +103,14 @@ impl Commit {
 
 /// The settlement of a single delivery.
 fn settlement(position: u64, attempt: u32, verdict: v1::Verdict) -> v1::Settlement {
-    v1::Settlement { first: position, last: position, attempt, verdict: verdict.into(), delay_ms: None }
+    v1::Settlement {
+        first: position,
+        last: position,
+        attempt,
+        verdict: verdict.into(),
+        delay_ms: None,
+        failure: String::new(),
+    }
 }
 
 /// Merges the settlements of consecutive positions into ranges. Duplicates are kept, so that the node refuses the commit.
@@ -113,6 +121,7 @@ fn ranges(mut settles: Vec<v1::Settlement>) -> Vec<v1::Settlement> {
         let is_continued = |range: &v1::Settlement| {
             range.last.checked_add(1) == Some(next.first)
                 && (range.attempt, range.verdict) == (next.attempt, next.verdict)
+                && range.failure == next.failure
         };
         match ranges.last_mut() {
             Some(range) if is_continued(range) => range.last = next.last,

@@ -2,27 +2,33 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use parking_lot::RwLock;
-use std::fmt;
-use std::sync::Arc;
+use quorate_wire::TOKEN_BYTES_MAX;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use std::{fmt, io};
 use thiserror::Error;
+use tokio::sync::watch;
 use tonic::codegen::http::HeaderValue;
+
+/// How often a token file is read again. Short, so that even a token that lasts seconds is replaced in time.
+const TOKEN_FILE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A password or token that identifies a client to the nodes.
 ///
 /// A client sends credentials only over TLS or to loopback addresses, unless [`crate::ClientOptions::insecure`] is set. Clones
 /// share their value, so that a token can be replaced before it expires. `Debug` does not print the value.
 #[derive(Clone)]
-pub struct Credentials(Arc<RwLock<HeaderValue>>);
+pub struct Credentials(Arc<watch::Sender<HeaderValue>>);
 
 /// Credentials that cannot be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum CredentialsError {
     /// The user name contains a colon.
-    #[error("a user name must not contain a colon")]
+    #[error("a user whose name contains a colon cannot log in with a password: use a token or a certificate")]
     User,
-    /// The token contains invalid characters.
-    #[error("invalid token: it must be one line of printable ASCII")]
+    /// The token contains invalid characters, or is too long.
+    #[error("invalid token: it must be one line of at most {TOKEN_BYTES_MAX} printable ASCII characters")]
     Token,
 }
 
@@ -44,23 +50,71 @@ impl Credentials {
     /// # Errors
     /// [`CredentialsError::Token`].
     pub fn token(token: &str) -> Result<Self, CredentialsError> {
-        Self::from_header(&format!("Bearer {}", token.trim())).ok_or(CredentialsError::Token)
+        let token = token.trim();
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(CredentialsError::Token);
+        }
+
+        Self::from_header(&format!("Bearer {token}")).ok_or(CredentialsError::Token)
+    }
+
+    /// Reads a token from a file, and [replaces](Self::replace) it whenever the file changes. Must be called within a Tokio runtime.
+    ///
+    /// # Errors
+    /// If the file is unreadable, or its content cannot be a token.
+    pub fn token_file(path: &Path) -> io::Result<Self> {
+        let credentials = Self::token(&std::fs::read_to_string(path)?).map_err(io::Error::other)?;
+
+        // A pipe can be read only once.
+        if path.is_file() {
+            tokio::spawn(follow_token_file(path.to_owned(), Arc::downgrade(&credentials.0)));
+        }
+        Ok(credentials)
     }
 
     fn from_header(header: &str) -> Option<Self> {
         let mut header = HeaderValue::from_str(header).ok()?;
         header.set_sensitive(true);
-        Some(Self(Arc::new(RwLock::new(header))))
+        Some(Self(Arc::new(watch::Sender::new(header))))
     }
 
     /// Replaces these credentials and all of their clones. Clients send the new value from their next call on.
+    ///
+    /// Open streams move to a new token of the same subject, so consumers keep their leases when the previous token expires.
     pub fn replace(&self, with: &Self) {
         let header = with.header();
-        *self.0.write() = header;
+        if header != self.header() {
+            self.0.send_replace(header);
+        }
     }
 
     pub(crate) fn header(&self) -> HeaderValue {
-        self.0.read().clone()
+        self.0.borrow().clone()
+    }
+
+    pub(crate) fn is_token(&self) -> bool {
+        self.0.borrow().as_bytes().starts_with(b"Bearer ")
+    }
+
+    /// Signals each later replacement.
+    pub(crate) fn changes(&self) -> watch::Receiver<HeaderValue> {
+        self.0.subscribe()
+    }
+}
+
+/// Copies the token from the file until the credentials are dropped.
+async fn follow_token_file(path: PathBuf, credentials: Weak<watch::Sender<HeaderValue>>) {
+    loop {
+        tokio::time::sleep(TOKEN_FILE_INTERVAL).await;
+        let Some(credentials) = credentials.upgrade().map(Credentials) else { return };
+
+        // While the file is being replaced, it can be missing or lack some of the three parts of a token.
+        if let Ok(text) = tokio::fs::read_to_string(&path).await
+            && text.split('.').count() == 3
+            && let Ok(token) = Credentials::token(&text)
+        {
+            credentials.replace(&token);
+        }
     }
 }
 

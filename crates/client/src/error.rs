@@ -1,5 +1,6 @@
 //! The client's error types, one per operation.
 
+use crate::syntax::format_duration;
 use quorate_types::{Reason, Refusal};
 use quorate_wire::AddressError;
 use std::time::Duration;
@@ -34,7 +35,7 @@ pub enum CallError {
     #[error("{0}")]
     Refused(Refusal),
     /// No node completed the call in time. If the call modifies something, it may or may not have taken effect.
-    #[error("timed out after {after:?}, tried {nodes}; last: {last}")]
+    #[error("timed out after {}, tried {nodes}; last: {last}", format_duration(*.after))]
     TimedOut {
         /// The timeout of the call.
         after: Duration,
@@ -68,7 +69,7 @@ pub enum PublishError {
     Refused(Refusal),
     /// The message could not be sent in time. It is not stored and never will be. Earlier parts of the same batch may
     /// be stored.
-    #[error("not sent within {after:?}: no node accepted the message; it is not stored{}", because(last))]
+    #[error("not sent within {}: no node accepted the message; it is not stored{}", format_duration(*.after), not_sent_because(last))]
     NotSent {
         /// The publisher's timeout, or the client's call timeout if looking up the message's shard timed out.
         after: Duration,
@@ -77,7 +78,7 @@ pub enum PublishError {
     },
     /// The message was not confirmed in time. It may already be stored, or be stored later, because the publisher keeps
     /// retrying. A producer also reports this for a queued message that it has not sent yet.
-    #[error("not confirmed within {after:?}: it may or may not be stored{}", because(last))]
+    #[error("not confirmed within {}: it may or may not be stored{}", format_duration(*.after), because(last))]
     TimedOut {
         /// The publisher's timeout.
         after: Duration,
@@ -107,7 +108,7 @@ pub enum RequestError {
     #[error(transparent)]
     Publish(#[from] PublishError),
     /// No reply arrived in time: no node was reached, no consumer has replied yet, or the reply was lost.
-    #[error("no reply within {after:?}{}", if *.stored { "; the request may be stored and processed" } else { ": no node was reached, the request is not stored" })]
+    #[error("no reply within {}{}", format_duration(*.after), if *.stored { "; the request may be stored and processed" } else { ": no node was reached, the request is not stored" })]
     TimedOut {
         /// The timeout of the request.
         after: Duration,
@@ -123,7 +124,7 @@ pub enum ConsumeError {
     #[error("{0}")]
     Refused(Refusal),
     /// The first attach timed out.
-    #[error("could not attach within {after:?}; last: {last}")]
+    #[error("could not attach within {}; last: {last}", format_duration(*.after))]
     TimedOut {
         /// The timeout of the attach.
         after: Duration,
@@ -165,4 +166,29 @@ pub enum SettleError {
 /// Formats the cause of a timeout, such as a full disk or a lost quorum, which an operator has to fix.
 fn because(last: &Option<Refusal>) -> String {
     last.as_ref().map(|last| format!("; last: {last}")).unwrap_or_default()
+}
+
+/// Like [`because`]. The text of `NO_QUORUM` calls an outcome unknown, but it means an earlier request, such as the opening
+/// of the session. Next to a message that was never sent, that text would mislead.
+fn not_sent_because(last: &Option<Refusal>) -> String {
+    match last {
+        Some(Refusal { reason: reason @ Reason::NoQuorum, .. }) => {
+            because(&Some(Refusal::new(*reason, "no majority of the nodes answered")))
+        }
+        _ => because(last),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_that_was_not_sent_has_no_unknown_outcome() {
+        let last = Some(Refusal::new(Reason::NoQuorum, "the outcome of the operation is unknown"));
+        let text = PublishError::NotSent { after: Duration::from_secs(90), last }.to_string();
+
+        assert!(["1m 30s", "it is not stored", "NO_QUORUM"].iter().all(|part| text.contains(part)), "{text}");
+        assert!(!text.contains("unknown"), "{text}");
+    }
 }

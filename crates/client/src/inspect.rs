@@ -67,6 +67,8 @@ pub enum PeekedState {
     Dead {
         /// Why the message was dead-lettered: `rejected`, `max_attempts`, `expired` or `backlog_full`.
         reason: String,
+        /// The consumer's explanation, if it gave one: see [`crate::Delivery::with_failure`].
+        failure: Option<String>,
         /// When the message was dead-lettered.
         dead_lettered_at: Millis,
         /// When the dead letter is dropped.
@@ -183,6 +185,7 @@ fn state_of(status: &v1::MessageStatus) -> PeekedState {
         v1::PeekState::Delayed => PeekedState::Delayed { until },
         v1::PeekState::Dead => PeekedState::Dead {
             reason: status.reason.clone(),
+            failure: Some(status.failure.clone()).filter(|failure| !failure.is_empty()),
             dead_lettered_at: Millis::new(status.dead_lettered_at_ms),
             until,
         },

@@ -1,5 +1,4 @@
-//! A cache of a namespace's layout: its number of shards, and which topics are spread over all of them. A topic that is
-//! not spread is stored on its *home shard*, which is computed from the topic's name.
+//! A cache of a namespace's layout: its number of shards, and which topics are spread over all of them.
 //!
 //! Publishers fill the cache on demand, and use it to choose each message's shard. If an entry is stale, the shard
 //! refuses the message with `WRONG_SHARD`. That publish fails, and the cache is cleared.

@@ -31,6 +31,7 @@
 // A caller must be able to name every type that it receives or passes.
 #![deny(unnameable_types)]
 
+pub mod stats;
 pub mod syntax;
 
 mod admin;
@@ -39,6 +40,7 @@ mod backup;
 mod changes;
 mod channel;
 mod client;
+mod client_names;
 mod cluster;
 mod commit;
 mod consumer;
@@ -52,6 +54,7 @@ mod fuzz;
 mod inspect;
 mod layout;
 mod liveness;
+mod login;
 mod message;
 mod nodes;
 mod options;
@@ -72,6 +75,7 @@ pub use backup::{
 };
 pub use bytes::Bytes;
 pub use client::Client;
+pub use client_names::ClientNames;
 pub use commit::Commit;
 pub use consumer::{Attachment, Consumer, Delivery, SettleFuture};
 pub use credentials::{Credentials, CredentialsError};
@@ -89,8 +93,8 @@ pub use quorate_types::{
 pub use quorate_wire::v1;
 pub use quorate_wire::{
     AddressError, ChannelOptions, ClientFiles, ClientTls, Connect, InProcess, KeyFiles, TcpNet, TlsError,
-    TlsNet,
+    TlsNet, is_certificate_error,
 };
 pub use reader::{ReadFrom, ReadOptions, Reader, StoredMessage};
 pub use routing::Headers;
-pub use settings::{ConfigureMode, SubscriptionSettings, TopicSettings};
+pub use settings::{ConfigureMode, Setting, SettingTable, SubscriptionSettings, TopicSettings, ValueForm};

@@ -10,13 +10,18 @@ use std::pin::Pin;
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// A response is overdue after this long, and the client sends a health check.
-const SILENCE_MAX: Duration = Duration::from_millis(300);
+/// A response is overdue after this multiple of the time that the previous one took. Otherwise all clients of a busy node
+/// would open connections for health checks, and slow it down further.
+const OVERDUE_FACTOR: u32 = 4;
+/// The bounds of that time. The upper one is about as long as the election after a leader hangs.
+const OVERDUE_MIN: Duration = Duration::from_millis(300);
+const OVERDUE_MAX: Duration = Duration::from_millis(1_200);
 
 /// Monitors the node of one stream.
 pub(crate) struct LivenessProbe {
     client: Client,
     address: String,
+    overdue_after: Duration,
     /// When the next health check is due.
     next_check: Instant,
     /// May fire before `next_check`. Only `wait_for_hang` moves the timer, which keeps `reset` cheap.
@@ -26,14 +31,26 @@ pub(crate) struct LivenessProbe {
 
 impl LivenessProbe {
     pub(crate) fn new(client: &Client, address: &str) -> Self {
-        let next_check = Instant::now() + SILENCE_MAX;
+        let next_check = Instant::now() + OVERDUE_MIN;
         let timer = Box::pin(sleep_until(next_check));
-        Self { client: client.clone(), address: address.to_owned(), next_check, timer, check: None }
+        Self {
+            client: client.clone(),
+            address: address.to_owned(),
+            overdue_after: OVERDUE_MIN,
+            next_check,
+            timer,
+            check: None,
+        }
+    }
+
+    /// Adapts the timer to the time that the node took for a response.
+    pub(crate) fn record_response_time(&mut self, time: Duration) {
+        self.overdue_after = (time * OVERDUE_FACTOR).clamp(OVERDUE_MIN, OVERDUE_MAX);
     }
 
     /// Restarts the timer. Called when the node has responded, or when no response is outstanding.
     pub(crate) fn reset(&mut self, now: Instant) {
-        self.next_check = now + SILENCE_MAX;
+        self.next_check = now + self.overdue_after;
         self.check = None;
     }
 

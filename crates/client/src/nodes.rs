@@ -6,15 +6,17 @@
 use crate::backoff::Backoff;
 use crate::channel::Channel;
 use crate::error::{CallError, ConnectError};
+use crate::login::Login;
 use crate::options::ClientOptions;
 use crate::transport::{RequestSecrets, connector, open_channel};
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use parking_lot::Mutex;
 use quorate_types::{Kind, Reason, Refusal};
-use quorate_wire::{ChannelOptions, InProcess, refusal_of};
+use quorate_wire::{ChannelOptions, InProcess, is_certificate_error, refusal_of};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
@@ -33,6 +35,8 @@ pub(crate) struct Nodes {
     /// The health checks in flight. All streams to a silent node share one check.
     health_checks: Mutex<BTreeMap<String, WeakShared<BoxFuture<'static, bool>>>>,
     options: ClientOptions,
+    /// The task that renews tokens. Dropping the set ends it.
+    _renewal: JoinSet<()>,
 }
 
 /// The node that one call or stream is using. It stays with that node until the node fails.
@@ -41,6 +45,8 @@ pub(crate) struct Route {
     /// Index of the current node in the configured addresses.
     index: usize,
     pub(crate) backoff: Backoff,
+    /// The last rejection of a certificate, and its time.
+    certificate_error: Option<(Instant, Refusal)>,
 }
 
 /// Describes a failure after which another node should be tried.
@@ -72,15 +78,34 @@ impl Nodes {
             return Err(ConnectError::NoNodes);
         }
         let addresses: Vec<String> = addresses.iter().map(|a| a.as_ref().to_owned()).collect();
-        let channels = addresses.iter().map(|address| open_channel(address, options, secrets));
-        let channels = channels.collect::<Result<_, _>>()?;
-        Ok(Arc::new(Self { addresses, channels, health_checks: Mutex::default(), options: options.clone() }))
+        let login = Login::new(options);
+        let channels = addresses.iter().map(|address| open_channel(address, options, secrets, login.clone()));
+        let channels: Vec<Channel> = channels.collect::<Result<_, _>>()?;
+
+        let mut renewal = JoinSet::new();
+        if let Some(login) = login {
+            renewal.spawn(login.keep_streams_renewed(channels.clone()));
+        }
+
+        Ok(Arc::new(Self {
+            addresses,
+            channels,
+            health_checks: Mutex::default(),
+            options: options.clone(),
+            _renewal: renewal,
+        }))
     }
 
     /// A single node that runs in this process.
     pub(crate) fn in_process(services: InProcess, options: ClientOptions) -> Arc<Self> {
         let (addresses, channels) = (vec![IN_PROCESS_NAME.to_owned()], vec![Channel::InProcess(services)]);
-        Arc::new(Self { addresses, channels, health_checks: Mutex::default(), options })
+        Arc::new(Self {
+            addresses,
+            channels,
+            health_checks: Mutex::default(),
+            options,
+            _renewal: JoinSet::new(),
+        })
     }
 
     pub(crate) fn is_in_process(&self) -> bool {
@@ -92,7 +117,7 @@ impl Nodes {
         let count = self.addresses.len() as u64;
         let index = usize::try_from(self.options.entropy.next_u64() % count).unwrap_or(0);
         let backoff = Backoff::new(Arc::clone(&self.options.entropy));
-        Route { nodes: Arc::clone(self), index, backoff }
+        Route { nodes: Arc::clone(self), index, backoff, certificate_error: None }
     }
 
     /// Checks over a new connection whether a node responds within `check_timeout`. A node that accepts the connection
@@ -154,6 +179,8 @@ impl Route {
         since: Instant,
         limit: Duration,
     ) -> Result<(), CallError> {
+        let failure = self.most_useful(failure, since);
+
         let delay = self.back_off();
         if since.elapsed() + delay >= limit {
             return Err(CallError::TimedOut { after: limit, nodes: self.nodes.names(), last: failure });
@@ -161,11 +188,38 @@ impl Route {
         sleep(delay).await;
         Ok(())
     }
+
+    /// The failure to report for the attempts since `since`. A node that is down must not hide that another rejects a certificate.
+    fn most_useful(&mut self, failure: Refusal, since: Instant) -> Refusal {
+        if is_certificate_error(&failure) {
+            self.certificate_error = Some((Instant::now(), failure.clone()));
+        }
+
+        match &self.certificate_error {
+            Some((at, error)) if *at >= since && failure.reason == Reason::Unavailable => error.clone(),
+            _ => failure,
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn node_that_is_down_does_not_hide_a_certificate_error() {
+        let nodes =
+            Nodes::new(&["a:1", "b:2"], &ClientOptions::default(), RequestSecrets::WithoutPasswords).unwrap();
+        let mut route = nodes.route();
+        let started = Instant::now();
+        let rejected = unavailable("a:1: invalid peer certificate: UnknownIssuer");
+
+        route.retry(rejected.clone(), started, Duration::MAX).await.unwrap();
+        let error =
+            route.retry(unavailable("b:2: Connection refused"), started, Duration::ZERO).await.unwrap_err();
+
+        assert_eq!(error.refusal(), &rejected);
+    }
 
     #[tokio::test]
     async fn route_cycles_through_nodes_and_prefers_only_listed_ones() {

@@ -13,6 +13,9 @@ use std::time::Duration;
 pub struct ClientOptions {
     /// The namespace of all topics and subscriptions that the client names. Default `default`.
     pub namespace: String,
+    /// The name under which operators see this client's connections and consumers, such as `billing-7f9c`. It is cut to
+    /// 255 characters, and any that are not ASCII become `?`. Default: empty.
+    pub name: String,
     /// Total timeout of a call, including all retries. Default 15 s, which is longer than an election.
     pub call_timeout: Duration,
     /// How long to wait for one node before trying the next. Default 5 s. To allow for slow links, this timeout and
@@ -41,6 +44,7 @@ impl Default for ClientOptions {
     fn default() -> Self {
         Self {
             namespace: NamespaceName::DEFAULT.to_owned(),
+            name: String::new(),
             call_timeout: Duration::from_secs(15),
             attempt_timeout: Duration::from_secs(5),
             ping_timeout: Duration::from_secs(1),
@@ -58,6 +62,7 @@ impl fmt::Debug for ClientOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientOptions")
             .field("namespace", &self.namespace)
+            .field("name", &self.name)
             .field("call_timeout", &self.call_timeout)
             .field("attempt_timeout", &self.attempt_timeout)
             .field("ping_timeout", &self.ping_timeout)

@@ -2,10 +2,12 @@
 
 use crate::channel::Channel;
 use crate::error::ConnectError;
+use crate::login::Login;
 use crate::options::ClientOptions;
-use quorate_wire::{Connect, TlsNet};
+use quorate_wire::{Connect, TlsNet, sanitize_client_name};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use tonic::codegen::http::HeaderValue;
 
 /// Whether the bodies of a client's requests can contain passwords, as when it creates a user. Like a client with
 /// credentials, such a client needs TLS, a loopback address or `options.insecure`.
@@ -29,18 +31,27 @@ pub(crate) fn open_channel(
     address: &str,
     options: &ClientOptions,
     secrets: RequestSecrets,
+    login: Option<Login>,
 ) -> Result<Channel, ConnectError> {
     let connector = connector(options);
     // Created first, so that a malformed address is reported as malformed. It has not connected yet.
     let mut channel = connector.channel(address, &options.channel)?;
-    let has_secrets = options.credentials.is_some() || secrets == RequestSecrets::WithPasswords;
+    let has_secrets = login.is_some() || secrets == RequestSecrets::WithPasswords;
     if has_secrets && options.tls.is_none() && !options.insecure {
         // The channel carries secrets in plain text, so it must stay on this machine.
         let insecure = || ConnectError::Insecure { address: address.to_owned() };
         let local = loopback_address(address).ok_or_else(insecure)?;
         channel = connector.channel(&local.to_string(), &options.channel)?;
     }
-    Ok(Channel::Network { inner: channel, credentials: options.credentials.clone() })
+    Ok(Channel::Network { inner: channel, login, name: name_header(&options.name) })
+}
+
+/// A client's name as a value of gRPC metadata, which must be ASCII. `None` if it is blank.
+fn name_header(name: &str) -> Option<HeaderValue> {
+    let ascii = name.replace(|character: char| !character.is_ascii(), "?");
+    let name = sanitize_client_name(ascii.as_bytes());
+
+    HeaderValue::from_str(name.trim()).ok().filter(|header| !header.is_empty())
 }
 
 /// Returns the loopback address that `address` stands for, if any.

@@ -1,7 +1,8 @@
 //! [`Client`] methods that manage users and roles.
 
 use crate::client::Client;
-use crate::error::CallError;
+use crate::error::{CallError, is_refused};
+use quorate_types::Reason;
 use quorate_wire::v1;
 
 impl Client {
@@ -14,8 +15,8 @@ impl Client {
         self.call(request, async |node, r| node.access().who_am_i(r).await).await
     }
 
-    /// Creates a user. A user without a password logs in with a token or a certificate. If a response is lost, the user
-    /// may exist, and a retry then fails with `USER_EXISTS`. This includes the client's own retries.
+    /// Creates a user. A user without a password logs in with a token or a certificate. Succeeds if the user already
+    /// exists with the same password and roles.
     ///
     /// # Errors
     /// [`CallError`]: `USER_EXISTS`, `ROLE_NOT_FOUND`, `INVALID_ARGUMENT`, `PERMISSION_DENIED`, or no answer.
@@ -62,7 +63,11 @@ impl Client {
     /// [`CallError`]: `USER_NOT_FOUND`, `PERMISSION_DENIED`, or no answer.
     pub async fn delete_user(&self, user: &str) -> Result<(), CallError> {
         let request = v1::DeleteUserRequest { user: user.to_owned() };
-        self.call(request, async |node, r| node.access().delete_user(r).await).await.map(drop)
+        let (result, retried) =
+            self.call_reporting_retry(request, async |node, r| node.access().delete_user(r).await).await;
+
+        // If the delete was retried, the earlier attempt may have succeeded.
+        if retried && is_refused(&result, Reason::UserNotFound) { Ok(()) } else { result.map(drop) }
     }
 
     /// Lists all users, sorted by name.
@@ -89,7 +94,11 @@ impl Client {
     /// [`CallError`]: `ROLE_NOT_FOUND`, `ROLE_IN_USE`, `PERMISSION_DENIED`, or no answer.
     pub async fn delete_role(&self, name: &str) -> Result<(), CallError> {
         let request = v1::DeleteRoleRequest { role: name.to_owned() };
-        self.call(request, async |node, r| node.access().delete_role(r).await).await.map(drop)
+        let (result, retried) =
+            self.call_reporting_retry(request, async |node, r| node.access().delete_role(r).await).await;
+
+        // If the delete was retried, the earlier attempt may have succeeded.
+        if retried && is_refused(&result, Reason::RoleNotFound) { Ok(()) } else { result.map(drop) }
     }
 
     /// Lists all roles except the built-in role `admin`, sorted by name.

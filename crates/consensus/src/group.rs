@@ -1,8 +1,8 @@
 //! [`Group`], the handle through which the rest of the node uses its replica of one Raft group: it proposes entries,
 //! reads the state machine, transfers leadership and changes the members.
 //!
-//! A *batch* is the content of one log entry: a timestamp, operations and message payloads. The payloads are the
-//! entry's *block*, which stays on disk while the state machine needs it, even after Raft has purged the entry.
+//! The payloads are the entry block, which stays on disk while the state machine needs it, even after Raft
+//! has purged the entry.
 
 use crate::codec;
 use crate::error::{MembershipError, ProposeError};
@@ -24,6 +24,7 @@ use quorate_types::{GroupId, LogId, Voter, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
@@ -86,6 +87,13 @@ impl Group {
         if term >= self.inner.leadership.borrow().term {
             self.inner.leader_liveness.record_contact();
         }
+    }
+
+    /// Whether this replica is the leader, or a request from the leader has reached it less than `age` ago.
+    pub fn is_reached_by_leader(&self, age: Duration) -> bool {
+        let is_leader = self.inner.leadership.borrow().is_leader;
+
+        is_leader || self.inner.leader_liveness.silence().is_some_and(|silence| silence < age)
     }
 
     pub(crate) fn leader_liveness(&self) -> &LeaderLiveness {
@@ -241,6 +249,11 @@ impl Group {
     pub fn applied_members(&self) -> Members {
         let (_, membership) = self.inner.replica.applied_state();
         members_of(membership.membership())
+    }
+
+    /// On the leader, the time since a majority last acknowledged its leadership.
+    pub(crate) fn quorum_ack_age(&self) -> Option<Duration> {
+        self.inner.raft.metrics().borrow_watched().last_quorum_acked.map(|at| at.elapsed())
     }
 
     /// Returns the current status of this replica.

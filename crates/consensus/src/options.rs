@@ -1,7 +1,4 @@
 //! The settings of a node's Raft groups: timeouts, and thresholds for checkpoints and snapshots.
-//!
-//! A *checkpoint* writes the state machine's changed rows to the row store. A *snapshot* is a file with all rows, and
-//! allows the log to be purged. A *block* holds the message payloads of one log entry.
 
 use crate::error::StartError;
 use quorate_wire::ChannelOptions;

@@ -5,9 +5,8 @@
 //! former voter can take part again. The caller ensures that by giving the cluster a new id, because nodes refuse
 //! frames from another cluster. In a running cluster, [`copy_to_new_group`] gives the group a new id instead.
 //!
-//! Recovery works on a *salvaged* storage ([`Storage::salvage`]): one that was opened despite damage, with the records
-//! that could still be read. A *checkpoint* is the last state of the state machine that was written to the row store.
-//! A *batch* is an entry with operations, and its *block* holds the content of its messages.
+//! Recovery works on a *salvaged* storage ([`Storage::salvage`]): one that was opened despite damage, with
+//! the records that could still be read.
 
 use crate::codec;
 use crate::error::StartError;

@@ -1,8 +1,8 @@
 //! Lets openraft apply committed entries, and build and install snapshots: implements its state machine traits on a
 //! [`Replica`], this node's copy of one group's state.
 //!
-//! The state is stored as key-value *rows*. A *checkpoint* writes the changed rows to the row store. A snapshot is a
-//! file with all rows, and an [`Image`] holds those rows in memory.
+//! The state is stored as rows. A snapshot is a file with all rows, and an [`Image`] holds those rows in
+//! memory.
 
 use crate::codec;
 use crate::replica::{Image, Replica};

@@ -22,7 +22,7 @@ use openraft::raft::TransferLeaderRequest;
 use quorate_types::{Voter, simulation};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -48,20 +48,40 @@ const LEASE_MARGIN: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(crate) struct LeaderLiveness {
     epoch: Instant,
-    /// Time of the last request, in milliseconds after `epoch`.
+    /// Time of the last request, in milliseconds after `epoch`. 0 before the first.
     last_contact_ms: AtomicU64,
+    /// Whether the log already says that no request has followed the last one.
+    is_silence_logged: AtomicBool,
     stream_closed: Notify,
 }
 
 impl LeaderLiveness {
     pub(crate) fn new() -> Self {
-        Self { epoch: Instant::now(), last_contact_ms: AtomicU64::new(0), stream_closed: Notify::new() }
+        Self {
+            epoch: Instant::now(),
+            last_contact_ms: AtomicU64::new(0),
+            is_silence_logged: AtomicBool::new(false),
+            stream_closed: Notify::new(),
+        }
     }
 
     /// Records that a request from the leader has arrived.
     pub(crate) fn record_contact(&self) {
         let ms = u64::try_from(self.epoch.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.last_contact_ms.fetch_max(ms, Ordering::Relaxed);
+        self.last_contact_ms.fetch_max(ms.max(1), Ordering::Relaxed);
+        self.is_silence_logged.store(false, Ordering::Relaxed);
+    }
+
+    /// The time since the last request. `None` before the first.
+    pub(crate) fn silence(&self) -> Option<Duration> {
+        let last_contact = self.last_contact();
+
+        (last_contact > self.epoch).then(|| last_contact.elapsed())
+    }
+
+    /// Returns true once for each period of silence, although a follower without a majority campaigns again and again.
+    fn should_log_silence(&self) -> bool {
+        !self.is_silence_logged.swap(true, Ordering::Relaxed)
     }
 
     /// Records that an append stream has closed.
@@ -124,6 +144,11 @@ impl Timers {
                 changed = self.leadership.changed() => return Ok(changed?),
                 () = sleep_until(schedule.next(period)) => self.group.raft().trigger().heartbeat().await?,
             }
+
+            // A leader reaches itself. Without this, it would seem unreachable for a moment after each handover.
+            if self.group.quorum_ack_age().is_some() {
+                self.group.leader_liveness().record_contact();
+            }
         }
     }
 
@@ -136,7 +161,9 @@ impl Timers {
             changed = leadership.changed() => return Ok(changed?),
             () = leader_exited(group, peers, address) => {}
             () = lease_expired(group, peers, since) => {
-                tracing::info!(group = %group.id(), %leader, "no heartbeat from the leader; its lease has expired");
+                if group.leader_liveness().should_log_silence() {
+                    tracing::info!(group = %group.id(), %leader, "no heartbeat from the leader; its lease has expired");
+                }
                 return self.start_pre_vote(Some(leader)).await;
             }
         }
@@ -252,5 +279,21 @@ async fn lease_expired(group: &Group, peers: &Peers, since: Instant) {
             return;
         }
         sleep_until(end).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_silence_of_the_leader_is_logged_once() {
+        let liveness = LeaderLiveness::new();
+
+        for _ in 0..2 {
+            liveness.record_contact();
+            assert!(liveness.should_log_silence());
+            assert!(!liveness.should_log_silence());
+        }
     }
 }

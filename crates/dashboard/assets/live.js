@@ -6,6 +6,7 @@
 const SILENCE_MS_MAX = 5000;
 
 const eventsUrl = document.body.dataset.events;
+const refreshLink = document.querySelector("#updates a");
 let source = null;
 let watchdog = null;
 let isPaused = false;
@@ -26,6 +27,14 @@ function show(html) {
       beforeAttributeUpdated: mayUpdateAttribute,
     },
   });
+  if (!page.body.dataset.events) stopUpdates();
+}
+
+// A failure has been replaced by a page that does not update, such as the result of a search.
+function stopUpdates() {
+  isPaused = true;
+  update();
+  document.getElementById("updates").replaceChildren(refreshLink);
 }
 
 function showNodeGone(isGone) {

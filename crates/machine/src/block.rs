@@ -1,5 +1,5 @@
-//! The block of a log entry, which holds the payloads. A block is a concatenation of self-describing *fragments*: one
-//! per publish, or per range of messages that compaction or a restore has copied.
+//! The *entry block*: the payloads of one log entry. It is a concatenation of self-describing *fragments*:
+//! one per publish, or per range of messages that compaction or a restore has copied.
 //!
 //! ```text
 //! fragment = [total length u32][count u32][count × end u32, relative to the start of the first body][bodies]

@@ -1,8 +1,9 @@
 //! The context of applying one log entry: its time, its outputs and its work limits.
 //!
-//! Two main limits keep an entry from stalling the state machine. The *budget* counts *transitions*, each a visit to
-//! one run, lease or block; work that exceeds it continues in a later entry. *Steps* measure the cost of operations
-//! that cannot be split, such as routing a publish. Grants, evictions and marks have separate budgets.
+//! Two main limits keep an entry from stalling the state machine. The *budget* counts *transitions*, each a
+//! visit to one run, lease or block; work that exceeds it continues in a later entry. Steps measure the cost
+//! of operations that cannot be split, such as routing a publish. Grants, evictions and marks have separate
+//! budgets.
 
 use crate::message::finished::FinishedRun;
 use crate::op::applied::{Deliver, Effect, LeaseRun};
@@ -69,7 +70,7 @@ pub(crate) struct Context {
     steps: u64,
     /// The value of `steps` when the current operation began.
     steps_before: u64,
-    /// Runs that this entry has leased (*granted*) to each consumer, in the order of the grants.
+    /// Runs that this entry has leased (granted) to each consumer, in the order of the grants.
     deliveries: BTreeMap<ConsumerId, (NodeId, Vec<LeaseRun>)>,
 }
 
@@ -219,15 +220,5 @@ impl Budget {
 
     pub(crate) fn is_exhausted(self) -> bool {
         self.0 == 0
-    }
-}
-
-impl LeaseRun {
-    fn is_continued_by(&self, next: &Self) -> bool {
-        self.topic == next.topic
-            && (self.attempt, self.revocations) == (next.attempt, next.revocations)
-            && self.position + self.count == next.position
-            && self.offset + self.count == next.offset
-            && self.granted_before + self.count == next.granted_before
     }
 }

@@ -4,7 +4,7 @@
 //! that nodes must carry out. It uses no clock, randomness, environment or disk, so the same log entries produce the
 //! same bytes on every node. Its only time is *log time*: the highest timestamp of the batches applied so far.
 //!
-//! The state is persisted as *rows* (key-value records). [`Machine::take_changes`] returns the rows that changed,
+//! The state is persisted as rows. [`Machine::take_changes`] returns the rows that changed,
 //! [`Machine::image`] returns all rows, and [`Machine::load`] rebuilds the state from them.
 //!
 //! A group is either a [`Shard`], which holds topics and subscriptions, or the [`System`] group (group 0), which holds
@@ -70,6 +70,7 @@ pub use op_error::{
 };
 pub use rows::{LoadError, is_page_row};
 pub use sessions::NodeSession;
+pub use sessions::owner::SessionOwner;
 pub use sessions::producers::ProducerView;
 pub use shard::{
     BackfillView, BindingView, BlockSlice, CompactableBlock, ConsumerView, DeadLettersView, MarkView, Pause,

@@ -1,6 +1,6 @@
 //! Finds the parts of a log entry's payloads that are still needed, in order to back them up or to move them.
 //!
-//! A part consists of complete *fragments* (see [`crate::block`]), so it can be copied without a change.
+//! A part consists of complete fragments (see [`crate::block`]), so it can be copied without a change.
 
 use crate::block::{self, BlockError};
 use crate::op::{MovedBlock, MovedFragments};

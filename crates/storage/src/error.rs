@@ -70,8 +70,7 @@ pub enum StorageError {
         /// The limit in bytes.
         max: usize,
     },
-    /// A snapshot cannot be installed because it needs a block (the payloads of an entry) that is not in the log and
-    /// was not received.
+    /// A snapshot cannot be installed because it needs a block that is not in the log and was not received.
     #[error("group {group}: the snapshot at {last} needs the block of entry {index}, which is missing")]
     MissingBlock {
         /// The group.

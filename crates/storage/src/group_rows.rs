@@ -1,9 +1,8 @@
 //! One group's data in the row store: its checkpoint metadata, its rows and its live blocks.
 //!
-//! Rows are stored under a *generation* number. Installing a snapshot writes the new rows under the next generation and
-//! then switches to it in one atomic step. A row that is too large for one value of the store is split into *parts*. A
-//! *block* is the message payloads of one log entry. It is *live* while the state machine still needs them; the store
-//! has one key for each live block.
+//! Rows are stored under a *generation* number. Installing a snapshot writes the new rows under the next
+//! generation and then switches to it in one atomic step. A row that is too large for one value of the store
+//! is split into *parts*. The store has one key for each live entry block.
 
 use crate::envelope::{Encoder, Malformed, unseal};
 use crate::error::{Result, StorageError};

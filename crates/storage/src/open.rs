@@ -1,7 +1,6 @@
 //! Startup: replays the log, then opens the row store and rebuilds it from the snapshots if it is unusable.
 //!
-//! A *live block* is the message payloads of an applied entry that the state machine still needs. The row store lists
-//! the live blocks, and the log holds their bytes. A group's *purge point* is the last entry that Raft has purged.
+//! The row store lists the live blocks, and the log holds their bytes.
 
 use crate::data_directory::REBUILD_REQUEST;
 use crate::departed_groups::{self, DepartedGroups};

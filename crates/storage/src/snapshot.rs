@@ -1,5 +1,5 @@
-//! Snapshot files. A snapshot holds all rows of a group as of one log entry, and the list of its *live blocks*: the
-//! entries whose message payloads the state machine still needs.
+//! Snapshot files. A snapshot holds all rows of a group as of one log entry, and the list of its live entry
+//! blocks.
 //!
 //! A file is a sequence of length-prefixed *frames*, each with its own checksum. It is written under a temporary name
 //! and renamed when it is durable.

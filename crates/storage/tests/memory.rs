@@ -1,17 +1,19 @@
 //! Tests the memory use of the row store. This is a separate test binary because it measures the whole process.
+#![cfg(all(target_os = "linux", target_env = "gnu"))]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use quorate_storage::{Change, SledStore};
-use std::fs;
 
 /// Held by each test, because they measure the same process.
 static PROCESS: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// Returns the resident memory of this process in bytes.
-fn resident() -> usize {
-    let status = fs::read_to_string("/proc/self/status").unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-    line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10
+/// Returns the bytes that this process has allocated and not freed. Its resident memory would also count what the
+/// allocator keeps for reuse, which varies between runs.
+#[expect(unsafe_code, reason = "mallinfo is a function of the C library")]
+fn allocated() -> usize {
+    // SAFETY: `mallinfo` takes no pointer, and any thread may call it.
+    let info = unsafe { libc::mallinfo() };
+    usize::try_from(info.uordblks + info.hblkhd).unwrap()
 }
 
 /// Each row of the batch fills a page, so sled replaces one node per row.
@@ -24,10 +26,10 @@ async fn replaced_sled_nodes_are_freed() {
         (0..count).map(|n| (n.to_be_bytes().to_vec(), Some(vec![7; 1_100]))).collect()
     };
     store.apply(rows(1_000)).await.unwrap();
-    let before = resident();
+    let before = allocated();
     store.apply(rows(16_000)).await.unwrap();
-    let grown = resident().saturating_sub(before);
-    assert!(grown < 120 << 20, "{grown} bytes for 15,000 rows of 1,108");
+    let grown = allocated().saturating_sub(before);
+    assert!(grown < 40 << 20, "{grown} bytes for 15,000 rows of 1,108");
     store.close().await.unwrap();
 }
 
@@ -47,12 +49,12 @@ async fn scanned_rows_do_not_stay_in_the_cache() {
         store.apply(rows.collect()).await.unwrap();
     }
 
-    let before = resident();
+    let before = allocated();
     for first in (0..ROWS).step_by(200) {
         assert_eq!(store.scan(key(first), key(first + 200), 1 << 20).await.unwrap().len(), 200);
     }
 
-    let grown = resident().saturating_sub(before);
+    let grown = allocated().saturating_sub(before);
     assert!(grown < 30 << 20, "{grown} bytes for a scan of 100 MB");
     store.close().await.unwrap();
 }

@@ -244,7 +244,7 @@ fn command(program: &str, arguments: &[&str]) -> Result<(), String> {
 /// the mount, and that copy would keep the stopped file system alive.
 fn run_in_mount_namespace(cuts: u64) {
     if let Err(reason) = command("unshare", &["--mount", "true"]) {
-        return println!("skipped: no mount namespace can be created here ({reason})");
+        return println!("SKIPPED: power cuts: no mount namespace can be created here ({reason})");
     }
 
     let mut unshare = Command::new("unshare");
@@ -255,7 +255,7 @@ fn run_in_mount_namespace(cuts: u64) {
 fn run_power_cuts(cuts: u64) {
     let image = match Image::create() {
         Ok(image) => image,
-        Err(reason) => return println!("skipped: no ext4 image can be mounted here ({reason})"),
+        Err(reason) => return println!("SKIPPED: power cuts: no ext4 image can be mounted here ({reason})"),
     };
     let mut confirms: Vec<String> = Vec::new();
     let mut rng = Rng::new(1);
@@ -265,7 +265,7 @@ fn run_power_cuts(cuts: u64) {
         let pause = Duration::from_millis(rng.below(1_000));
         if let Err(error) = write_and_cut(&image, round, lines, pause, &mut confirms) {
             assert!(round == 0, "round {round}: {error}");
-            return println!("skipped: the file system cannot be shut down here ({error})");
+            return println!("SKIPPED: power cuts: the file system cannot be shut down here ({error})");
         }
         image.unmount().unwrap();
         image.mount().unwrap();

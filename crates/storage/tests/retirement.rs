@@ -1,5 +1,5 @@
-//! Tests of space reclamation. Segments without live entries are *retired* (deleted or reused), live entries stay
-//! readable when they are *relocated* to a newer segment, and a power cut between the steps loses nothing.
+//! Tests of space reclamation. Segments without live entries are retired, live entries stay readable when
+//! they are relocated to a newer segment, and a power cut between the steps loses nothing.
 
 #![allow(
     clippy::unwrap_used,

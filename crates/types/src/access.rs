@@ -66,7 +66,7 @@ const USER_BYTES_MAX: usize = 254;
 /// The text is not a valid user name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "{name:?} is not a valid user name: use 1 to {USER_BYTES_MAX} bytes of text without colons and control characters"
+    "{name:?} is not a valid user name: use 1 to {USER_BYTES_MAX} bytes of text without control characters"
 )]
 pub struct UserNameError {
     /// The invalid name, truncated to the maximum length.
@@ -75,8 +75,8 @@ pub struct UserNameError {
 
 /// The name of a user.
 ///
-/// 1 to 254 bytes of printable text, so that email addresses and the subjects of certificates are valid names. A
-/// colon is not allowed, because it ends the name in an authorization header. Cheap to clone.
+/// 1 to 254 bytes of printable text, so that email addresses and the subjects of certificates and tokens are valid names.
+/// Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UserName(Arc<str>);
 
@@ -89,11 +89,15 @@ impl UserName {
     /// # Errors
     /// [`UserNameError`] if the name is empty, too long, or contains an invalid character.
     pub fn parse(name: &str) -> Result<Self, UserNameError> {
-        let allowed = |c: char| c != ':' && !c.is_control();
-        if name.is_empty() || name.len() > USER_BYTES_MAX || !name.chars().all(allowed) {
+        if name.is_empty() || name.len() > USER_BYTES_MAX || name.chars().any(char::is_control) {
             return Err(UserNameError { name: name.chars().take(USER_BYTES_MAX).collect() });
         }
         Ok(Self(name.into()))
+    }
+
+    /// Whether the user can log in with a password. A colon prevents that, because it ends the name in the header (RFC 7617).
+    pub fn allows_password(&self) -> bool {
+        !self.0.contains(':')
     }
 }
 
@@ -104,11 +108,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn user_name_allows_email_addresses_but_no_colon() {
-        for good in ["ann", "ann@example.com", "auth0|5f7c8", "spiffe=a/b", "1", "CN=Jürgen,O=North Pier"] {
+    fn user_name_allows_email_addresses_and_subjects() {
+        for good in ["ann", "ann@example.com", "auth0|5f7c8", "spiffe://a/b", "1", "CN=Jürgen,O=North Pier"]
+        {
             assert_eq!(UserName::parse(good).map(|n| n.to_string()), Ok(good.to_owned()));
         }
-        for bad in ["", "a:b", "a\n", &"x".repeat(255)] {
+        for bad in ["", "a\n", &"x".repeat(255)] {
             assert!(UserName::parse(bad).is_err(), "{bad:?}");
         }
     }

@@ -44,6 +44,16 @@ pub enum FilterError {
         /// The word that contains the wildcard.
         word: String,
     },
+    /// The filter uses the wildcards of NATS or MQTT, which would match only themselves.
+    #[error(
+        "the filter {filter:?} uses another broker's wildcards: write '{suggestion}', where dots separate words, '*' matches one word and '#' any number"
+    )]
+    ForeignWildcard {
+        /// The invalid filter.
+        filter: String,
+        /// The pattern with the same meaning.
+        suggestion: String,
+    },
 }
 
 fn check(kind: &'static str, text: &str) -> Result<(), FilterError> {
@@ -155,13 +165,17 @@ impl Filter {
         Self::new(FilterKind::All, text)
     }
 
-    /// Parses a pattern that a person has typed. Unlike [`Self::pattern`], it refuses a word such as `a*`, which is
-    /// most likely meant as a wildcard.
+    /// Parses a pattern that a person has typed. Unlike [`Self::pattern`], it refuses texts that are most likely meant as
+    /// wildcards but are none: `a*`, `orders.>` and `orders/+/x`.
     ///
     /// # Errors
-    /// [`FilterError`] if the text is too long, has control characters, or has a wildcard inside a word.
+    /// [`FilterError`] if the text is too long, has control characters, or has such a wildcard.
     pub fn parse(text: &str) -> Result<Self, FilterError> {
         let filter = Self::pattern(text)?;
+
+        if let Some(suggestion) = translate_foreign_wildcards(text) {
+            return Err(FilterError::ForeignWildcard { filter: text.to_owned(), suggestion });
+        }
 
         match words(text).find(|word| word.len() > 1 && word.contains(['*', '#'])) {
             Some(word) => {
@@ -248,6 +262,21 @@ impl fmt::Display for Filter {
     }
 }
 
+/// Translates a filter of NATS or MQTT into a pattern. Returns `None` if the text has none of their wildcards.
+fn translate_foreign_wildcards(text: &str) -> Option<String> {
+    let has_levels =
+        text.contains('/') && text.split('/').any(|level| matches!(level, "+" | "#" | "*" | ">"));
+    let dotted = if has_levels { text.replace('/', ".") } else { text.to_owned() };
+
+    let translated = words(&dotted).map(|word| match word {
+        "+" => "*",
+        // Unlike `#`, it needs at least one word.
+        ">" => "*.#",
+        word => word,
+    });
+    Some(translated.collect::<Vec<_>>().join(".")).filter(|pattern| pattern != text)
+}
+
 /// The words of a subject or a filter, in order. The empty text has no words.
 pub fn words(text: &str) -> impl Iterator<Item = &str> + Clone {
     text.split('.').filter(move |_| !text.is_empty())
@@ -322,6 +351,25 @@ mod tests {
         assert!(matches!(Filter::parse("orders.##"), Err(FilterError::PartialWildcard { .. })));
         assert!(matches!(Filter::parse(&"x".repeat(256)), Err(FilterError::TooLong { .. })));
         assert!(matches!(Subject::parse("a\n"), Err(FilterError::ControlCharacter { .. })));
+    }
+
+    #[test]
+    fn wildcards_of_other_brokers_are_refused_only_in_typed_filters() {
+        for (text, suggestion) in [
+            ("orders.>", "orders.*.#"),
+            ("orders/+/x", "orders.*.x"),
+            ("orders/#", "orders.#"),
+            ("a.+", "a.*"),
+        ] {
+            let expected =
+                FilterError::ForeignWildcard { filter: text.into(), suggestion: suggestion.into() };
+            assert_eq!(Filter::parse(text), Err(expected));
+            assert!(matches(text, text) && !matches(text, "orders.7.x"), "a binding key of AMQP is literal");
+        }
+
+        for text in ["", "c++.#", "image/png.*", "a->b", "a..b"] {
+            assert!(Filter::parse(text).is_ok(), "{text}");
+        }
     }
 
     proptest! {

@@ -1,8 +1,9 @@
 //! Fuzz targets of this crate's decoders: see docs/development/fuzzing.md.
 
 use crate::{
-    ClusterId, Filter, FilterKind, HeaderMatch, MarkName, NamespaceName, Permission, ProducerName, Reason,
-    RoleName, Selector, Shards, Subject, SubscriptionName, TopicName, TraceParent, UserName,
+    ClusterId, FailureText, Filter, FilterKind, HeaderMatch, MarkName, NamespaceName, Permission,
+    ProducerName, Reason, RoleName, Selector, Shards, Subject, SubscriptionName, TopicName, TraceParent,
+    UserName,
 };
 use quorate_fuzz::{InputStats, Source, run};
 use std::fmt::{Debug, Display};
@@ -29,7 +30,7 @@ fn fuzz_names() {
             source.damage(&mut bytes);
         }
         let text = &String::from_utf8_lossy(&bytes);
-        match source.byte() % 9 {
+        match source.byte() % 10 {
             0 => assert_round_trip(text, stats, NamespaceName::parse),
             1 => assert_round_trip(text, stats, TopicName::parse),
             2 => assert_round_trip(text, stats, SubscriptionName::parse),
@@ -38,6 +39,7 @@ fn fuzz_names() {
             5 => assert_round_trip(text, stats, RoleName::parse),
             6 => assert_round_trip(text, stats, UserName::parse),
             7 => assert_round_trip(text, stats, Subject::parse),
+            8 => assert_round_trip(text, stats, FailureText::parse),
             _ => assert_round_trip(text, stats, Filter::parse),
         }
         let (reason, permission) = (Reason::from_code(text), Permission::from_text(text));

@@ -4,6 +4,8 @@
 //! Names and filters are newtypes that are validated on construction, so code that receives one need not check it.
 
 mod access;
+mod failure_text;
+mod fair_shares;
 mod filter;
 #[cfg(test)]
 mod fuzz;
@@ -21,8 +23,11 @@ pub mod simulation;
 mod text;
 mod time;
 mod traceparent;
+pub mod units;
 
 pub use access::{Permission, UserName, UserNameError};
+pub use failure_text::{FailureText, FailureTextError};
+pub use fair_shares::fair_shares;
 pub use filter::{
     Filter, FilterError, FilterKind, SUBJECT_LIST_BYTES_MAX, SUBJECT_SEPARATOR, Subject, subjects, words,
 };
@@ -30,10 +35,11 @@ pub use id::{
     BootId, ClusterId, ConsumerId, GroupId, Incarnation, LogId, NamespaceId, NodeId, SessionId,
     SubscriptionId, TopicId, Voter,
 };
-pub use limits::Limits;
+pub use limits::{LAG_MAX, Limits};
 pub use memory::{Memory, MemoryUse};
 pub use name::{
-    MarkName, NAME_BYTES_MAX, NameError, NamespaceName, ProducerName, RoleName, SubscriptionName, TopicName,
+    HIDDEN_NAME, MarkName, NAME_BYTES_MAX, NameError, NamespaceName, ProducerName, RoleName,
+    SubscriptionName, TopicName,
 };
 pub use name_pattern::NamePattern;
 pub use parts::Parts;

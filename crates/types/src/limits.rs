@@ -3,6 +3,10 @@
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// A replica that lacks no more entries than this has caught up: such a lag is normal under load. With a larger lag, commits
+/// would have to wait for the replica if another one stopped.
+pub const LAG_MAX: u64 = 1_000;
+
 /// The limits of one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

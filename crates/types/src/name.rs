@@ -51,6 +51,9 @@ pub enum NameError {
 /// The maximum length of a name in bytes. It is that of AMQP's short string, and fits into one length byte.
 pub const NAME_BYTES_MAX: usize = 255;
 
+/// Stands in a response for the name of a topic or subscription for which the caller has no permission.
+pub const HIDDEN_NAME: &str = "(hidden)";
+
 fn check_length(kind: &'static str, name: &str) -> Result<(), NameError> {
     if name.is_empty() {
         return Err(NameError::Empty { kind });

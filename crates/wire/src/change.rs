@@ -3,8 +3,6 @@
 //! [`change_shards`] applies a change to all affected shards, one after the other. A node uses this function for
 //! requests that name no shard. The Rust client uses it too, because the client gives its changes sequence numbers,
 //! which are counted per shard.
-//!
-//! A topic is either on its *home shard*, which its name determines, or *spread* over all shards by message key.
 
 use crate::scope::Scope;
 use crate::v1;

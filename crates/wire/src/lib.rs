@@ -11,6 +11,7 @@ pub mod v1;
 pub mod vectored_body;
 
 mod change;
+mod client_name;
 mod codec;
 mod decode_limits;
 mod enum_names;
@@ -21,6 +22,7 @@ mod headers;
 mod in_process;
 mod known_addresses;
 mod limits;
+mod log_limit;
 mod net;
 mod parse;
 mod peer_convert;
@@ -29,10 +31,12 @@ mod scope;
 mod status;
 mod tcp;
 mod tls;
+mod token;
 mod vectored_message;
 mod view;
 
 pub use change::{ChangeError, ChangeRequest, change_shards};
+pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, sanitize_client_name};
 pub use headers::{add_headers, amqp_properties, headers, replace_subject};
 pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
@@ -40,6 +44,7 @@ pub use limits::{
     CLIENT_BYTES_MAX, CONCURRENT_STREAMS_MAX, CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL,
     KEEP_ALIVE_TIMEOUT, PEER_BYTES_MAX, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES, slow_transfer_time,
 };
+pub use log_limit::LogLimit;
 pub use net::{
     AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, Io, Listen, Listener, PeerUse,
     RELAY_MARKER, ReadMeter, Socket, Traffic, channel, open, server,
@@ -55,6 +60,10 @@ pub use status::{
     REASON_KEY, RETRY_AFTER_KEY, code_of, error_of, refusal_of, refusal_of_error, status_of, with_retry_after,
 };
 pub use tcp::TcpNet;
-pub use tls::{CertifiedNames, ClientFiles, ClientTls, KeyFiles, ServerFiles, ServerTls, TlsError, TlsNet};
+pub use tls::{
+    CertifiedNames, ClientFiles, ClientTls, KeyFiles, PeerTls, ServerFiles, ServerTls, TlsError, TlsNet,
+    is_certificate_error,
+};
+pub use token::{RENEWAL_ID_KEY, TOKEN_BYTES_MAX};
 pub use vectored_message::VectoredMessage;
 pub use view::{MessageError, MessageView};

@@ -58,7 +58,7 @@ pub fn producer(name: &str) -> Result<ProducerName, Refusal> {
 }
 
 /// Parses the subject filter of a binding. `kind` is a [`v1::FilterKind`]. Without a kind, the text is a pattern that a
-/// person has typed: empty means `#`, and a wildcard inside a word is refused.
+/// person has typed: empty means `#`, and [`Filter::parse`] refuses mistaken wildcards.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`, stating the syntax rule that is violated.

@@ -1,9 +1,8 @@
 //! Determines the shards that a change affects, and the order in which the change is applied to them.
 //!
-//! If a change fails on one shard, it remains applied on the earlier shards. The caller gets the error and can retry.
-//! A topic exists if it exists on its home shard (the shard that its name maps to). The home shard is first when a
-//! topic is created and last when it is deleted, so a partly created or partly deleted topic is still visible. A
-//! *spread* topic is on all shards, and divides its messages among them by key.
+//! If a change fails on one shard, it remains applied on the earlier shards. The caller gets the error and
+//! can retry. A topic exists if it exists on its home shard. The home shard is first when a topic is created
+//! and last when it is deleted, so a partly created or partly deleted topic is still visible.
 
 use quorate_types::{Reason, Refusal, Shards};
 

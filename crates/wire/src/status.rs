@@ -3,6 +3,7 @@
 //! A refusal is sent as a gRPC status with its stable reason code in the metadata, or as a `quorate.v1.Error` if
 //! several operations share a stream. The gRPC code is for proxies and for generic gRPC clients.
 
+use crate::tls::TLS_REQUIRED;
 use crate::v1;
 use quorate_types::{Kind, Reason, Refusal};
 use std::time::Duration;
@@ -110,8 +111,14 @@ pub fn with_retry_after(mut status: Status, wait: Duration) -> Status {
 pub fn refusal_of(status: &Status) -> Refusal {
     let code = status.metadata().get(REASON_KEY).and_then(|v| v.to_str().ok()).unwrap_or_default();
     let reason = parse_reason_or(code, reason_of_code(status.code()));
-    // tonic generates this status, without a text, if the node has no such method.
-    let text = if status.code() == Code::Unimplemented { UNKNOWN_CALL } else { status.message() };
+
+    let text = match status.code() {
+        // tonic generates this status, without a text, if the node has no such method.
+        Code::Unimplemented => UNKNOWN_CALL,
+        // This is how tonic reports HTTP/2's `INADEQUATE_SECURITY`. It drops the text that the node has sent.
+        Code::PermissionDenied if status.message().starts_with("h2 protocol error") => TLS_REQUIRED,
+        _ => status.message(),
+    };
     Refusal::new(reason, text)
 }
 

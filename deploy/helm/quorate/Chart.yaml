@@ -6,5 +6,3 @@ version: 0.1.0
 appVersion: "0.1.0"
 # persistentVolumeClaimRetentionPolicy is enabled by default since Kubernetes 1.27.
 kubeVersion: ">=1.27.0-0"
-sources:
-  - https://github.com/quorate/quorate

@@ -15,9 +15,10 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Creates an authority and writes its certificate to `<name>.pem`.
+    /// Creates an authority that expires on 1 January 2100, and writes its certificate to `<name>.pem`.
     pub fn new(directory: &Path, name: &str) -> Result<Self> {
         let mut params = CertificateParams::new(Vec::new())?;
+        params.not_after = rcgen::date_time_ymd(2100, 1, 1);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
         params.distinguished_name.push(DnType::CommonName, name);

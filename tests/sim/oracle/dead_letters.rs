@@ -3,7 +3,7 @@
 
 use super::Violation;
 use super::history::{History, ObservedDelivery};
-use quorate_machine::Shard;
+use quorate_machine::{Death, DeathReason, Shard};
 use quorate_types::{SubscriptionName, TopicName};
 use std::collections::BTreeSet;
 
@@ -11,6 +11,11 @@ const NAME: &str = "dead_letters";
 
 /// A set of messages, each identified by subscription name, original topic name and original offset.
 pub(super) type MessageSet = BTreeSet<(String, String, u64)>;
+
+/// The text with which consumers nack or reject a message in this attempt.
+pub(crate) fn failure_text(attempt: u32) -> String {
+    format!("attempt {attempt} failed")
+}
 
 /// Reads the original topic and offset from the headers of a dead letter.
 pub(super) fn origin(history: &History, arrival: &ObservedDelivery) -> Result<(u64, u64), String> {
@@ -70,6 +75,8 @@ fn collect(history: &History, shard: &Shard) -> Result<MessageSet, String> {
         let not_dead_letter = || format!("offset {} is not a dead letter", slice.offset);
         let from = slice.provenance.ok_or_else(not_dead_letter)?;
         let death = from.death().ok_or_else(not_dead_letter)?;
+        check_failure_text(death)?;
+
         for offset in from.offset..from.offset + u64::from(slice.count) {
             let letter = (death.subscription.to_string(), from.topic.to_string(), offset);
             if !dead_letters.insert(letter.clone()) {
@@ -81,4 +88,13 @@ fn collect(history: &History, shard: &Shard) -> Result<MessageSet, String> {
         return Err(format!("found {} dead letters, expected {}", dead_letters.len(), topic.next_offset));
     }
     Ok(dead_letters)
+}
+
+/// Checks that a dead letter has the text of its last attempt. It may lack a text only if it was not rejected.
+fn check_failure_text(death: &Death) -> Result<(), String> {
+    match &death.failure {
+        Some(failure) if failure.as_str() == failure_text(death.attempts) => Ok(()),
+        None if death.reason != DeathReason::Rejected => Ok(()),
+        _ => Err(format!("a dead letter has the wrong failure text: {death:?}")),
+    }
 }

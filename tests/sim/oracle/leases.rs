@@ -1,7 +1,8 @@
 //! Invariant: each attempt of a message is leased to one consumer, and is delivered only to that consumer.
 //!
-//! Replicas report every *grant*: the lease of one message to a consumer. The grants of each consumer are numbered. A
-//! delivery can arrive after its lease has ended, but never at a consumer that was not granted the lease.
+//! Replicas report every grant: the lease of one message to a consumer. The grants of each consumer are
+//! numbered. A delivery can arrive after its lease has ended, but never at a consumer that was not granted
+//! the lease.
 
 use super::Violation;
 use super::history::{History, ObservedDelivery};

@@ -23,6 +23,7 @@ mod replicas;
 mod replies;
 pub(crate) mod restore;
 
+pub(crate) use dead_letters::failure_text;
 pub(crate) use history::{
     History, MessageUid, ObservedDelivery, Outcome, SentMessage, Verdict, payload, uid_of,
 };

@@ -1,5 +1,4 @@
-//! Scenarios in which a node restarts with an outdated *placement*: the system group's record of which nodes host each
-//! group.
+//! Scenarios in which a node restarts with an outdated placement.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::one_core;

@@ -1,4 +1,4 @@
-//! Scenarios in which a consumer loses its connection during a long job.
+//! Scenarios in which a consumer loses its connection during a long job, or a node returns with a new address.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::one_core;
@@ -6,6 +6,7 @@ use quorate_client::{Client, Commit, Consumer, ConsumerOptions, Message, Publish
 use quorate_sim::Scenario;
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 async fn consume_three_jobs(client: &Client) -> Consumer {
     client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
@@ -74,6 +75,33 @@ fn long_job_survives_a_cut_connection() {
             scenario.run_client(cut_consumer_connections);
 
             scenario.finish(&worker);
+        },
+    );
+}
+
+#[test]
+fn restarted_node_is_not_ready_until_the_leader_reaches_it() {
+    let _core = one_core();
+    Scenario::run(
+        1,
+        |_| {},
+        |scenario| {
+            let leads = |node| scenario.groups(node).into_iter().any(|group| scenario.leads(node, group));
+            let follower = (1..=3).find(|node| !leads(*node)).unwrap();
+
+            // After a restart, the node's checkpoint has all that it needs without the leader.
+            scenario.restart(follower);
+            scenario.kill(follower);
+            scenario.set_stale_address(Some(follower));
+            scenario.start(follower);
+
+            for _ in 0..20 {
+                scenario.advance(Duration::from_millis(250));
+                assert!(!scenario.is_ready(follower));
+            }
+
+            scenario.set_stale_address(None);
+            scenario.wait_until(|scenario| scenario.is_ready(follower));
         },
     );
 }

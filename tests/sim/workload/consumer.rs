@@ -3,7 +3,7 @@
 
 use super::worker::Worker;
 use super::{Phase, Shared, requester};
-use crate::oracle::{ObservedDelivery, Verdict};
+use crate::oracle::{ObservedDelivery, Verdict, failure_text};
 use crate::rng::Rng;
 use crate::trace;
 use futures::future::LocalBoxFuture;
@@ -221,6 +221,7 @@ fn settle<'a>(
     delivery: &Delivery,
     how: Settle,
 ) -> impl Future<Output = ()> + use<'a> {
+    let delivery = delivery.clone().with_failure(failure_text(delivery.attempt));
     let (verdict, settling) = match how {
         Settle::Ack => (Verdict::Ack, delivery.ack()),
         Settle::Nack => (Verdict::Nack, delivery.nack()),

@@ -41,7 +41,11 @@ async fn fail_and_redrive(client: &Client, name: &str, rng: &mut Rng) -> RoundRe
     let mut settling = Vec::new();
     for _ in 0..MESSAGES {
         let delivery = next().await?;
-        settling.push(if failing.contains(&delivery.offset) { delivery.nack() } else { delivery.ack() });
+        settling.push(if failing.contains(&delivery.offset) {
+            delivery.with_failure("try later").nack()
+        } else {
+            delivery.ack()
+        });
     }
     futures::future::try_join_all(settling).await.ok()?;
     sleep(rng.ms(300, 2_000)).await;

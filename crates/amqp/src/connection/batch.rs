@@ -1,7 +1,7 @@
 //! Collects published messages, and encodes them for one operation.
 //!
-//! A *publish* is consecutive messages of one channel for one exchange. The shard stores or refuses it as a whole. Its
-//! payloads form one *fragment* (see [`quorate_machine::block`]).
+//! A *publish* is consecutive messages of one channel for one exchange. The shard stores or refuses it as a
+//! whole. Its payloads form one fragment (see [`quorate_machine::block`]).
 
 use crate::request::PublishTarget;
 use bytes::{Bytes, BytesMut};

@@ -15,8 +15,8 @@ use std::time::Duration;
 /// How long a client has for the whole handshake, as in RabbitMQ.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The largest frame before the limits are negotiated, as in RabbitMQ. It has room for a token as the password.
-pub(super) const INITIAL_FRAME_MAX: usize = 8_192;
+/// The largest frame before the limits are negotiated: the longest token as the password, and 4 KiB for the client's properties.
+pub(super) const INITIAL_FRAME_MAX: usize = quorate_wire::TOKEN_BYTES_MAX + (4 << 10);
 
 /// The lowest `frame_max` that the specification allows.
 const FRAME_MAX_MIN: u32 = 4_096;

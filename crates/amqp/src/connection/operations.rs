@@ -93,7 +93,7 @@ impl Operations {
             if room > 0 {
                 append_settlement(
                     &mut settle.settlements,
-                    Settlement { last: settlement.first + room - 1, ..settlement },
+                    Settlement { last: settlement.first + room - 1, ..settlement.clone() },
                 );
                 settlement.first += room;
             }

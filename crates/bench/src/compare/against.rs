@@ -26,7 +26,10 @@ const CPU_RATIO_MAX: f64 = 1.1;
 const ROUNDS_MIN: u32 = 5;
 
 /// The default of `--workloads`. Covers publishing, delivery and latency. Each workload takes about a minute in total.
-pub(crate) const WORKLOADS: &str = "w1,w64,w4096,16k,e2e,fan5,fan50,topics,open1k,open5k";
+pub(crate) const WORKLOADS: &str =
+    "w1,w64,w4096,16k,e2e,fan5,fan50,topics,open1k,open5k,connections,connections1,prefetch300";
+/// The workloads that run over AMQP. They resemble typical AMQP applications.
+pub(crate) const AMQP_WORKLOADS: [&str; 2] = ["connections1", "prefetch300"];
 
 /// The results of both binaries under all workloads.
 #[derive(Debug)]
@@ -216,7 +219,7 @@ impl fmt::Display for Comparison {
         let mut line = |[workload, title, baseline, candidate, speed, cpu, verdict]: [&str; 7]| {
             writeln!(
                 f,
-                "{workload:<8} {title:<33} {baseline:>11} {candidate:>11} {speed:>6} {cpu:>6}  {verdict}"
+                "{workload:<12} {title:<33} {baseline:>11} {candidate:>11} {speed:>6} {cpu:>6}  {verdict}"
             )
         };
         line(["workload", "", "baseline", "candidate", "speed", "CPU", "verdict"])?;

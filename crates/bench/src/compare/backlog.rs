@@ -1,7 +1,5 @@
 //! The backlog benchmark: publishes without a consumer, then attaches one consumer that drains the backlog. Measures
 //! both rates, peak memory, disk usage, and how soon the disk space is reclaimed.
-//!
-//! The *floor* is a minimal replicated log without consumers that serves as a baseline.
 
 use crate::brokers::{Broker, Cluster, Paths};
 use crate::disk;

@@ -1,6 +1,4 @@
 //! Starts and stops a three-node cluster of any supported broker, and reads its resource usage.
-//!
-//! The *floor* is a minimal replicated log that serves as a baseline. *Peers* are the third-party brokers.
 
 use crate::peers::{Installation, NotInstalled, start_nats, start_rabbitmq};
 use crate::targets::{Amqp, FLOOR_FILE_BYTES, QueueType};
@@ -90,13 +88,33 @@ pub(crate) struct Paths {
     /// message at most 1.1. A workload that fails is measured a second time, and counts only if it fails again. This
     /// needs at least 5 rounds: with fewer, only ratios are printed.
     ///
-    /// Defaults with this option: 6 rounds, 3 seconds, and ten workloads that cover publishing, delivery and latency. They
-    /// take about 12 minutes, and up to twice as long if workloads are measured a second time.
+    /// Defaults with this option: 6 rounds, 3 seconds, and 13 workloads that cover publishing, delivery and latency.
+    /// `connections1` and `prefetch300` run over AMQP. All take about 16 minutes, and up to twice as long if workloads are
+    /// measured a second time.
     #[arg(long, value_name = "PATH", conflicts_with = "brokers")]
     pub(crate) against: Option<PathBuf>,
     /// Directory for the brokers' data. Default: the system's temporary directory.
     #[arg(long, global = true, value_name = "DIRECTORY")]
     dir: Option<PathBuf>,
+}
+
+impl Paths {
+    /// Returns the path of the Quorate binary that is measured.
+    pub(crate) fn quorate_binary(&self) -> Result<PathBuf> {
+        if let Some(binary) = &self.quorate {
+            return Ok(binary.clone());
+        }
+
+        // This binary is target/<profile>/compare.
+        let binary = this_binary()?.ancestors().nth(2).map(|target| target.join("dist/quorate"));
+        binary.context("this binary is not in a Cargo target directory")
+    }
+
+    /// Creates a directory that is named after the benchmark.
+    pub(crate) fn new_data_directory(&self, benchmark: &str) -> Result<TempDir> {
+        let root = self.dir.clone().unwrap_or_else(std::env::temp_dir);
+        Ok(TempDir::with_prefix_in(format!("quorate-{benchmark}-"), root)?)
+    }
 }
 
 /// A running cluster. Dropping it kills its processes and deletes its files.
@@ -118,8 +136,7 @@ impl Cluster {
     /// Starts a cluster in a new directory that is named after the benchmark. Returns `None` if NATS or RabbitMQ is
     /// needed but not installed.
     pub(crate) async fn start(broker: Broker, paths: &Paths, benchmark: &str) -> Result<Option<Self>> {
-        let data_root = paths.dir.clone().unwrap_or_else(std::env::temp_dir);
-        let dir = TempDir::with_prefix_in(format!("quorate-{benchmark}-"), data_root)?;
+        let dir = paths.new_data_directory(benchmark)?;
         let (processes, addresses) = (Vec::new(), Vec::new());
         let mut cluster = Self { broker, processes, quorate: None, rabbitmq: None, addresses, dir };
         let root = paths.peers_root.as_deref();
@@ -146,13 +163,19 @@ impl Cluster {
         self.quorate.as_ref().map_or_else(|| self.addresses.clone(), LocalCluster::amqp_addresses)
     }
 
-    /// Returns an AMQP target whose first producer connects to the leader, as Quorate's own client does. In RabbitMQ,
-    /// the first node declares the queues and therefore leads them.
-    pub(crate) async fn amqp_target(&self) -> Result<Amqp> {
+    /// Returns the AMQP addresses with the leader's first. In RabbitMQ, the node that declares a queue leads it.
+    pub(crate) async fn amqp_addresses_from_leader(&self) -> Result<Vec<String>> {
         let mut addresses = self.amqp_addresses();
         if self.quorate.is_some() {
             addresses.rotate_left(self.leader("", "").await?);
         }
+
+        Ok(addresses)
+    }
+
+    /// Returns an AMQP target whose first producer connects to the leader, as Quorate's own client does.
+    pub(crate) async fn amqp_target(&self) -> Result<Amqp> {
+        let addresses = self.amqp_addresses_from_leader().await?;
 
         let queue_type =
             if self.broker == Broker::RabbitmqStream { QueueType::Stream } else { QueueType::Quorum };
@@ -209,14 +232,9 @@ impl Cluster {
     }
 
     async fn start_quorate(&mut self, paths: &Paths) -> Result<()> {
-        let binary = match (self.broker, &paths.quorate) {
-            (Broker::QuorateBaseline, _) => paths.against.clone().context("the baseline needs --against")?,
-            (_, Some(quorate)) => quorate.clone(),
-            (_, None) => {
-                // This binary is target/<profile>/compare.
-                let target = this_binary()?.ancestors().nth(2).map(|target| target.join("dist/quorate"));
-                target.context("this binary is not in a Cargo target directory")?
-            }
+        let binary = match self.broker {
+            Broker::QuorateBaseline => paths.against.clone().context("the baseline needs --against")?,
+            _ => paths.quorate_binary()?,
         };
         let (directory, ports) = (self.dir.path().to_owned(), self.allocate_ports()?);
         let spec = ClusterSpec { binary, directory, ports, arguments: Vec::new() };

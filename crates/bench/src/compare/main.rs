@@ -13,9 +13,11 @@ mod faults;
 mod measure;
 mod memory;
 mod peers;
+mod perf_test;
 mod plot;
 mod report;
 mod results;
+mod scaling;
 mod scenario_tables;
 mod targets;
 mod workloads;
@@ -100,6 +102,10 @@ enum Mode {
     /// Measures confirmed publishes at window 1,024, the memory of an idle connection, and how fast 64 connections
     /// create and delete temporary queues.
     Amqp,
+    /// Measure Quorate and RabbitMQ with RabbitMQ's tool PerfTest. Needs Java.
+    PerfTest(perf_test::Plan),
+    /// Measure the CPU time of Quorate's busiest node with 3, 6 and 9 nodes.
+    Scaling,
     /// Run one process of the floor.
     #[command(hide = true)]
     FloorNode(FloorConfig),
@@ -133,6 +139,11 @@ async fn measure(args: &Args, mode: Option<Mode>) -> Result<()> {
         Some(Mode::Backlog(plan)) => run_backlogs(args, plan).await,
         Some(Mode::Memory(plan)) => run_memory(args, &plan).await,
         Some(Mode::Amqp) => run_amqp(args).await,
+        Some(Mode::PerfTest(plan)) => run_perf_test(args, &plan).await,
+        Some(Mode::Scaling) => {
+            print!("{}", scaling::table(args.rounds, Duration::from_secs(args.seconds), &args.paths).await?);
+            Ok(())
+        }
         _ if args.paths.against.is_some() => compare_binaries(args).await,
         _ => compare(args).await,
     }
@@ -169,7 +180,11 @@ async fn compare(args: &Args) -> Result<()> {
 
 /// Compares Quorate with the binary given by `--against`. Fails if a workload is slower or a measurement failed.
 async fn compare_binaries(args: &Args) -> Result<()> {
-    let workloads = workloads::select(&args.workloads, Duration::from_secs(args.seconds))?;
+    let mut workloads = workloads::select(&args.workloads, Duration::from_secs(args.seconds))?;
+    for workload in &mut workloads {
+        workload.forces_amqp = against::AMQP_WORKLOADS.contains(&workload.name);
+    }
+
     let comparison = against::compare(args.rounds, &args.paths, &workloads).await?;
     println!("{comparison}");
     let outcome = comparison.check();
@@ -221,6 +236,19 @@ async fn run_amqp(args: &Args) -> Result<()> {
         for broker in amqp::BROKERS.into_iter().filter(|broker| args.brokers.contains(broker)) {
             let result = amqp::measure(broker, duration, &args.paths).await;
             results.amqp.extend(unwrap_or_report(broker, result));
+        }
+    }
+
+    args.report(results)
+}
+
+async fn run_perf_test(args: &Args, plan: &perf_test::Plan) -> Result<()> {
+    let mut results = Results::default();
+
+    for _ in 0..args.rounds {
+        for broker in perf_test::BROKERS.into_iter().filter(|broker| args.brokers.contains(broker)) {
+            let result = perf_test::measure(broker, plan, &args.paths).await;
+            results.perf_test.extend(unwrap_or_report(broker, result));
         }
     }
 

@@ -1,5 +1,5 @@
-//! Runs one round of the comparison: starts the brokers, measures each workload with its resource usage, and stops the
-//! brokers. The *floor*, one of the brokers, is a minimal replicated log that serves as a baseline.
+//! Runs one round of the comparison: starts the brokers, measures each workload with its resource usage, and
+//! stops the brokers.
 
 use crate::brokers::{Broker, Cluster, Paths};
 use crate::disk;
@@ -90,6 +90,7 @@ pub(crate) async fn measure_workload(cluster: &Cluster, workload: &Workload) -> 
     };
     let (meter, addresses) = (Meter { cluster, leader }, cluster.addresses.clone());
     let measured = match broker {
+        _ if workload.forces_amqp => run_load(&cluster.amqp_target().await?, workload, &meter).await,
         Broker::Quorate | Broker::QuorateBaseline => {
             let clients = connect_clients(&addresses, workload).await?;
             let consumers = consumer_clients(cluster, workload.consumer_placement, leader).await?;

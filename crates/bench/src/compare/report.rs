@@ -72,6 +72,7 @@ pub(crate) fn tables(results: &Results) -> String {
         + &scenario_tables::memory(results)
         + &scenario_tables::failovers(results)
         + &scenario_tables::amqp(results)
+        + &scenario_tables::perf_test(results)
 }
 
 /// Returns the workloads that have at least one measurement.
@@ -146,7 +147,7 @@ pub(crate) fn write(mut results: Results, out: &Path) -> Result<()> {
         std::fs::write(&path, bytes).with_context(|| format!("writing {}", path.display()))
     };
     std::fs::create_dir_all(out)?;
-    write_file(RESULTS_FILE, &serde_json::to_vec_pretty(results)?)?;
+    write_file(RESULTS_FILE, results.to_json()?.as_bytes())?;
     let mut charts = String::new();
     let plots: [ChartSpec; 2] = [
         ("benchmarks-throughput.svg", "Confirmed messages/s", Workload::is_saturated, CONFIRM_RATE),
@@ -179,7 +180,11 @@ fn summary_table(results: &Results) -> String {
         let median = |broker| Some(results.spread(broker, workload, metric)?.median);
         row(title, &brokers, |broker| number_cell(median(broker), decimals))
     });
-    table("Summary", &brokers, rows)
+    let perf_test = row("RabbitMQ's PerfTest: publish, deliver and ack, messages/s", &brokers, |broker| {
+        number_cell(results.perf_test_spread(broker).map(|spread| spread.median), 0)
+    });
+
+    table("Summary", &brokers, rows.into_iter().chain([perf_test]))
 }
 
 /// Renders the page with all tables and the commands that produced them.
@@ -190,12 +195,15 @@ fn details_page(results: &Results) -> String {
 }
 
 /// The rows of the summary table.
-const SUMMARY_ROWS: [SummaryRow; 10] = [
+const SUMMARY_ROWS: [SummaryRow; 13] = [
     ("Publish, window 1, messages/s", "w1", CONFIRM_RATE, 0),
     ("Publish, window 64, messages/s", "w64", CONFIRM_RATE, 0),
     ("Publish, window 4,096, messages/s", "w4096", CONFIRM_RATE, 0),
     ("Publish 16 KiB, window 64, messages/s", "16k", CONFIRM_RATE, 0),
+    ("1,000 connections, window 1 each, messages/s", "connections1", CONFIRM_RATE, 0),
+    ("1,000 connections, window 4 each, messages/s", "connections", CONFIRM_RATE, 0),
     ("Publish, deliver and ack, messages/s", "e2e", DELIVERY_RATE, 0),
+    ("The same with window and prefetch 300, messages/s", "prefetch300", DELIVERY_RATE, 0),
     ("Fan-out to 50 subscriptions, deliveries/s", "fan50", DELIVERY_RATE, 0),
     ("End-to-end p50 at 1,000 messages/s, ms", "open1k", DELIVERY_P50, 2),
     ("End-to-end p99 at 1,000 messages/s, ms", "open1k", DELIVERY_P99, 2),

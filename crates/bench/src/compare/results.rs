@@ -6,6 +6,7 @@ use crate::backlog::BacklogResult;
 use crate::brokers::Broker;
 use crate::failover::FailoverResult;
 use crate::memory::MemoryResult;
+use crate::perf_test::PerfTestResult;
 use anyhow::{Context, Result};
 use quorate_bench::Report;
 use serde::{Deserialize, Serialize};
@@ -105,6 +106,7 @@ pub(crate) struct Results {
     pub(crate) memory: Vec<MemoryResult>,
     pub(crate) failovers: Vec<FailoverResult>,
     pub(crate) amqp: Vec<AmqpResult>,
+    pub(crate) perf_test: Vec<PerfTestResult>,
 }
 
 impl Results {
@@ -116,6 +118,21 @@ impl Results {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             bytes => serde_json::from_slice(&bytes.with_context(reading)?).with_context(reading),
         }
+    }
+
+    /// Formats the results with one measurement per line, so that a diff shows which ones were repeated.
+    pub(crate) fn to_json(&self) -> Result<String> {
+        let Self { about, measurements, backlogs, memory, failovers, amqp, perf_test } = self;
+        let fields = [
+            json_list("about", about)?,
+            json_list("measurements", measurements)?,
+            json_list("backlogs", backlogs)?,
+            json_list("memory", memory)?,
+            json_list("failovers", failovers)?,
+            json_list("amqp", amqp)?,
+            json_list("perf_test", perf_test)?,
+        ];
+        Ok(format!("{{\n{}\n}}\n", fields.join(",\n")))
     }
 
     /// Merges in the results of a later run. A workload or backlog size that was measured again replaces the old
@@ -136,6 +153,9 @@ impl Results {
         if !later.amqp.is_empty() {
             self.amqp = later.amqp;
         }
+        if !later.perf_test.is_empty() {
+            self.perf_test = later.perf_test;
+        }
         self
     }
 
@@ -146,6 +166,7 @@ impl Results {
         let all = all.chain(self.backlogs.iter().map(|b| &b.command));
         let all = all.chain(self.memory.iter().map(|m| &m.command));
         let all = all.chain(self.failovers.iter().map(|f| &f.command));
+        let all = all.chain(self.perf_test.iter().map(|result| &result.command));
         for command in all.chain(self.amqp.iter().map(|result| &result.command)) {
             if !commands.contains(&command.as_str()) {
                 commands.push(command);
@@ -165,15 +186,40 @@ impl Results {
         Spread::of(matching.filter_map(metric).collect())
     }
 
+    /// Returns the median and range of the rates that PerfTest has measured.
+    pub(crate) fn perf_test_spread(&self, broker: Broker) -> Option<Spread> {
+        let matching = self.perf_test.iter().filter(|result| result.broker == broker);
+        Spread::of(matching.map(|result| result.received_per_second).collect())
+    }
+
     /// Returns the brokers that have workload measurements.
     pub(crate) fn brokers(&self) -> Vec<Broker> {
         distinct(self.measurements.iter().map(|m| m.broker))
     }
 }
 
+/// Formats a field of a JSON object whose value is a list, with one item per line.
+fn json_list(name: &str, items: &[impl Serialize]) -> Result<String> {
+    let mut lines = Vec::new();
+    for item in items {
+        lines.push(format!("\n    {}", serde_json::to_string(item)?));
+    }
+    Ok(format!("  \"{name}\": [{}\n  ]", lines.join(",")))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::Spread;
+    use super::{Results, Spread};
+
+    #[test]
+    fn results_are_written_with_one_item_per_line() {
+        let results = Results { about: vec!["a".to_owned(), "b".to_owned()], ..Results::default() };
+
+        let text = results.to_json().unwrap();
+
+        assert!(text.contains("\n    \"a\",\n    \"b\"\n"), "{text}");
+        assert_eq!(serde_json::from_str::<Results>(&text).unwrap().about, results.about);
+    }
 
     #[test]
     fn median_of_even_count_is_the_mean_of_the_middle_values() {

@@ -176,3 +176,11 @@ fn publish_ratio(results: &Results, broker: Broker, reference: Broker) -> Option
 
     Some(rate.median / reference_rate.median)
 }
+
+/// Renders the results of RabbitMQ's load generator.
+pub(crate) fn perf_test(results: &Results) -> String {
+    let brokers = distinct(results.perf_test.iter().map(|result| result.broker));
+    let received = row("received messages/s", &brokers, |broker| cell(results.perf_test_spread(broker), 0));
+
+    table("PerfTest", &brokers, [received])
+}

@@ -1,5 +1,4 @@
-//! The list of workloads. A workload is a named [`Load`]; its *window* is the maximum number of unconfirmed messages
-//! per producer, and its *credit* is the maximum number of unacked deliveries per consumer.
+//! The list of workloads. A workload is a named [`Load`].
 
 use anyhow::{Result, bail};
 use quorate_bench::{Load, Pace, StopCondition};
@@ -27,11 +26,20 @@ pub(crate) struct Workload {
     /// always has its own connection.
     pub(crate) own_connections: bool,
     pub(crate) consumer_placement: ConsumerPlacement,
+    /// Whether every variant of Quorate is measured through its AMQP port. Only `--against` sets this.
+    pub(crate) forces_amqp: bool,
 }
 
 impl Workload {
     fn new(name: &'static str, title: &'static str, load: Load) -> Self {
-        Self { name, title, load, own_connections: false, consumer_placement: ConsumerPlacement::Anywhere }
+        Self {
+            name,
+            title,
+            load,
+            own_connections: false,
+            consumer_placement: ConsumerPlacement::Anywhere,
+            forces_amqp: false,
+        }
     }
 
     /// Whether the workload publishes as fast as possible to measure throughput, rather than at a fixed rate to measure
@@ -58,8 +66,11 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
         ..Workload::new(name, title, fan_out(subscriptions))
     };
     let fan50 = Load { window: 256, credit: 1_000, ..with_consumers(50, 1) };
-    let connections = Load { producers: 1_000, window: 4, ..load() };
-    let connections = Workload::new("connections", "1,000 connections, window 4 each", connections);
+    let connections = |name, title, window| Workload {
+        own_connections: true,
+        ..Workload::new(name, title, Load { producers: 1_000, window, ..load() })
+    };
+
     vec![
         Workload::new("w1", "publish, window 1", window(1)),
         Workload::new("w64", "publish, window 64", window(64)),
@@ -74,6 +85,11 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
         Workload::new("e2e1024", "1 to 1, window 1,024", fan_out(1)),
         Workload::new("fan5", "fan-out 1 to 5, window 1,024", fan_out(5)),
         Workload::new("e2e256", "1 to 1, window 256", Load { window: 256, ..with_consumers(1, 1) }),
+        Workload::new(
+            "prefetch300",
+            "1 to 1, window and prefetch 300",
+            Load { window: 300, credit: 300, ..with_consumers(1, 1) },
+        ),
         Workload::new("fan50", "fan-out 1 to 50, window 256", fan50),
         Workload::new("compete8", "8 competing consumers", with_consumers(1, 8)),
         placed("leader1", "1 to 1, consumer on the leader", 1, ConsumerPlacement::Leader),
@@ -89,7 +105,8 @@ pub(crate) fn all(duration: Duration) -> Vec<Workload> {
         Workload::new("open1k-fan5", "1,000 messages/s, 1 to 5", at_rate(1_000, with_consumers(5, 1))),
         Workload::new("open1k-fan50", "1,000 messages/s, 1 to 50", at_rate(1_000, with_consumers(50, 1))),
         Workload::new("topics", "1,000 topics in turn, window 4,096", Load { topics: 1_000, ..load() }),
-        Workload { own_connections: true, ..connections },
+        connections("connections", "1,000 connections, window 4 each", 4),
+        connections("connections1", "1,000 connections, window 1 each", 1),
     ]
 }
 

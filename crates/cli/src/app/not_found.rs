@@ -43,7 +43,7 @@ struct Kind {
     create: Option<&'static str>,
 }
 
-const TOPIC_ARGUMENTS: &[&str] = &["topic", "from", "to", "alternate_topic", "dead_letter_topic"];
+const TOPIC_ARGUMENTS: &[&str] = &["topic", "from", "to", "alternate-topic", "dead-letter-topic"];
 
 const KINDS: &[Kind] = &[
     Kind::new(Reason::TopicNotFound, "topic", TOPIC_ARGUMENTS, Some("topic create")),

@@ -6,9 +6,10 @@ use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::output::terminal;
 use crate::process::input;
-use crate::process::partial_file::{create_partial, partial_path, sync_and_rename};
+use crate::process::output_file::{OutputFile, PartialFile};
 use clap::Args;
 use futures::TryFutureExt;
+use quorate_client::syntax::format_rounded_size;
 use quorate_client::{
     BackupError, BackupSource, BackupWriter, Client, FormatError, NamespaceSummary, ShardSummary, v1,
 };
@@ -17,11 +18,11 @@ use quorate_types::Clock;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
-use std::path::{Path, PathBuf};
-use tokio::fs::File;
-use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter};
+use std::os::fd::AsFd;
+use std::path::PathBuf;
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The capacity of each in-memory pipe of a backup to standard output: about one part of the backup.
+/// The capacity of each in-memory pipe of a backup to a stream: about one part of the backup.
 const PIPE_BYTES: usize = 1 << 20;
 
 const EXAMPLES: &str = "\
@@ -54,59 +55,68 @@ pub(crate) struct BackupArgs {
     from_replica: bool,
     /// Output file, or `-` for standard output.
     ///
-    /// The file appears only after the whole backup is on disk.
+    /// The file appears only after the whole backup is on disk. A pipe or a device is written directly.
     #[arg(long, short, value_name = "PATH", default_value = "-")]
     file: PathBuf,
+    /// Replace the file if it exists.
+    #[arg(long)]
+    overwrite: bool,
     #[command(flatten)]
     client: ClientArgs,
 }
 
 pub(crate) async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
-    if args.file == Path::new("-") {
-        if std::io::stdout().is_terminal() {
-            return Err(Failure::Usage(
-                "refusing to write a binary backup to the terminal; use --file PATH or a pipe".to_owned(),
-            ));
+    let namespaces = match OutputFile::open(&args.file, args.overwrite).await? {
+        OutputFile::Stdout => {
+            let namespaces = write_stream(&args, tokio::io::stdout(), output).await?;
+            output.note(summary(&namespaces, "standard output"));
+            return Ok(());
         }
-        let namespaces = write_stdout(&args, output).await?;
-        output.note(summary(&namespaces, "standard output"));
-        return Ok(());
-    }
-    let temporary_path = partial_path(&args.file);
-    let file = create_partial(&args.file).await.map_err(Failure::cannot_use(&temporary_path))?;
-    let written = write_file(&args, file, output).await;
-    if written.is_err() {
-        // The partial file is useless. The backup's error matters more than a failure to delete the file.
-        drop(tokio::fs::remove_file(&temporary_path).await);
-    }
-    let (namespaces, name) = (written?, args.file.display().to_string());
+        OutputFile::Stream(stream) => write_stream(&args, stream, output).await?,
+        OutputFile::Regular(file) => write_file(&args, file, output).await?,
+    };
+
+    let name = args.file.display().to_string();
     output.result(summary(&namespaces, &name), &json!({ "file": name, "namespaces": namespaces }))
 }
 
-async fn write_file(args: &BackupArgs, file: File, output: Output) -> Result<Vec<NamespaceSummary>, Failure> {
-    let (namespaces, mut file) = write_backup(args, BufWriter::new(file), output).await?;
-    file.flush().await.map_err(Failure::Output)?;
-    verify(input::open(&partial_path(&args.file)).await?).await?;
+async fn write_file(
+    args: &BackupArgs,
+    mut file: PartialFile,
+    output: Output,
+) -> Result<Vec<NamespaceSummary>, Failure> {
+    let (namespaces, writer) = write_backup(args, &mut file.writer, output).await?;
+    writer.flush().await.map_err(Failure::Output)?;
+    verify(input::open(file.temporary_path()).await?).await?;
 
-    sync_and_rename(file, &args.file).await.map_err(Failure::Output)?;
+    file.finish().await.map_err(Failure::Output)?;
     Ok(namespaces)
 }
 
-/// Standard output cannot be read back, so the backup is verified on its way there.
-async fn write_stdout(args: &BackupArgs, output: Output) -> Result<Vec<NamespaceSummary>, Failure> {
+/// A stream cannot be read back, so the backup is verified on its way there.
+async fn write_stream(
+    args: &BackupArgs,
+    mut stream: impl AsyncWrite + AsFd + Unpin,
+    output: Output,
+) -> Result<Vec<NamespaceSummary>, Failure> {
+    if stream.as_fd().is_terminal() {
+        return Err(Failure::Usage(
+            "refusing to write a binary backup to the terminal; use --file PATH or a pipe".to_owned(),
+        ));
+    }
+
     let (to_copier, mut from_writer) = tokio::io::duplex(PIPE_BYTES);
     let (mut to_verifier, from_copier) = tokio::io::duplex(PIPE_BYTES);
 
     let write = async { write_backup(args, to_copier, output).await.map(|(namespaces, _)| namespaces) };
     let copy = async move {
-        let mut stdout = tokio::io::stdout();
         let mut chunk = Vec::with_capacity(PIPE_BYTES);
         while from_writer.read_buf(&mut chunk).await? > 0 {
-            stdout.write_all(&chunk).await?;
+            stream.write_all(&chunk).await?;
             to_verifier.write_all(&chunk).await?;
             chunk.clear();
         }
-        stdout.flush().await
+        stream.flush().await
     };
 
     let (namespaces, ..) = futures::try_join!(write, copy.map_err(Failure::Output), verify(from_copier))?;
@@ -136,7 +146,8 @@ async fn write_backup<W: AsyncWrite + Unpin>(
     let spinner = output.spinner("backing up");
     for namespace in selected_namespaces(args, &client).await? {
         let progress = |bytes: u64| {
-            spinner.set_message(terminal::escape_line(&format!("{namespace}: {} KiB", bytes >> 10)))
+            spinner
+                .set_message(terminal::escape_line(&format!("{namespace}: {}", format_rounded_size(bytes))))
         };
         client.back_up(&namespace, source, &mut backup, progress).await?;
     }

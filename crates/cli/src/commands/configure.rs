@@ -1,35 +1,11 @@
-//! Shared by `topic configure` and `subscription configure`: options that accept `none`, and the confirmation of a
-//! change that deletes messages.
+//! Shared by `topic configure` and `subscription configure`: the confirmation of a change that deletes messages.
 
 use crate::output::failure::Failure;
 use crate::output::{Output, counted};
 use clap::Args;
+use quorate_client::syntax::format_rounded_size;
 use quorate_client::{CallError, ConfigureMode, Reason, Refusal, v1};
 use serde_json::json;
-
-/// The value of an option that can be disabled with `none`.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct OrNone<T>(pub(super) Option<T>);
-
-impl<T> OrNone<T> {
-    pub(super) fn get(self) -> Option<T> {
-        self.0
-    }
-}
-
-/// Wraps a parser so that it also accepts `none`.
-pub(super) fn or_none<T, E>(
-    parse: fn(&str) -> Result<T, E>,
-) -> impl Fn(&str) -> Result<OrNone<T>, E> + Clone {
-    move |text| (text != "none").then(|| parse(text)).transpose().map(OrNone)
-}
-
-/// Calls the setter `set` if its option was given.
-pub(super) fn set_if_given<S, T>(settings: &mut S, option: Option<T>, set: fn(&mut S, T) -> &mut S) {
-    if let Some(value) = option {
-        set(settings, value);
-    }
-}
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Confirmation {
@@ -58,7 +34,7 @@ impl Confirmation {
         output: Output,
     ) -> Result<(), Failure> {
         let v1::Deletion { messages, bytes } = deleted;
-        let amount = format!("{} ({bytes} bytes)", counted(messages, "message"));
+        let amount = format!("{} ({})", counted(messages, "message"), format_rounded_size(bytes));
         let text = match (self.dry_run, messages) {
             (true, _) => format!("the change would delete {amount} of {kind} {name}"),
             (false, 0) => format!("updated {kind} {name}"),

@@ -123,6 +123,7 @@ fn consumer_document(consumer: &v1::ConnectedConsumer) -> Value {
         "shard": consumer.shard,
         "user": Some(&consumer.user).filter(|user| !user.is_empty()),
         "address": consumer.address,
+        "client_name": Some(&consumer.client_name).filter(|name| !name.is_empty()),
         "outstanding": consumer.outstanding,
         "last_ack_ms": consumer.last_ack_ms,
     })

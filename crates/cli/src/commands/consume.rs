@@ -50,11 +50,16 @@ pub(crate) struct ConsumeArgs {
     #[arg(long)]
     no_ack: bool,
     /// Nack each message, so that it is redelivered after the backoff.
-    #[arg(long, conflicts_with_all = ["no_ack", "reject"])]
+    #[arg(long, group = "failing", conflicts_with = "no_ack")]
     nack: bool,
     /// Reject each message, so that it becomes a dead letter.
-    #[arg(long, conflicts_with = "no_ack")]
+    #[arg(long, group = "failing", conflicts_with = "no_ack")]
     reject: bool,
+    /// Say why the messages failed, with --nack or --reject.
+    ///
+    /// A message that becomes a dead letter keeps the first 256 bytes of this text.
+    #[arg(long, value_name = "TEXT", requires = "failing")]
+    failure: Option<String>,
     /// Send this reply to each request before settling it.
     #[arg(long, value_name = "CONTENT", conflicts_with = "no_ack")]
     reply_with: Option<String>,
@@ -173,6 +178,8 @@ async fn consume_messages(
         if let Some(content) = &args.reply_with {
             reply(&delivery, content, output).await?;
         }
+
+        let delivery = delivery.with_failure(args.failure.as_deref().unwrap_or_default());
         let settling = match (args.nack, args.reject) {
             (true, _) => delivery.nack(),
             (_, true) => delivery.reject(),

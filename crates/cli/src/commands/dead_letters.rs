@@ -12,7 +12,7 @@ use crate::output::failure::Failure;
 use crate::output::{Output, counted};
 use clap::Args;
 use quorate_client::{Client, PeekOptions, PeekedMessage, PeekedState, RedriveResult, v1};
-use quorate_types::{Filter, Millis};
+use quorate_types::{Filter, Millis, Reason};
 use serde_json::json;
 
 /// Maximum number of ranges that [`Client::redrive`] and the related methods accept in one call.
@@ -74,8 +74,8 @@ struct Selection {
     /// Requires --shard if the namespace has several shards. With --to-origin or --queued, the numbers are positions.
     #[arg(long, value_name = "N", value_parser = parse_range)]
     number: Vec<(u64, u64)>,
-    /// Only this reason: rejected, max_attempts, expired or backlog_full.
-    #[arg(long)]
+    /// Only dead letters with this reason.
+    #[arg(long, value_parser = ["rejected", "max_attempts", "expired", "backlog_full"])]
     reason: Option<String>,
     /// Only messages from this topic.
     #[arg(long)]
@@ -84,7 +84,7 @@ struct Selection {
     #[arg(long, value_name = "FILTER", value_parser = Filter::parse)]
     subject: Option<Filter>,
     /// At most N messages, oldest first.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
     /// Show the selected messages without changing anything.
     #[arg(long)]
@@ -130,7 +130,21 @@ impl Selection {
             let selected = self.select(action, (shard, &client), limit - count, output).await?;
             count += selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
         }
+
+        if count == 0 {
+            self.check_topic_exists(&client).await?;
+        }
         Ok(count)
+    }
+
+    /// Reports a mistyped `--topic`. Call this only if nothing was selected, because dead letters can outlive their topic.
+    async fn check_topic_exists(&self, client: &Client) -> Result<(), Failure> {
+        let Some(topic) = &self.topic else { return Ok(()) };
+
+        match client.describe_topic(topic).await {
+            Err(error) if error.refusal().reason == Reason::TopicNotFound => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the numbers of up to `limit` selected dead letters on one shard. In a dry run, also prints each of them.
@@ -302,12 +316,15 @@ async fn apply_to_selection(
             shards.len()
         )));
     }
+
+    let mut has_selected = false;
     for (shard, client) in shards {
         let selected = if selection.needs_messages() {
             selection.select(action, (shard, &client), remaining, output).await?
         } else {
             merge_ranges(selection.number.clone())
         };
+        has_selected |= !selected.is_empty();
         if selection.limit.is_some() {
             remaining -= selected.iter().map(|range| range.last - range.first + 1).sum::<u64>();
         }
@@ -316,6 +333,10 @@ async fn apply_to_selection(
             result.messages += part.messages;
             result.is_full |= part.is_full;
         }
+    }
+
+    if !has_selected {
+        selection.check_topic_exists(&client).await?;
     }
     Ok(Some(result).filter(|_| !selection.dry_run))
 }

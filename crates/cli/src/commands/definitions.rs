@@ -5,12 +5,12 @@ use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, counted, table_of};
 use crate::process::input;
-use crate::process::partial_file::{create_partial, sync_and_rename};
+use crate::process::output_file::OutputFile;
 use clap::Subcommand;
 use quorate_client::v1;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const EXAMPLES: &str = "\
 Definitions are namespaces, topics, subscriptions, bindings, policies, users, roles and quotas. The import reads
@@ -30,6 +30,9 @@ pub(crate) enum DefinitionsCommand {
         /// Output file, or `-` for standard output.
         #[arg(long, short, value_name = "PATH", default_value = "-")]
         file: PathBuf,
+        /// Replace the file if it exists.
+        #[arg(long)]
+        overwrite: bool,
         /// Export only this virtual host, without users.
         #[arg(long, value_name = "NAME")]
         vhost: Option<String>,
@@ -57,10 +60,11 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<(), Failure> {
     match command {
-        DefinitionsCommand::Export { file, vhost } => {
+        DefinitionsCommand::Export { file, overwrite, vhost } => {
             let request = v1::ExportDefinitionsRequest { virtual_host: vhost, ..Default::default() };
 
-            write_export(&args.connect().await?.export_definitions(request).await?, &file, output).await
+            write_export(&args.connect().await?.export_definitions(request).await?, &file, overwrite, output)
+                .await
         }
         DefinitionsCommand::Import { file, vhost, dry_run, yes } => {
             let mut text = Vec::new();
@@ -84,16 +88,26 @@ pub(crate) async fn run(
     }
 }
 
-async fn write_export(definitions: &[u8], path: &Path, output: Output) -> Result<(), Failure> {
+async fn write_export(
+    definitions: &[u8],
+    path: &Path,
+    overwrite: bool,
+    output: Output,
+) -> Result<(), Failure> {
     let json: Value = serde_json::from_slice(definitions).map_err(|error| Failure::Output(error.into()))?;
     let text = format!("{json:#}\n");
-    if path == Path::new("-") {
-        return output.bytes(text.as_bytes());
-    }
 
-    let mut file = BufWriter::new(create_partial(path).await.map_err(Failure::cannot_use(path))?);
-    file.write_all(text.as_bytes()).await.map_err(Failure::Output)?;
-    sync_and_rename(file, path).await.map_err(Failure::Output)?;
+    match OutputFile::open(path, overwrite).await? {
+        OutputFile::Stdout => return output.bytes(text.as_bytes()),
+        OutputFile::Stream(mut stream) => {
+            stream.write_all(text.as_bytes()).await.map_err(Failure::Output)?;
+            stream.flush().await.map_err(Failure::Output)?;
+        }
+        OutputFile::Regular(mut file) => {
+            file.writer.write_all(text.as_bytes()).await.map_err(Failure::Output)?;
+            file.finish().await.map_err(Failure::Output)?;
+        }
+    }
 
     output.result(
         format!("exported the definitions to {}", path.display()),

@@ -7,7 +7,7 @@ use crate::output::failure::Failure;
 use crate::output::json_line;
 use crate::output::terminal;
 use crate::output::{Output, counted, write_failure};
-use crate::process::partial_file::PRIVATE_MODE;
+use crate::process::output_file::PRIVATE_MODE;
 use clap::Args;
 use quorate_client::syntax;
 use quorate_client::{Client, PeekOptions, ReadFrom, ReadOptions, StoredMessage};
@@ -63,6 +63,7 @@ pub(crate) async fn run(args: ExportArgs, output: Output) -> Result<(), Failure>
     let mut out = if is_stdout {
         Destination::new(tokio::io::stdout())
     } else {
+        check_source_exists(&args, &client).await?;
         let file = OpenOptions::new().append(true).create(true).mode(PRIVATE_MODE).open(&args.file).await;
         Destination::new(file.map_err(Failure::cannot_use(&args.file))?)
     };
@@ -79,6 +80,17 @@ pub(crate) async fn run(args: ExportArgs, output: Output) -> Result<(), Failure>
         return Ok(());
     }
     output.result(summary, &json!({ "messages": out.messages, "next_offset": next_offset }))
+}
+
+/// A mistyped name must not leave an empty file behind.
+async fn check_source_exists(args: &ExportArgs, client: &Client) -> Result<(), Failure> {
+    if let Some(topic) = &args.topic {
+        client.describe_topic(topic).await?;
+    }
+    if let Some(subscription) = &args.subscription {
+        client.describe_subscription(subscription).await?;
+    }
+    Ok(())
 }
 
 /// Writes the messages of a topic. Returns the offset after the last exported message, or `None` if no message was

@@ -11,7 +11,9 @@ use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::output::message_text::{message_document, message_line};
 use clap::Args;
-use quorate_client::{Client, MessageTrace, PeekOptions, PeekedMessage, PeekedState, TraceRoute, v1};
+use quorate_client::{
+    Client, ClientNames, MessageTrace, PeekOptions, PeekedMessage, PeekedState, TraceRoute, v1,
+};
 use serde_json::{Value, json};
 
 #[derive(Args, Debug)]
@@ -60,14 +62,20 @@ pub(super) async fn peek(client: &Client, args: PeekArgs, output: Output) -> Res
     for (shard, client) in &shards {
         let shard_prefix = shard.map(|shard| format!("{shard}/")).unwrap_or_default();
         let mut peeker = Peeker::new(client.clone(), &args.subscription, options.clone(), args.limit);
+        let mut names = ClientNames::default();
+
         for _ in 0..args.limit {
             let Some(peeked) = peeker.next().await? else { break };
             is_empty = false;
             if output.is_json() {
                 output.document(&peeked_document(&peeked))?;
             } else {
+                if matches!(peeked.state, PeekedState::Leased { .. }) {
+                    names.look_up(client, &args.subscription, shard.unwrap_or_default()).await;
+                }
+
                 let line = message_line(&peeked.topic, peeked.stored.offset, &peeked.stored.message);
-                let state = state_text(peeked.attempts, &peeked.state);
+                let state = state_text(peeked.attempts, &peeked.state, &names);
                 output.line(format!("{shard_prefix}{}  {line}  ({state})", peeked.position))?;
             }
         }
@@ -122,10 +130,15 @@ pub(super) async fn trace(client: &Client, args: TraceArgs, output: Output) -> R
     if output.is_json() {
         return output.document(&trace_document(&args.topic, args.offset, &trace));
     }
-    trace_lines(&args.topic, args.offset, &trace).iter().try_for_each(|line| output.line(line))
+
+    let shard = client.shard().unwrap_or(client.shards().await?.home_shard(&args.topic));
+    let mut names = ClientNames::default();
+    names.look_up_trace(client, &trace, shard).await;
+
+    trace_lines(&args.topic, args.offset, &trace, &names).iter().try_for_each(|line| output.line(line))
 }
 
-fn trace_lines(topic: &str, offset: u64, trace: &MessageTrace) -> Vec<String> {
+fn trace_lines(topic: &str, offset: u64, trace: &MessageTrace, names: &ClientNames) -> Vec<String> {
     let mut lines = match &trace.message {
         Some(stored) => vec![
             message_line(topic, offset, &stored.message),
@@ -138,18 +151,18 @@ fn trace_lines(topic: &str, offset: u64, trace: &MessageTrace) -> Vec<String> {
         0 => "history        complete".to_owned(),
         since => format!("history        only since {}", time::format_millis(since)),
     });
-    let route_line = |route: &TraceRoute| format!("{:<14} {}", route.subscription, route_text(route));
+    let route_line = |route: &TraceRoute| format!("{:<14} {}", route.subscription, route_text(route, names));
     lines.extend(trace.routes.iter().map(route_line));
     lines
 }
 
-fn route_text(route: &TraceRoute) -> String {
+fn route_text(route: &TraceRoute, names: &ClientNames) -> String {
     let current = match route.outcome {
         v1::TraceOutcome::Unsettled => {
             let status = |(position, attempts, state): &(u64, u32, PeekedState)| {
                 let label =
                     if matches!(state, PeekedState::Dead { .. }) { "dead letter" } else { "at position" };
-                format!("{label} {position}, {}", state_text(*attempts, state))
+                format!("{label} {position}, {}", state_text(*attempts, state, names))
             };
             route.statuses.iter().map(status).collect::<Vec<_>>().join("; ")
         }
@@ -158,7 +171,7 @@ fn route_text(route: &TraceRoute) -> String {
         v1::TraceOutcome::NoRecord => "settled before the history begins, or never routed".to_owned(),
         v1::TraceOutcome::Unknown | v1::TraceOutcome::Unspecified => "unknown".to_owned(),
     };
-    let finished = route.history.iter().map(finish_text);
+    let finished = route.history.iter().map(|record| finish_text(record, names));
     let events =
         finished.chain(Some(current).filter(|current| !current.is_empty())).collect::<Vec<_>>().join("; ");
     let backfill_note =
@@ -172,19 +185,33 @@ fn route_text(route: &TraceRoute) -> String {
 }
 
 /// Describes how and when a message left a subscription.
-fn finish_text(record: &v1::FinishRecord) -> String {
+fn finish_text(record: &v1::FinishRecord, names: &ClientNames) -> String {
     let v1::FinishRecord { reason, dead_letter_topic: topic, dead_letter_offset: offset, .. } = record;
     let outcome = match record.outcome() {
         v1::FinishOutcome::DeadLettered if topic.is_empty() => format!("dead-lettered ({reason})"),
         v1::FinishOutcome::DeadLettered => format!("dead-lettered ({reason}) to {topic}@{offset}"),
         v1::FinishOutcome::Dropped => format!("dropped ({reason})"),
+        v1::FinishOutcome::Redriven => {
+            let failed_at = time::format_millis(record.dead_lettered_at_ms);
+            let redriven_at = time::format_millis(record.at_ms);
+            return format!("dead-lettered ({reason}) at {failed_at} and redriven at {redriven_at}");
+        }
         outcome => finish_name(outcome).to_owned(),
     };
-    let consumer =
-        if record.consumer.is_empty() { String::new() } else { format!(" by consumer {}", record.consumer) };
+    let consumer = if record.consumer.is_empty() {
+        String::new()
+    } else {
+        format!(" by consumer {}", names.describe(&record.consumer))
+    };
     let attempt =
         if record.attempts > 0 { format!(" in attempt {}", record.attempts) } else { String::new() };
-    format!("{outcome} at {}{attempt}{consumer}", time::format_millis(record.at_ms))
+    let failure = failure_suffix(&record.failure);
+
+    format!("{outcome} at {}{attempt}{consumer}{failure}", time::format_millis(record.at_ms))
+}
+
+fn failure_suffix(failure: &str) -> String {
+    if failure.is_empty() { String::new() } else { format!(": {failure:?}") }
 }
 
 fn finish_name(outcome: v1::FinishOutcome) -> &'static str {
@@ -194,6 +221,7 @@ fn finish_name(outcome: v1::FinishOutcome) -> &'static str {
         v1::FinishOutcome::DeadLettered => "dead_lettered",
         v1::FinishOutcome::Dropped => "dropped",
         v1::FinishOutcome::Purged => "purged",
+        v1::FinishOutcome::Redriven => "redriven",
         v1::FinishOutcome::Unspecified => "ended",
     }
 }
@@ -204,6 +232,7 @@ fn finish_document(record: &v1::FinishRecord) -> Value {
     json!({
         "how": finish_name(record.outcome()),
         "reason": text(&record.reason),
+        "failure": text(&record.failure),
         "dead_letter_offset": target_topic.as_ref().map(|_| record.dead_letter_offset),
         "dead_letter_topic": target_topic,
         "attempts": record.attempts,
@@ -256,8 +285,9 @@ fn status_document(position: u64, attempts: u32, state: &PeekedState) -> Value {
             document["node"] = node.map(|node| node.get()).into();
             ("leased", until.map(|until| until.get()))
         }
-        PeekedState::Dead { reason, dead_lettered_at, until } => {
+        PeekedState::Dead { reason, failure, dead_lettered_at, until } => {
             document["reason"] = reason.as_str().into();
+            document["failure"] = failure.as_deref().into();
             document["died_ms"] = dead_lettered_at.get().into();
             ("dead", Some(until.get()))
         }
@@ -268,18 +298,19 @@ fn status_document(position: u64, attempts: u32, state: &PeekedState) -> Value {
     document
 }
 
-fn state_text(attempts: u32, state: &PeekedState) -> String {
+fn state_text(attempts: u32, state: &PeekedState, names: &ClientNames) -> String {
     let label = match state {
         PeekedState::Ready => "ready".to_owned(),
         PeekedState::Delayed { until } => format!("delayed until {}", time::format_millis(until.get())),
         PeekedState::Leased { consumer, node, until } => {
             let node = node.map(|node| format!(" on node {node}")).unwrap_or_default();
             let until = until.map(|until| format!(" until {}", time::format_millis(until.get())));
-            format!("leased to {consumer}{node}{}", until.unwrap_or_default())
+            format!("leased to {}{node}{}", names.describe(consumer), until.unwrap_or_default())
         }
-        PeekedState::Dead { reason, dead_lettered_at, until } => {
+        PeekedState::Dead { reason, failure, dead_lettered_at, until } => {
             let [at, until] = [dead_lettered_at, until].map(|at| time::format_millis(at.get()));
-            format!("{reason} at {at}, retained until {until}")
+            let failure = failure_suffix(failure.as_deref().unwrap_or_default());
+            format!("{reason} at {at}{failure}, retained until {until}")
         }
         PeekedState::Unknown => "in a state unknown to this version of quorate".to_owned(),
     };
@@ -337,7 +368,7 @@ mod tests {
             ],
         };
         assert_eq!(
-            trace_lines("orders", 3, &trace).join("\n"),
+            trace_lines("orders", 3, &trace, &ClientNames::default()).join("\n"),
             "orders@3  7.paid  a book\n\
              stored         1970-01-01T00:00:01.000Z\n\
              entry          8 of group 1\n\

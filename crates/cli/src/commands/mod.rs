@@ -3,6 +3,7 @@
 //! and `topic trace`.
 
 mod annotations;
+mod authority;
 pub(crate) mod backup;
 pub(crate) mod bench;
 mod choices;
@@ -31,6 +32,7 @@ pub(crate) mod request;
 pub(crate) mod restore;
 pub(crate) mod role;
 pub(crate) mod serve;
+mod setting_args;
 pub(crate) mod subscription;
 mod time;
 pub(crate) mod token;

@@ -11,6 +11,7 @@ use crate::output::{Output, counted};
 use crate::process::signals::Signals;
 use bytes::Bytes;
 use clap::Args;
+use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_client::syntax::Command;
 use quorate_client::{
@@ -60,6 +61,9 @@ pub(crate) struct MoveArgs {
     #[command(flatten)]
     client: ClientArgs,
 }
+
+/// The commits that were sent. Each yields its delivery and its outcome.
+type Commits = FuturesUnordered<BoxFuture<'static, (Delivery, Result<(), PublishError>)>>;
 
 /// The outcomes of the messages that were received.
 #[derive(Debug, Default, Serialize)]
@@ -111,15 +115,28 @@ pub(crate) async fn run(args: MoveArgs, output: Output) -> Result<(), Failure> {
     };
     let publisher = client.publisher(PublisherOptions::default());
     let mut stats = MoveStats::default();
-    let moving = move_messages(&args, &mut consumer, &publisher, TopicTtls::new(&client), &mut stats);
-    let result = signals.cancel_on_signal(moving).await.unwrap_or(Ok(()));
+    let mut committing = Commits::new();
+
+    let ttls = TopicTtls::new(&client);
+    let moving = move_messages(&args, &mut consumer, &publisher, ttls, &mut committing, &mut stats);
+    let mut result = signals.cancel_on_signal(moving).await.unwrap_or(Ok(()));
     signals.exit_on_next();
-    // Wait for the commits that were already sent. Closing the consumer then requeues all other messages.
-    publisher.flush().await;
+
+    // The commits that were already sent count too. Closing the consumer then requeues all other messages.
+    while let Some((delivery, outcome)) = committing.next().await {
+        let recorded = record_outcome(delivery, outcome, &mut stats);
+        result = result.and(recorded.map(drop));
+    }
+
     // Release instead of nack: a refusal by the target topic must not count as a failed attempt.
     stats.held.values().flat_map(BTreeMap::values).for_each(|delivery| drop(delivery.release()));
     consumer.close().await;
-    result?;
+    result.inspect_err(|_| {
+        if stats.moved > 0 {
+            output.note(format!("moved {} before the error", counted(stats.moved, "message")));
+        }
+    })?;
+
     let MoveStats { moved, stale, unknown, refused, refusal, .. } = &stats;
     let moved = counted(*moved, "message");
     let text = format!(
@@ -154,9 +171,9 @@ async fn move_messages(
     consumer: &mut Consumer,
     publisher: &Publisher,
     mut ttls: TopicTtls,
+    committing: &mut Commits,
     stats: &mut MoveStats,
 ) -> Result<(), Failure> {
-    let mut committing = FuturesUnordered::new();
     let mut accepted_count = 0;
     let mut idle_since = Instant::now();
     let credits: BTreeMap<u32, u32> =
@@ -188,7 +205,7 @@ async fn move_messages(
                 let commit = Commit::new().ack(&delivery).publish(&args.topic, message).must_store();
                 let sent = publisher.send_commit(commit).await;
                 let outcome = async move { sent?.await };
-                committing.push(async move { (delivery, outcome.await) });
+                committing.push(Box::pin(async move { (delivery, outcome.await.map(drop)) }));
             }
             () = sleep_until(idle_since + args.idle.unwrap_or_default()),
                 if args.idle.is_some() && committing.is_empty() => return Ok(()),

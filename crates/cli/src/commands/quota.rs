@@ -4,6 +4,7 @@ use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output};
 use clap::{Args, Subcommand};
+use quorate_client::syntax::{format_size, parse_size};
 use quorate_client::v1::{self, quota::Scope};
 use serde_json::{Value, json};
 
@@ -12,7 +13,7 @@ Each node enforces a quota separately. Publishers that exceed a rate are slowed 
 limit are refused with QUOTA_EXCEEDED.
 
 Examples:
-  quorate quota set --of-namespace shop --messages-per-second 5000 --bytes-per-second 10000000
+  quorate quota set --of-namespace shop --messages-per-second 5000 --bytes-per-second 10MB
   quorate quota set --of-user anna --streams-max 20
   quorate quota list
   quorate quota delete --of-namespace shop";
@@ -27,8 +28,8 @@ pub(crate) enum QuotaCommand {
         /// Maximum messages published per second.
         #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
         messages_per_second: Option<u64>,
-        /// Maximum bytes published per second.
-        #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1..))]
+        /// Maximum bytes published per second, such as 10MB.
+        #[arg(long, value_name = "SIZE", value_parser = parse_size)]
         bytes_per_second: Option<u64>,
         /// Maximum number of open publisher and consumer streams.
         #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
@@ -81,7 +82,7 @@ pub(crate) async fn run(command: QuotaCommand, args: ClientArgs, output: Output)
 const COLUMNS: &[Column<v1::Quota>] = &[
     ("APPLIES TO", target_name),
     ("MESSAGES/S", |quota| format_bound(quota.messages_per_second)),
-    ("BYTES/S", |quota| format_bound(quota.bytes_per_second)),
+    ("BYTES/S", |quota| quota.bytes_per_second.map_or_else(|| "-".to_owned(), format_size)),
     ("STREAMS", |quota| format_bound(quota.streams_max.map(u64::from))),
 ];
 

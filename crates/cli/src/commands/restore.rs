@@ -7,7 +7,10 @@ use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::process::input;
 use clap::Args;
-use quorate_client::{BackupItem, BackupReader, FormatError, NamespaceSummary, RestoreError, v1};
+use quorate_client::{
+    BackupItem, BackupReader, CallError, Client, FormatError, NamespaceSummary, Reason, Refusal,
+    RestoreError, v1,
+};
 use quorate_node::BackupCheck;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -56,11 +59,7 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     let input = input::open(&args.file).await?;
     let names: BTreeMap<String, String> = args.namespaces.iter().cloned().collect();
     if args.dry_run {
-        let mut namespaces = verify(input).await?;
-        if let Some(missing) = names.keys().find(|name| namespaces.iter().all(|n| n.namespace != **name)) {
-            return Err(RestoreError::Missing(missing.clone()).into());
-        }
-        namespaces.retain(|summary| names.is_empty() || names.contains_key(&summary.namespace));
+        let namespaces = select(verify(input).await?, &names)?;
 
         let lines: String =
             namespaces.iter().map(|summary| shard_lines(&summary.namespace, summary)).collect();
@@ -71,6 +70,10 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
     }
 
     let client = args.client.connect().await?;
+    if input::can_read_twice(&args.file).await {
+        check_before_restoring(&client, input::open(&args.file).await?, &names).await?;
+    }
+
     let mut backup = BackupReader::begin(input).await.map_err(RestoreError::from)?;
     let spinner = output.spinner("restoring");
     let progress = |parts: u64| spinner.set_message(format!("{parts} parts restored"));
@@ -101,6 +104,56 @@ pub(crate) async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure
         "access": access.objects,
     });
     output.result(format!("restored{lines}"), &document)
+}
+
+/// Returns the namespaces of a backup that `names` lists, or all if it is empty.
+fn select(
+    mut namespaces: Vec<NamespaceSummary>,
+    names: &BTreeMap<String, String>,
+) -> Result<Vec<NamespaceSummary>, RestoreError> {
+    if let Some(missing) = names.keys().find(|name| namespaces.iter().all(|n| n.namespace != **name)) {
+        return Err(RestoreError::Missing(missing.clone()));
+    }
+
+    namespaces.retain(|summary| names.is_empty() || names.contains_key(&summary.namespace));
+    Ok(namespaces)
+}
+
+/// Finds a damaged file, a missing namespace or an occupied target before the first namespace is replaced.
+async fn check_before_restoring(
+    client: &Client,
+    input: impl AsyncRead + Unpin,
+    names: &BTreeMap<String, String>,
+) -> Result<(), RestoreError> {
+    let mut backup = BackupReader::begin(input).await?;
+    let namespaces = loop {
+        if let BackupItem::End(namespaces) = backup.next().await? {
+            break select(namespaces, names)?;
+        }
+    };
+
+    // The cluster checks the first target itself before it changes anything.
+    for NamespaceSummary { namespace, .. } in namespaces.iter().skip(1) {
+        match check_empty(client, names.get(namespace).unwrap_or(namespace)).await {
+            Err(error) if error.refusal().reason != Reason::NamespaceNotFound => return Err(error.into()),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+async fn check_empty(client: &Client, namespace: &str) -> Result<(), CallError> {
+    let client = client.namespace(namespace);
+    let topics = client.list_topics(v1::ListTopicsRequest { limit: 1, ..Default::default() }).await?.topics;
+    let request = v1::ListSubscriptionsRequest { limit: 1, ..Default::default() };
+    if topics.is_empty() && client.list_subscriptions(request).await?.subscriptions.is_empty() {
+        return Ok(());
+    }
+
+    let text = format!(
+        "namespace {namespace} already has topics or subscriptions: delete them, or restore under another name"
+    );
+    Err(Refusal::new(Reason::NamespaceNotEmpty, text).into())
 }
 
 /// Reads a whole backup, and checks that each of its shards can be restored.

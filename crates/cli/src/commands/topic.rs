@@ -2,14 +2,15 @@
 
 use super::annotations::{AnnotationArgs, format_annotations};
 use super::choices::{Choices, one_of, word_for};
-use super::configure::{Confirmation, OrNone, nothing_to_change, or_none, set_if_given, suggest_yes};
+use super::configure::{Confirmation, nothing_to_change, suggest_yes};
 use super::inspect::{self, TraceArgs};
+use super::setting_args::SettingArgs;
 use super::subscription::binding::{FilterArgs, bindings_document, filter_kind_word};
 use crate::connect::clients::ClientArgs;
 use crate::output::failure::Failure;
 use crate::output::{Column, Output, counted};
 use clap::{Args, Subcommand};
-use quorate_client::syntax;
+use quorate_client::syntax::{self, format_rounded_size};
 use quorate_client::{Client, TopicSettings, v1};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -27,6 +28,9 @@ Examples:
   quorate topic create incoming --alternate-topic audit       send unmatched messages to audit
   quorate topic bind orders audit '*.paid'                    also send paid orders to audit
   quorate topic unbind orders audit '*.paid'";
+
+/// `describe` waits this long to learn which subscriptions are paused. That is enough for an election.
+const PAUSED_LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 const ROUTINGS: Choices<v1::Routing> = &[
     ("filters", v1::Routing::Filters, "To each subscription that has a matching binding"),
@@ -104,48 +108,15 @@ pub(crate) enum TopicCommand {
 /// The settings that can be changed after creation.
 #[derive(Args, Debug, Default, PartialEq)]
 pub(crate) struct Settings {
-    /// Retain settled messages up to this age, or `none`.
-    #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
-    retention_age: Option<OrNone<Duration>>,
-    /// Retain settled messages up to this size, such as 10GB, or `none`.
-    ///
-    /// The size applies to each shard. A settled message is deleted when it exceeds either retention limit. Without any
-    /// limit, settled messages are not retained.
-    #[arg(long, value_name = "SIZE", value_parser = or_none(syntax::parse_size))]
-    retention_bytes: Option<OrNone<u64>>,
-    /// Expire messages that wait longer than this, or `none`.
-    #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
-    ttl: Option<OrNone<Duration>>,
-    /// Existing topic for messages that match no binding, or `none`.
-    #[arg(long, value_name = "TOPIC", value_parser = or_none(str::parse::<String>))]
-    alternate_topic: Option<OrNone<String>>,
-    /// Keep the newest message of each key, however old.
-    ///
-    /// An empty message deletes its key. --compact=false switches compaction off.
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    compact: Option<bool>,
-    /// Detect duplicates by message id for this long, or `none`.
-    #[arg(long, value_name = "DURATION", value_parser = or_none(humantime::parse_duration))]
-    message_id_window: Option<OrNone<Duration>>,
-    /// Delete the topic when its last binding is removed.
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    delete_when_unused: Option<bool>,
+    #[command(flatten)]
+    values: SettingArgs<TopicSettings>,
     #[command(flatten)]
     annotations: AnnotationArgs,
 }
 
 impl From<Settings> for TopicSettings {
     fn from(args: Settings) -> Self {
-        let mut settings = Self::default();
-        set_if_given(&mut settings, args.retention_age.map(OrNone::get), Self::retention_age);
-        set_if_given(&mut settings, args.retention_bytes.map(OrNone::get), Self::retention_bytes);
-        set_if_given(&mut settings, args.ttl.map(OrNone::get), Self::ttl);
-        if let Some(OrNone(value)) = args.alternate_topic {
-            settings.alternate_topic(value.as_deref());
-        }
-        set_if_given(&mut settings, args.compact, Self::compacted);
-        set_if_given(&mut settings, args.message_id_window.map(OrNone::get), Self::message_id_window);
-        set_if_given(&mut settings, args.delete_when_unused, Self::delete_when_unused);
+        let SettingArgs(mut settings) = args.values;
         args.annotations.apply(&mut settings, Self::annotation);
         settings
     }
@@ -182,7 +153,7 @@ fn format_forwarding(binding: &v1::TopicBinding) -> String {
     format!("{} -> topic {}", syntax::format_filter(&binding.filter, binding.filter_kind()), binding.to)
 }
 
-/// Prints a binding between topics. `verb` is "added" or "removed".
+/// Prints a binding between topics. `verb` says what happened to it.
 fn report_forwarding(verb: &str, binding: &v1::TopicBinding, output: Output) -> Result<(), Failure> {
     let text = format!("{verb} binding {} {}", binding.from, format_forwarding(binding));
     output.result(text, &forwarding_document(binding))
@@ -213,8 +184,12 @@ pub(crate) async fn run(command: TopicCommand, args: ClientArgs, output: Output)
         TopicCommand::Trace(trace) => inspect::trace(&client, trace, output).await,
         TopicCommand::Bind(binding) => {
             let binding = binding.into_proto(&client).await;
+            let existing = client.describe_topic(&binding.from).await.unwrap_or_default().topic_bindings;
+            let exists =
+                existing.iter().any(|other| forwarding_document(other) == forwarding_document(&binding));
+
             client.add_topic_binding(binding.clone()).await?;
-            report_forwarding("added", &binding, output)
+            report_forwarding(if exists { "kept the existing" } else { "added" }, &binding, output)
         }
         TopicCommand::Unbind(binding) => {
             let binding = binding.into_proto(&client).await;
@@ -253,6 +228,17 @@ async fn list(client: &Client, contains: Option<String>, output: Output) -> Resu
     }
 }
 
+/// The names of up to 1,000 paused subscriptions. A failure is ignored, because the list needs all shards of the namespace,
+/// and the description of a topic needs only its own.
+async fn paused_subscriptions(client: &Client) -> Vec<String> {
+    let request =
+        v1::ListSubscriptionsRequest { state: v1::SubscriptionState::Paused.into(), ..Default::default() };
+    let list = tokio::time::timeout(PAUSED_LIST_TIMEOUT, client.list_subscriptions(request)).await;
+    let Ok(Ok(list)) = list else { return Vec::new() };
+
+    list.subscriptions.into_iter().map(|subscription| subscription.name).collect()
+}
+
 async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
     let description = client.describe_topic(name).await?;
     let topic = description.topic.unwrap_or_default();
@@ -261,14 +247,21 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     let v1::Topic { messages, bytes, first_offset, .. } = topic;
     let mut text = format!("topic        {}", topic.name);
     text += &format!("\npublished    {}", topic.next_offset);
-    text += &format!("\nretained     {messages} messages, {bytes} bytes, from offset {first_offset}");
+    text += &format!(
+        "\nretained     {messages} messages, {}, from offset {first_offset}",
+        format_rounded_size(bytes)
+    );
     text += &format!("\nunrouted     {}", topic.unrouted);
     text += &format!("\nretention    {}", format_retention(&topic));
     text +=
         &format!("\ntime to live {}", config.ttl_ms.map_or("none".to_owned(), syntax::format_duration_ms));
     text += &format!("\ngroup        {}", format_groups(&topic));
+    let paused = paused_subscriptions(client).await;
     for binding in bindings {
         text += &format!("\nbinding      {} -> {}", syntax::format_binding(binding), binding.subscription);
+        if paused.contains(&binding.subscription) {
+            text += " (paused)";
+        }
     }
     for binding in &description.topic_bindings {
         text += &format!("\nbinding      {}", format_forwarding(binding));
@@ -283,7 +276,8 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
         text += "\nlifetime     until its last binding is removed";
     }
     if config.compacted {
-        text += &format!("\ncompacted    {} keys, about {} bytes", topic.keys, topic.live_bytes);
+        text +=
+            &format!("\ncompacted    {} keys, about {}", topic.keys, format_rounded_size(topic.live_bytes));
     }
     if let Some(window) = config.message_id_window_ms.map(syntax::format_duration_ms) {
         text += &format!("\nmessage ids  {} within {window}", topic.message_ids);
@@ -296,8 +290,13 @@ async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Fai
     }
     for shard in &topic.shards {
         text += &format!(
-            "\nshard {:<7}published {}, retained {} messages, {} bytes, from offset {}, group {}",
-            shard.shard, shard.next_offset, shard.messages, shard.bytes, shard.first_offset, shard.group
+            "\nshard {:<7}published {}, retained {} messages, {}, from offset {}, group {}",
+            shard.shard,
+            shard.next_offset,
+            shard.messages,
+            format_rounded_size(shard.bytes),
+            shard.first_offset,
+            shard.group
         );
     }
     let mut document = document(&topic);
@@ -311,7 +310,7 @@ const COLUMNS: &[Column<v1::Topic>] = &[
     ("TOPIC", |topic| topic.name.clone()),
     ("PUBLISHED", |topic| topic.next_offset.to_string()),
     ("RETAINED", |topic| topic.messages.to_string()),
-    ("BYTES", |topic| topic.bytes.to_string()),
+    ("SIZE", |topic| format_rounded_size(topic.bytes)),
     ("UNROUTED", |topic| topic.unrouted.to_string()),
     ("RETENTION", format_retention),
     ("GROUP", format_groups),
@@ -375,7 +374,7 @@ fn format_retention(topic: &v1::Topic) -> String {
     let age = config.retention_ms.map(syntax::format_duration_ms);
     let bytes = config.retention_bytes.map(|bytes| match bytes {
         u64::MAX => "any size".to_owned(),
-        _ => format!("{bytes} bytes"),
+        _ => syntax::format_size(bytes),
     });
     match (age, bytes) {
         (None, None) => "until settled".to_owned(),

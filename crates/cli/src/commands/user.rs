@@ -86,7 +86,7 @@ pub(crate) async fn run(command: UserCommand, args: ClientArgs, output: Output) 
             let client = args.lazy_client()?;
             let password = password.read(&name, &client)?;
             client.create_user(&name, password.as_deref(), &roles).await?;
-            output.result(format!("created user {name}"), &json!({ "user": name, "roles": roles }))
+            output.result(format!("user {name} is ready"), &json!({ "user": name, "roles": roles }))
         }
         UserCommand::Password { name, password } => {
             let client = args.lazy_client()?;

@@ -7,6 +7,7 @@
 mod file;
 mod raw;
 mod settings;
+mod units;
 
 pub(crate) use file::{ConfigFailure, read};
 pub(crate) use raw::RawSettings;

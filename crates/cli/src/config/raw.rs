@@ -4,6 +4,7 @@
 //! A *layer* is one source of settings. Flags and environment variables form the upper layer, and the file the lower.
 
 use super::settings::LogFormat;
+use super::units::{ByteSize, Milliseconds};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -242,34 +243,34 @@ section! {
     #[command(next_help_heading = "Limits")]
     Limits {
         /// Detach a node's consumers when it is silent for this long.
-        #[arg(long, value_name = "MS", env = "QUORATE_SESSION_TIMEOUT_MS")]
-        session_timeout_ms: u64,
+        #[arg(long, value_name = "DURATION", env = "QUORATE_SESSION_TIMEOUT_MS")]
+        session_timeout_ms: Milliseconds,
         /// Time to wait for a majority before failing with NO_QUORUM.
-        #[arg(long, value_name = "MS", env = "QUORATE_OPERATION_TIMEOUT_MS")]
-        operation_timeout_ms: u64,
+        #[arg(long, value_name = "DURATION", env = "QUORATE_OPERATION_TIMEOUT_MS")]
+        operation_timeout_ms: Milliseconds,
         /// Maximum bytes of unanswered publishes per publish stream.
-        #[arg(long, value_name = "BYTES", env = "QUORATE_CONNECTION_BYTES_MAX")]
-        connection_bytes_max: usize,
+        #[arg(long, value_name = "SIZE", env = "QUORATE_CONNECTION_BYTES_MAX")]
+        connection_bytes_max: ByteSize,
         /// Maximum bytes of unanswered operations over all connections.
-        #[arg(long, value_name = "BYTES", env = "QUORATE_NODE_BYTES_MAX")]
-        node_bytes_max: usize,
+        #[arg(long, value_name = "SIZE", env = "QUORATE_NODE_BYTES_MAX")]
+        node_bytes_max: ByteSize,
         /// Refuse publishes (DISK_LOW) when less disk space is free.
-        #[arg(long, value_name = "BYTES", env = "QUORATE_DISK_FREE_BYTES_MIN")]
-        disk_free_bytes_min: u64,
+        #[arg(long, value_name = "SIZE", env = "QUORATE_DISK_FREE_BYTES_MIN")]
+        disk_free_bytes_min: ByteSize,
         /// Refuse publishes (MEMORY_HIGH) when the process uses more memory.
         ///
         /// 0 means 80% of the memory of the control group or the machine.
-        #[arg(long, value_name = "BYTES", env = "QUORATE_MEMORY_BYTES_MAX")]
-        memory_bytes_max: u64,
+        #[arg(long, value_name = "SIZE", env = "QUORATE_MEMORY_BYTES_MAX")]
+        memory_bytes_max: ByteSize,
         /// Maximum bytes in the buffers of all client connections.
-        #[arg(long, value_name = "BYTES", env = "QUORATE_CLIENT_BUFFER_BYTES_MAX")]
-        client_buffer_bytes_max: usize,
+        #[arg(long, value_name = "SIZE", env = "QUORATE_CLIENT_BUFFER_BYTES_MAX")]
+        client_buffer_bytes_max: ByteSize,
         /// Maximum number of client connections, not counting anonymous ones.
         #[arg(long, value_name = "COUNT", env = "QUORATE_CONNECTIONS_MAX")]
         connections_max: usize,
         /// Compact topics by key when that frees this many bytes.
-        #[arg(long, value_name = "BYTES", env = "QUORATE_COMPACTION_BYTES_MIN")]
-        compaction_bytes_min: u64,
+        #[arg(long, value_name = "SIZE", env = "QUORATE_COMPACTION_BYTES_MIN", hide = true)]
+        compaction_bytes_min: ByteSize,
     }
 }
 
@@ -278,24 +279,24 @@ section! {
     #[command(next_help_heading = "Replication")]
     Consensus {
         /// Time between the heartbeats of an idle leader.
-        #[arg(long, value_name = "MS", env = "QUORATE_HEARTBEAT_INTERVAL_MS")]
-        heartbeat_interval_ms: u64,
+        #[arg(long, value_name = "DURATION", env = "QUORATE_HEARTBEAT_INTERVAL_MS")]
+        heartbeat_interval_ms: Milliseconds,
         /// Time before a replica without a leader requests a pre-vote.
-        #[arg(long, value_name = "MS", env = "QUORATE_ELECTION_TIMEOUT_MIN_MS")]
-        election_timeout_min_ms: u64,
+        #[arg(long, value_name = "DURATION", env = "QUORATE_ELECTION_TIMEOUT_MIN_MS")]
+        election_timeout_min_ms: Milliseconds,
         /// Time that followers wait for a silent leader (its lease).
         ///
         /// If the leader's process has exited, they start an election immediately.
-        #[arg(long, value_name = "MS", env = "QUORATE_ELECTION_TIMEOUT_MAX_MS")]
-        election_timeout_max_ms: u64,
+        #[arg(long, value_name = "DURATION", env = "QUORATE_ELECTION_TIMEOUT_MAX_MS")]
+        election_timeout_max_ms: Milliseconds,
         /// Maximum time until changed state is written to the store.
-        #[arg(long, value_name = "MS", env = "QUORATE_CHECKPOINT_INTERVAL_MS")]
-        checkpoint_interval_ms: u64,
+        #[arg(long, value_name = "DURATION", env = "QUORATE_CHECKPOINT_INTERVAL_MS", hide = true)]
+        checkpoint_interval_ms: Milliseconds,
         /// Bytes of log between snapshots.
-        #[arg(long, value_name = "BYTES", env = "QUORATE_SNAPSHOT_BYTES")]
-        snapshot_bytes: u64,
+        #[arg(long, value_name = "SIZE", env = "QUORATE_SNAPSHOT_BYTES")]
+        snapshot_bytes: ByteSize,
         /// Merge small log entries when a group retains this many entries.
-        #[arg(long, value_name = "ENTRIES", env = "QUORATE_MERGE_ENTRIES_MIN")]
+        #[arg(long, value_name = "ENTRIES", env = "QUORATE_MERGE_ENTRIES_MIN", hide = true)]
         merge_entries_min: u64,
     }
 }
@@ -305,11 +306,11 @@ section! {
     #[command(next_help_heading = "Storage")]
     Storage {
         /// Size of one log segment file.
-        #[arg(long, value_name = "BYTES", env = "QUORATE_SEGMENT_BYTES")]
-        segment_bytes: u64,
+        #[arg(long, value_name = "SIZE", env = "QUORATE_SEGMENT_BYTES")]
+        segment_bytes: ByteSize,
         /// Bytes of recent log to keep in memory.
-        #[arg(long, value_name = "BYTES", env = "QUORATE_LOG_CACHE_BYTES")]
-        log_cache_bytes: u64,
+        #[arg(long, value_name = "SIZE", env = "QUORATE_LOG_CACHE_BYTES")]
+        log_cache_bytes: ByteSize,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::file::ConfigFailure;
 use super::raw::{Auth, Peer, RawSettings, Tls};
+use super::units::{ByteSize, Milliseconds};
 use clap::ValueEnum;
 use quorate_node::{AuthConfig, Config, TlsConfig};
 use quorate_types::NodeId;
@@ -111,23 +112,23 @@ fn node_config(raw: &mut RawSettings) -> Result<Config, ConfigFailure> {
 
     apply_ms(&mut limits.session_timeout_ms, &mut config.session_timeout);
     apply_ms(&mut limits.operation_timeout_ms, &mut config.operation_timeout);
-    apply(&mut limits.connection_bytes_max, &mut config.connection_bytes_max);
-    apply(&mut limits.node_bytes_max, &mut config.node_bytes_max);
-    apply(&mut limits.disk_free_bytes_min, &mut config.disk_free_bytes_min);
-    apply(&mut limits.memory_bytes_max, &mut config.memory_bytes_max);
-    apply(&mut limits.client_buffer_bytes_max, &mut config.client_buffer_bytes_max);
+    apply_buffer_size(&mut limits.connection_bytes_max, &mut config.connection_bytes_max);
+    apply_buffer_size(&mut limits.node_bytes_max, &mut config.node_bytes_max);
+    apply_size(&mut limits.disk_free_bytes_min, &mut config.disk_free_bytes_min);
+    apply_size(&mut limits.memory_bytes_max, &mut config.memory_bytes_max);
+    apply_buffer_size(&mut limits.client_buffer_bytes_max, &mut config.client_buffer_bytes_max);
     apply(&mut limits.connections_max, &mut config.connections_max);
-    apply(&mut limits.compaction_bytes_min, &mut config.compaction_bytes_min);
+    apply_size(&mut limits.compaction_bytes_min, &mut config.compaction_bytes_min);
 
     apply_ms(&mut consensus.heartbeat_interval_ms, &mut config.consensus.heartbeat_interval);
     apply_ms(&mut consensus.election_timeout_min_ms, &mut config.consensus.election_timeout_min);
     apply_ms(&mut consensus.election_timeout_max_ms, &mut config.consensus.election_timeout_max);
     apply_ms(&mut consensus.checkpoint_interval_ms, &mut config.consensus.checkpoint_interval);
-    apply(&mut consensus.snapshot_bytes, &mut config.consensus.snapshot_bytes);
+    apply_size(&mut consensus.snapshot_bytes, &mut config.consensus.snapshot_bytes);
     apply(&mut consensus.merge_entries_min, &mut config.consensus.merge_entries_min);
 
-    apply(&mut storage.segment_bytes, &mut config.storage.segment_bytes);
-    apply(&mut storage.log_cache_bytes, &mut config.storage.cache_bytes);
+    apply_size(&mut storage.segment_bytes, &mut config.storage.segment_bytes);
+    apply_size(&mut storage.log_cache_bytes, &mut config.storage.cache_bytes);
     apply_address(&mut trace.collector, &mut config.trace.collector);
     apply(&mut trace.per_million, &mut config.trace.per_million);
     Ok(config)
@@ -140,9 +141,20 @@ fn apply<T: Clone>(raw: &mut Option<T>, setting: &mut T) {
 }
 
 /// Like [`apply`], for a duration that is given in milliseconds. A default keeps its fraction of a millisecond.
-fn apply_ms(raw: &mut Option<u64>, setting: &mut Duration) {
-    *setting = raw.map_or(*setting, Duration::from_millis);
-    *raw = Some(u64::try_from(setting.as_millis()).unwrap_or(u64::MAX));
+fn apply_ms(raw: &mut Option<Milliseconds>, setting: &mut Duration) {
+    *setting = raw.map_or(*setting, |Milliseconds(ms)| Duration::from_millis(ms));
+    *raw = Some(Milliseconds(u64::try_from(setting.as_millis()).unwrap_or(u64::MAX)));
+}
+
+/// Like [`apply`], for a size.
+fn apply_size(raw: &mut Option<ByteSize>, setting: &mut u64) {
+    *setting = raw.get_or_insert(ByteSize(*setting)).0;
+}
+
+/// Like [`apply`], for a size in memory.
+fn apply_buffer_size(raw: &mut Option<ByteSize>, setting: &mut usize) {
+    let ByteSize(bytes) = *raw.get_or_insert(ByteSize(*setting as u64));
+    *setting = usize::try_from(bytes).unwrap_or(usize::MAX);
 }
 
 /// Like [`apply`], for an address that can be [`OFF`].
@@ -199,7 +211,7 @@ mod tests {
         typed.listen.dashboard = Some(OFF.to_owned());
         typed.advertise.dashboard = Some("https://public".to_owned());
         typed.advertise.client = Some("public:7411".to_owned());
-        typed.limits.session_timeout_ms = Some(2_000);
+        typed.limits.session_timeout_ms = Some(Milliseconds(2_000));
         typed.worker_threads = Some(3);
         let settings = Settings::resolve(typed.clone()).unwrap();
         assert_eq!(settings.node.listen.http, None);

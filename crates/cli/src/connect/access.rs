@@ -35,7 +35,7 @@ pub(crate) struct AccessArgs {
     #[arg(id = "access.password_file", long = "password-file", value_name = "PATH")]
     #[arg(env = "QUORATE_PASSWORD_FILE", help_heading = COMMON_OPTIONS, requires = "access.user")]
     pub(crate) password_file: Option<PathBuf>,
-    /// Log in with the token in this file.
+    /// Log in with this file's token, and follow its changes.
     #[arg(id = "access.token_file", long = "token-file", value_name = "PATH")]
     #[arg(env = "QUORATE_TOKEN_FILE", help_heading = COMMON_OPTIONS, conflicts_with = "access.user")]
     pub(crate) token_file: Option<PathBuf>,
@@ -59,7 +59,7 @@ impl AccessArgs {
             let password = secrets::from_file(file)?;
             options.credentials = Some(Credentials::password(user, &password).map_err(invalid)?);
         } else if let Some(file) = &self.token_file {
-            options.credentials = Some(Credentials::token(&secrets::from_file(file)?).map_err(invalid)?);
+            options.credentials = Some(Credentials::token_file(file).map_err(Failure::cannot_read(file))?);
         }
         Ok(options)
     }

@@ -29,6 +29,9 @@ pub(crate) struct ClientArgs {
     #[arg(long, value_name = "DURATION", env = "QUORATE_TIMEOUT", default_value = "15s",
           value_parser = humantime::parse_duration, help_heading = COMMON_OPTIONS)]
     pub(crate) timeout: Duration,
+    /// Name to show in lists of connections and consumers.
+    #[arg(long, value_name = "NAME", env = "QUORATE_CLIENT_NAME", help_heading = COMMON_OPTIONS)]
+    client_name: Option<String>,
     #[command(flatten)]
     pub(crate) access: AccessArgs,
 }
@@ -52,6 +55,7 @@ impl ClientArgs {
     pub(crate) fn lazy_client(&self) -> Result<Client, Failure> {
         let options = ClientOptions {
             namespace: self.namespace.clone(),
+            name: self.client_name.clone().unwrap_or_default(),
             call_timeout: self.timeout,
             attempt_timeout: self.timeout.min(ClientOptions::default().attempt_timeout),
             ..self.access.options()?

@@ -22,6 +22,11 @@ pub(crate) fn message_line(topic: &str, offset: u64, message: &Message) -> Strin
     {
         line += &format!("dead-letter={}  ", String::from_utf8_lossy(reason));
     }
+    if let Some((_, failure)) =
+        message.headers.iter().rfind(|(name, _)| name == "quorate-dead-letter-failure")
+    {
+        line += &format!("failure={:?}  ", String::from_utf8_lossy(failure));
+    }
     line + &String::from_utf8_lossy(&message.payload)
 }
 

@@ -20,3 +20,10 @@ pub(crate) async fn open(path: &Path) -> Result<BufReader<Box<dyn AsyncRead + Se
 pub(crate) fn is_stdin(path: &Path) -> bool {
     path == Path::new("-")
 }
+
+/// Whether each [`open`] of `path` reads from the start. That is not so for a pipe, or for `/dev/stdin` on macOS.
+pub(crate) async fn can_read_twice(path: &Path) -> bool {
+    let is_descriptor = is_stdin(path) || path == Path::new("/dev/stdin") || path.starts_with("/dev/fd");
+
+    !is_descriptor && tokio::fs::metadata(path).await.is_ok_and(|file| file.is_file())
+}

@@ -2,7 +2,7 @@
 
 pub(crate) mod input;
 pub(crate) mod logging;
-pub(crate) mod partial_file;
+pub(crate) mod output_file;
 pub(crate) mod random;
 pub(crate) mod runtime;
 pub(crate) mod secrets;

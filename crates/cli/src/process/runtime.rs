@@ -2,13 +2,19 @@
 
 use crate::output::failure::Failure;
 use std::num::NonZeroUsize;
+use tokio::runtime::Builder;
 
 /// Runs `work` on a new runtime with `threads` worker threads, by default one per core.
 pub(crate) fn block_on(
     threads: Option<NonZeroUsize>,
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // With one worker, the scheduler for several threads only adds synchronization.
+    let mut builder = if threads == Some(NonZeroUsize::MIN) {
+        Builder::new_current_thread()
+    } else {
+        Builder::new_multi_thread()
+    };
     if let Some(threads) = threads {
         builder.worker_threads(threads.get());
     }

@@ -3,6 +3,9 @@
 //! Secrets are never passed as arguments, because arguments are visible in the process list and the shell's history.
 
 use crate::output::failure::Failure;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::rand::{SecureRandom, SystemRandom};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::{BufRead, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -10,6 +13,18 @@ use std::path::Path;
 
 /// The permissions of a file that only its owner can read and write.
 pub(crate) const PRIVATE: u32 = 0o600;
+
+/// Random bytes in a password: 144 bits, which are 24 characters in base64.
+const PASSWORD_BYTES: usize = 18;
+
+/// Returns the content of a new password file.
+pub(crate) fn random_password() -> std::io::Result<String> {
+    let mut bytes = [0; PASSWORD_BYTES];
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| std::io::Error::other("no random numbers are available"))?;
+    Ok(format!("{}\n", URL_SAFE_NO_PAD.encode(bytes)))
+}
 
 /// Creates a file with the permissions `mode`. Fails if the file exists.
 pub(crate) fn write_new(path: &Path, content: &str, mode: u32) -> std::io::Result<()> {

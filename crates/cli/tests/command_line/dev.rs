@@ -55,6 +55,13 @@ impl Dev {
         stdout(&output)
     }
 
+    /// Runs a command that must fail with an error that contains `expected`.
+    #[track_caller]
+    pub(crate) fn assert_refused(&self, line: &str, expected: &str) {
+        let output = self.command(line).output().unwrap();
+        assert!(!output.status.success() && stderr(&output).contains(expected), "{line}: {output:?}");
+    }
+
     pub(crate) fn dir(&self) -> &std::path::Path {
         self.dir.path()
     }

@@ -5,6 +5,7 @@ mod dev;
 mod help;
 mod messages;
 mod profiles;
+mod side_effects;
 mod signals;
 mod silent_loss;
 #[cfg(target_os = "linux")]
@@ -126,10 +127,28 @@ fn flag_wins_over_environment_over_file_over_default() {
     for line in [
         "node = 9",
         "data_dir = \"from-environment\"",
-        "session_timeout_ms = 7000",
-        "operation_timeout_ms = 10000",
+        "session_timeout_ms = \"7s\"",
+        "operation_timeout_ms = \"10s\"",
     ] {
         assert!(printed.contains(line), "{line} is not in:\n{printed}");
+    }
+}
+
+#[test]
+fn sizes_and_durations_may_have_units() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = write_file(dir.path(), "q.toml", "[limits]\nmemory_bytes_max = \"2GB\"\n");
+    let arguments = ["serve", "--print-config", "--segment-bytes=32MiB", "--log-cache-bytes=8388608"];
+
+    let output = quorate(&arguments, &[("QUORATE_SESSION_TIMEOUT_MS", "20s"), ("QUORATE_CONFIG", &file)]);
+
+    for (key, value) in [
+        ("memory_bytes_max", "2GB"),
+        ("segment_bytes", "32MiB"),
+        ("log_cache_bytes", "8MiB"),
+        ("session_timeout_ms", "20s"),
+    ] {
+        assert!(stdout(&output).contains(&format!("{key} = {value:?}")), "{key}: {output:?}");
     }
 }
 

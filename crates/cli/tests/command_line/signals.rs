@@ -72,3 +72,30 @@ async fn second_signal_exits_while_a_write_is_blocked() {
         assert_eq!(child.wait().unwrap().code(), Some(130), "{line}");
     }
 }
+
+#[tokio::test]
+async fn interrupted_move_counts_every_message_that_it_moved() {
+    let dev = Dev::start(&["--nodes=1"]);
+    // The messages return to their subscription, so commits are in flight whenever the signal arrives.
+    dev.run("subscription create loop t");
+    dev.run(&format!(
+        "publish t --lines --file {}",
+        crate::write_file(dev.dir(), "lines", &"x\n".repeat(50))
+    ));
+    let acked = || {
+        let described = dev.run("subscription describe loop --output json");
+        serde_json::from_str::<serde_json::Value>(&described).unwrap()["acked"].as_u64().unwrap()
+    };
+
+    let child = dev.command("move loop t").stdout(Stdio::piped()).spawn().unwrap();
+    let started = timeout(Duration::from_secs(60), async {
+        while acked() == 0 {
+            sleep(READ_TIME).await;
+        }
+    })
+    .await;
+    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+
+    let printed = crate::stdout(&child.wait_with_output().unwrap());
+    assert!(started.is_ok() && printed.starts_with(&format!("moved {} message", acked())), "{printed}");
+}

@@ -1,7 +1,6 @@
 //! No command loses messages in silence: it keeps them, asks for `--yes`, or fails.
 
 use crate::dev::Dev;
-use crate::stderr;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -17,12 +16,6 @@ fn prepare(commands: &[&str]) -> Dev {
     dev
 }
 
-#[track_caller]
-fn assert_refused(dev: &Dev, command: &str, expected: &str) {
-    let output = dev.command(command).output().unwrap();
-    assert!(!output.status.success() && stderr(&output).contains(expected), "{command}: {}", stderr(&output));
-}
-
 #[test]
 fn seek_after_a_change_of_the_filter_keeps_redriven_messages_and_asks_about_the_others() {
     let dev = prepare(&[
@@ -34,10 +27,10 @@ fn seek_after_a_change_of_the_filter_keeps_redriven_messages_and_asks_about_the_
         "subscription configure s --topic t --filter new",
     ]);
 
-    assert_refused(&dev, "subscription seek s earliest", "1 unsettled message");
+    dev.assert_refused("subscription seek s earliest", "1 unsettled message");
     dev.run("subscription seek s earliest --yes");
     assert!(dev.run("subscription peek s --state dead").contains("failed"));
-    assert_refused(&dev, "discard s", "1 dead letter");
+    dev.assert_refused("discard s", "1 dead letter");
 }
 
 #[test]
@@ -51,7 +44,7 @@ fn seek_asks_before_its_replay_overflows_the_backlog() {
         "consume s --count 1",
     ]);
 
-    assert_refused(&dev, "subscription seek s earliest", "--yes");
+    dev.assert_refused("subscription seek s earliest", "--yes");
 }
 
 #[test]
@@ -75,7 +68,7 @@ fn time_to_live_follows_the_original_in_a_replay_and_an_export() {
         let exported = dev.run("export --subscription s");
         assert!(exported.contains("failed") && !exported.contains("ttl_ms"), "{exported}");
     }
-    assert_refused(&dev, "subscription seek other earliest", "1 unsettled message");
+    dev.assert_refused("subscription seek other earliest", "1 unsettled message");
 }
 
 #[test]
@@ -93,7 +86,7 @@ fn cancelled_message_is_not_exported_and_takes_no_key_with_it() {
 
     let exported = dev.run("export t");
     assert!(exported.contains("kept") && !exported.contains("cancelled"), "{exported}");
-    assert_refused(&dev, "topic cancel prices 0", "compacted");
+    dev.assert_refused("topic cancel prices 0", "compacted");
 }
 
 #[test]
@@ -101,7 +94,7 @@ fn message_that_no_header_filter_matches_is_not_reported_as_stored() {
     let dev = prepare(&["topic create t", "subscription create s", "subscription bind s t --header a=1"]);
     let lines = crate::write_file(dev.dir(), "lines", "{\"payload\":\"x\"}\n");
 
-    assert_refused(&dev, "publish t x", "UNROUTABLE");
-    assert_refused(&dev, &format!("import t --producer p --file {lines}"), "UNROUTABLE");
+    dev.assert_refused("publish t x", "UNROUTABLE");
+    dev.assert_refused(&format!("import t --producer p --file {lines}"), "UNROUTABLE");
     dev.run("publish t x --header a=1");
 }

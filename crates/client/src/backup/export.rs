@@ -1,5 +1,5 @@
-//! Streams the shards of a namespace into a backup. A node sends a shard as a sequence of *parts*, from a header to a
-//! trailer. A shard without its trailer is incomplete.
+//! Streams the shards of a namespace into a backup. A node sends a shard as a sequence of parts, from a
+//! header to a trailer. A shard without its trailer is incomplete.
 
 use super::error::{BackupError, FormatError};
 use super::format::BackupWriter;

@@ -1,10 +1,12 @@
-//! Restores namespaces from a backup, by sending the *parts* of each shard (header, content, trailer) to the cluster in
-//! order.
+//! Restores namespaces from a backup, by sending the parts of each shard (header, content, trailer) to the
+//! cluster in order.
 
 use super::error::RestoreError;
 use super::format::{BackupItem, BackupReader, NamespaceSummary, hex};
 use crate::client::Client;
+use crate::error::CallError;
 use bytes::Bytes;
+use quorate_types::Shards;
 use quorate_wire::v1::{self, backup_part::Part};
 use std::collections::BTreeMap;
 use tokio::io::AsyncRead;
@@ -27,6 +29,8 @@ struct RestoreJob<'a> {
     names: &'a BTreeMap<String, String>,
     /// Namespaces whose restore has started, as (target name, name in the backup).
     started: Vec<(String, String)>,
+    /// The empty namespaces that the restore has replaced.
+    replaced: BTreeMap<String, Shards>,
     /// The target name, shard and next part number of the namespace being read. `None` if that namespace is skipped.
     current: Option<(String, u32, u64)>,
 }
@@ -38,7 +42,7 @@ impl Client {
     ///
     /// The namespaces are unavailable (`NAMESPACE_RESTORING`) until the entire backup has been read and their content
     /// hashes match. They are then opened to clients one by one. If an error occurs before opening starts, the
-    /// client tries to delete them, including any that replaced an empty namespace.
+    /// client tries to delete them, and to create the empty namespaces again that they have replaced.
     ///
     /// # Errors
     /// [`RestoreError`]. If opening a namespace fails, nothing is deleted: the namespaces that were already opened are
@@ -50,7 +54,14 @@ impl Client {
         progress: impl FnMut(u64),
     ) -> Result<Vec<RestoredNamespace>, RestoreError> {
         let token = self.random_identity();
-        let mut job = RestoreJob { client: self, token, names, started: Vec::new(), current: None };
+        let mut job = RestoreJob {
+            client: self,
+            token,
+            names,
+            started: Vec::new(),
+            replaced: BTreeMap::new(),
+            current: None,
+        };
         match job.send_all_parts(backup, progress).await {
             Ok(namespaces) => job.open(namespaces).await,
             Err(error) => {
@@ -91,8 +102,17 @@ impl RestoreJob<'_> {
         self.current = None;
         let name = if self.names.is_empty() { Some(&namespace) } else { self.names.get(&namespace) };
         let Some(name) = name.cloned() else { return Ok(()) };
+
+        let existing = match self.client.namespace(&name).shards().await {
+            Ok(shards) => Some(shards),
+            Err(CallError::Refused(_)) => None,
+            Err(error) => return Err(error.into()),
+        };
+
         let request = v1::BeginRestoreRequest { namespace: name.clone(), shards, token: self.token.clone() };
         self.client.call(request, async |node, r| node.backup().begin_restore(r).await).await?;
+
+        self.replaced.extend(existing.map(|shards| (name.clone(), shards)));
         self.started.push((name.clone(), namespace));
         self.current = Some((name, 0, 0));
         Ok(())
@@ -144,6 +164,10 @@ impl RestoreJob<'_> {
         for (name, _) in &self.started {
             if let Err(error) = self.client.delete_namespace(name).await {
                 tracing::warn!(namespace = name, %error, "cannot delete the partially restored namespace: delete it manually");
+            } else if let Some(shards) = self.replaced.get(name)
+                && let Err(error) = self.client.create_namespace(name, shards.count()).await
+            {
+                tracing::warn!(namespace = name, %error, "cannot create the replaced namespace again: create it manually");
             }
         }
     }

@@ -1,9 +1,9 @@
 //! The background task of a consumer on one shard. It keeps a stream attached, puts deliveries into the prefetch queue,
 //! and sends settlements (acks, nacks and so on).
 //!
-//! To *attach* is to open a stream and register the consumer with the subscription. The *epoch* counts all attempts to
-//! attach, and is sent to the cluster. The *generation* counts the successful ones, for the application. The
-//! *credit* is the maximum number of unsettled messages.
+//! To *attach* is to open a stream and register the consumer with the subscription. The *epoch* counts all
+//! attempts to attach, and is sent to the cluster. The *generation* counts the successful ones, for the
+//! application.
 
 use super::flow::Flow;
 use super::held::{HeldLeases, LeaseId};
@@ -334,6 +334,7 @@ impl Driver {
                     message,
                     epoch: self.epoch,
                     held: self.options.keep_leases.then(|| self.held.hold(lease)),
+                    failure: None,
                     shared: Arc::clone(&self.shared),
                 });
                 items.push((item, bytes));

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use held::HeldLease;
 use parking_lot::Mutex;
-use quorate_types::{Limits, Millis, Refusal};
+use quorate_types::{FailureText, Limits, Millis, Refusal};
 use quorate_wire::v1;
 use settlements::{PendingSettlement, SettlementQueue};
 use sources::Source;
@@ -188,6 +188,8 @@ pub struct Delivery {
     epoch: u64,
     /// `None` unless the consumer keeps its leases.
     held: Option<Arc<HeldLease>>,
+    /// The text that a nack or reject sends.
+    failure: Option<FailureText>,
     shared: Arc<Shared>,
 }
 
@@ -204,6 +206,15 @@ impl Delivery {
     /// See [`Client::reply`].
     pub async fn reply(&self, reply: Message) -> Result<(), CallError> {
         self.shared.client.reply(&self.message, reply).await
+    }
+
+    /// Sets the text with which a nack or reject of this delivery explains the failure, also in a [`crate::Commit`]:
+    /// `delivery.with_failure(error).nack()`.
+    ///
+    /// The text is stored if that settlement makes the message a dead letter. It is cut to one line of 256 bytes.
+    #[must_use]
+    pub fn with_failure(self, failure: impl std::fmt::Display) -> Self {
+        Self { failure: FailureText::sanitize(&failure.to_string()), ..self }
     }
 
     /// Reports that processing failed. The message is requeued at its original position and redelivered after the
@@ -254,6 +265,14 @@ impl Delivery {
         (self.shared.subscription.clone(), self.shared.identity.clone(), epoch)
     }
 
+    /// The failure text to send with a verdict. Empty unless the verdict reports a failure.
+    pub(crate) fn failure_for(&self, verdict: v1::Verdict) -> String {
+        match (&self.failure, verdict) {
+            (Some(failure), v1::Verdict::Nack | v1::Verdict::Reject) => failure.to_string(),
+            _ => String::new(),
+        }
+    }
+
     fn settle(&self, verdict: v1::Verdict, delay_ms: Option<u64>) -> SettleFuture {
         let (result_sender, receiver) = oneshot::channel();
         self.enqueue(verdict, delay_ms, Some(result_sender));
@@ -273,6 +292,7 @@ impl Delivery {
             attempt: self.attempt,
             verdict,
             delay_ms,
+            failure: self.failure_for(verdict),
             retried: false,
             result_sender,
             _held: self.held.clone(),

@@ -1,5 +1,5 @@
-//! Deliveries that have arrived from one shard and that the application has not taken yet. Their leases are already
-//! running. The *credit* is the maximum number of messages that the cluster leases to the consumer at a time.
+//! Deliveries that have arrived from one shard and that the application has not taken yet. Their leases are
+//! already running.
 
 use super::Delivery;
 use crate::error::ConsumeError;

@@ -26,6 +26,8 @@ pub(super) struct PendingSettlement {
     pub(super) verdict: v1::Verdict,
     /// Redelivery delay of a nack. `None`: the subscription's backoff.
     pub(super) delay_ms: Option<u64>,
+    /// The text of a nack or reject. May be empty.
+    pub(super) failure: String,
     /// The settlement was already sent in a request whose outcome is unknown, so it may already be applied.
     pub(super) retried: bool,
     /// `None` if the client itself releases a prefetched message or extends its lease, because no caller waits.
@@ -48,6 +50,7 @@ impl PendingSettlement {
             // All settlements of a range share one result. Keep the client's own settlements in separate ranges, so
             // that a stale one does not fail the application's settlements.
             && self.result_sender.is_some() == previous.result_sender.is_some()
+            && self.failure == previous.failure
             && (self.attempt, self.verdict, self.delay_ms, self.retried)
                 == (previous.attempt, previous.verdict, previous.delay_ms, previous.retried)
     }
@@ -191,6 +194,7 @@ fn settlement_of(range: &SettlementRange) -> Option<v1::Settlement> {
         attempt: first.attempt,
         verdict: first.verdict.into(),
         delay_ms: first.delay_ms,
+        failure: first.failure.clone(),
     })
 }
 
@@ -233,6 +237,7 @@ mod tests {
             attempt,
             verdict,
             delay_ms,
+            failure: String::new(),
             retried: false,
             result_sender: Some(result_sender),
             _held: None,

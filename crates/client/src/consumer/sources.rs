@@ -1,7 +1,6 @@
 //! Attaches a consumer to its shards. A [`Source`] is the consumer's handle to the stream of one shard.
 //!
-//! The shards share the consumer's *credit*: the maximum number of messages that it may hold without having settled
-//! (acked, nacked or rejected) them.
+//! The shards share the consumer's credit.
 
 use super::driver::Driver;
 use super::prefetched::PrefetchQueue;

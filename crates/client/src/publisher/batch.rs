@@ -1,7 +1,7 @@
 //! A batch: the messages of one publish request, and the callers that wait for their results.
 //!
-//! The publisher's *window* limits the number and size of unconfirmed messages. Methods that remove messages
-//! return the window capacity that the messages held, as [`Permits`] for the caller to release.
+//! Methods that remove messages return the [window](crate::publisher) capacity that the messages held, as
+//! [`Permits`] for the caller to release.
 //!
 //! Consecutive messages for one topic form a [`Run`], and the response has one outcome per run. A *commit* is a batch
 //! that also settles deliveries, atomically.

@@ -1,9 +1,8 @@
 //! The background task of a publisher on one shard. It maintains the session and the stream, sends queued batches,
 //! resends them after a failure, and enforces timeouts.
 //!
-//! Batches are numbered within the *session*, so that the cluster recognizes a resent batch. The *window* limits the
-//! number and size of unconfirmed messages. The same task serves a [`crate::Producer`], whose session outlives the
-//! program.
+//! Batches are numbered within the session, so that the cluster recognizes a resent batch. The same task
+//! serves a [`crate::Producer`], whose session outlives the program.
 
 use super::unconfirmed::{Outcomes, Unconfirmed};
 use super::{Permits, Shared};
@@ -185,6 +184,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 response = responses.message() => {
+                    liveness.record_response_time(last_response.elapsed());
                     last_response = Instant::now();
                     liveness.reset(last_response);
                     let response = response.map_err(|status| refusal_of(&status))?;

@@ -1,7 +1,7 @@
 //! The queue of messages that have not been sent yet, grouped into batches. Each batch becomes one request.
 //!
-//! Publish calls add to the queue, and the background task in `driver.rs` takes from it. A [`Waiter`] receives the
-//! result of one publish call. The *window* is the publisher's limit on unconfirmed messages.
+//! Publish calls add to the queue, and the background task in `driver.rs` takes from it. A [`Waiter`]
+//! receives the result of one publish call.
 
 use super::batch::{Batch, Waiter};
 use super::{Encoded, Permits, invalid};

@@ -1,9 +1,8 @@
 //! Batches that have a sequence number but no result yet. They are resent unchanged on each new stream until they are
 //! answered. Within a session, the cluster stores each sequence number only once.
 //!
-//! Methods that remove messages return [`Permits`]: the messages' share of the *window*, the publisher's limit on
-//! unconfirmed messages. The caller must release them. A [`crate::Producer`] numbers its batches itself, and never
-//! changes its session.
+//! Methods that remove messages return [`Permits`]: the messages' share of the publisher's window. The caller
+//! must release them. A [`crate::Producer`] numbers its batches itself, and never changes its session.
 
 use super::batch::Batch;
 use super::{Encoded, Permits};

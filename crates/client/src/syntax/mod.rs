@@ -15,6 +15,9 @@ pub use backoff::{format_backoff, parse_backoff};
 pub use command::{Command, is_invisible};
 pub use lifetime::format_lifetime;
 pub use position::{parse_seek_target, parse_start};
+pub use quorate_types::units::{
+    format_duration, format_duration_ms, format_rounded_ms, format_rounded_size, format_size,
+};
 pub use routing::{format_binding, format_filter};
-pub use size::{format_size, format_when_full, parse_size};
-pub use time::{format_duration, format_duration_ms, parse_duration, parse_time};
+pub use size::{format_when_full, parse_size, parse_size_or_zero};
+pub use time::{parse_duration, parse_time};

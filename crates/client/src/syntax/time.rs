@@ -1,4 +1,4 @@
-//! Parses and formats durations such as `1h 30m`, and parses points in time.
+//! Parses durations such as `1h 30m`, and points in time.
 
 use quorate_types::Millis;
 use std::ops::Range;
@@ -9,35 +9,6 @@ use time::format_description::well_known::Rfc3339;
 /// The numbers that are accepted as milliseconds since 1970: the years 2001 to 2286. A current time in seconds or in
 /// microseconds is outside this range.
 const PLAUSIBLE_MS: Range<u64> = 1_000_000_000_000..10_000_000_000_000;
-
-/// Each unit with its length in nanoseconds. Days are the largest unit, because months and years vary in length.
-const UNITS: [(&str, u128); 7] = [
-    ("d", 86_400_000_000_000),
-    ("h", 3_600_000_000_000),
-    ("m", 60_000_000_000),
-    ("s", 1_000_000_000),
-    ("ms", 1_000_000),
-    ("us", 1_000),
-    ("ns", 1),
-];
-
-/// Formats a duration without rounding, such as `7d` or `1h 30m`.
-pub fn format_duration(duration: Duration) -> String {
-    let mut remaining_ns = duration.as_nanos();
-    let mut parts = Vec::new();
-    for (unit, unit_ns) in UNITS {
-        if remaining_ns >= unit_ns {
-            parts.push(format!("{}{unit}", remaining_ns / unit_ns));
-            remaining_ns %= unit_ns;
-        }
-    }
-    if parts.is_empty() { "0s".to_owned() } else { parts.join(" ") }
-}
-
-/// Like [`format_duration`], for the milliseconds in which the API gives durations.
-pub fn format_duration_ms(ms: u64) -> String {
-    format_duration(Duration::from_millis(ms))
-}
 
 /// Parses a duration, such as `7d` or `1h 30m`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
@@ -77,6 +48,7 @@ pub fn parse_time(text: &str) -> Result<Millis, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::syntax::format_duration;
 
     #[test]
     fn duration_is_formatted_as_it_is_typed() {

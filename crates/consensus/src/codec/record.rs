@@ -1,9 +1,9 @@
 //! The formats that are used both on disk and on the wire: the payload of a Raft entry, a vote, and the metadata of a
 //! snapshot.
 //!
-//! A *batch* is the content of a normal entry: a timestamp, operations and their messages. A first byte below
-//! [`TAG_MIN`] is the version byte of a batch in the state machine's encoding. A batch therefore needs no prefix, and
-//! its messages are never copied to add one. Higher values are the tags defined in this file.
+//! A first byte below [`TAG_MIN`] is the version byte of a batch in the state machine's encoding. A batch
+//! therefore needs no prefix, and its messages are never copied to add one. Higher values are the tags
+//! defined in this file.
 
 use super::{DecodeError, Input, decode, encode};
 use crate::type_config::{Entry, EntryData, Payload, SnapshotMeta, StoredMembership, Vote, raft_log_id};

@@ -1,9 +1,10 @@
 //! The leader's side of an append stream: a long-lived gRPC stream that pipelines entries to one follower.
 
 use super::client::{Client, RpcError, timeout_error, unreachable};
+use super::pacing::{Delay, Pacing, SentEntries};
 use crate::codec::{self, AppendRequest, AppendResponse};
 use crate::replica::Replica;
-use crate::type_config::log_id;
+use crate::type_config::{Entry, Payload, log_id};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use openraft::AnyError;
@@ -11,10 +12,9 @@ use quorate_types::simulation;
 use quorate_wire::peer::Frame;
 use quorate_wire::{PEER_BYTES_MAX, VectoredMessage, slow_transfer_time, vectored_body};
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
@@ -24,10 +24,8 @@ const FRAMES_MAX: usize = 2;
 /// The gRPC path of the streaming append method.
 const STREAM_APPEND: &str = "/quorate.peer.v1.Raft/StreamAppend";
 
-/// After entries were sent, an append that carries only a commit index waits up to this long for the next entries, so
-/// that both go in one request. This halves the requests for a publisher that waits for each confirm. The value is
-/// longer than a typical confirm takes. Only shards without consumers wait, because a delivery needs the commit index.
-const COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
+/// How often a busy stream looks up whether its follower has consumers. The lookup may visit all consumers of the shard.
+const CONSUMER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An open append stream, which sends openraft's requests and yields the follower's responses.
 ///
@@ -47,8 +45,10 @@ pub(super) struct AppendStream<S> {
     deadline: Instant,
     /// Index of the last entry that the leader has appended since its replica started, or 0.
     appended: watch::Receiver<u64>,
-    /// Index of the last entry sent, and the time until which the next request waits for newer entries.
-    commit_delay: Option<(u64, Instant)>,
+    pacing: Pacing,
+    /// Whether requests may be delayed. They may not in the system group, or if a consumer waits on the follower's node.
+    is_paced: bool,
+    next_consumer_check: Instant,
 }
 
 impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
@@ -77,7 +77,9 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
             unanswered: [request_timeout].into(),
             deadline,
             appended,
-            commit_delay: None,
+            pacing: Pacing::default(),
+            is_paced: false,
+            next_consumer_check: Instant::now(),
         })
     }
 
@@ -96,10 +98,9 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
         let confirm_early_bug = simulation::bug_enabled("confirm before commit");
         loop {
             let (frames, input, appended) = (self.frames.clone(), &mut self.input, &mut self.appended);
-            let commit_delay =
-                self.commit_delay.filter(|_| self.client.replica.can_delay_commit.load(Ordering::Relaxed));
+            let delay = if self.is_paced { self.pacing.delay() } else { Delay::None };
             let request = async move {
-                wait_for_new_entries(commit_delay, appended).await;
+                delay.wait(appended).await;
                 let permit = frames?.reserve_owned().await.ok()?;
                 Some((permit, input.next().await?))
             };
@@ -112,7 +113,7 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
                         Err(status) => Err(unreachable(status)),
                     };
                     if let Ok(response) = &response {
-                        self.client.check_for_lost_entries(response);
+                        self.record_response(response);
                     }
                     self.unanswered.pop_front();
                     self.deadline = Instant::now() + self.unanswered.front().copied().unwrap_or_default();
@@ -131,9 +132,7 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
                     }
                     let (frame, request_timeout) = append_frame(&self.client, &request);
                     permit.send(frame);
-                    if let Some(last) = request.entries.last() {
-                        self.commit_delay = Some((log_id(&last.log_id).index, Instant::now() + COMMIT_DELAY_MAX));
-                    }
+                    self.record_sent(&request.entries);
                     if self.unanswered.is_empty() {
                         self.deadline = Instant::now() + request_timeout;
                     }
@@ -145,13 +144,35 @@ impl<S: Stream<Item = AppendRequest> + Send + Unpin + 'static> AppendStream<S> {
             }
         }
     }
-}
+    fn record_sent(&mut self, entries: &[Entry]) {
+        let Some(last) = entries.last() else { return };
+        let now = Instant::now();
 
-/// Waits until the log has entries after the last one sent, or until the delay has expired.
-async fn wait_for_new_entries(commit_delay: Option<(u64, Instant)>, appended: &mut watch::Receiver<u64>) {
-    let Some((sent_index, until)) = commit_delay else { return };
-    // The sender belongs to the replica, which outlives the stream.
-    drop(timeout_at(until, appended.wait_for(|last| *last > sent_index)).await);
+        let mut sent = SentEntries { at: now, last_index: last.log_id.index, bytes: 0, has_messages: false };
+        for entry in entries {
+            if let Payload::Normal(data) = &entry.payload {
+                sent.bytes += data.bytes.len();
+                sent.has_messages |= data.has_block;
+            }
+        }
+        self.pacing.record_sent(sent);
+
+        if now >= self.next_consumer_check {
+            let Client { replica, target, .. } = &self.client;
+            self.is_paced = replica.read(|machine| {
+                machine.shard().is_some_and(|shard| !shard.has_consumers_on_node(target.node))
+            });
+            self.next_consumer_check = now + CONSUMER_CHECK_INTERVAL;
+        }
+    }
+
+    fn record_response(&mut self, response: &AppendResponse) {
+        self.client.check_for_lost_entries(response);
+
+        if let Ok(Some(matched)) = response {
+            self.pacing.record_acknowledged(matched.index, *self.client.replica.applied.borrow());
+        }
+    }
 }
 
 /// Returns the frame, and the time that its response may take.
@@ -179,29 +200,4 @@ fn is_stuck_at_purged_entries(request: &AppendRequest, replica: &Replica) -> boo
     let purged = replica.storage.purged().map_or(0, |id| id.index + 1);
     let next = request.prev_log_id.as_ref().map_or(0, |id| log_id(id).index + 1);
     request.entries.is_empty() && next < purged
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn commit_notification_waits_for_new_entries_until_the_deadline() {
-        let (log, mut appended) = watch::channel(7);
-        let begun = Instant::now();
-        wait_for_new_entries(None, &mut appended).await;
-        wait_for_new_entries(Some((6, begun + COMMIT_DELAY_MAX)), &mut appended).await;
-        assert_eq!(begun.elapsed(), Duration::ZERO, "no wait without a delay, or if newer entries exist");
-        let commit_delay = wait_for_new_entries(Some((7, begun + COMMIT_DELAY_MAX)), &mut appended);
-        let more = async {
-            tokio::time::sleep(COMMIT_DELAY_MAX / 2).await;
-            log.send_replace(8);
-        };
-        tokio::join!(commit_delay, more);
-        assert_eq!(begun.elapsed(), COMMIT_DELAY_MAX / 2, "a new entry ends the wait");
-        wait_for_new_entries(Some((8, begun + COMMIT_DELAY_MAX)), &mut appended).await;
-        assert_eq!(begun.elapsed(), COMMIT_DELAY_MAX, "without new entries the wait ends at the deadline");
-        wait_for_new_entries(Some((8, begun + COMMIT_DELAY_MAX)), &mut appended).await;
-        assert_eq!(begun.elapsed(), COMMIT_DELAY_MAX, "no wait after the deadline");
-    }
 }

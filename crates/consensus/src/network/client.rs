@@ -60,6 +60,7 @@ pub(crate) struct Client {
     pub(super) bulk_channel: Result<Channel, Status>,
     /// The cluster, sender and receiver that every request names.
     pub(super) link: Link,
+    pub(super) target: Voter,
     /// Whether appends are unary calls instead of a stream. True for the heartbeat client.
     is_unary: bool,
     /// Number of entries that the peer has acknowledged to this client, which exists for one term.
@@ -87,6 +88,7 @@ impl Client {
             control_channel: peers.channel(address, Traffic::Control),
             bulk_channel: peers.channel(address, Traffic::Bulk),
             link: peers.link(target),
+            target,
             is_unary: false,
             acknowledged_count: Arc::default(),
             replica: Arc::clone(replica),
@@ -103,7 +105,7 @@ impl Client {
             {
                 tracing::error!(
                     group = %self.replica.group,
-                    node = self.link.target.map_or(0, |target| target.node),
+                    node = self.target.node.get(),
                     index = missing.index,
                     "a node has lost entries that it had acknowledged; sending them again. Check its disk, and never restore a data directory from a copy"
                 );

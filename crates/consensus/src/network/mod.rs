@@ -2,6 +2,7 @@
 
 mod append_stream;
 mod client;
+mod pacing;
 mod peers;
 mod repair_requests;
 mod service;

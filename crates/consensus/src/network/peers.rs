@@ -1,7 +1,8 @@
 //! The channels to other nodes, and the validation of links.
 //!
-//! Every Raft request carries a *link*: the cluster id, the sender and the intended receiver. A node refuses requests
-//! for another cluster, node or *incarnation*. A node gets a new incarnation with each new data directory.
+//! Every Raft request carries a *link*: the cluster id, the sender and the intended receiver. A node refuses
+//! requests for another cluster, node or incarnation. A node gets a new incarnation with each new data
+//! directory.
 
 use crate::options::ConsensusOptions;
 use crate::tick_schedule::TickSchedule;

@@ -1,6 +1,6 @@
 //! The server side of the gRPC service `quorate.peer.v1.Raft`.
 //!
-//! Each request names its group and carries a *link*: the cluster id, the sender and the intended receiver.
+//! Each request names its group and carries a link, as [`super::peers`] describes.
 
 use super::client::Client;
 use super::peers::missing_link;

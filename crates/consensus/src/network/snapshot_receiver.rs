@@ -1,9 +1,8 @@
 //! Receives a snapshot from a peer.
 //!
-//! A snapshot consists of the state machine's rows and the *live blocks*: the message payloads, one block per log
-//! entry, that the rows reference. The receiver first lists the blocks that it already holds, so that the sender can
-//! skip them. Blocks are written to storage as they arrive, and rows are buffered in memory. The snapshot is installed
-//! when the end frame arrives.
+//! A snapshot consists of the state machine's rows and the live entry blocks. The receiver first lists the
+//! blocks that it already holds, so that the sender can skip them. Blocks are written to storage as they
+//! arrive, and rows are buffered in memory. The snapshot is installed when the end frame arrives.
 
 use crate::codec::{self, DecodeError};
 use crate::group::Group;

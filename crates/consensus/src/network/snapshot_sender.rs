@@ -1,6 +1,6 @@
-//! Sends a snapshot to a peer: first the state machine's rows, then the blocks that the receiver lacks. A *block* holds
-//! the message payloads of one log entry, and is *live* if the rows reference it. The rows and the list of live blocks
-//! come from an [`Image`].
+//! Sends a snapshot to a peer: first the state machine's rows, then the
+//! [entry blocks](quorate_machine::block) that the receiver lacks. The rows and the list of live blocks come
+//! from an [`Image`].
 
 use super::client::{Client, stub};
 use crate::codec::{self, DecodeError};

@@ -4,8 +4,8 @@
 //! collects the changed rows. Encoding the image from memory would block it for a time that grows with the state. The
 //! pages of a backlog are the exception: the replica keeps them encoded, and the image shares their memory.
 //!
-//! The rows reference *blocks*: the message payloads of log entries. An image that is being sent or backed up *pins*
-//! its blocks, so that they stay on disk.
+//! The rows reference entry blocks. An image that is being sent or backed up *pins* its blocks, so that they
+//! stay on disk.
 
 use super::{Replica, State};
 use crate::codec;

@@ -1,10 +1,9 @@
 //! This node's replica of one Raft group: the state machine, and the bookkeeping that persists it.
 //!
-//! The state is persisted in two ways. A *checkpoint* writes the changed rows to the row store, so that a restart
-//! replays little of the log. A *snapshot* contains all rows; it allows the log to be purged and followers to be
-//! rebuilt. A *block* holds the message payloads of one log entry. It is *live*, and retained even after a purge, until
-//! the state machine drops it. An [`Image`] holds all rows in memory, for example for a *transfer*, which sends a
-//! snapshot to a follower.
+//! The state is persisted in two ways. A *snapshot* contains all rows; it allows the log to be purged and
+//! followers to be rebuilt. An [entry block](quorate_machine::block) is retained even after a purge, until
+//! the state machine drops it. An [`Image`] holds all rows in memory, for example for a *transfer*, which
+//! sends a snapshot to a follower.
 //!
 //! A replica is shared by the openraft adapters ([`crate::log_store`], [`crate::state_machine`]), the maintenance task
 //! ([`crate::maintenance`]) and the public handle ([`crate::Group`]).
@@ -32,7 +31,6 @@ use quorate_storage::{GroupStorage, Row, StorageError};
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{GroupId, LogId, Voter};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -53,9 +51,6 @@ pub(crate) struct Replica {
     pub(crate) applied: watch::Sender<u64>,
     /// Index of the last entry appended since this replica started, or 0. The entry may not be durable yet.
     pub(crate) appended: watch::Sender<u64>,
-    /// Whether the leader may briefly delay sending a new commit index to its followers. True for a shard without
-    /// consumers, because no delivery waits for it.
-    pub(crate) can_delay_commit: AtomicBool,
     /// Whether the state machine needs the leader to scan payloads for a backfill.
     pub(crate) scan_pending: watch::Sender<bool>,
     /// Whether the state machine needs the leader to move dead letters.
@@ -152,7 +147,6 @@ impl Replica {
             write_lock: Arc::default(),
             applied: watch::Sender::default(),
             appended: watch::Sender::default(),
-            can_delay_commit: AtomicBool::default(),
             scan_pending: watch::Sender::default(),
             dead_letters_pending: watch::Sender::default(),
             compactable_bytes: watch::Sender::default(),
@@ -176,14 +170,12 @@ impl Replica {
         let compactable_bytes = shard.map_or(0, Shard::compactable_bytes);
         let needs_merge =
             shard.is_some_and(|shard| shard.movable_entries() >= self.options.merge_entries_min.max(2));
-        let can_delay_commit = shard.is_some_and(|shard| !shard.has_consumers());
         drop(state);
         self.applied.send_replace(applied);
         send_if_changed(&self.scan_pending, scan_pending);
         send_if_changed(&self.dead_letters_pending, dead_letters_pending);
         send_if_changed(&self.compactable_bytes, compactable_bytes);
         send_if_changed(&self.needs_merge, needs_merge);
-        self.can_delay_commit.store(can_delay_commit, Ordering::Relaxed);
     }
 
     /// Calls `query` with the state machine. It must be short, because it blocks the applying of entries.

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use quorate_machine::block;
 use quorate_machine::{
     Annotations, Answer, Batch, Envelope, KeyHash, Machine, MessageOptions, Op, Origin, Publish, PublishRun,
-    Reply, SessionOp, ShardOp, Start, SubscriptionConfig, TopicConfig, entry,
+    Reply, SessionOp, SessionOwner, ShardOp, Start, SubscriptionConfig, TopicConfig, entry,
 };
 use quorate_storage::{Record, SimDisk, SimStore, Storage, StorageError, StorageOptions};
 use quorate_types::{
@@ -69,8 +69,10 @@ impl Fixture {
         replica.mark_running();
         let session = SessionId::NONE;
         let mut fixture = Self { disk, store, storage, events, replica, next: 0, session, sequence: 0 };
-        let open =
-            Op::Session(SessionOp::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(3_600) });
+        let open = Op::Session(SessionOp::OpenSession {
+            owner: SessionOwner::Address(KeyHash::NONE),
+            timeout: Duration::from_secs(3_600),
+        });
         let reply = fixture.apply(Envelope { origin: Origin::Unnumbered, op: open }, Bytes::new()).await;
         let Ok(Answer::SessionOpened { session }) = reply else { panic!("{reply:?}") };
         fixture.session = session;

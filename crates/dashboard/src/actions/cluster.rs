@@ -139,8 +139,10 @@ pub(super) async fn close_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         }
         _ => "Its calls fail, and its consumers are detached. No message is lost.",
     };
+    let name = if connection.name.is_empty() { String::new() } else { format!(" ({})", connection.name) };
+
     Ok(Dialog::new(visit, Tab::Connections, "Close")
-        .asking(format!("Close the connection{owner} from {}?", connection.address), consequence)
+        .asking(format!("Close the connection{owner} from {}{name}?", connection.address), consequence)
         .fact("Detached", connection.consumers_total.counted_exactly("consumer"))
         .fact(
             "Ready again",

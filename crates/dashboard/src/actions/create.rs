@@ -83,16 +83,11 @@ pub(super) async fn subscription(visit: &Visit) -> Result<Done, Failure> {
         kind: known_kind.ok_or_else(|| Failure::invalid("the kind is unknown"))?.into(),
         ..Default::default()
     };
-    // Otherwise a mistyped topic would leave a subscription without a binding, or be created automatically.
+    // Otherwise a mistyped topic could be created automatically.
     visit.client.describe_topic(topic).await?;
     visit
         .client
-        .create_subscription_from(
-            name,
-            config,
-            &[(topic, filter)],
-            parse_start(start).map_err(Failure::invalid)?,
-        )
+        .create_bound_subscription(name, config, topic, filter, parse_start(start).map_err(Failure::invalid)?)
         .await?;
     let command = visit
         .command("subscription create", name)

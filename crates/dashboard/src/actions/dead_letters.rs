@@ -2,46 +2,95 @@
 
 use super::dialog::Dialog;
 use super::{Done, require_typed_name, subscription_to_change};
-use crate::pages::Tab;
+use crate::pages::{Tab, added_header};
 use crate::view::{Count, shorten};
-use crate::visit::{Failure, Selection, Visit};
-use quorate_client::PeekOptions;
+use crate::visit::{Failure, Selection, Visit, scan};
+use quorate_client::v1::DeadLetterRange;
+use quorate_client::{PeekOptions, PeekedMessage, PeekedState, v1};
+use std::ops::ControlFlow;
 
-/// Returns the number of selected dead letters as text, such as "up to 3 dead letters", and when the oldest was stored.
-/// The number is an upper bound: it can include dead letters that were already retried or discarded.
-async fn describe_selection(visit: &Visit, selection: &Selection) -> Result<(String, Option<u64>), Failure> {
-    let (subscription, _) = subscription_to_change(visit).await?;
-    let (mut count, mut is_exact, mut oldest_ms) = (0, true, None);
-    for (shard, part) in visit.parts_of(&subscription).await? {
-        let Some(ranges) = selection.shards.get(&shard) else { continue };
-        let counters = part.counters.unwrap_or_default();
-        let available = if selection.is_queued { counters.ready + counters.delayed } else { counters.dead };
-        let numbers = ranges
-            .iter()
-            .map(|range| (range.last - range.first).saturating_add(1))
-            .fold(0, u64::saturating_add);
+/// The selected dead letters that still exist.
+#[derive(Default)]
+struct Tally {
+    count: u64,
+    /// Not all of them could be read, so `count` may be too high.
+    is_upper_bound: bool,
+    /// When the oldest was stored.
+    oldest_ms: Option<u64>,
+}
+
+impl Tally {
+    /// Reads the messages, because the ranges of a selection can have gaps where messages were retried or discarded.
+    async fn of(visit: &Visit, selection: &Selection) -> Result<Self, Failure> {
+        let (subscription, _) = subscription_to_change(visit).await?;
+
+        let mut tally = Self::default();
+        for (shard, part) in visit.parts_of(&subscription).await? {
+            tally.add_shard(visit, selection, shard, &part).await?;
+        }
+        Ok(tally)
+    }
+
+    async fn add_shard(
+        &mut self,
+        visit: &Visit,
+        selection: &Selection,
+        shard: u32,
+        part: &v1::Subscription,
+    ) -> Result<(), Failure> {
+        let Some(ranges) = selection.shards.get(&shard) else { return Ok(()) };
+        let last = ranges.last().map_or(0, |range| range.last);
         let end = if selection.is_queued { part.next_position() } else { part.next_dead_letter() };
-        if ranges.last().is_some_and(|range| range.last >= end) {
+        if last >= end {
             return Err(Failure::invalid("the selection includes messages that do not exist yet"));
         }
-        count += numbers.min(available);
-        // If the count was capped at `available`, it includes the dead letters that have arrived after the selection.
-        is_exact &= numbers <= available || ranges.last().is_some_and(|range| range.last + 1 == end);
-        let options = PeekOptions {
-            position: ranges[0].first,
-            limit: 1,
-            states: selection.states(),
-            linearizable: false,
-        };
-        // The viewer may lack the permission to look at the messages.
-        let page = visit.client.on_shard(shard).peek(visit.name(), options).await.ok();
-        let first = page.as_ref().and_then(|page| page.messages.first());
-        oldest_ms = first.map(|first| first.stored.timestamp.get()).into_iter().chain(oldest_ms).min();
+
+        let client = visit.client.on_shard(shard);
+        let options =
+            PeekOptions { position: ranges[0].first, states: selection.states(), ..Default::default() };
+        let mut count = 0;
+        let next_position = scan(&client, visit.name(), options, selection.shards.len(), |peeked| {
+            if contains(ranges, peeked.position) && is_dead_letter(&peeked, visit.name()) {
+                count += 1;
+                self.oldest_ms = self.oldest_ms.into_iter().chain([peeked.stored.timestamp.get()]).min();
+            }
+            if peeked.position < last { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })
+        .await;
+
+        // The scan fails if the viewer lacks the permission to look at the messages.
+        if !next_position.is_ok_and(|next| next.is_none_or(|next| next > last)) {
+            let counters = part.counters.unwrap_or_default();
+            let available =
+                if selection.is_queued { counters.ready + counters.delayed } else { counters.dead };
+            count = available.min(ranges.iter().map(|range| range.last - range.first + 1).sum());
+            self.is_upper_bound = true;
+        }
+
+        self.count += count;
+        Ok(())
     }
-    Ok((
-        format!("{}{}", if is_exact { "" } else { "up to " }, count.counted_exactly("dead letter")),
-        oldest_ms,
-    ))
+
+    /// Such as "up to 3 dead letters".
+    fn describe(&self) -> String {
+        format!(
+            "{}{}",
+            if self.is_upper_bound { "up to " } else { "" },
+            self.count.counted_exactly("dead letter")
+        )
+    }
+}
+
+/// `ranges` must be in ascending order.
+fn contains(ranges: &[DeadLetterRange], number: u64) -> bool {
+    ranges.get(ranges.partition_point(|range| range.last < number)).is_some_and(|range| range.first <= number)
+}
+
+/// A queued message is no dead letter if it was published directly, or has returned to the subscription where it failed.
+fn is_dead_letter(peeked: &PeekedMessage, subscription: &str) -> bool {
+    matches!(peeked.state, PeekedState::Dead { .. })
+        || added_header(&peeked.stored.message, "dead-letter-subscription")
+            .is_some_and(|origin| origin != subscription)
 }
 
 pub(super) async fn retry_dialog(visit: &Visit) -> Result<Dialog, Failure> {
@@ -51,7 +100,7 @@ pub(super) async fn retry_dialog(visit: &Visit) -> Result<Dialog, Failure> {
         "configure for the subscriptions in which the messages failed",
     )?;
     let question =
-        format!("Retry {} of {}?", describe_selection(visit, &selection).await?.0, shorten(visit.name()));
+        format!("Retry {} of {}?", Tally::of(visit, &selection).await?.describe(), shorten(visit.name()));
     let mut dialog = Dialog::new(visit, Tab::DeadLetters, "Retry")
         .asking(question, "Each goes only to the subscription where it failed.");
     (dialog.target, dialog.commands) =
@@ -94,13 +143,15 @@ pub(super) async fn retry(visit: &Visit) -> Result<Done, Failure> {
 
 pub(super) async fn discard_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     let selection = Selection::of(visit)?;
-    let (counted, oldest_ms) = describe_selection(visit, &selection).await?;
+    let tally = Tally::of(visit, &selection).await?;
+    let counted = tally.describe();
+
     let mut dialog = Dialog::new(visit, Tab::DeadLetters, "Discard")
         .asking(
             format!("Delete {counted} from {}?", shorten(visit.name())),
             "A discarded message can no longer be retried.",
         )
-        .fact("Deleted", format!("{counted}{}", visit.oldest_from(oldest_ms)))
+        .fact("Deleted", format!("{counted}{}", visit.oldest_from(tally.oldest_ms)))
         .fact("Kept", "all other dead letters, including new ones")
         .fact("Undo", "This cannot be undone.")
         .dangerous(visit, "name of the subscription", format!("Delete {counted}"));

@@ -7,13 +7,14 @@
 mod cluster;
 mod create;
 mod dead_letters;
+mod delete_topic;
 mod dialog;
 mod publish;
 mod purge;
 mod seek;
-mod setting_fields;
 mod settings;
 mod subscription;
+mod unbind;
 
 use crate::pages::{Notice, Page};
 use crate::view::{Command, Sentence, Url};
@@ -54,6 +55,8 @@ pub(crate) const ACTIONS: &[Action] = actions! {
     "create-subscription": create::subscription_dialog, create::subscription;
     "create-topic": create::topic_dialog, create::topic;
     "bind": create::bind_dialog, create::bind;
+    "unbind": unbind::dialog, unbind::unbind;
+    "delete-topic": delete_topic::dialog, delete_topic::delete;
     "configure-subscription": settings::subscription_dialog, settings::configure_subscription;
     "configure-topic": settings::topic_dialog, settings::configure_topic;
     "publish": publish::dialog, publish::publish;

@@ -214,8 +214,8 @@ mod tests {
     fn way_back_is_promised_only_for_retained_messages() {
         let possible = |text: &str| Undo::Possible(text.to_owned());
         let (orders, clicks) = (topic("orders", Some(60_000)), topic("clicks", None));
-        assert_eq!(undo(std::slice::from_ref(&orders), 1_000), possible("orders retains messages for 1 min"));
-        let too_old = possible("orders retains messages for 1 min, so the oldest cannot be restored");
+        assert_eq!(undo(std::slice::from_ref(&orders), 1_000), possible("orders retains messages for 1m"));
+        let too_old = possible("orders retains messages for 1m, so the oldest cannot be restored");
         assert_eq!(undo(std::slice::from_ref(&orders), 90_000), too_old);
         let config = Some(v1::TopicConfig { retention_bytes: Some(1_000), ..Default::default() });
         let too_large = ("logs".to_owned(), Some(v1::Topic { config, bytes: 5_000, ..Default::default() }));

@@ -4,11 +4,12 @@
 //! of other users. If the edits would delete messages, a second dialog asks for a confirmation.
 
 use super::dialog::{Dialog, Field};
-use super::setting_fields::{OF_SUBSCRIPTION, OF_TOPIC, Setting};
 use super::{Done, require_typed_name, subscription_to_change};
 use crate::view::{Command, Count, shorten};
 use crate::visit::{Failure, Visit};
-use quorate_client::{ConfigureMode, v1};
+use quorate_client::{
+    ConfigureMode, Setting, SettingTable, SubscriptionSettings, TopicSettings, ValueForm, v1,
+};
 use quorate_types::Permission::Configure;
 
 /// The settings that the viewer has edited.
@@ -18,13 +19,17 @@ struct Edits<S> {
     options: Vec<(&'static str, String)>,
 }
 
-impl<S: Default> Edits<S> {
-    fn of<C>(visit: &Visit, all: &[Setting<C, S>]) -> Result<Self, Failure> {
-        let (mut settings, mut options) = (S::default(), Vec::new());
-        for Setting { option, label, set, .. } in all.iter().filter(|_| visit.is_submitted) {
+impl<S: SettingTable> Edits<S> {
+    fn of(visit: &Visit) -> Result<Self, Failure> {
+        let mut settings = S::default();
+        let mut options = Vec::new();
+
+        for setting @ Setting { option, label, .. } in S::ALL.iter().filter(|_| visit.is_submitted) {
             let original = visit.params.get(&original_name(option));
             if let Some(text) = visit.params.find(option).map(str::trim).filter(|text| *text != original) {
-                set(&mut settings, text).map_err(|error| Failure::invalid(format!("{label}: {error}")))?;
+                setting
+                    .set(&mut settings, text)
+                    .map_err(|error| Failure::invalid(format!("{label}: {error}")))?;
                 options.push((*option, text.to_owned()));
             }
         }
@@ -74,15 +79,21 @@ fn original_name(option: &str) -> String {
 }
 
 /// Adds a field for each setting to a dialog.
-fn form<C, S>(visit: &Visit, mut dialog: Dialog, all: &[Setting<C, S>], config: &C) -> Dialog {
-    for Setting { option, label, hint, choices, get, .. } in all {
-        let current = get(config).unwrap_or_else(|| "none".to_owned());
+fn form<S: SettingTable>(visit: &Visit, mut dialog: Dialog, config: &S::Config) -> Dialog {
+    for setting @ Setting { option, label, summary, details, .. } in S::ALL {
+        let current = setting.value_in(config);
         // Ignore parameters until the form is submitted, so that a crafted link cannot fill in values.
         let submitted =
             |name: &str| visit.params.find(name).filter(|_| visit.is_submitted).unwrap_or(&current);
         dialog.target = dialog.target.with(&original_name(option), submitted(&original_name(option)));
-        let field = Field::with_value(option, label, submitted(option)).hint(*hint);
-        dialog.fields.push(if choices.is_empty() { field } else { field.choice(choices) });
+        let field = Field::with_value(option, label, submitted(option))
+            .hint(format!("{summary}. {details}").trim_end());
+
+        dialog.fields.push(match setting.form {
+            ValueForm::Boolean => field.choice(&["false", "true"]),
+            ValueForm::Choice(words) => field.choice(words),
+            ValueForm::Text(_) => field,
+        });
     }
     dialog.asking(
         format!("Change the settings of {}", shorten(visit.name())),
@@ -110,18 +121,18 @@ pub(super) async fn subscription_dialog(visit: &Visit) -> Result<Dialog, Failure
     let config = subscription_to_change(visit).await?.0.config.unwrap_or_default();
     let (name, dialog) = (visit.name(), Dialog::of_subscription(visit, "Change settings"));
     let command = visit.command("subscription configure", name);
-    if let Ok(edits) = Edits::of(visit, OF_SUBSCRIPTION)
+    if let Ok(edits) = Edits::<SubscriptionSettings>::of(visit)
         && let Ok(deleted) =
             visit.client.configure_subscription(name, &edits.settings, ConfigureMode::DryRun).await
         && deleted.messages > 0
     {
         return Ok(edits.confirmation(visit, dialog, command, deleted));
     }
-    Ok(form(visit, dialog, OF_SUBSCRIPTION, &config).command(command.option("max-attempts", "N")))
+    Ok(form::<SubscriptionSettings>(visit, dialog, &config).command(command.option("max-attempts", "N")))
 }
 
 pub(super) async fn configure_subscription(visit: &Visit) -> Result<Done, Failure> {
-    let edits = Edits::of(visit, OF_SUBSCRIPTION)?;
+    let edits = Edits::<SubscriptionSettings>::of(visit)?;
     let configure = |mode| visit.client.configure_subscription(visit.name(), &edits.settings, mode);
     let deleted = configure(permitted_mode(visit, configure(ConfigureMode::DryRun).await?)?).await?;
     let command = edits.command(visit.command("subscription configure", visit.name()), deleted);
@@ -133,18 +144,18 @@ pub(super) async fn topic_dialog(visit: &Visit) -> Result<Dialog, Failure> {
     visit.require(Configure, name)?;
     let topic = visit.client.describe_topic(name).await?.topic.unwrap_or_default();
     let command = visit.command("topic configure", name);
-    if let Ok(edits) = Edits::of(visit, OF_TOPIC)
+    if let Ok(edits) = Edits::<TopicSettings>::of(visit)
         && let Ok(deleted) = visit.client.configure_topic(name, &edits.settings, ConfigureMode::DryRun).await
         && deleted.messages > 0
     {
         return Ok(edits.confirmation(visit, dialog, command, deleted));
     }
-    Ok(form(visit, dialog, OF_TOPIC, &topic.config.unwrap_or_default())
+    Ok(form::<TopicSettings>(visit, dialog, &topic.config.unwrap_or_default())
         .command(command.option("retention-age", "DURATION")))
 }
 
 pub(super) async fn configure_topic(visit: &Visit) -> Result<Done, Failure> {
-    let edits = Edits::of(visit, OF_TOPIC)?;
+    let edits = Edits::<TopicSettings>::of(visit)?;
     let configure = |mode| visit.client.configure_topic(visit.name(), &edits.settings, mode);
     let deleted = configure(permitted_mode(visit, configure(ConfigureMode::DryRun).await?)?).await?;
     let command = edits.command(visit.command("topic configure", visit.name()), deleted);

@@ -1,9 +1,11 @@
 //! Turns the cluster's status and statistics into the sentences at the top of the pages. This module does no I/O.
 
 mod backlog;
+mod outage;
 mod retention;
 mod safety;
 
-pub(crate) use backlog::{Backlog, Condition};
+pub(crate) use backlog::Explain;
+pub(crate) use outage::Outage;
 pub(crate) use retention::describe_retention;
-pub(crate) use safety::{LAG_MAX, NodeState, Safety, blocked_groups, group_name, impairment};
+pub(crate) use safety::{NodeState, Safety, blocked_groups, group_name, impairment};

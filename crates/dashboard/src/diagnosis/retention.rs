@@ -1,11 +1,11 @@
 //! Puts the retention of a topic into words.
 
-use crate::view::{Count, format_duration};
+use crate::view::{Count, format_duration_ms};
 use quorate_client::v1;
 
 /// Says which settled messages a topic keeps. The text follows the topic's name.
 pub(crate) fn describe_retention(config: &v1::TopicConfig) -> String {
-    match (config.retention_ms.map(format_duration), config.retention_bytes.map(u64::size)) {
+    match (config.retention_ms.map(format_duration_ms), config.retention_bytes.map(u64::size)) {
         (Some(age), Some(size)) => format!("retains messages for {age}, up to {size}"),
         (Some(age), None) => format!("retains messages for {age}"),
         (None, Some(size)) => format!("retains the newest {size} of messages"),

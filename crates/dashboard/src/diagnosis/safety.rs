@@ -1,12 +1,10 @@
 //! Decides whether the messages are safe, and whether the cluster can lose a node.
 
-use crate::monitor::{has_majority, running_voters};
-use crate::view::{Count, Level, Sentence, join_with_and, shorten};
+use super::Outage;
+use crate::view::{Level, Sentence, shorten};
+use quorate_client::stats::{running_voters, voters};
 use quorate_client::v1::{self, Severity};
-
-/// A replica that lags by more entries than this would delay commits if the group had to rely on it. The node's
-/// `LAGGING` warning uses the same threshold.
-pub(crate) const LAG_MAX: u64 = 1_000;
+use quorate_types::LAG_MAX;
 
 /// The answer to "Is everything safe?".
 #[derive(Debug)]
@@ -18,7 +16,8 @@ pub(crate) struct Safety {
 }
 
 impl Safety {
-    pub(crate) fn of(status: &v1::StatusResponse) -> Self {
+    /// `None` if an [`Outage`] is the answer.
+    pub(crate) fn of(status: &v1::StatusResponse) -> Option<Self> {
         let find = |code: &str| status.problems.iter().find(|problem| problem.code == code);
         // `NO_LEADER` does not count, because an election needs no action. `LOG_DAMAGED` counts even though it is only
         // a warning, because a copy is missing.
@@ -26,30 +25,17 @@ impl Safety {
             (problem.severity() == Severity::Critical && problem.code != "NO_LEADER")
                 || problem.code == "LOG_DAMAGED"
         };
-        let down: Vec<u64> = status.nodes.iter().filter(|node| !node.reachable).map(|node| node.id).collect();
-        let count = down.len() as u64;
-        if status.nodes.is_empty() {
-            let evidence = "It is starting, has not joined its cluster yet, or is overloaded. Check its log, or open another node.";
-            Self::new("This node cannot report the state of its cluster.", evidence)
-        } else if find("NO_MAJORITY").is_some() {
-            Self::without_majority(status, count)
-        } else if let Some(problem) = status.problems.iter().find(is_dangerous) {
+        let danger = status.problems.iter().find(is_dangerous).or_else(|| find("DATA_LOST"));
+
+        if Outage::of(status).is_some_and(|outage| outage.level == Level::Bad || danger.is_none()) {
+            return None;
+        }
+
+        Some(if let Some(problem) = danger {
             Self::new(
                 Sentence::from_message(&problem.text).plain(),
                 Sentence::from_message(&problem.advice).plain(),
             )
-        } else if count > 0 {
-            let nodes = format!(
-                "{} {} {}",
-                count.choose("Node", "Nodes"),
-                join_with_and(down),
-                count.choose("is", "are")
-            );
-            let evidence = match find("NO_LEADER") {
-                Some(_) => "The other nodes are electing a new leader, which takes a few seconds.",
-                None => "Publishing and consuming continue on the other nodes.",
-            };
-            Self::new(format!("{nodes} down. Confirmed messages are safe."), evidence)
         } else if find("NO_LEADER").is_some() {
             Self::new(
                 "A group has no leader. Confirmed messages are safe.",
@@ -65,37 +51,11 @@ impl Safety {
             }
         } else {
             Self { is_safe: true, ..Self::healthy(status) }
-        }
+        })
     }
 
     fn new(answer: impl Into<String>, evidence: impl Into<String>) -> Self {
         Self { is_safe: false, answer: answer.into(), evidence: evidence.into() }
-    }
-
-    fn without_majority(status: &v1::StatusResponse, down: u64) -> Self {
-        let shards = || status.groups.iter().filter(|group| !group.namespace.is_empty());
-        let stopped = match shards().filter(|group| has_majority(group)).count() {
-            0 => "Publishing has stopped",
-            working if working < shards().count() => "Publishing has partly stopped",
-            _ => "The cluster cannot be changed",
-        };
-        let cause = match down {
-            0 => "too few replicas are running".to_owned(),
-            _ => format!("{down} of {} nodes {} down", status.nodes.len(), down.choose("is", "are")),
-        };
-        let (data, evidence) = if status.nodes.iter().any(|node| node.data_lost || node.damaged_entries > 0) {
-            ("A node has lost data.", "Read the advice below before you change anything.")
-        } else {
-            (
-                "Confirmed messages are safe on disk.",
-                "The cluster continues when a majority of its nodes is back.",
-            )
-        };
-        let caveat = format!(
-            "This is the view of node {}: if only its network has failed, the others may still work.",
-            status.node
-        );
-        Self::new(format!("{stopped}: {cause}. {data}"), format!("{evidence} {caveat}"))
     }
 
     fn healthy(status: &v1::StatusResponse) -> Self {
@@ -127,7 +87,7 @@ pub(crate) fn blocked_groups(status: &v1::StatusResponse, lost: u64) -> Vec<&v1:
     status
         .groups
         .iter()
-        .filter(|group| running_voters(group).filter(is_healthy).count() <= group.target_voters.len() / 2)
+        .filter(|group| running_voters(group).filter(is_healthy).count() <= voters(group).len() / 2)
         .collect()
 }
 
@@ -135,7 +95,7 @@ pub(crate) fn blocked_groups(status: &v1::StatusResponse, lost: u64) -> Vec<&v1:
 pub(crate) fn impairment(node: &v1::Node) -> Option<&'static str> {
     let impairments = [
         (node.draining, "is drained: restart it or undrain it first"),
-        (!node.reachable, "is down: bring it back first"),
+        (!node.reachable, "does not answer: bring it back first"),
         (node.damaged_entries > 0, "has damaged entries: wait until they are repaired"),
         (node.disk_low, "is low on disk space: free some first"),
         (node.memory_high, "is low on memory: fix that first"),
@@ -159,7 +119,7 @@ impl NodeState {
     pub(crate) fn of(node: &v1::Node) -> Self {
         let states = [
             (node.data_lost, "data lost", Level::Bad),
-            (!node.reachable, "down", Level::Bad),
+            (!node.reachable, "no answer", Level::Bad),
             (node.disk_low, "disk low", Level::Bad),
             (node.memory_high, "memory high", Level::Bad),
             (node.draining, "draining", Level::Warning),
@@ -173,12 +133,12 @@ impl NodeState {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use quorate_client::v1::Role;
 
     /// Three nodes with one shard. `problems` are the codes that the node would report.
-    fn cluster(down: &[u64], problems: &[(&str, Severity)]) -> v1::StatusResponse {
+    pub(crate) fn cluster(down: &[u64], problems: &[(&str, Severity)]) -> v1::StatusResponse {
         let node = |id| v1::Node { id, reachable: !down.contains(&id), ..Default::default() };
         let role = |node| if down.contains(&node) { Role::Unknown } else { Role::Follower };
         let replica = |node| v1::Replica { node, role: role(node).into(), ..Default::default() };
@@ -204,23 +164,20 @@ mod tests {
 
     #[test]
     fn worst_problem_is_the_answer() {
-        let answer = |down, problems| Safety::of(&cluster(down, problems)).answer;
-        assert_eq!(answer(&[], &[]), "Everything is safe.");
+        let answer = |down, problems| Safety::of(&cluster(down, problems)).map(|safety| safety.answer);
+
+        assert_eq!(answer(&[], &[]).unwrap(), "Everything is safe.");
+        assert_eq!(answer(&[2], &[("NO_LEADER", Severity::Critical)]), None);
         assert_eq!(
-            answer(&[2], &[("NO_LEADER", Severity::Critical)]),
-            "Node 2 is down. Confirmed messages are safe."
+            answer(&[2], &[("DISK_LOW", Severity::Critical)]).unwrap(),
+            "Node 1 is low on disk space."
         );
-        assert_eq!(answer(&[2], &[("DISK_LOW", Severity::Critical)]), "Node 1 is low on disk space.");
-        let stopped = "Publishing has stopped: 2 of 3 nodes are down. Confirmed messages are safe on disk.";
-        assert_eq!(answer(&[2, 3], &[("NO_MAJORITY", Severity::Critical)]), stopped);
+        assert_eq!(answer(&[2, 3], &[("NO_MAJORITY", Severity::Critical)]), None);
     }
 
     #[test]
     fn messages_are_not_called_safe_if_a_needed_copy_may_be_lost() {
-        let mut status = cluster(&[2, 3], &[("NO_MAJORITY", Severity::Critical)]);
-        status.nodes[1].data_lost = true;
-        assert!(!Safety::of(&status).answer.contains("safe"));
-        let damaged = Safety::of(&cluster(&[], &[("LOG_DAMAGED", Severity::Warning)]));
+        let damaged = Safety::of(&cluster(&[], &[("LOG_DAMAGED", Severity::Warning)])).unwrap();
         assert!(!(damaged.answer + &damaged.evidence).contains("safe"));
     }
 

@@ -1,15 +1,10 @@
 //! Samples the cluster: every ten seconds for the history, and every second while a page is open.
 //!
-//! All *viewers* (signed-in users) share the samples, so more viewers cause no more sampling. A sample is taken with
-//! all permissions. The pages leave out the namespaces and names that their viewer may not see.
-
-mod history;
-mod sample;
-
-pub(crate) use history::{Counter, History, Key, Rates};
-pub(crate) use sample::{NamespaceSample, Sample, has_majority, running_voters, sort_key, stats_of};
+//! All viewers share the samples, so more viewers cause no more sampling. A sample is taken with all
+//! permissions. The pages leave out the namespaces and names that their viewer may not see.
 
 use quorate_client::Client;
+use quorate_client::stats::{ClusterSample, History};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -25,7 +20,7 @@ const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// A handle to the task that takes the samples. The task ends when the handle is dropped.
 pub(crate) struct Monitor {
-    latest: watch::Receiver<Option<Arc<Sample>>>,
+    latest: watch::Receiver<Option<Arc<ClusterSample>>>,
     /// The earliest time at which a viewer wants the next sample.
     wanted_at: Arc<watch::Sender<Option<Instant>>>,
     task: tokio::task::AbortHandle,
@@ -34,12 +29,12 @@ pub(crate) struct Monitor {
 impl Monitor {
     /// Starts sampling through `client`, which must have all permissions.
     pub(crate) fn start(client: Client) -> Self {
-        Self::start_with(move |history| Sample::take(client.clone(), history))
+        Self::start_with(move |history| take_sample(client.clone(), history))
     }
 
     fn start_with<F>(take: impl Fn(History) -> F + Send + 'static) -> Self
     where
-        F: Future<Output = Sample> + Send + 'static,
+        F: Future<Output = ClusterSample> + Send + 'static,
     {
         let (samples, latest) = watch::channel(None);
         let wanted_at = Arc::new(watch::Sender::new(None));
@@ -48,13 +43,13 @@ impl Monitor {
     }
 
     /// Returns a sample that is about a second old at most.
-    pub(crate) async fn recent(&self) -> Arc<Sample> {
+    pub(crate) async fn recent(&self) -> Arc<ClusterSample> {
         let now = Instant::now();
         self.taken_after(now.checked_sub(SAMPLE_AGE_MAX).unwrap_or(now)).await
     }
 
     /// Waits for a sample that was started at or after `time`.
-    pub(crate) async fn taken_after(&self, time: Instant) -> Arc<Sample> {
+    pub(crate) async fn taken_after(&self, time: Instant) -> Arc<ClusterSample> {
         let mut latest = self.latest.clone();
         loop {
             if let Some(sample) = latest.borrow_and_update().as_ref().filter(|sample| sample.started >= time)
@@ -76,9 +71,17 @@ impl Drop for Monitor {
     }
 }
 
-async fn take_samples<F: Future<Output = Sample>>(
+/// If this node cannot answer, for example because it has not joined yet, the sample is empty.
+async fn take_sample(client: Client, history: History) -> ClusterSample {
+    let started = Instant::now();
+    let sample = ClusterSample::take(&client, &history).await;
+
+    sample.unwrap_or_else(|_| ClusterSample::new(started, Default::default(), Vec::new(), history))
+}
+
+async fn take_samples<F: Future<Output = ClusterSample>>(
     take: impl Fn(History) -> F,
-    samples: watch::Sender<Option<Arc<Sample>>>,
+    samples: watch::Sender<Option<Arc<ClusterSample>>>,
     wanted_at: Arc<watch::Sender<Option<Instant>>>,
 ) {
     let (mut history, mut requests) = (History::default(), wanted_at.subscribe());
@@ -110,7 +113,7 @@ mod tests {
         let counter = Arc::clone(&count);
         let monitor = Monitor::start_with(move |history| {
             counter.fetch_add(1, Relaxed);
-            std::future::ready(Sample::new(Instant::now(), Default::default(), Vec::new(), history))
+            std::future::ready(ClusterSample::new(Instant::now(), Default::default(), Vec::new(), history))
         });
         (monitor, count)
     }

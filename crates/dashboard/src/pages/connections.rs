@@ -7,8 +7,8 @@ use askama::Template;
 use quorate_client::v1;
 use std::collections::BTreeSet;
 
-/// A row names at most this many of a connection's subscriptions.
-const SUBSCRIPTIONS_NAMED_MAX: usize = 3;
+/// A row names at most this many of a connection's subscriptions, and of its proxied consumers.
+const NAMED_MAX: usize = 3;
 
 #[derive(Template)]
 #[template(path = "pages/connections.html")]
@@ -45,14 +45,13 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
             "This covers all nodes and namespaces. When a connection closes, its messages become ready again."
                 .to_owned()
         }
-        nodes => format!(
-            "The connections of node {} are missing, because it does not answer.",
-            join_with_and(nodes)
-        ),
+        [node] => format!("This does not include the connections of node {node}."),
+        nodes => format!("This does not include the connections of nodes {}.", join_with_and(nodes)),
     };
     let holder = list.connections.iter().filter(|one| one.unsettled > 0).max_by_key(|one| one.unsettled);
     let holder = holder.map(|holder| {
-        let client = format!("{} {}", shorten(&holder.user), holder.address);
+        let name = if holder.name.is_empty() { &holder.user } else { &holder.name };
+        let client = format!("{} {}", shorten(name), holder.address);
         format!(" On this page, {} holds the most: {}.", client.trim_start(), holder.unsettled.grouped())
     });
     let evidence = evidence + &holder.unwrap_or_default();
@@ -61,16 +60,29 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 
 impl Connections<'_> {
     /// The names of some subscriptions that a connection consumes, each with the link to its page.
-    fn subscriptions<'a>(&self, connection: &'a v1::ClientConnection) -> Vec<(&'a str, Url)> {
+    fn subscriptions(&self, connection: &v1::ClientConnection) -> Vec<(String, Url)> {
         let names: BTreeSet<_> = connection
             .consumers
             .iter()
             .map(|consumer| (&consumer.namespace, consumer.subscription.as_str()))
             .collect();
-        let link = |(namespace, name)| {
-            (name, self.visit.link_to("/subscription", name).with("namespace", namespace))
+        let link = |(namespace, name): (&String, &str)| {
+            let label = format!("{name}{}", self.visit.pause_mark(namespace, name));
+            (label, self.visit.link_to("/subscription", name).with("namespace", namespace))
         };
-        names.into_iter().take(SUBSCRIPTIONS_NAMED_MAX).map(link).collect()
+        names.into_iter().take(NAMED_MAX).map(link).collect()
+    }
+
+    /// The addresses of some consumers whose calls another node forwards over this connection.
+    fn proxied_addresses(&self, connection: &v1::ClientConnection) -> Vec<String> {
+        let addresses: BTreeSet<&String> =
+            connection.consumers.iter().map(|consumer| &consumer.address).collect();
+        addresses
+            .into_iter()
+            .filter(|address| **address != connection.address)
+            .take(NAMED_MAX)
+            .cloned()
+            .collect()
     }
 
     fn last_ack(&self, connection: &v1::ClientConnection) -> String {

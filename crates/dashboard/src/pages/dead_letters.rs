@@ -2,31 +2,42 @@
 //!
 //! A subscription either keeps its dead letters or sends them to a dead-letter topic. In the second case, they are
 //! *queued* in a subscription of that topic, and their *origin* is the subscription in which they failed.
+//!
+//! The live page reads only the dead letters that it lists. On request, the page of one subscription scans many more, in order
+//! to search them or to group them by cause. That page is not updated.
 
 use super::Page;
 use super::message_row::{HEADER_PREFIX, MessageRow, added_header};
-use crate::diagnosis::Backlog;
-use crate::monitor::stats_of;
 use crate::view::{
     Advice, Button, Command, Count, Level, Pager, Sentence, TOKEN_FIELD, Url, Verdict, join_with_and,
     preview, shorten,
 };
-use crate::visit::{Failure, Selection, Visit};
+use crate::visit::{Failure, Search, Selection, Visit, scan};
 use askama::Template;
 use futures::future::try_join_all;
+use quorate_client::stats::{Backlog, stats_of};
 use quorate_client::{Message, PeekOptions, PeekPage, PeekedMessage, PeekedState, v1};
 use quorate_types::Permission::{Configure, Consume};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 const SUBSCRIPTIONS_LISTED_MAX: u32 = 5;
 /// The number of dead letters that are listed per [`Source`]: on the page of all subscriptions, and on the page of one.
 /// With several shards, it is rounded up to an equal share for each.
 const ROWS_MAX: u32 = 20;
 const ROWS_OF_ONE_MAX: u32 = 100;
+/// A scan can find thousands of causes. The page shows the most frequent ones.
+const SCANNED_GROUPS_MAX: usize = 20;
+/// The buttons of a group select at most this many ranges, so that their URLs stay within the limits of proxies.
+const RANGES_MAX: usize = 200;
 
 #[derive(Template)]
 #[template(path = "pages/dead_letters.html")]
-struct DeadLetters {
+struct DeadLetters<'a> {
+    visit: &'a Visit,
+    /// The listed subscriptions whose messages the viewer may read.
+    searchable: Vec<&'a str>,
     /// Dead-letter topics that have messages but no subscription.
     unread_topics: Vec<Advice>,
     sections: Vec<Section>,
@@ -35,6 +46,7 @@ struct DeadLetters {
 }
 
 /// Dead letters with the same origin and reason, or the summary of a subscription that has more than are listed.
+#[derive(Default)]
 struct Section {
     /// Identifies the section from one update of the page to the next.
     id: String,
@@ -65,11 +77,17 @@ struct Source<'a> {
     count: u64,
 }
 
+/// Whether the request asks for a search, or to group all dead letters of a subscription.
+fn is_scan(visit: &Visit) -> bool {
+    let is_wanted = visit.params.given("all").is_some() || !Search::of(&visit.params).is_empty();
+    is_wanted && !visit.name().is_empty() && visit.may(Consume, visit.name())
+}
+
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     visit.require_shard_leaders()?;
     let request = v1::ListSubscriptionsRequest {
         state: v1::SubscriptionState::DeadLetters.into(),
-        names: visit.params.all("name").map(str::to_owned).collect(),
+        names: visit.params.find("name").map(str::to_owned).into_iter().collect(),
         after: visit.params.get("after").to_owned(),
         limit: SUBSCRIPTIONS_LISTED_MAX,
         ..Default::default()
@@ -93,12 +111,14 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let expiries =
         list.subscriptions.iter().filter_map(|subscription| subscription.dead_letters?.oldest_expires_at_ms);
     let body = DeadLetters {
+        visit,
+        searchable: names.clone().filter(|name| visit.may(Consume, name)).collect(),
         unread_topics: topics.topics.iter().map(|topic| unread_topic(visit, topic)).collect(),
         sections: sections.into_iter().flatten().collect(),
         pager: Pager::new(visit.url.clone(), names, (list.skipped, list.total), "subscription"),
         first_expiry: expiries.min().map(|at| visit.now().time(at)),
     };
-    Page::new(verdict(visit, &counts, list.total), &body)
+    Ok(Page { is_live: !is_scan(visit), ..Page::new(verdict(visit, &counts, list.total), &body)? })
 }
 
 /// `counts` has the number of dead letters in each subscription or topic on this page. `subscriptions` is the number of
@@ -136,6 +156,8 @@ fn verdict(visit: &Visit, counts: &[(u64, &str)], subscriptions: u64) -> Verdict
     };
     let evidence = if counts.iter().any(|(_, name)| visit.may(Configure, name)) {
         "Repair the consumer first, then retry. A retried message goes only to the subscription where it failed."
+    } else if visit.viewer.is_on_drained_node {
+        "To retry or discard them, open the dashboard of another node."
     } else {
         "To retry or discard them, you need the permission configure."
     };
@@ -189,8 +211,20 @@ impl Source<'_> {
                 groups.entry(self.cause(&message)).or_default().push((*shard, message));
             }
         }
-        let is_complete = groups.values().map(|group| group.len() as u64).sum::<u64>() >= self.count;
-        let summary = (!is_complete).then(|| self.summary(&all, &next_pages));
+
+        let mut groups: Vec<_> = groups.into_iter().collect();
+        let found: u64 = groups.iter().map(|(_, group)| group.len() as u64).sum();
+        let is_complete = found >= self.count;
+
+        let summary = if is_scan(self.visit) && self.count > 0 {
+            let summary = self.scan_summary(found, groups.len(), &next_pages);
+            groups.sort_by_key(|(_, group)| Reverse(group.len()));
+            groups.truncate(SCANNED_GROUPS_MAX);
+            Some(summary)
+        } else {
+            (!is_complete).then(|| self.summary(&all, &next_pages))
+        };
+
         let groups =
             groups.iter().map(|((origin, reason), group)| self.group(origin, reason, group, is_complete));
         Ok(summary.into_iter().chain(groups).collect())
@@ -215,7 +249,23 @@ impl Source<'_> {
             states: self.selection().states(),
             linearizable: false,
         };
-        Ok(self.visit.client.on_shard(shard).peek(self.name, options).await?)
+
+        let client = self.visit.client.on_shard(shard);
+        if !is_scan(self.visit) {
+            return Ok(client.peek(self.name, options).await?);
+        }
+
+        let search = Search::of(params);
+        let mut messages = Vec::new();
+        let next_position = scan(&client, self.name, options, shards, |peeked| {
+            if search.matches(&peeked.stored.message, &peeked.state) {
+                messages.push(peeked);
+            }
+            ControlFlow::Continue(())
+        })
+        .await?;
+
+        Ok(PeekPage { messages, next_position })
     }
 
     /// The origin of a dead letter and the reason for its failure. Both are empty for a queued message that is no dead letter.
@@ -255,24 +305,64 @@ impl Source<'_> {
 
     /// The section for all dead letters, if only some are listed. `next_pages` says where each shard's list continues.
     fn summary(&self, all: &Selection, next_pages: &[(u32, u64)]) -> Section {
-        let mut explanation = Sentence::from(if self.visit.may(Consume, self.name) {
-            "Only some of them are listed below."
+        let explanation = if self.visit.may(Consume, self.name) {
+            let url = self.visit.link_to("/dead-letters", self.name).with("all", true);
+            Sentence::from("Only some of them are listed below, and the others may have other causes. ")
+                .link("Group all by cause", url)
+                .text(".")
+        } else if self.visit.viewer.is_on_drained_node {
+            Sentence::default()
         } else {
-            "To see them, you need the permission consume."
-        });
+            Sentence::from("To see them, you need the permission consume.")
+        };
+
+        Section {
+            heading: format!("{} has {}", self.label(self.name), self.count.counted("dead letter")),
+            explanation: explanation.then(self.next_links("Next messages", next_pages)),
+            ..self.section(all, &format!("all {}", self.count.grouped()))
+        }
+    }
+
+    /// Says what a scan has found. It has no buttons, because "all" could be mistaken for all matches.
+    fn scan_summary(&self, found: u64, causes: usize, next_pages: &[(u32, u64)]) -> Section {
+        let mut explanation = Sentence::default();
+        if causes > SCANNED_GROUPS_MAX {
+            explanation = explanation
+                .text(format!("These are the {SCANNED_GROUPS_MAX} most frequent of {causes} causes. "));
+        }
+        if !next_pages.is_empty() || self.visit.params.find("from").is_some() {
+            explanation = explanation.text("This page has read only a part of the dead letters.");
+        }
+
+        Section {
+            id: format!("{}:{}", self.name, self.is_queued),
+            heading: format!("Found {} of {}", found.grouped(), self.count.counted("dead letter")),
+            explanation: explanation.then(self.next_links("Read the next part", next_pages)),
+            ..Section::default()
+        }
+    }
+
+    /// The name of a subscription in a heading.
+    fn label(&self, name: &str) -> String {
+        shorten(name) + self.visit.pause_mark(&self.visit.namespace, name)
+    }
+
+    fn next_links(&self, text: &str, next_pages: &[(u32, u64)]) -> Sentence {
+        let mut links = Sentence::default();
         for (shard, from) in next_pages {
             let url = self
                 .visit
-                .link_to("/dead-letters", self.name)
+                .url
+                .clone()
+                .with("name", self.name)
+                .with("after", "")
                 .with("queued", self.is_queued)
                 .with("shard", shard)
                 .with("from", from);
             let of_shard = self.visit.named_shard(*shard).map(|shard| format!(" of shard {shard}"));
-            explanation =
-                explanation.text(" ").link(&format!("Next messages{}", of_shard.unwrap_or_default()), url);
+            links = links.text(" ").link(&format!("{text}{}", of_shard.unwrap_or_default()), url);
         }
-        let heading = format!("{} has {}", shorten(self.name), self.count.counted("dead letter"));
-        Section { heading, explanation, ..self.section(all, &format!("all {}", self.count.grouped())) }
+        links
     }
 
     fn group(
@@ -283,17 +373,26 @@ impl Source<'_> {
         is_complete: bool,
     ) -> Section {
         let mut selection = self.selection();
+        let mut selected: u64 = 0;
         for (shard, message) in messages {
+            if selection.range_count() == RANGES_MAX {
+                break;
+            }
             selection.push(*shard, message.position, message.position);
+            selected += 1;
         }
+
         let count = messages.len() as u64;
         let amount = match count {
             1 => "1 message".to_owned(),
+            _ if selected < count => format!("the first {selected}"),
             _ => format!("{} {count}", if is_complete { "all" } else { "these" }),
         };
         let mut section = self.section(&selection, &amount);
-        let (counted, name) =
-            (count.counted(if is_complete { "message" } else { "listed message" }), shorten(origin));
+
+        let counted =
+            count.counted(if is_complete || is_scan(self.visit) { "message" } else { "listed message" });
+        let name = self.label(origin);
         let heading = match reason {
             "rejected" => format!("{name} rejected {counted}"),
             "max_attempts" => format!("{counted} failed in {name}"),
@@ -313,14 +412,21 @@ impl Source<'_> {
         };
         section.heading = heading;
         section.id += &format!(":{origin}:{reason}").replace(' ', "");
-        section.rows =
-            messages.iter().map(|(shard, message)| Row::new(self.visit, *shard, message)).collect();
+        section.rows = messages
+            .iter()
+            .take(ROWS_OF_ONE_MAX as usize)
+            .map(|(shard, message)| Row::new(self.visit, *shard, message))
+            .collect();
         if self.is_queued {
             section.explanation =
                 Sentence::from(count.choose("It waits in ", "They wait in ")).name(self.name).text(". ");
         }
         let contents: Vec<&Message> = messages.iter().map(|(_, peeked)| &peeked.stored.message).collect();
         section.explanation = section.explanation.then(shared_properties(&contents));
+        if section.rows.len() < messages.len() {
+            section.explanation =
+                section.explanation.text(format!(" The first {ROWS_OF_ONE_MAX} are listed."));
+        }
         section
     }
 }
@@ -350,7 +456,12 @@ impl Row {
             PeekedState::Dead { dead_lettered_at, .. } => (peeked.attempts.into(), dead_lettered_at.get()),
             _ => (header("dead-letter-attempts").unwrap_or_default(), peeked.stored.timestamp.get()),
         };
-        let message = MessageRow::new(visit, &peeked.topic, shard, &peeked.stored);
+
+        let mut message = MessageRow::new(visit, &peeked.topic, shard, &peeked.stored);
+        if let PeekedState::Dead { failure, .. } = &peeked.state {
+            message.failure.clone_from(failure);
+        }
+
         Self { shard, number: peeked.position, message, attempts, failed_at: visit.now().time(failed_ms) }
     }
 }

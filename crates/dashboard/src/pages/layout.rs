@@ -1,6 +1,9 @@
 //! The frame that all pages share: navigation, notices, the headline ([`Verdict`]) and the footer.
 
-use crate::view::{Button, Count, Params, Sentence, TOKEN_FIELD, Url, Verdict, escape_invisible, shorten};
+use crate::diagnosis::Outage;
+use crate::view::{
+    Button, Count, Level, Params, Sentence, TOKEN_FIELD, Url, Verdict, escape_invisible, shorten,
+};
 use crate::visit::{Failure, ProblemCounts, Visit};
 use askama::Template;
 use axum::http::StatusCode;
@@ -76,12 +79,23 @@ impl Page {
 
     /// A page that explains why another page or a form cannot be shown.
     pub(crate) fn failure(visit: &Visit, failure: &Failure) -> Self {
+        let has_stopped = Outage::of(&visit.sample.status).is_some_and(|outage| outage.level == Level::Bad);
+        if has_stopped && failure.status() == StatusCode::SERVICE_UNAVAILABLE {
+            let verdict = Verdict {
+                evidence: "This page cannot be shown until the outage ends.".into(),
+                buttons: vec![Button::link("Check the nodes", visit.link("/nodes"))],
+                ..Verdict::default()
+            };
+            return Self { status: failure.status(), ..Self::without_body(verdict) };
+        }
+
         let mut evidence = Sentence::from_message(&failure.to_string());
         let answer = match (failure, failure.status()) {
             (Failure::NoLeader, _) => {
-                evidence =
-                    Sentence::from("An election takes a few seconds, and needs a majority of the nodes.");
-                format!("{} cannot answer because its group has no leader.", shorten(&visit.namespace))
+                evidence = Sentence::from(
+                    "A majority of the nodes answers, so this should take only a few seconds.",
+                );
+                format!("The namespace {} is electing a leader.", shorten(&visit.namespace))
             }
             (_, StatusCode::FORBIDDEN) => "You do not have the permission for this.".to_owned(),
             (_, StatusCode::NOT_FOUND) => "This does not exist, or no longer does.".to_owned(),
@@ -104,7 +118,10 @@ impl Page {
         let ProblemCounts { behind, dead_letters } = visit.problem_counts(&visit.namespace);
         let visible = visit.sample.namespaces.keys().filter(|name| visit.viewer.sees_namespace(name));
         let namespaces = visible.map(String::as_str).take(NAMESPACES_LISTED_MAX).collect();
-        let layout = Layout { page: self, visit, notice, can_sign_out, behind, dead_letters, namespaces };
+        let outage = Outage::of(&visit.sample.status);
+
+        let layout =
+            Layout { page: self, visit, outage, notice, can_sign_out, behind, dead_letters, namespaces };
         escape_invisible(&layout.render().unwrap_or_else(|error| error.to_string()))
     }
 }
@@ -114,6 +131,7 @@ impl Page {
 struct Layout<'a> {
     page: &'a Page,
     visit: &'a Visit,
+    outage: Option<Outage>,
     notice: Option<&'a Notice>,
     can_sign_out: bool,
     behind: u64,

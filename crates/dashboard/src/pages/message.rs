@@ -4,12 +4,12 @@ use super::Page;
 use super::message_history::{Event, MessageHistory};
 use super::message_row::{HEADER_PREFIX, scheduled_for_ms};
 use crate::view::{
-    Button, Command, Count, Fact, Sentence, Url, Verdict, format_duration, indent_json, preview, printable,
-    shorten,
+    Button, Command, Count, Fact, Sentence, Url, Verdict, format_duration_ms, indent_json, preview,
+    printable, shorten,
 };
 use crate::visit::{Failure, Visit};
 use askama::Template;
-use quorate_client::{Message, StoredMessage, syntax};
+use quorate_client::{Message, StoredMessage};
 use quorate_types::Permission::Configure;
 
 /// The page shows at most this many characters of a payload. It is also the limit in bytes for an argument of the
@@ -78,7 +78,7 @@ impl Content {
                     .map(|priority| priority.to_string())
                     .unwrap_or_default(),
             ),
-            ("Time to live", if ttl_ms > 0 { format_duration(ttl_ms) } else { String::new() }),
+            ("Time to live", if ttl_ms > 0 { format_duration_ms(ttl_ms) } else { String::new() }),
             ("Size", (message.payload.len() as u64).size()),
         ];
         let properties = properties
@@ -128,7 +128,7 @@ fn with_properties(command: Command, message: &Message, ttl_ms: u64) -> Option<C
         .options("subject", Some(&message.subject).filter(|subject| !subject.is_empty()))
         .options("key", Some(as_argument(&message.key)?).filter(|key| !key.is_empty()))
         .options("priority", Some(message.priority).filter(|priority| *priority > 0))
-        .options("ttl", (ttl_ms > 0).then(|| syntax::format_duration_ms(ttl_ms)));
+        .options("ttl", (ttl_ms > 0).then(|| format_duration_ms(ttl_ms)));
     (headers.iter().map(String::len).sum::<usize>() <= PAYLOAD_CHARS_MAX)
         .then(|| command.options("header", headers))
 }

@@ -4,7 +4,8 @@ use super::message_row::added_header;
 use crate::view::{Button, Count, Level, Sentence, join_with_and, shorten};
 use crate::visit::{Failure, Selection, Visit};
 use quorate_client::v1::{self, FinishOutcome, TraceOutcome};
-use quorate_client::{MessageTrace, PeekedState, StoredMessage, TraceRoute};
+use quorate_client::{ClientNames, MessageTrace, PeekedState, StoredMessage, TraceRoute};
+use quorate_types::HIDDEN_NAME;
 use quorate_types::Permission::Configure;
 
 /// The history follows at most this many moves to dead-letter topics. The last event links to the next topic.
@@ -26,6 +27,7 @@ pub(super) struct Event {
 pub(super) struct MessageHistory<'a> {
     visit: &'a Visit,
     shard: u32,
+    client_names: ClientNames,
     /// `None` if it is no longer retained.
     pub(super) message: Option<StoredMessage>,
     /// Oldest first.
@@ -84,17 +86,20 @@ impl<'a> MessageHistory<'a> {
             events,
             known_since,
             buttons,
+            client_names: ClientNames::default(),
             is_unsettled: false,
             acked_by,
             is_repaired: false,
             answer: None,
         };
+        history.client_names.look_up_trace(&client, &trace, shard).await;
         history.add_arrival(topic, offset);
         let mut hops = history.add(&trace, None);
         for _ in 0..HOPS_MAX {
             let Some(Hop { topic, offset, origin }) = hops.pop() else { break };
             // The viewer may lack the permission for the dead-letter topic. The history then ends with the link to it.
             if let Ok(trace) = client.trace(&topic, offset, false).await {
+                history.client_names.look_up_trace(&client, &trace, shard).await;
                 hops.extend(history.add(&trace, Some(&origin)));
             }
         }
@@ -143,9 +148,10 @@ impl<'a> MessageHistory<'a> {
         let source = |kind: &str, verb: &str| {
             let header = |name| added_header(message?, &format!("{kind}-{name}"));
             let (topic, offset) = (header("topic")?, header("offset")?.parse().ok()?);
+            let label = if topic == HIDDEN_NAME { topic.to_owned() } else { format!("{topic}@{offset}") };
             Some(
                 Sentence::from(verb)
-                    .link(&format!("{topic}@{offset}"), self.visit.link_to_message(topic, self.shard, offset))
+                    .link(&label, self.visit.link_to_message(topic, self.shard, offset))
                     .text(" to "),
             )
         };
@@ -214,6 +220,7 @@ impl<'a> MessageHistory<'a> {
                 Level::Warning,
                 Sentence::from("It was removed from ").then(self.link(name)).text(" by an operator"),
             ),
+            FinishOutcome::Redriven => return self.add_retry(name, record),
             FinishOutcome::Dropped => (Level::Warning, self.link(name).text(" dropped it")),
             FinishOutcome::DeadLettered | FinishOutcome::Unspecified => {
                 (Level::Warning, self.failure(name, &record.reason, record.attempts))
@@ -232,7 +239,9 @@ impl<'a> MessageHistory<'a> {
         }
         let notes = [
             (record.attempts > 0).then(|| format!("attempt {}", record.attempts)),
-            (!record.consumer.is_empty()).then(|| format!("consumer {}", record.consumer)),
+            (!record.consumer.is_empty())
+                .then(|| format!("consumer {}", self.client_names.describe(&record.consumer))),
+            (!record.failure.is_empty()).then(|| format!("“{}”", record.failure)),
         ];
         self.push(
             Some(record.at_ms),
@@ -240,6 +249,20 @@ impl<'a> MessageHistory<'a> {
             text,
             notes.into_iter().flatten().collect::<Vec<_>>().join(", "),
         );
+    }
+
+    /// Adds the failure that made the message a dead letter, and the retry that followed.
+    fn add_retry(&mut self, name: &str, record: &v1::FinishRecord) {
+        let failure = self.failure(name, &record.reason, record.attempts);
+        self.push(
+            Some(record.dead_lettered_at_ms),
+            Level::Warning,
+            failure,
+            "it became a dead letter".to_owned(),
+        );
+
+        let retry = Sentence::from("An operator retried it in ").then(self.link(name));
+        self.push(Some(record.at_ms), Level::Fine, retry, String::new());
     }
 
     /// `origin` is the subscription in which the message failed, if it is in a dead-letter topic now.
@@ -251,10 +274,12 @@ impl<'a> MessageHistory<'a> {
     ) {
         let (name, now) = (route.subscription.as_str(), self.visit.now());
         let (start, note) = match (state, origin) {
-            (PeekedState::Dead { reason, dead_lettered_at, until }, _) => {
+            (PeekedState::Dead { reason, failure: text, dead_lettered_at, until }, _) => {
                 let failure = self.failure(name, reason, attempts);
                 self.propose(Rank::DeadLetter, failure.plain() + ", and it is now a dead letter.");
-                self.push(Some(dead_lettered_at.get()), Level::Warning, failure, String::new());
+
+                let quote = text.as_ref().map(|text| format!("“{text}”")).unwrap_or_default();
+                self.push(Some(dead_lettered_at.get()), Level::Warning, failure, quote);
                 self.offer_actions(Selection::new(name, false), position);
                 ("Dead letter in ", format!("kept until {}", now.time(until.get())))
             }
@@ -272,6 +297,7 @@ impl<'a> MessageHistory<'a> {
                 ("Dead letter in ", String::new())
             }
             (PeekedState::Leased { consumer, until, .. }, _) => {
+                let consumer = self.client_names.describe(consumer);
                 let until = until.map_or("it is settled".to_owned(), |until| now.time(until.get()));
                 (
                     "Being processed in ",
@@ -285,7 +311,14 @@ impl<'a> MessageHistory<'a> {
         };
         self.is_unsettled = true;
         self.propose(Rank::Unsettled, format!("It is {}{}.", start.to_lowercase(), shorten(name)));
-        self.push(None, Level::Fine, Sentence::from(start).then(self.link(name)), note);
+
+        let mut text = Sentence::from(start)
+            .then(self.link(name))
+            .text(self.visit.pause_mark(&self.visit.namespace, name));
+        if attempts > 0 && matches!(state, PeekedState::Ready | PeekedState::Delayed { .. }) {
+            text = text.text(format!(", after {}", u64::from(attempts).counted("failed attempt")));
+        }
+        self.push(None, Level::Fine, text, note);
     }
 
     /// Adds the buttons to retry and discard a dead letter, unless an earlier dead letter has them or the viewer lacks

@@ -3,6 +3,7 @@
 use crate::view::{Now, Url, preview};
 use crate::visit::Visit;
 use quorate_client::{Message, StoredMessage};
+use quorate_types::FailureText;
 
 /// The columns that all lists of messages have. `payload` is only a preview.
 pub(super) struct MessageRow {
@@ -11,6 +12,8 @@ pub(super) struct MessageRow {
     pub(super) url: Url,
     pub(super) subject: String,
     pub(super) payload: String,
+    /// The consumer's explanation, if the message is a dead letter.
+    pub(super) failure: Option<String>,
 }
 
 impl MessageRow {
@@ -21,6 +24,9 @@ impl MessageRow {
             url: visit.link_to_message(topic, shard, stored.offset),
             subject: stored.message.subject.clone(),
             payload: preview(&stored.message.payload),
+            failure: added_header(&stored.message, "dead-letter-failure")
+                .and_then(FailureText::sanitize)
+                .map(|text| text.to_string()),
         }
     }
 }
@@ -29,7 +35,7 @@ impl MessageRow {
 pub(super) const HEADER_PREFIX: &str = "quorate-";
 
 /// Returns the header `quorate-NAME`. Quorate appends its headers after the publisher's, so the last one counts.
-pub(super) fn added_header<'a>(message: &'a Message, name: &str) -> Option<&'a str> {
+pub(crate) fn added_header<'a>(message: &'a Message, name: &str) -> Option<&'a str> {
     let (_, value) =
         message.headers.iter().rfind(|(header, _)| header.strip_prefix(HEADER_PREFIX) == Some(name))?;
     std::str::from_utf8(value).ok()

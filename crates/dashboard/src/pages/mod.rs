@@ -13,12 +13,14 @@ mod overview;
 mod problems;
 mod remedies;
 mod subscription;
+mod subscription_messages;
 mod subscriptions;
 mod topic;
 mod topic_messages;
 mod topics;
 
 pub(crate) use layout::{Notice, Page, Tab};
+pub(crate) use message_row::added_header;
 
 use crate::visit::{Failure, Visit};
 use futures::future::BoxFuture;

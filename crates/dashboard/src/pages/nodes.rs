@@ -1,13 +1,15 @@
 //! The nodes and their groups: "Can I lose a node now?"
 
 use super::{Page, problems};
-use crate::diagnosis::{LAG_MAX, NodeState, Safety, blocked_groups, group_name, impairment};
+use crate::diagnosis::{NodeState, blocked_groups, group_name, impairment};
 use crate::view::{
     Advice, Button, Count, Level, Pager, UNKNOWN, Verdict, format_rough_duration, join_with_and,
 };
 use crate::visit::{Failure, Visit};
 use askama::Template;
+use quorate_client::stats::has_majority;
 use quorate_client::v1::{self, Role};
+use quorate_types::LAG_MAX;
 use std::collections::BTreeSet;
 
 /// A sentence lists at most this many names of groups. With more, it gives only their number.
@@ -44,7 +46,7 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
     let body = Nodes {
         visit,
         status,
-        problems: problems::of_cluster(status),
+        problems: problems::of_cluster(status, &visit.viewer),
         heading: (status.nodes.len() as u64).counted("node") + &in_zones,
         groups,
         pager: Pager::new(
@@ -63,10 +65,10 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
 
 /// The answer and the evidence.
 fn answer(status: &v1::StatusResponse) -> (String, String) {
-    if status.nodes.is_empty() || status.problems.iter().any(|problem| problem.code == "NO_MAJORITY") {
-        let safety = Safety::of(status);
-        return (format!("No. {}", safety.answer), safety.evidence);
+    if status.nodes.is_empty() || !status.groups.iter().all(has_majority) {
+        return ("No. Keep the remaining nodes running.".to_owned(), String::new());
     }
+
     let needed: Vec<u64> = status
         .nodes
         .iter()
@@ -111,13 +113,16 @@ impl Nodes<'_> {
                 .map(|count| format!("{} {}", count.counted("connection"), count.choose("moves", "move"))),
         ];
         match effects.into_iter().flatten().collect::<Vec<_>>() {
-            _ if !node.reachable => (Level::Fine, UNKNOWN.to_owned()),
-            _ if !blocked.is_empty() => {
-                (Level::Warning, format!("no majority for {}", name_groups(&blocked)))
-            }
+            _ if !node.reachable || !self.can_change() => (Level::Fine, UNKNOWN.to_owned()),
+            _ if !blocked.is_empty() => (Level::Warning, format!("{} would stop", name_groups(&blocked))),
             effects if effects.is_empty() => (Level::Fine, "no election is needed".to_owned()),
             effects => (Level::Fine, effects.join(", ")),
         }
+    }
+
+    /// The time since this node last heard from a node that does not answer.
+    fn silent_for(&self, node: &v1::Node) -> Option<String> {
+        node.since_last_contact_ms.filter(|_| !node.reachable).map(format_rough_duration)
     }
 
     fn certificate(&self, node: &v1::Node) -> (Level, String) {
@@ -132,9 +137,21 @@ impl Nodes<'_> {
         }
     }
 
+    /// Drains and rebalancing need a majority in the system group.
+    fn can_change(&self) -> bool {
+        self.status.groups.iter().filter(|group| group.namespace.is_empty()).all(has_majority)
+    }
+
+    /// Whether a drain could succeed. Only one node can be drained at a time.
+    fn can_drain(&self, node: &v1::Node) -> bool {
+        node.reachable
+            && !self.status.nodes.iter().any(|other| other.draining)
+            && blocked_groups(self.status, node.id).is_empty()
+    }
+
     fn node_button(&self, node: &v1::Node) -> Option<Button> {
         let url = |path| self.visit.link_to(path, &node.id.to_string());
-        let button = match (node.draining, node.reachable) {
+        let button = match (node.draining, self.can_drain(node)) {
             (true, _) => Button::post("Undrain", url("/actions/undrain")),
             (false, true) => Button::link("Drain", url("/actions/drain")),
             (false, false) => return None,
@@ -152,12 +169,15 @@ impl Nodes<'_> {
             return ("soft", "no replica", 0);
         };
         match replica.role() {
+            Role::Leader | Role::Follower | Role::Candidate if !has_majority(group) => {
+                ("warn state", "waiting", 0)
+            }
             Role::Leader => ("lead state", "leader", 0),
             Role::Follower if replica.lag > LAG_MAX => ("warn state", "follower", replica.lag),
             Role::Follower => ("state off", "follower", replica.lag),
             Role::Learner => ("state off", "learner", replica.lag),
             Role::Candidate => ("warn state", "candidate", replica.lag),
-            Role::Unknown => ("bad state", "down", 0),
+            Role::Unknown => ("bad state", "no answer", 0),
         }
     }
 }

@@ -3,14 +3,14 @@
 //! It reads only the latest sample and makes no calls of its own, so it stays fast while the cluster is in trouble.
 
 use super::{Page, problems};
-use crate::diagnosis::{Backlog, NodeState, Safety};
-use crate::monitor::{Counter, Key, NamespaceSample};
+use crate::diagnosis::{Explain, NodeState, Safety};
 use crate::view::{
     Advice, Command, Count, Figure, Level, Sentence, Sparkline, UNKNOWN, Verdict, format_rate,
     format_rough_duration, shorten,
 };
 use crate::visit::{Failure, ProblemCounts, Visit};
 use askama::Template;
+use quorate_client::stats::{Backlog, Counter, Key, NamespaceSample};
 
 /// The number of problems, and of subscriptions, that the page lists.
 const LISTED_MAX: usize = 5;
@@ -36,13 +36,16 @@ pub(super) fn page(visit: &Visit) -> Result<Page, Failure> {
     let mut problems = problems::all(visit);
     let more_problems = problems.split_off(problems.len().min(LISTED_MAX)).len() as u64;
 
-    let Safety { is_safe, answer, evidence } = Safety::of(&visit.sample.status);
-    let mut verdict = Verdict::new("Is everything safe, and does it flow?", answer, evidence);
-    if is_safe {
-        let (answer, evidence) = flow(visit, namespace, furthest_behind.first());
-        verdict.answer = verdict.answer.then(answer);
-        verdict.evidence = verdict.evidence.text(evidence);
+    let mut verdict = Verdict::default();
+    if let Some(Safety { is_safe, answer, evidence }) = Safety::of(&visit.sample.status) {
+        verdict = Verdict::new("Is everything safe, and does it flow?", answer, evidence);
+        if is_safe {
+            let (answer, evidence) = flow(visit, namespace, furthest_behind.first());
+            verdict.answer = verdict.answer.then(answer);
+            verdict.evidence = verdict.evidence.text(evidence);
+        }
     }
+
     let is_unused = namespace.is_some_and(|found| found.totals.published == 0);
     let first_steps = if is_unused { first_steps(visit) } else { Vec::new() };
     // The figures are sums over all names of the namespace.
@@ -73,6 +76,13 @@ fn flow(visit: &Visit, namespace: Option<&NamespaceSample>, worst: Option<&Backl
         (_, others) => format!(" The other {} are not behind.", others.counted("subscription")),
     };
     let start = Sentence::from(" ");
+    if behind == 0
+        && let Some(Backlog { stats, .. }) = visit.first_at_risk()
+    {
+        let name = start.link(&stats.name, visit.link_to("/subscription", &stats.name));
+        return (name.text(" does not keep up."), evidence);
+    }
+
     let delivery_rate = visit.sample.history.rate(Key::Traffic(&visit.namespace), Counter::Delivered);
     let answer = match worst.filter(|worst| worst.is_behind()) {
         Some(worst) if behind == 1 => start

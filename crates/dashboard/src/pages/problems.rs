@@ -1,9 +1,10 @@
 //! The problems of the cluster and of its namespaces, each with its remedy.
 
 use super::remedies;
-use crate::diagnosis::{Backlog, Condition};
+use crate::diagnosis::{Explain, Outage};
 use crate::view::{Advice, Button, Count, Level, Sentence, shorten};
-use crate::visit::{ProblemCounts, Visit};
+use crate::visit::{ProblemCounts, Viewer, Visit};
+use quorate_client::stats::Backlog;
 use quorate_client::v1::{self, Severity};
 use std::cmp::Reverse;
 
@@ -13,11 +14,16 @@ const BEHIND_NAMED_MAX: usize = 2;
 const DEAD_LETTERS_NAMED_MAX: usize = 3;
 
 /// The problems that the nodes report, most severe first. Of several with the same code, only the first is listed.
-pub(super) fn of_cluster(status: &v1::StatusResponse) -> Vec<Advice> {
+pub(super) fn of_cluster(status: &v1::StatusResponse, viewer: &Viewer) -> Vec<Advice> {
     let has = |code: &str| status.problems.iter().any(|problem| problem.code == code);
-    // A node that is down or has lost its data leaves its groups under-replicated. Report only the cause.
-    let follows_from_other =
-        |code: &str| code == "UNDER_REPLICATED" && (has("NODE_DOWN") || has("DATA_LOST"));
+    // Report only causes. The banner names that of an outage, and lost data leaves groups under-replicated.
+    let symptoms = Outage::of(status).map(|outage| outage.symptoms).unwrap_or_default();
+    let follows_from_other = |code: &str| {
+        symptoms.contains(&code)
+            || (code == "UNDER_REPLICATED" && has("DATA_LOST"))
+            || (code == "NODE_UNREADY" && has("NO_LEADER"))
+    };
+
     let mut problems: Vec<(&v1::Problem, u64)> = Vec::new();
     for problem in status.problems.iter().filter(|problem| !follows_from_other(&problem.code)) {
         match problems.iter_mut().find(|(first, _)| first.code == problem.code) {
@@ -33,17 +39,30 @@ pub(super) fn of_cluster(status: &v1::StatusResponse) -> Vec<Advice> {
         };
         let more = (others > 0).then(|| format!(" {} like this.", others.counted("more problem")));
         let advice = Sentence::from_message(&problem.advice).text(more.unwrap_or_default());
-        Advice::new(Sentence::from_message(&problem.text), advice).level(level)
+        Advice::new(Sentence::from_message(text_for(viewer, problem, status)), advice).level(level)
     };
     problems.into_iter().map(advise).collect()
+}
+
+/// The text of a problem. All viewers share the status, so it can name subscriptions that this viewer may not see.
+fn text_for<'a>(viewer: &Viewer, problem: &'a v1::Problem, status: &v1::StatusResponse) -> &'a str {
+    let is_visible =
+        |group: &v1::Group| group.dead_letters_full.iter().all(|name| viewer.sees(&group.namespace, name));
+
+    if problem.code == "DEAD_LETTERS_FULL" && !status.groups.iter().all(is_visible) {
+        "the dead letters of a subscription are at their limit, so publishes that reach it are refused"
+    } else {
+        &problem.text
+    }
 }
 
 /// All problems that the viewer may see, most urgent first.
 pub(super) fn all(visit: &Visit) -> Vec<Advice> {
     let to_nodes = |problem: Advice| problem.button(Button::link("Check the nodes", visit.link("/nodes")));
-    let mut problems: Vec<Advice> = of_cluster(&visit.sample.status).into_iter().map(to_nodes).collect();
+    let mut problems: Vec<Advice> =
+        of_cluster(&visit.sample.status, &visit.viewer).into_iter().map(to_nodes).collect();
     problems.extend(behind(visit));
-    problems.extend(failing(visit));
+    problems.extend(visit.first_at_risk().map(|backlog| of_subscription(visit, &backlog)));
     problems.extend(dead_letters(visit));
     problems.extend(unrouted(visit));
     let others = visit.sample.namespaces.keys().filter(|name| **name != visit.namespace);
@@ -70,16 +89,6 @@ fn behind(visit: &Visit) -> Vec<Advice> {
         );
     }
     problems
-}
-
-/// Names a subscription whose messages keep failing. [`behind`] misses such a subscription, because messages that
-/// wait for their next attempt are not due yet.
-fn failing(visit: &Visit) -> Option<Advice> {
-    let with_delayed = visit.tracked(&visit.namespace).filter(|stats| stats.delayed > 0);
-    let mut backlogs = with_delayed.map(|stats| visit.backlog(stats.clone()));
-    let backlog = backlogs
-        .find(|backlog| !backlog.is_behind() && matches!(backlog.condition, Condition::Failing { .. }))?;
-    Some(of_subscription(visit, &backlog))
 }
 
 fn of_subscription(visit: &Visit, backlog: &Backlog) -> Advice {
@@ -142,4 +151,36 @@ fn in_other_namespace(visit: &Visit, namespace: &str) -> Option<Advice> {
     let problem =
         Advice::new(format!("The namespace {} needs attention.", shorten(namespace)), facts.join(" "));
     (!facts.is_empty()).then(|| problem.level(Level::Warning).button(button))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn problem_names_only_subscriptions_that_the_viewer_may_see() {
+        let group = v1::Group {
+            namespace: "shop".into(),
+            dead_letters_full: vec!["payroll".into()],
+            ..Default::default()
+        };
+        let status = v1::StatusResponse { groups: vec![group], ..Default::default() };
+        let problem = v1::Problem {
+            code: "DEAD_LETTERS_FULL".into(),
+            text: "payroll is full".into(),
+            ..Default::default()
+        };
+
+        for (name_filter, is_named) in [("payroll", true), ("orders", false)] {
+            let grant = v1::Grant {
+                permissions: vec!["consume".into()],
+                namespace: "shop".into(),
+                name_filter: name_filter.into(),
+                name_regex: None,
+            };
+            let viewer = Viewer::new(v1::WhoAmIResponse { grants: vec![grant], ..Default::default() });
+
+            assert_eq!(text_for(&viewer, &problem, &status).contains("payroll"), is_named);
+        }
+    }
 }

@@ -1,8 +1,8 @@
 //! The evidence for the condition of a subscription, and what an operator can do about it.
 
-use crate::diagnosis::{Backlog, Condition};
 use crate::view::{Advice, Button, Count, Now, format_rough_duration};
 use crate::visit::Visit;
+use quorate_client::stats::{Backlog, Condition};
 use quorate_client::v1;
 use quorate_types::Permission::Configure;
 
@@ -96,6 +96,13 @@ pub(super) fn remedies(
     remedies
 }
 
+fn describe_client(consumer: &v1::ConnectedConsumer) -> String {
+    let name = if consumer.client_name.is_empty() { "It" } else { &consumer.client_name };
+    let user = if consumer.user.is_empty() { String::new() } else { format!(" as {}", consumer.user) };
+
+    format!("{name} is connected{user} from {}. ", consumer.address)
+}
+
 fn for_stuck_consumers(
     visit: &Visit,
     has_one_active: bool,
@@ -103,8 +110,7 @@ fn for_stuck_consumers(
 ) -> Vec<Advice> {
     let location =
         match holder.and_then(|holder| holder.consumers.iter().max_by_key(|consumer| consumer.outstanding)) {
-            Some(holder) if holder.user.is_empty() => format!("It is connected from {}. ", holder.address),
-            Some(holder) => format!("It is connected as {} from {}. ", holder.user, holder.address),
+            Some(holder) => describe_client(holder),
             None => String::new(),
         };
     let restart = Advice::new(

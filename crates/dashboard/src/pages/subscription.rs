@@ -1,21 +1,21 @@
 //! The page of one subscription: "Is it behind, and why?"
 
-use super::message_row::MessageRow;
+use super::subscription_messages::Messages;
 use super::{Page, Tab, remedies};
-use crate::diagnosis::{Backlog, Condition};
-use crate::monitor::{Counter, Key, stats_of};
+use crate::diagnosis::Explain;
 use crate::view::{
-    Advice, Button, Count, Fact, Level, Sentence, ThroughputChart, UNKNOWN, Url, Verdict, format_duration,
+    Advice, Button, Count, Fact, Level, Sentence, ThroughputChart, UNKNOWN, Url, Verdict, format_duration_ms,
     shorten,
 };
-use crate::visit::{Failure, Visit};
+use crate::visit::{Failure, Search, Visit};
 use askama::Template;
+use quorate_client::stats::{Backlog, Condition, Counter, Key, stats_of};
 use quorate_client::syntax::{format_backoff, format_binding, format_lifetime};
-use quorate_client::{PeekOptions, PeekedMessage, PeekedState, v1};
-use quorate_types::Permission::{Configure, Consume};
+use quorate_client::v1;
+use quorate_types::HIDDEN_NAME;
+use quorate_types::Permission::Configure;
 use std::cmp::Reverse;
 
-const MESSAGES_LISTED_MAX: u32 = 10;
 /// The page lists at most this many consumers, and this many bindings.
 const LISTED_MAX: usize = 50;
 
@@ -39,22 +39,10 @@ struct Consumer {
     attached: v1::AttachedConsumer,
     user: String,
     address: String,
+    /// Empty if the client has not named itself.
+    client_name: String,
     last_ack: String,
     level: Level,
-}
-
-struct Messages {
-    shard: u32,
-    rows: Vec<UnsettledRow>,
-    next: Option<Url>,
-}
-
-struct UnsettledRow {
-    position: u64,
-    message: MessageRow,
-    state: String,
-    age: String,
-    attempts: u32,
 }
 
 pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
@@ -64,7 +52,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let (backlog, config) =
         (visit.backlog(stats_of(&subscription)), subscription.config.clone().unwrap_or_default());
     let (connections, messages) =
-        tokio::join!(connections(visit, &subscription), messages(visit, &subscription));
+        tokio::join!(connections(visit, &subscription), Messages::load(visit, &subscription));
     let holder = connections
         .iter()
         .filter(|connection| connection.unsettled > 0)
@@ -72,7 +60,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
 
     let (name, now) = (shorten(visit.name()), visit.now());
     let evidence =
-        remedies::evidence(&backlog, now) + Visit::read_only_note(visit.may(Configure, visit.name()));
+        remedies::evidence(&backlog, now) + visit.read_only_note(visit.may(Configure, visit.name()));
     let question = Tab::Subscriptions.link(visit).text(format!(" / {name}: is it behind, and why?"));
     let verdict = Verdict::new(question, name.clone() + &backlog.verdict(now), evidence);
 
@@ -99,7 +87,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         messages,
         facts,
     };
-    Page::new(verdict, &body)
+    Ok(Page { is_live: Search::of(&visit.params).is_empty(), ..Page::new(verdict, &body)? })
 }
 
 /// The connections of the subscription's consumers. The page is useful without them, so a failure is ignored.
@@ -128,6 +116,7 @@ impl Consumer {
         Self {
             attached: attached.clone(),
             user: or_unknown(found.map(|consumer| &consumer.user)),
+            client_name: found.map(|consumer| consumer.client_name.clone()).unwrap_or_default(),
             address: or_unknown(found.map(|consumer| &consumer.address)),
             last_ack: match found.map(|consumer| consumer.last_ack_ms) {
                 None => UNKNOWN.to_owned(),
@@ -137,35 +126,6 @@ impl Consumer {
             level: Level::Bad.when(backlog.condition == Condition::Stuck && attached.outstanding > 0),
         }
     }
-}
-
-/// One page of the unsettled messages of one shard: by default the shard with the oldest message.
-async fn messages(visit: &Visit, subscription: &v1::Subscription) -> Result<Messages, Failure> {
-    visit.require(Consume, &subscription.name)?;
-    let oldest = subscription.shards.iter().min_by_key(|part| part.oldest_stored_ms.unwrap_or(u64::MAX));
-    let shard = visit.params.number("shard").or(oldest.map(|part| part.shard)).unwrap_or_default();
-    let options = PeekOptions {
-        position: visit.params.number("position").unwrap_or_default(),
-        limit: MESSAGES_LISTED_MAX,
-        states: (visit.params.get("state") == "ready").then_some(v1::PeekState::Ready).into_iter().collect(),
-        linearizable: false,
-    };
-    let page = visit.client.on_shard(shard).peek(&subscription.name, options).await?;
-    let row = |peeked: &PeekedMessage| UnsettledRow {
-        position: peeked.position,
-        message: MessageRow::new(visit, &peeked.topic, shard, &peeked.stored),
-        state: match &peeked.state {
-            PeekedState::Leased { consumer, .. } => format!("leased to {consumer}"),
-            PeekedState::Delayed { until } => format!("delayed until {}", visit.now().time(until.get())),
-            PeekedState::Ready => "ready".to_owned(),
-            PeekedState::Dead { .. } | PeekedState::Unknown => UNKNOWN.to_owned(),
-        },
-        age: visit.now().age(peeked.stored.timestamp.get()),
-        attempts: peeked.attempts,
-    };
-    let next =
-        |position| visit.url.clone().with("position", position).with_all("shard", visit.named_shard(shard));
-    Ok(Messages { shard, rows: page.messages.iter().map(row).collect(), next: page.next_position.map(next) })
 }
 
 /// The buttons that change the subscription, each with its explanation.
@@ -201,10 +161,8 @@ fn facts(
     let (config, counters) =
         (subscription.config.clone().unwrap_or_default(), subscription.counters.unwrap_or_default());
     let topic_link = |topic: &str| Sentence::default().link(topic, visit.link_to("/topic", topic));
-    let binding = |binding: &v1::Binding| {
-        Fact::new("Binding", topic_link(&binding.topic).text(" ").code(format_binding(binding)))
-    };
-    let mut facts: Vec<Fact> = details.bindings.iter().take(LISTED_MAX).map(binding).collect();
+    let mut facts: Vec<Fact> =
+        details.bindings.iter().take(LISTED_MAX).map(|binding| binding_fact(visit, binding)).collect();
     match details.bindings.len() {
         0 => facts.push(
             Fact::new("Binding", "none").note("It receives no messages. Bind it on the page of a topic."),
@@ -217,7 +175,7 @@ fn facts(
     let dead_letters = match config.dead_letter_topic.as_str() {
         "" => format!(
             "kept for {}",
-            format_duration(config.dead_letters.and_then(|limits| limits.age_ms).unwrap_or_default())
+            format_duration_ms(config.dead_letters.and_then(|limits| limits.age_ms).unwrap_or_default())
         )
         .into(),
         topic => Sentence::from("sent to ").then(topic_link(topic)),
@@ -239,7 +197,7 @@ fn facts(
         Fact::new("Kind", kind),
         Fact::new(
             "Lease timeout",
-            config.lease_timeout_ms.filter(|ms| *ms > 0).map_or("none".to_owned(), format_duration),
+            config.lease_timeout_ms.filter(|ms| *ms > 0).map_or("none".to_owned(), format_duration_ms),
         ),
         Fact::new("Max attempts", config.max_attempts.map_or("no limit".to_owned(), |max| max.to_string())),
         Fact::new("Backoff", format_backoff(config.backoff.as_ref())),
@@ -261,7 +219,27 @@ fn facts(
     facts
 }
 
+fn binding_fact(visit: &Visit, binding: &v1::Binding) -> Fact {
+    let topic = Sentence::default().link(&binding.topic, visit.link_to("/topic", &binding.topic));
+    let mut text = topic.text(" ").code(format_binding(binding));
+
+    if visit.may(Configure, visit.name()) && binding.topic != HIDDEN_NAME {
+        let unbind = visit.link_to("/actions/unbind", &binding.topic).with("target", visit.name());
+        text = text.text(" ").link("Remove", unbind);
+    }
+    Fact::new("Binding", text)
+}
+
 impl Subscription<'_> {
+    /// The same search among the subscription's dead letters.
+    fn dead_letter_search(&self) -> Url {
+        let params = &self.visit.params;
+        self.visit
+            .link_to("/dead-letters", self.visit.name())
+            .with("text", params.get("text"))
+            .with("header", params.get("header"))
+    }
+
     /// This page, with the list of messages back at its start and one parameter changed.
     fn list_with(&self, name: &str, value: impl std::fmt::Display) -> Url {
         self.visit.url.clone().with("position", "").with(name, value)

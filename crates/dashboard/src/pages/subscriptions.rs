@@ -1,14 +1,18 @@
 //! The list of subscriptions: "Which subscription is behind, and why?"
 
 use super::Page;
-use crate::diagnosis::{Backlog, Condition};
-use crate::monitor::{Counter, Key, sort_key, stats_of};
+use crate::diagnosis::Explain;
 use crate::view::{Button, Count, Pager, Sentence, Url, Verdict};
 use crate::visit::{Failure, Visit};
 use askama::Template;
+use quorate_client::stats::{Backlog, Condition, Counter, Key, stats_of};
 use quorate_client::syntax::format_filter;
 use quorate_client::v1::{self, SubscriptionOrder, SubscriptionState};
 use quorate_types::Permission::Configure;
+
+/// Only the list by name has pages. Any other order changes between two requests, so pages would repeat and skip rows.
+/// Such a list is extended instead (parameter `all`), up to the number of rows that a node returns in one call.
+const RANKED_ROWS_MAX: u32 = 1_000;
 
 /// The values of the parameter `state`.
 const STATES: [(&str, SubscriptionState); 4] = [
@@ -45,7 +49,10 @@ struct Subscriptions<'a> {
     sort: &'static str,
     is_filtered: bool,
     rows: Vec<Row>,
-    pager: Pager,
+    /// `None` unless the list is sorted by name.
+    pager: Option<Pager>,
+    /// The link to the rows that a list in another order leaves out.
+    more: Option<Button>,
     create: Option<Button>,
 }
 
@@ -67,21 +74,34 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
         ..Default::default()
     };
     let is_filtered = request != v1::ListSubscriptionsRequest::default();
+
+    let is_by_name = matches!(order, Order::AtNode(SubscriptionOrder::Unspecified));
+    let is_extended = !is_by_name && visit.params.given("all").is_some();
+    let request = v1::ListSubscriptionsRequest {
+        after: if is_by_name { visit.params.get("after").to_owned() } else { String::new() },
+        limit: if is_extended { RANKED_ROWS_MAX } else { Pager::ROWS },
+        ..request
+    };
     let list = match order {
         Order::AtNode(order) => {
-            let (after, limit) = (visit.params.get("after").to_owned(), Pager::ROWS);
-            let request = v1::ListSubscriptionsRequest { after, limit, order: order.into(), ..request };
-            visit.client.list_subscriptions(request).await?
+            visit
+                .client
+                .list_subscriptions(v1::ListSubscriptionsRequest { order: order.into(), ..request })
+                .await?
         }
         Order::ByRate(counter) => list_by_rate(visit, request, counter).await?,
     };
+
     let names = list.subscriptions.iter().map(|subscription| subscription.name.as_str());
-    let pager = Pager::new(visit.url.clone(), names, (list.skipped, list.total), "subscription");
+    let pager =
+        is_by_name.then(|| Pager::new(visit.url.clone(), names, (list.skipped, list.total), "subscription"));
+    let more = (!is_by_name && list.has_more).then(|| more_button(visit, list.total, is_extended));
+
     let mut rows: Vec<Row> =
         list.subscriptions.iter().map(|subscription| Row::new(visit, subscription)).collect();
     if matches!(order, Order::AtNode(SubscriptionOrder::Oldest)) {
         rows.sort_by_cached_key(|Row { backlog, .. }| {
-            (sort_key(&backlog.stats, visit.now()), backlog.stats.name.clone())
+            (Backlog::sort_key(&backlog.stats, visit.sample.clock_ms), backlog.stats.name.clone())
         });
     }
     let scope = if matches!(order, Order::ByRate(_)) { " with measured rates" } else { "" };
@@ -89,11 +109,29 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let create = Button::link("Create a subscription", visit.link("/actions/create-subscription"));
     let create = visit.viewer.may_some(Configure, &visit.namespace).then_some(create);
     let mut verdict = verdict(visit, list.total == 0 && !is_filtered);
-    verdict.evidence = verdict.evidence.text(Visit::read_only_note(create.is_some()));
-    Page::new(verdict, &Subscriptions { visit, heading, sort, is_filtered, rows, pager, create })
+    verdict.evidence = verdict.evidence.text(visit.read_only_note(create.is_some()));
+
+    let body = Subscriptions { visit, heading, sort, is_filtered, rows, pager, more, create };
+    Ok(Page { is_live: !is_extended, ..Page::new(verdict, &body)? })
 }
 
-/// Sorts the tracked subscriptions by a rate, and fetches one page of them.
+fn more_button(visit: &Visit, total: u64, is_extended: bool) -> Button {
+    let rows_max = u64::from(RANKED_ROWS_MAX);
+    let url = visit.url.clone();
+
+    if is_extended {
+        Button::link(
+            format!("List all {} by name", total.grouped()),
+            url.with("sort", "name").with("all", ""),
+        )
+    } else if total > rows_max {
+        Button::link(format!("Show the first {}", rows_max.grouped()), url.with("all", true))
+    } else {
+        Button::link(format!("Show all {}", total.grouped()), url.with("all", true))
+    }
+}
+
+/// Sorts the tracked subscriptions by a rate, and fetches the first `request.limit` of them.
 async fn list_by_rate(
     visit: &Visit,
     request: v1::ListSubscriptionsRequest,
@@ -102,7 +140,7 @@ async fn list_by_rate(
     let matches = |stats: &&v1::SubscriptionStats| {
         stats.name.contains(&request.name_contains)
             && match request.state() {
-                SubscriptionState::Behind => Backlog::is_behind_at(stats, visit.now()),
+                SubscriptionState::Behind => Backlog::is_behind_at(stats, visit.sample.clock_ms),
                 SubscriptionState::NoConsumer => stats.consumers == 0,
                 SubscriptionState::Paused => stats.pause.is_some(),
                 SubscriptionState::Unspecified | SubscriptionState::DeadLetters => true,
@@ -115,26 +153,32 @@ async fn list_by_rate(
     let mut ranked: Vec<(f64, &str)> =
         tracked.map(|stats| (rate(&stats.name), stats.name.as_str())).collect();
     ranked.sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(b.1)));
-    let skipped =
-        ranked.iter().position(|(_, name)| *name == visit.params.get("after")).map_or(0, |found| found + 1);
-    let page = ranked.iter().skip(skipped).take(Pager::ROWS as usize);
+
+    let page = ranked.iter().take(request.limit as usize);
     let names: Vec<String> = page.map(|(_, name)| (*name).to_owned()).collect();
     let mut list = v1::ListSubscriptionsResponse::default();
     if !names.is_empty() {
         let request = v1::ListSubscriptionsRequest { names: names.clone(), ..Default::default() };
         list = visit.client.list_subscriptions(request).await?;
         list.subscriptions
-            .sort_by_key(|subscription| names.iter().position(|name| *name == subscription.name));
+            .sort_by_cached_key(|subscription| names.iter().position(|name| *name == subscription.name));
     }
-    Ok(v1::ListSubscriptionsResponse { total: ranked.len() as u64, skipped: skipped as u64, ..list })
+    Ok(v1::ListSubscriptionsResponse {
+        total: ranked.len() as u64,
+        has_more: ranked.len() > names.len(),
+        ..list
+    })
 }
 
 /// The verdict is about the whole namespace, whatever the page of the list.
 fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
     let question = "Which subscription is behind, and why?";
     let worst = visit.tracked(&visit.namespace).next().map(|stats| visit.backlog(stats.clone()));
-    let Some(worst) = worst.filter(Backlog::is_behind) else {
-        if let behind @ 1.. = visit.problem_counts(&visit.namespace).behind {
+    let behind = visit.problem_counts(&visit.namespace).behind;
+    let worst = if behind == 0 { visit.first_at_risk() } else { worst.filter(Backlog::is_behind) };
+
+    let Some(worst) = worst else {
+        if behind > 0 {
             let answer = format!("{} {} behind.", behind.counted("subscription"), behind.choose("is", "are"));
             return Verdict::new(question, answer, "The list starts with the one that is furthest behind.");
         }
@@ -154,7 +198,7 @@ fn verdict(visit: &Visit, is_empty: bool) -> Verdict {
     };
     let answer =
         Sentence::default().link(&worst.stats.name, visit.link_to("/subscription", &worst.stats.name));
-    let evidence = match visit.problem_counts(&visit.namespace).behind.saturating_sub(1) {
+    let evidence = match behind.saturating_sub(1) {
         0 => "No other subscription is behind.".to_owned(),
         others => {
             format!("{} {} behind too.", others.counted("other subscription"), others.choose("is", "are"))

@@ -4,12 +4,12 @@ use super::topic_messages::Messages;
 use super::topics::{is_discarding, publish_rate, receivers};
 use super::{Page, Tab};
 use crate::diagnosis::describe_retention;
-use crate::monitor::{Counter, Key};
 use crate::view::{
-    Button, Count, Fact, Figure, Level, Sparkline, Url, Verdict, format_duration, format_rate, shorten,
+    Button, Count, Fact, Figure, Level, Sparkline, Url, Verdict, format_duration_ms, format_rate, shorten,
 };
 use crate::visit::{Failure, Visit};
 use askama::Template;
+use quorate_client::stats::{Counter, Key};
 use quorate_client::syntax::{format_binding, format_filter};
 use quorate_client::v1;
 use quorate_types::Permission::{Configure, Publish};
@@ -38,7 +38,7 @@ struct Topic<'a> {
 struct Arrow {
     filter: String,
     target: String,
-    kind: &'static str,
+    kind: String,
     url: Url,
 }
 
@@ -83,15 +83,19 @@ fn verdict(visit: &Visit, topic: &v1::Topic, config: &v1::TopicConfig) -> Verdic
     let evidence = format!(
         "{name} {}.{}",
         describe_retention(config),
-        Visit::read_only_note(visit.may(Configure, &topic.name))
+        visit.read_only_note(visit.may(Configure, &topic.name))
     );
     let publish =
         Button::link("Publish a test message", visit.link_to("/actions/publish", &topic.name)).primary();
     let bind = Button::link("Bind", visit.link_to("/actions/bind", &topic.name));
+    let unbind = Button::link("Remove a binding", visit.link_to("/actions/unbind", &topic.name));
+    let may_bind = visit.viewer.may_some(Configure, &visit.namespace);
     let buttons = [
         visit.may(Publish, &topic.name).then_some(publish),
-        visit.viewer.may_some(Configure, &visit.namespace).then_some(bind),
+        may_bind.then_some(bind),
+        (may_bind && topic.bound_subscriptions + topic.bound_topics > 0).then_some(unbind),
         visit.configure_button("Change settings", "/actions/configure-topic", &topic.name),
+        visit.configure_button("Delete", "/actions/delete-topic", &topic.name),
     ];
     let question = Tab::Topics.link(visit).text(format!(" / {name}: what arrives, and who receives it?"));
     Verdict { buttons: buttons.into_iter().flatten().collect(), ..Verdict::new(question, answer, evidence) }
@@ -132,14 +136,15 @@ fn figures(visit: &Visit, topic: &v1::Topic) -> Vec<Figure> {
 }
 
 fn arrows(visit: &Visit, details: &v1::DescribeTopicResponse, config: &v1::TopicConfig) -> Vec<Arrow> {
-    let arrow = |filter: String, target: &str, kind, path| Arrow {
+    let arrow = |filter: String, target: &str, kind: &str, path| Arrow {
         filter,
         target: target.to_owned(),
-        kind,
+        kind: kind.to_owned(),
         url: visit.link_to(path, target),
     };
     let subscriptions = details.bindings.iter().map(|binding| {
-        arrow(format_binding(binding), &binding.subscription, "subscription", "/subscription")
+        let kind = format!("subscription{}", visit.pause_mark(&visit.namespace, &binding.subscription));
+        arrow(format_binding(binding), &binding.subscription, &kind, "/subscription")
     });
     let topics = details.topic_bindings.iter().map(|binding| {
         arrow(format_filter(&binding.filter, binding.filter_kind()), &binding.to, "topic", "/topic")
@@ -150,7 +155,7 @@ fn arrows(visit: &Visit, details: &v1::DescribeTopicResponse, config: &v1::Topic
 }
 
 fn facts(config: &v1::TopicConfig) -> Vec<Fact> {
-    let duration = |ms: Option<u64>| ms.map_or("not set".to_owned(), format_duration);
+    let duration = |ms: Option<u64>| ms.map_or("not set".to_owned(), format_duration_ms);
     let size = |bytes: u64| if bytes == u64::MAX { "unlimited".to_owned() } else { bytes.size() };
     let yes_or_no = |is_set| if is_set { "yes" } else { "no" };
 

@@ -1,10 +1,10 @@
 //! The list of topics: "What arrives, and who receives it?"
 
 use super::Page;
-use crate::monitor::{Counter, Key};
 use crate::view::{Button, Count, Level, Pager, Sentence, Verdict, format_rate};
 use crate::visit::{Failure, Visit};
 use askama::Template;
+use quorate_client::stats::{Counter, Key};
 use quorate_client::v1;
 use quorate_types::Permission::Configure;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(super) async fn page(visit: &Visit) -> Result<Page, Failure> {
     let create = Button::link("Create a topic", visit.link("/actions/create-topic"));
     let create = visit.viewer.may_some(Configure, &visit.namespace).then_some(create);
     let mut verdict = verdict(visit, list.total == 0 && !is_filtered);
-    verdict.evidence = verdict.evidence.text(Visit::read_only_note(create.is_some()));
+    verdict.evidence = verdict.evidence.text(visit.read_only_note(create.is_some()));
     Page::new(verdict, &Topics { visit, list, pager, create })
 }
 

@@ -2,7 +2,7 @@
 
 use super::READ_TIMEOUT;
 use super::user::{Rejection, User, query_of};
-use crate::monitor::{Sample, UPDATE_INTERVAL};
+use crate::monitor::UPDATE_INTERVAL;
 use crate::pages::{ROUTES, Route};
 use crate::view::Params;
 use crate::visit::Visit;
@@ -11,6 +11,7 @@ use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use futures::stream;
 use parking_lot::Mutex;
+use quorate_client::stats::ClusterSample;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,7 +26,14 @@ const SHARED_MAX: usize = 64;
 #[derive(Default)]
 pub(super) struct SharedPages(Mutex<(Option<Instant>, BTreeMap<String, SharedPage>)>);
 
-type SharedPage = Arc<OnceCell<String>>;
+type SharedPage = Arc<OnceCell<Update>>;
+
+/// One rendering of a page.
+struct Update {
+    html: String,
+    /// Whether further updates follow.
+    is_live: bool,
+}
 
 impl SharedPages {
     fn entry(&self, sample_started: Instant, key: String) -> SharedPage {
@@ -41,7 +49,8 @@ impl SharedPages {
 
 /// Sends a page at once and then about every [`UPDATE_INTERVAL`]. The query parameter `page` holds its path.
 ///
-/// The stream ends when the browser disconnects, the user is signed out, or the node cannot check the login.
+/// The stream ends when the browser disconnects, the user is signed out, or the node cannot check the login. It also ends
+/// after a page that is not live, such as a search that had failed at first.
 pub(super) async fn stream(user: Result<User, Rejection>) -> Response {
     let user = match user {
         Ok(user) => user,
@@ -62,9 +71,10 @@ pub(super) async fn stream(user: Result<User, Rejection>) -> Response {
         let sample = user.dashboard.monitor.taken_after(due).await;
         let next_due = sample.started + UPDATE_INTERVAL;
         match render(&user, (route, query.clone()), sample).await {
-            Ok(html) => {
-                Some((Ok::<_, Infallible>(Event::default().data(html)), Some((user, query, next_due))))
-            }
+            Ok(Update { html, is_live }) => Some((
+                Ok::<_, Infallible>(Event::default().data(html)),
+                is_live.then_some((user, query, next_due)),
+            )),
             Err(Rejection::SignedOut(_)) => Some((Ok(signed_out()), None)),
             Err(Rejection::Other(..)) => None,
         }
@@ -81,16 +91,21 @@ fn signed_out() -> Event {
 async fn render(
     user: &User,
     (route, query): (Route, Params),
-    sample: Arc<Sample>,
-) -> Result<String, Rejection> {
+    sample: Arc<ClusterSample>,
+) -> Result<Update, Rejection> {
     let (client, viewer) = user.identify(READ_TIMEOUT).await?;
     let (visit, can_sign_out) =
         (Visit::new(&client, viewer, sample, (route.path, query)), user.session.is_some());
     let key = format!("{:?}", (&visit.viewer.user, &visit.viewer.roles, can_sign_out, visit.url.to_string()));
     let shared = user.dashboard.shared_pages.entry(visit.sample.started, key);
-    let html =
-        shared.get_or_init(|| async { route.load(&visit).await.to_html(&visit, None, can_sign_out) }).await;
-    Ok(user.add_token(html))
+    let update = shared
+        .get_or_init(|| async {
+            let page = route.load(&visit).await;
+            Update { html: page.to_html(&visit, None, can_sign_out), is_live: page.is_live }
+        })
+        .await;
+
+    Ok(Update { html: user.add_token(&update.html), is_live: update.is_live })
 }
 
 #[cfg(test)]

@@ -24,8 +24,8 @@ use std::time::Duration;
 
 /// The largest form. It leaves room for a test message of 64 KiB in percent-encoding.
 const FORM_BYTES_MAX: usize = 256 << 10;
-/// The largest sign-in form. It has room for a token of 8 KiB, and is small because its sender is not authenticated.
-const SIGN_IN_BYTES_MAX: usize = 12 << 10;
+/// The largest sign-in form. It has room for a token of 16 KiB, and is small because its sender is not authenticated.
+const SIGN_IN_BYTES_MAX: usize = 20 << 10;
 /// The time limit of one call for a page or a sample. It must exceed the one second that a node waits for another
 /// node's report.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);

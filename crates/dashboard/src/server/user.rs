@@ -3,7 +3,6 @@
 use super::cookies::Cookies;
 use super::sessions::Purpose;
 use super::{Dashboard, client};
-use crate::monitor::Sample;
 use crate::pages::Page;
 use crate::view::{Params, TOKEN_FIELD, Url};
 use crate::visit::{Viewer, Visit};
@@ -12,6 +11,7 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::{RequestExt as _, body::Bytes};
+use quorate_client::stats::ClusterSample;
 use quorate_client::{Client, Reason, Refusal};
 use quorate_node::{Login, WebConnection, WebCredentials};
 use std::sync::Arc;
@@ -91,7 +91,11 @@ impl User {
     }
 
     /// The context for the page that the request names.
-    pub(super) async fn visit(&self, sample: Arc<Sample>, timeout: Duration) -> Result<Visit, Rejection> {
+    pub(super) async fn visit(
+        &self,
+        sample: Arc<ClusterSample>,
+        timeout: Duration,
+    ) -> Result<Visit, Rejection> {
         let (client, viewer) = self.identify(timeout).await?;
         Ok(Visit::new(&client, viewer, sample, (self.uri.path(), query_of(&self.uri))))
     }

@@ -3,6 +3,7 @@
 use super::{Now, format_rate};
 use askama::Template;
 use askama::filters::HtmlSafe;
+use quorate_client::stats::Series;
 
 /// The time that a chart covers.
 const SPAN_MS: u64 = 600_000;
@@ -11,9 +12,6 @@ const WIDTH: f64 = 600.0;
 const HEIGHT: f64 = 100.0;
 /// The highest value is drawn at this height, so that a steady line does not look like a border.
 const PEAK_HEIGHT: f64 = 85.0;
-
-/// Measurements as (milliseconds since 1970, value), oldest first.
-pub(crate) type Series = Vec<(u64, f64)>;
 
 /// A small chart without axes. A rate is a line, and an amount is a filled area.
 #[derive(Debug, Template)]

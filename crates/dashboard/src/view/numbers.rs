@@ -1,5 +1,7 @@
 //! Formats counts, sizes and rates.
 
+use quorate_types::units::{format_rounded_size, format_scaled};
+
 /// Stands for a value that is unknown or does not apply.
 pub(crate) const UNKNOWN: &str = "–";
 
@@ -31,7 +33,11 @@ impl Count for u64 {
     }
 
     fn shortened(self) -> String {
-        if self <= UNSHORTENED_MAX { self.grouped() } else { scaled(self, &["", "k", "m", "bn", "tn"]) }
+        if self <= UNSHORTENED_MAX {
+            self.grouped()
+        } else {
+            format_scaled(self, &["", "k", "m", "bn", "tn"])
+        }
     }
 
     fn counted(self, noun: &str) -> String {
@@ -47,19 +53,8 @@ impl Count for u64 {
     }
 
     fn size(self) -> String {
-        scaled(self, &["B", "kB", "MB", "GB", "TB", "PB"])
+        format_rounded_size(self)
     }
-}
-
-/// Formats a number with up to three significant digits. Each unit is 1,000 times the one before it.
-fn scaled(number: u64, units: &[&str]) -> String {
-    let (mut value, mut unit) = (number as f64, 0);
-    while value >= 999.5 && unit + 1 < units.len() {
-        (value, unit) = (value / 1_000.0, unit + 1);
-    }
-    let factor = [(10.0, 100.0), (100.0, 10.0)].into_iter().find(|(below, _)| value < *below);
-    let factor = factor.map_or(1.0, |(_, factor)| factor);
-    format!("{} {}", (value * factor).round() / factor, units[unit])
 }
 
 /// Formats a rate per second. A rate below 10 has one decimal place, and only a rate of 0 is shown as `0`.

@@ -48,6 +48,7 @@ impl Level {
 #[derive(Debug, Default)]
 pub(crate) struct Verdict {
     pub(crate) question: Sentence,
+    /// Empty if the banner of an outage is the answer.
     pub(crate) answer: Sentence,
     pub(crate) evidence: Sentence,
     pub(crate) buttons: Vec<Button>,

@@ -3,6 +3,7 @@
 use super::{Url, shorten};
 use askama::Template;
 use askama::filters::HtmlSafe;
+use quorate_types::HIDDEN_NAME;
 
 /// One or more sentences. They are built from plain text, which is escaped when they are rendered.
 #[derive(Clone, Debug, Default, Template)]
@@ -44,9 +45,11 @@ impl Sentence {
         self.push(Style::Code, code.into())
     }
 
-    /// Appends a link, whose text is shortened if it is long.
+    /// Appends a link, whose text is shortened if it is long. A hidden name has no page, so it stays plain text.
     pub(crate) fn link(self, text: &str, url: Url) -> Self {
-        self.push(Style::Link(url), shorten(text))
+        let style = if text == HIDDEN_NAME { Style::Plain } else { Style::Link(url) };
+
+        self.push(style, shorten(text))
     }
 
     pub(crate) fn then(mut self, other: Self) -> Self {

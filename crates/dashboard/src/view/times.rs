@@ -1,29 +1,16 @@
 //! Formats durations, and times in UTC.
 
 use super::Count;
+use quorate_types::units::format_rounded_ms;
 use time::OffsetDateTime;
 
-/// Each unit with its length in seconds, its symbol and its word. The longest is first.
-const UNITS: [(u64, &str, &str); 4] =
-    [(86_400, "d", "day"), (3_600, "h", "hour"), (60, "min", "minute"), (1, "s", "second")];
-
-/// Formats milliseconds in the two largest units, such as `4 min 12 s`. Less than a second is `0 s`.
-pub(crate) fn format_duration(ms: u64) -> String {
-    let seconds = ms / 1_000;
-    let mut units = UNITS.into_iter().skip_while(|(length, ..)| seconds < *length);
-    let Some((length, symbol, _)) = units.next() else { return "0 s".to_owned() };
-    let count = seconds / length;
-    let largest = if symbol == "d" { count.counted("day") } else { format!("{count} {symbol}") };
-    match units.next().map(|(next_length, symbol, _)| (seconds % length / next_length, symbol)) {
-        Some((rest @ 1.., symbol)) => format!("{largest} {rest} {symbol}"),
-        _ => largest,
-    }
-}
+/// Each unit with its length in seconds. The longest is first.
+const UNITS: [(u64, &str); 4] = [(86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second")];
 
 /// Formats milliseconds in the largest unit, for a sentence: `4 minutes`.
 pub(crate) fn format_rough_duration(ms: u64) -> String {
     let seconds = ms / 1_000;
-    let (length, _, word) = UNITS.into_iter().find(|(length, ..)| seconds >= *length).unwrap_or(UNITS[3]);
+    let (length, word) = UNITS.into_iter().find(|(length, ..)| seconds >= *length).unwrap_or(UNITS[3]);
     (seconds / length).counted(word)
 }
 
@@ -51,7 +38,7 @@ impl Now {
 
     /// Formats the time that has passed since `ms`.
     pub(crate) fn age(self, ms: u64) -> String {
-        format_duration(self.0.saturating_sub(ms))
+        format_rounded_ms(self.0.saturating_sub(ms))
     }
 
     /// Formats the current time for use in a name: `20260310-143207`.
@@ -72,9 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn duration_has_at_most_two_units() {
-        let durations = [999, 3_000, 252_000, 1_800_000, 90_061_000].map(format_duration);
-        assert_eq!(durations, ["0 s", "3 s", "4 min 12 s", "30 min", "1 day 1 h"]);
+    fn duration_in_a_sentence_has_one_unit() {
         assert_eq!([60_000, 252_000].map(format_rough_duration), ["1 minute", "4 minutes"]);
     }
 

@@ -1,16 +1,19 @@
 //! The context in which a page is rendered or an action runs.
 
 mod failure;
+mod scan;
+mod search;
 mod selection;
 mod viewer;
 
 pub(crate) use failure::Failure;
+pub(crate) use scan::scan;
+pub(crate) use search::Search;
 pub(crate) use selection::Selection;
 pub(crate) use viewer::Viewer;
 
-use crate::diagnosis::Backlog;
-use crate::monitor::{NamespaceSample, Sample};
 use crate::view::{Button, Command, Now, Params, Url};
+use quorate_client::stats::{Backlog, ClusterSample, NamespaceSample};
 use quorate_client::{Client, Reason, Refusal, Shards, v1};
 use quorate_types::{NamespaceName, Permission};
 use std::sync::Arc;
@@ -20,7 +23,7 @@ pub(crate) struct Visit {
     /// Calls the node as the viewer, in the visit's namespace.
     pub(crate) client: Client,
     pub(crate) viewer: Viewer,
-    pub(crate) sample: Arc<Sample>,
+    pub(crate) sample: Arc<ClusterSample>,
     pub(crate) namespace: String,
     /// The URL of the request, with the namespace.
     pub(crate) url: Url,
@@ -41,10 +44,13 @@ impl Visit {
     /// those with topics, and among them `default`.
     pub(crate) fn new(
         client: &Client,
-        viewer: Viewer,
-        sample: Arc<Sample>,
+        mut viewer: Viewer,
+        sample: Arc<ClusterSample>,
         (path, query): (&str, Params),
     ) -> Self {
+        viewer.is_on_drained_node =
+            sample.status.nodes.iter().any(|node| node.id == sample.status.node && node.draining);
+
         // A confirmation counts only if the viewer has typed it into a form. Anybody can put one into a link.
         let query = query.without("confirm");
         let visible = sample.namespaces.iter().filter(|(name, _)| viewer.sees_namespace(name));
@@ -71,7 +77,7 @@ impl Visit {
     }
 
     pub(crate) fn now(&self) -> Now {
-        self.sample.now
+        Now(self.sample.clock_ms)
     }
 
     /// The parameter `name`: the topic, subscription, node or connection that the request is about.
@@ -90,8 +96,13 @@ impl Visit {
     }
 
     /// The sentence that tells a viewer why a page has no buttons. Empty if the viewer may make changes.
-    pub(crate) fn read_only_note(may_configure: bool) -> &'static str {
-        if may_configure { "" } else { " To make changes, you need the permission configure." }
+    pub(crate) fn read_only_note(&self, may_configure: bool) -> &'static str {
+        // The layout already explains a drained node.
+        if may_configure || self.viewer.is_on_drained_node {
+            ""
+        } else {
+            " To make changes, you need the permission configure."
+        }
     }
 
     /// The sample of the namespace, if it exists and the viewer may see it.
@@ -144,8 +155,7 @@ impl Visit {
     }
 
     /// The tracked subscriptions of a namespace that the viewer may see, furthest behind first.
-    ///
-    /// A sample *tracks* at most 1,000 subscriptions of the cluster, and prefers those that are furthest behind.
+    /// See [`ClusterSample`].
     pub(crate) fn tracked<'a>(
         &'a self,
         namespace: &'a str,
@@ -154,9 +164,25 @@ impl Visit {
         all.filter(move |stats| self.viewer.sees(namespace, &stats.name))
     }
 
+    /// The mark that follows the name of a tracked subscription if it is paused. Otherwise empty.
+    pub(crate) fn pause_mark(&self, namespace: &str, name: &str) -> &'static str {
+        let mut all =
+            self.sample.namespaces.get(namespace).into_iter().flat_map(|found| &found.subscriptions);
+        let is_paused = all.any(|stats| stats.pause.is_some() && stats.name == name);
+
+        if is_paused && self.viewer.sees(namespace, name) { " (paused)" } else { "" }
+    }
+
+    /// The first tracked subscription whose consumers fail or are too slow, although it is not behind yet.
+    pub(crate) fn first_at_risk(&self) -> Option<Backlog> {
+        let busy =
+            self.tracked(&self.namespace).filter(|stats| stats.ready + stats.leased + stats.delayed > 0);
+        busy.map(|stats| self.backlog(stats.clone())).find(Backlog::is_at_risk)
+    }
+
     /// Counts the problems in a namespace, among the subscriptions that the viewer may see.
     pub(crate) fn problem_counts(&self, namespace: &str) -> ProblemCounts {
-        let is_behind = |stats: &&v1::SubscriptionStats| Backlog::is_behind_at(stats, self.now());
+        let is_behind = |stats: &&v1::SubscriptionStats| Backlog::is_behind_at(stats, self.sample.clock_ms);
         let behind = self.tracked(namespace).take_while(is_behind).count() as u64;
         match self.sample.namespaces.get(namespace).filter(|_| self.viewer.sees_all(namespace)) {
             // The totals also cover the subscriptions that are not tracked.
@@ -195,6 +221,8 @@ impl Visit {
             || format!("user {} may not do this: it needs the permission {permission}", self.viewer.user);
         if is_permitted {
             Ok(())
+        } else if self.viewer.is_on_drained_node {
+            Err(Failure::Drained)
         } else {
             Err(Failure::Refused(Refusal::new(Reason::PermissionDenied, text())))
         }

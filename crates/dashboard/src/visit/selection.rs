@@ -61,6 +61,11 @@ impl Selection {
         }
     }
 
+    /// The number of ranges in all shards. Each makes the URL and the commands longer.
+    pub(crate) fn range_count(&self) -> usize {
+        self.shards.values().map(Vec::len).sum()
+    }
+
     pub(crate) fn subscription(&self) -> &str {
         &self.subscription
     }

@@ -14,6 +14,8 @@ pub(crate) struct Viewer {
     pub(crate) user: String,
     pub(crate) roles: Vec<String>,
     grants: Vec<(v1::Grant, NameMatcher)>,
+    /// A drained node serves no clients, so the user may neither publish, consume nor configure there.
+    pub(crate) is_on_drained_node: bool,
 }
 
 impl Viewer {
@@ -23,6 +25,7 @@ impl Viewer {
             user: identity.user,
             roles: identity.roles,
             grants: identity.grants.into_iter().filter_map(parse).collect(),
+            is_on_drained_node: false,
         }
     }
 
@@ -76,11 +79,14 @@ impl Viewer {
         permission: Option<Permission>,
         namespace: &str,
     ) -> impl Iterator<Item = &NameMatcher> {
+        let is_suspended = self.is_on_drained_node
+            && matches!(permission, Some(Permission::Publish | Permission::Consume | Permission::Configure));
+
         let applies = move |grant: &v1::Grant| {
             let is_wanted = |granted: &String| permission.is_none_or(|wanted| granted == wanted.as_str());
             ["*", namespace].contains(&grant.namespace.as_str()) && grant.permissions.iter().any(is_wanted)
         };
-        self.grants.iter().filter(move |(grant, _)| applies(grant)).map(|(_, names)| names)
+        self.grants.iter().filter(move |(grant, _)| !is_suspended && applies(grant)).map(|(_, names)| names)
     }
 }
 

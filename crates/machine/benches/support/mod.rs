@@ -98,8 +98,8 @@ impl BenchShard {
         let mut machine = Machine::new(GroupId::new(1));
         let op = Op::Session(SessionOp::OpenNodeSession { node: NODE, boot: BootId::new(1) });
         let ops = vec![Envelope { origin: Origin::Unnumbered, op }];
-        let hello = Batch { timestamp: Millis::new(1), ops, block: Bytes::new() };
-        let applied = machine.apply(LogId { term: 1, index: 0 }, &hello);
+        let open = Batch { timestamp: Millis::new(1), ops, block: Bytes::new() };
+        let applied = machine.apply(LogId { term: 1, index: 0 }, &open);
         let [Ok(Answer::SessionOpened { session })] = applied.replies[..] else { panic!("no session") };
         Self {
             machine,
@@ -232,7 +232,7 @@ impl BenchShard {
 }
 
 fn acked(first: u64, last: u64, attempt: u32) -> Settlement {
-    Settlement { first, last, attempt, verdict: Verdict::Ack }
+    Settlement { first, last, attempt, verdict: Verdict::Ack, failure: None }
 }
 
 fn each(run: &LeaseRun) -> impl Iterator<Item = Settlement> {

@@ -5,7 +5,7 @@
 //!
 //! - All consumers are detached, and their leased messages are requeued.
 //! - Only the sessions of producers are included.
-//! - The row of a *block* (consecutive messages of one topic) omits the index of the log entry that holds the payloads.
+//! - The row of a topic block omits the index of the log entry that holds the payloads.
 //!
 //! Backing up a restored shard therefore reproduces the rows of the original backup.
 //!

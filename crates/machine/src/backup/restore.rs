@@ -34,7 +34,8 @@ const PRODUCER_GRACE_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
 const ROWS_MAX: usize = 10_000;
 
 impl Machine {
-    /// Applies one step of a restore. `fragment` is the byte position of the step's payloads in the entry's block.
+    /// Applies one step of a restore. `fragment` is the byte position of the step's payloads in the entry
+    /// block.
     pub(crate) fn restore(&mut self, restore: &Restore, fragment: Option<u32>, ctx: &mut Context) -> Reply {
         let stored_progress = self.require_shard()?.restoring;
         match (&restore.step, stored_progress) {
@@ -231,8 +232,8 @@ impl Shard {
         self.restoring.filter(|r| r.is_complete && r.token == *token).map(|restoring| restoring.hash)
     }
 
-    /// Loads a topic block of `entry`, whose payload starts at byte `payload_start` of the log entry's block. Returns
-    /// the form of the block's row that is hashed.
+    /// Loads a topic block of `entry`, whose payload starts at byte `payload_start` of the entry block.
+    /// Returns the form of the block's row that is hashed.
     fn restore_block(
         &mut self,
         (topic, first): (TopicId, u64),

@@ -11,7 +11,7 @@ use crate::op::Start;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Entity, Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
-use crate::shard::{Binding, RemovedBinding, STEPS_PER_BINDING, Shard, Topic};
+use crate::shard::{Binding, RemovedBinding, STEPS_PER_BINDING, Shard, Subscription, Topic};
 use quorate_types::{Filter, Selector, SubscriptionId, SubscriptionName, TopicId, TopicName, simulation};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,10 @@ impl Shard {
         ctx: &mut Context,
     ) -> Reply {
         let id = self.subscription_id(name)?;
+        if create_topic && self.find_topic(topic.as_str()).is_none() {
+            self.check_binding_to_new_topic(topic, id, selectors, start, ctx)?;
+        }
+
         let default = TopicConfig::default();
         let topic = self.get_or_create_topic(topic.as_str(), create_topic.then_some(&default), ctx)?;
         let (Some(topic), Some(state)) =
@@ -36,11 +40,8 @@ impl Shard {
         };
         refuse_if!(topic.routes_by_name(), Invalid::BindingWithNameRouting(topic.name.clone()));
 
-        let compares_headers = selectors.iter().any(|selector| selector.headers.is_some());
-        if state.config.backlog.rejects_publishes() && compares_headers {
-            return Err(Invalid::HeadersWithRejectPublish(name.clone()).into());
-        }
-        if topic.routes_by_hash() && (compares_headers || start != Start::Latest) {
+        check_header_conditions(state, selectors)?;
+        if topic.routes_by_hash() && (compares_headers(selectors) || start != Start::Latest) {
             return Err(Invalid::ReplayWithHashRouting(topic.name.clone()).into());
         }
 
@@ -50,11 +51,8 @@ impl Shard {
         if new_selectors.is_empty() {
             return Ok(Answer::Done);
         }
-        let count = u32::try_from(new_selectors.len()).unwrap_or(u32::MAX);
-        let max = ctx.limits.bindings_max;
-        if count > max.saturating_sub(state.binding_count) {
-            return Err(Limit::Bindings { subscription: name.clone(), max }.into());
-        }
+
+        let count = check_binding_limit(state, new_selectors.len(), ctx)?;
         if start != Start::Latest && existing.is_some() {
             return Err(OpError::AlreadyBound { subscription: name.clone(), topic: topic.name.clone() });
         }
@@ -70,6 +68,28 @@ impl Shard {
         let topic = topic.id;
         self.start_backfill((topic, id), from, ctx);
         Ok(Answer::Done)
+    }
+
+    /// Makes the checks of [`Self::bind`] before the topic is created, so that a refused bind leaves no topic behind.
+    fn check_binding_to_new_topic(
+        &self,
+        topic: &TopicName,
+        id: SubscriptionId,
+        selectors: &[Selector],
+        start: Start,
+        ctx: &Context,
+    ) -> Result<(), OpError> {
+        let Some(subscription) = self.subscriptions.get(&id).expected() else { return Ok(()) };
+
+        check_header_conditions(subscription, selectors)?;
+        check_binding_limit(subscription, selectors.iter().collect::<BTreeSet<_>>().len(), ctx)?;
+
+        match start {
+            Start::Offset(offset @ 1..) => {
+                Err(OpError::OffsetBeyondEnd { topic: topic.clone(), offset, next: 0 })
+            }
+            Start::Offset(0) | Start::Latest | Start::Time(_) => Ok(()),
+        }
     }
 
     /// Removes a binding. The subscription still receives all matching messages that were published before.
@@ -229,6 +249,31 @@ impl Shard {
             target.sources.remove(&from);
         }
     }
+}
+
+fn compares_headers(selectors: &[Selector]) -> bool {
+    selectors.iter().any(|selector| selector.headers.is_some())
+}
+
+/// Headers are compared after a publish is confirmed, when a full subscription can no longer refuse it.
+fn check_header_conditions(subscription: &Subscription, selectors: &[Selector]) -> Result<(), OpError> {
+    refuse_if!(
+        subscription.config.backlog.rejects_publishes() && compares_headers(selectors),
+        Invalid::HeadersWithRejectPublish(subscription.name.clone())
+    );
+    Ok(())
+}
+
+/// Checks that a subscription has room for `count` more bindings, and returns that number.
+fn check_binding_limit(subscription: &Subscription, count: usize, ctx: &Context) -> Result<u32, OpError> {
+    let count = u32::try_from(count).unwrap_or(u32::MAX);
+    let max = ctx.limits.bindings_max;
+
+    refuse_if!(
+        count > max.saturating_sub(subscription.binding_count),
+        Limit::Bindings { subscription: subscription.name.clone(), max }
+    );
+    Ok(count)
 }
 
 /// The offset at which a new binding or a seek starts.

@@ -1,8 +1,7 @@
 //! Cancels a scheduled message: one that is waiting for its first delivery time.
 //!
-//! A subscription stores scheduled messages as *delayed runs*: consecutive messages with the same delivery time. A
-//! *backfill* routes already stored messages to a subscription: after a bind or a seek, or because it selects by
-//! headers.
+//! A subscription stores scheduled messages as *delayed runs*: consecutive messages with the same delivery
+//! time.
 
 use crate::context::Context;
 use crate::expected::Expected;

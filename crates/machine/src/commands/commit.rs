@@ -2,9 +2,6 @@
 //!
 //! All checks that can refuse the commit run first, before any of it is applied. No later step can fail. Even a
 //! refused commit revokes leases that earlier operations have put out of key order.
-//!
-//! A *fragment* holds the payloads of one publish in the log entry's block (see [`crate::block`]). *Steps* are the unit
-//! in which [`Context`] limits the work of an operation.
 
 use super::publish::{self, ValidatedPublish};
 use super::settle;
@@ -45,8 +42,8 @@ enum TargetTopic {
 }
 
 impl Shard {
-    /// Applies a commit. `fragment` is the byte position of the first publish's fragment in the entry's block; the
-    /// other fragments follow it.
+    /// Applies a commit. `fragment` is the byte position of the first publish's fragment in the entry block;
+    /// the other fragments follow it.
     pub(crate) fn commit(&mut self, commit: &Commit, mut fragment: u32, ctx: &mut Context) -> Reply {
         refuse_if!(commit.settles.is_empty() && commit.publishes.count() == 0, Invalid::EmptyCommit);
         for settle in &commit.settles {
@@ -145,7 +142,7 @@ impl Shard {
             let Some(subscription) = subscription.filter(|s| s.config.kind.has_sticky_keys()) else {
                 continue;
             };
-            let Settlement { first, last, attempt, verdict } = *pending.settlement;
+            let Settlement { first, last, attempt, verdict, .. } = *pending.settlement;
             for begin in self.candidate_leases(pending.consumer, first, last) {
                 let lease = subscription.leases.get(&begin).filter(|lease| begin + lease.count > first);
                 let Some(lease) = lease.filter(|lease| lease.label.key.is_some()) else { continue };

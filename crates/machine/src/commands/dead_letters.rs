@@ -1,10 +1,9 @@
 //! Redrives and discards dead letters.
 //!
-//! A dead letter is a message that a subscription has given up on; that subscription is its *origin*. The origin either
-//! keeps the dead letter, numbered and in *runs* of consecutive numbers, or sends it to a dead-letter topic. There it
-//! waits in the queue of another subscription. To *redrive* a dead letter is to queue it in its origin again.
-//!
-//! A *backfill* routes already stored messages to a subscription after a bind or a seek.
+//! A dead letter is a message that a subscription has given up on; that subscription is its *origin*. The
+//! origin either keeps the dead letter, numbered and in runs of consecutive numbers, or sends it to a
+//! dead-letter topic. There it waits in the queue of another subscription. To *redrive* a dead letter is to
+//! queue it in its origin again.
 
 use crate::context::Context;
 use crate::expected::Expected;

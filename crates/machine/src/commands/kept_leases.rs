@@ -30,6 +30,7 @@ impl Shard {
             last,
             attempt,
             verdict: Verdict::Extend,
+            failure: None,
         };
         let settlements: Vec<Settlement> = held.iter().map(as_settlement).collect();
 

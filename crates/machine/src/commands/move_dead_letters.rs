@@ -122,6 +122,7 @@ impl Shard {
             Death::new(subscription.name.clone(), reason, source.name.clone(), target.name.clone());
         death.attempts = run.attempts;
         death.at = ctx.now;
+        death.failure = part.dead_run.failure.clone();
         death.next_address.subject = subscription.config.dead_letter_subject.clone();
 
         let mut block =

@@ -1,8 +1,8 @@
 //! Creates and deletes namespaces in the system group, and opens and closes their shards.
 //!
-//! A shard is closed before its namespace is deleted, and then accepts no new topics or subscriptions. The *revision*
-//! is a counter that orders concurrent creations and deletions of a namespace. Creating an existing namespace raises
-//! it, which makes a deletion in progress fail.
+//! A shard is closed before its namespace is deleted, and then accepts no new topics or subscriptions.
+//! Creating an existing namespace raises its [revision](crate::shard::closing), which makes a deletion in
+//! progress fail.
 
 use crate::context::Context;
 use crate::op::NodeRecord;
@@ -10,7 +10,7 @@ use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
 use crate::rows::RowKey;
 use crate::shard::{Closing, Shard};
-use crate::system::{NamespaceView, Placement, REPLICAS, System};
+use crate::system::{NamespaceView, Placement, System};
 use quorate_types::{GroupId, NamespaceId, NamespaceName, ShardPlace, Shards};
 
 /// The most namespaces in a cluster.
@@ -43,7 +43,7 @@ impl System {
 
     /// Creates a group on nodes in as many zones as possible, preferring the nodes with the fewest replicas.
     fn place_new_group(&mut self, namespace: NamespaceId, ctx: &mut Context) -> GroupId {
-        let nodes = self.choose_nodes(REPLICAS);
+        let nodes = self.choose_nodes(self.new_group_replica_count());
         self.last_group += 1;
         let group = GroupId::new(self.last_group);
         let initial_voters =

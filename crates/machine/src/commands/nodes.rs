@@ -1,6 +1,4 @@
 //! Forms the cluster, and adds, updates and removes its nodes.
-//!
-//! An *incarnation* identifies one data directory of a node: a node that lost its disk starts with a new one.
 
 use crate::context::Context;
 use crate::op::NodeRecord;

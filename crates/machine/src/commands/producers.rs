@@ -1,15 +1,15 @@
 //! Opens and deletes producers: named sessions that a client can resume after a restart.
 //!
-//! Operations in a *fenced* session are refused. An *instance* identifies the client that opens the producer, so that a
-//! retry of its request does not fence its own session. The *owner* is the user or address whose limits apply.
+//! Operations in a *fenced* session are refused. An *instance* identifies the client that opens the producer,
+//! so that a retry of its request does not fence its own session.
 
 use crate::context::Context;
 use crate::machine::Machine;
-use crate::message::options::KeyHash;
 use crate::op::ProducerInstance;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Limit, OpError, refuse_if};
 use crate::sessions::SessionKind;
+use crate::sessions::owner::SessionOwner;
 use crate::sessions::producers::Producer;
 use quorate_types::{ProducerName, simulation};
 use std::time::Duration;
@@ -27,7 +27,7 @@ impl Machine {
     pub(crate) fn open_producer(
         &mut self,
         name: &ProducerName,
-        owner: KeyHash,
+        owner: SessionOwner,
         instance: Option<ProducerInstance>,
         timeout: Duration,
         ctx: &mut Context,
@@ -42,6 +42,9 @@ impl Machine {
                     Producer { name, timeout, epoch: 1, instance, first_session, previous: None, owner };
                 self.sessions.open(SessionKind::Producer(Box::new(producer)), ctx.now, &mut ctx.dirty)
             }
+            Some((_, producer)) if !producer.owner.admits(owner) => {
+                return Err(OpError::ProducerOfAnotherUser(name.clone()));
+            }
             Some((session, producer)) if instance.is_some() && producer.instance == instance => {
                 simulation::reached("producer reopened by the same instance");
                 self.sessions.renew(session, ctx.now, &mut ctx.dirty);
@@ -53,7 +56,8 @@ impl Machine {
                 refuse_if!(was_fenced, OpError::ProducerInstanceFenced { producer: name.clone(), epoch });
                 simulation::reached("producer fenced");
                 let (epoch, previous) = (epoch.saturating_add(1), Some((session, producer.instance)));
-                let producer = Producer { timeout, epoch, instance, previous, ..producer.clone() };
+                let owner = producer.owner.after_takeover_by(owner);
+                let producer = Producer { timeout, epoch, instance, previous, owner, ..producer.clone() };
                 self.sessions.take_over(session, producer, ctx.now, &mut ctx.dirty)
             }
         };
@@ -65,7 +69,7 @@ impl Machine {
     fn check_producer_limits(
         &self,
         name: &ProducerName,
-        owner: KeyHash,
+        owner: SessionOwner,
         ctx: &Context,
     ) -> Result<(), OpError> {
         self.check_session_limit(ctx)?;

@@ -1,8 +1,8 @@
 //! The publish operation, which appends messages to topics and routes them to subscriptions.
 //!
-//! A publish is checked first (limits, duplicate message id, routing, backlog limits) and is then stored completely or
-//! not at all. Its payloads are one *fragment* of the log entry (see [`crate::block`]), to which the topic refers with
-//! a [`Block`].
+//! A publish is checked first (limits, duplicate message id, routing, backlog limits) and is then stored
+//! completely or not at all. Its payloads are one fragment of the log entry (see [`crate::block`]), to which
+//! the topic refers with a [`Block`].
 
 use crate::block;
 use crate::config::TopicConfig;
@@ -19,8 +19,8 @@ impl Shard {
     /// Applies the publishes of one operation in order. The initial checks refuse the entire operation. After them, each
     /// publish succeeds or fails independently.
     ///
-    /// `fragment` is the byte position of the first publish's fragment in the entry's block. The other fragments follow
-    /// it.
+    /// `fragment` is the byte position of the first publish's fragment in the entry block. The other
+    /// fragments follow it.
     pub(crate) fn publish(&mut self, publishes: &Publishes, mut fragment: u32, ctx: &mut Context) -> Reply {
         let max = ctx.limits.publish_messages_max;
         refuse_if!(publishes.count() == 0, Invalid::NoTopics);
@@ -39,7 +39,7 @@ impl Shard {
         Ok(Answer::Published { outcomes, log_id: ctx.id })
     }
 
-    /// Checks and stores one publish. `fragment` is the byte position of its fragment in the entry's block.
+    /// Checks and stores one publish. `fragment` is the byte position of its fragment in the entry block.
     fn append(
         &mut self,
         publish: &PublishView<'_>,

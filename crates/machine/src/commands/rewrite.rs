@@ -1,8 +1,8 @@
 //! Rewrites the blocks of topics: compacts sparse blocks, and moves those in small log entries.
 //!
-//! A topic's *block* refers to consecutive messages in one log entry, and keeps that entry's payloads on disk. It is
-//! *sparse* if few of its messages are still needed. The leader has read the messages and put the copies into the
-//! payload section (also called the block) of the current entry.
+//! A topic block keeps the payloads of its log entry on disk. It is *sparse* if few of its messages are still
+//! needed. The leader has read the messages and put the copies into the payload section (also called the
+//! block) of the current entry.
 
 use crate::context::Context;
 use crate::op::applied::{Answer, Reply};
@@ -12,8 +12,8 @@ use quorate_types::{SubscriptionId, simulation};
 use std::collections::BTreeMap;
 
 impl Shard {
-    /// Applies each rewrite independently. `fragment` is the byte position of the first copy in the entry's block; the
-    /// other copies follow it.
+    /// Applies each rewrite independently. `fragment` is the byte position of the first copy in the entry
+    /// block; the other copies follow it.
     pub(crate) fn rewrite(&mut self, rewrites: &[Rewrite], mut fragment: u32, ctx: &mut Context) -> Reply {
         for rewrite in rewrites {
             // The leader finds the remaining blocks again in its next search.

@@ -1,7 +1,7 @@
 //! Seeks, and the marks to which a subscription can seek.
 //!
-//! A seek purges the subscription's queue and starts a *backfill*, which routes the stored messages of each topic from
-//! the new start on.
+//! A seek purges the subscription's queue and starts a backfill, which routes the stored messages of each
+//! topic from the new start on.
 
 use super::bindings::start_offset;
 use crate::context::Context;

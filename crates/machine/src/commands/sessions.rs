@@ -4,9 +4,9 @@
 
 use crate::context::Context;
 use crate::machine::Machine;
-use crate::message::options::KeyHash;
 use crate::op::applied::{Answer, Reply};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
+use crate::sessions::owner::SessionOwner;
 use crate::sessions::{NodeSession, Session, SessionKind};
 use quorate_types::{BootId, NodeId, SessionId, simulation};
 use std::time::Duration;
@@ -18,7 +18,12 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Machine {
     /// Opens a client session. The timeout is clamped to the allowed range.
-    pub(crate) fn open_session(&mut self, owner: KeyHash, timeout: Duration, ctx: &mut Context) -> Reply {
+    pub(crate) fn open_session(
+        &mut self,
+        owner: SessionOwner,
+        timeout: Duration,
+        ctx: &mut Context,
+    ) -> Reply {
         self.check_session_limit(ctx)?;
         let max = ctx.limits.sessions_per_owner_max;
         refuse_if!(self.sessions.usage_of(owner).sessions >= max, Limit::SessionsOfOwner { max });

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::context::STEPS_PER_LEASE;
 use crate::expected::Expected;
 use crate::message::finished::Outcome;
-use crate::message::provenance::DeathReason;
+use crate::message::provenance::{DeathCause, DeathReason};
 use crate::op::applied::{Answer, Reply, SettleResult};
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op_error::{Invalid, Limit, OpError, refuse_if};
@@ -142,21 +142,29 @@ impl Shard {
             self.subtract_leased_bytes(subscription_id, &lease);
         }
 
+        let failure = settlement.failure.as_ref();
         match settlement.verdict {
             Verdict::Ack => self.finish_messages(subscription_id, &lease, Outcome::Acked, ctx),
             Verdict::Nack if simulation::bug_enabled("treat a nack as an ack") => {
                 self.subscriptions.entry(subscription_id).and_modify(|s| s.counters.acked += lease.count);
             }
-            Verdict::Nack => self.requeue(location, &lease, lease.count, LeaseEndReason::Failed, ctx),
+            Verdict::Nack => {
+                let reason = LeaseEndReason::Nacked { delay: None, failure };
+                self.requeue(location, &lease, lease.count, reason, ctx);
+            }
             Verdict::NackAfter { delay_ms } => {
-                let reason = LeaseEndReason::FailedWithDelay(Duration::from_millis(u64::from(delay_ms)));
+                let delay = Some(Duration::from_millis(u64::from(delay_ms)));
+                let reason = LeaseEndReason::Nacked { delay, failure };
                 self.requeue(location, &lease, lease.count, reason, ctx);
             }
             Verdict::Release => {
                 simulation::reached("message released");
                 self.requeue(location, &lease, 0, LeaseEndReason::Detached, ctx);
             }
-            Verdict::Reject => self.dead_letter_or_drop(subscription_id, &lease, DeathReason::Rejected, ctx),
+            Verdict::Reject => {
+                let cause = DeathCause { reason: DeathReason::Rejected, failure: failure.cloned() };
+                self.dead_letter_or_drop(subscription_id, &lease, cause, ctx);
+            }
             // The consumer keeps the messages, so it gets no credit back.
             Verdict::Extend => return self.extend_lease(subscription_id, &part, ctx),
         }
@@ -192,8 +200,8 @@ impl Subscription {
     }
 }
 
-/// Checks the settlements of one request, each given with the number of leases that its consumer has. Returns an upper
-/// bound for their work, in the *steps* that [`Context`] counts.
+/// Checks the settlements of one request, each given with the number of leases that its consumer has. Returns
+/// an upper bound for their work, in the steps that [`Context`] counts.
 pub(super) fn validate<'a>(settlements: impl Iterator<Item = (&'a Settlement, u64)>) -> Result<u64, OpError> {
     let (mut count, mut leases_covered) = (0, 0u64);
     for (&Settlement { first, last, verdict, .. }, lease_count) in settlements {
@@ -229,7 +237,10 @@ mod tests {
     fn small_settlement_takes_one_byte_per_field() {
         let bytes = |verdict| {
             let mut bytes = Vec::new();
-            crate::codec::append(&mut bytes, &Settlement { first: 7, last: 9, attempt: 1, verdict });
+            crate::codec::append(
+                &mut bytes,
+                &Settlement { first: 7, last: 9, attempt: 1, verdict, failure: None },
+            );
             bytes.len()
         };
         assert_eq!([Verdict::Ack, Verdict::Nack, Verdict::Reject, Verdict::Extend].map(bytes), [4; 4]);
@@ -238,7 +249,8 @@ mod tests {
 
     #[test]
     fn oversized_or_invalid_settle_is_refused() {
-        let range = |first, last| Settlement { first, last, attempt: 1, verdict: Verdict::Ack };
+        let range =
+            |first, last| Settlement { first, last, attempt: 1, verdict: Verdict::Ack, failure: None };
         assert_eq!(refusal_reason(&[range(0, u64::MAX)], 10_000), None);
         assert_eq!(refusal_reason(&vec![range(5, 5); 10_000], 10_000), None);
         assert_eq!(refusal_reason(&vec![range(5, 5); 10_001], 1), Some(Reason::LimitReached));

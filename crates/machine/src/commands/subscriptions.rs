@@ -1,7 +1,6 @@
 //! Creates, purges, deletes and configures subscriptions.
 //!
-//! The *backlog* is a subscription's unsettled messages. It is measured one block (consecutive messages of a topic in
-//! one log entry) at a time. *Steps* are the unit in which [`Context`] limits that work.
+//! The *backlog* is a subscription's unsettled messages. It is measured one topic block at a time.
 
 use crate::config::annotations::{AnnotationChange, Annotations};
 use crate::config::backlog::BacklogLimit;

@@ -161,7 +161,7 @@ pub struct DeadLetterLimits {
 
 impl Default for DeadLetterLimits {
     /// A week gives an operator time to investigate. 100,000 dead letters that all died at different times need about
-    /// 20 MB of memory on each node.
+    /// 20 MB of memory on each node, and up to 30 MB more for their failure texts.
     fn default() -> Self {
         Self { age: Duration::from_secs(7 * 24 * 60 * 60), messages_max: 100_000, bytes_max: 1 << 30 }
     }

@@ -2,8 +2,8 @@
 
 use crate::{
     Annotations, Answer, Batch, ConsumerMode, DeleteConditions, Envelope, Machine, MessageOptions,
-    NodeRecord, Op, Origin, Publish, PublishRun, Reply, SeekTo, SessionOp, Settlement, ShardOp, Start,
-    SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig, Verdict, block,
+    NodeRecord, Op, Origin, Publish, PublishRun, Reply, SeekTo, SessionOp, SessionOwner, Settlement, ShardOp,
+    Start, SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig, Verdict, block,
 };
 use bytes::Bytes;
 use quorate_types::{
@@ -75,8 +75,8 @@ impl Driver {
 
     /// Opens a session for the node, which [`Self::apply_in_session`] uses from then on.
     pub(super) fn open_node_session(&mut self, node: u64) {
-        let hello = Op::Session(SessionOp::OpenNodeSession { node: NodeId::new(node), boot: BootId::new(1) });
-        let Ok(Answer::SessionOpened { session }) = self.apply_as_leader(hello) else {
+        let open = Op::Session(SessionOp::OpenNodeSession { node: NodeId::new(node), boot: BootId::new(1) });
+        let Ok(Answer::SessionOpened { session }) = self.apply_as_leader(open) else {
             panic!("the node session was not opened")
         };
         (self.session, self.sequence) = (session, 0);
@@ -164,7 +164,7 @@ pub(super) fn shard() -> Driver {
             producer,
             instance: Some([7; 16]),
             timeout,
-            owner: crate::KeyHash::NONE,
+            owner: SessionOwner::Address(crate::KeyHash::NONE),
         })
         .unwrap();
     let consumer = ConsumerId { session: driver.session, number: driver.sequence };
@@ -172,7 +172,8 @@ pub(super) fn shard() -> Driver {
     for (to, key, count) in [("orders", &b""[..], 4), ("keys", b"k", 1), ("keys", b"l", 2)] {
         driver.apply_in_session(publish(to, key, count)).unwrap();
     }
-    let settlements = vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack }];
+    let settlements =
+        vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack, failure: None }];
     driver.op(ShardOp::Settle { consumer, settlements });
     driver.op(ShardOp::Mark { subscription: subscription("s-1"), mark: MarkName::parse("x.y").unwrap() });
     driver

@@ -15,6 +15,7 @@ use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::paged::{PagedMap, Record, RowSource};
 use crate::rows::group::Meta;
 use crate::rows::{self, RowKey};
+use crate::sessions::owner::SessionOwner;
 use crate::sessions::producers::{FencedSession, Producer};
 use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
 use crate::sessions::{Session, SessionKind};
@@ -64,12 +65,15 @@ fn group_rows() -> Vec<Example> {
         instance: Some([7; 16]),
         first_session: SessionId::new(1),
         previous: Some((SessionId::new(2), None)),
-        owner: KeyHash::of(b"anna"),
+        owner: SessionOwner::User(KeyHash::of(b"anna")),
     };
     let session_kinds = [
         (
             "client",
-            SessionKind::Client { owner: KeyHash::of(b"anna"), timeout: Duration::from_millis(1_500) },
+            SessionKind::Client {
+                owner: SessionOwner::User(KeyHash::of(b"anna")),
+                timeout: Duration::from_millis(1_500),
+            },
         ),
         ("node", SessionKind::Node { node: NodeId::new(3), boot: BootId::new(9) }),
         ("producer", SessionKind::Producer(Box::new(producer))),
@@ -129,6 +133,7 @@ fn origins() -> [(&'static str, Option<Origin>); 3] {
         priority: 3,
     };
     let mut death = Death {
+        failure: "out of stock".parse().ok(),
         attempts: 5,
         count: 2,
         at: Millis::new(1 << 41),
@@ -263,18 +268,19 @@ fn subscription_rows() -> Vec<Example> {
     let lasting = ReadyRun { label: Label { expires: Millis::default(), ..label() }, ..run };
     let dead = DeadRun {
         run: lasting,
+        failure: "out of stock".parse().ok(),
         reason: DeathReason::MaxAttempts,
         dead_lettered_at: Millis::new(1 << 41),
         is_pending: true,
         bytes: 1 << 40,
     };
     let mut dead_letters = DeadLetters::default();
-    dead_letters.insert(rows::subscription::numbers_per_page() + 300, dead);
+    dead_letters.insert(rows::subscription::numbers_per_page() + 100, dead.clone());
     let bytes = rows::subscription::encode_dead_letter_page(&dead_letters, 1).unwrap();
     let key = RowKey::DeadLetters(SUBSCRIPTION, 1);
     all.extend(Example::row(
         (key, ""),
-        vec![(300, dead)],
+        vec![(100, dead)],
         bytes,
         decode_row::<rows::subscription::DeadLetterPage>,
     ));

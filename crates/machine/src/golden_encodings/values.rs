@@ -21,6 +21,7 @@ use crate::op::{
 };
 use crate::op_error::OpError;
 use crate::sessions::SessionKind;
+use crate::sessions::owner::SessionOwner;
 use crate::sessions::producers::Producer;
 use crate::shard::{Abandonment, Holding};
 use bytes::Bytes;
@@ -167,19 +168,22 @@ fn publish(name: &str, options: MessageOptions) -> Publish {
 }
 
 fn settlement(verdict: Verdict) -> Settlement {
-    Settlement { first: 70_000, last: 70_009, attempt: 2, verdict }
+    Settlement { first: 70_000, last: 70_009, attempt: 2, verdict, failure: None }
 }
 
 fn session_ops() -> Vec<SessionOp> {
     let producer = ProducerName::parse("ingest").unwrap();
     vec![
         SessionOp::OpenNodeSession { node: NodeId::new(3), boot: BootId::new(300) },
-        SessionOp::OpenSession { owner: KeyHash::of(b"anna"), timeout: Duration::from_millis(30_500) },
+        SessionOp::OpenSession {
+            owner: SessionOwner::User(KeyHash::of(b"anna")),
+            timeout: Duration::from_millis(30_500),
+        },
         SessionOp::OpenProducer {
             producer: producer.clone(),
             instance: Some([7; 16]),
             timeout: Duration::from_secs(3_600),
-            owner: KeyHash::of(b"anna"),
+            owner: SessionOwner::User(KeyHash::of(b"anna")),
         },
         SessionOp::DeleteProducer { producer },
         SessionOp::CloseSession { session: SessionId::new(300) },
@@ -272,7 +276,11 @@ fn message_ops() -> Vec<ShardOp> {
         ShardOp::SetCredit { consumer: consumer(), credit: 10 },
         ShardOp::Settle {
             consumer: consumer(),
-            settlements: vec![settlement(Verdict::Ack), settlement(Verdict::NackAfter { delay_ms: 300 })],
+            settlements: vec![
+                settlement(Verdict::Ack),
+                settlement(Verdict::NackAfter { delay_ms: 300 }),
+                Settlement { failure: "out of stock".parse().ok(), ..settlement(Verdict::Reject) },
+            ],
         },
         ShardOp::Backfill {
             topic: TopicId::new(4),
@@ -419,10 +427,10 @@ fn nested_values() -> Vec<Example> {
         instance: Some([7; 16]),
         first_session: SessionId::new(1),
         previous: Some((SessionId::new(2), Some([8; 16]))),
-        owner: KeyHash::of(b"anna"),
+        owner: SessionOwner::User(KeyHash::of(b"anna")),
     };
     let session_kinds = [
-        SessionKind::Client { owner: KeyHash::of(b"anna"), timeout: second },
+        SessionKind::Client { owner: SessionOwner::User(KeyHash::of(b"anna")), timeout: second },
         SessionKind::Node { node: NodeId::new(3), boot: BootId::new(300) },
         SessionKind::Producer(Box::new(producer)),
     ];

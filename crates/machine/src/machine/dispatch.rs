@@ -14,9 +14,10 @@ use quorate_types::{ConsumerId, NodeId, SessionId, SubscriptionName};
 impl Machine {
     /// Executes an operation that has passed the sequence number check.
     ///
-    /// `origin` is the session that sent the operation, or `None` if it has no session ([`crate::Origin::Unnumbered`]).
-    /// `fragment` is the byte position of the operation's payloads in the entry's block (see [`crate::block`]), or
-    /// `None` if the payload lengths that the batch declares do not add up to that block.
+    /// `origin` is the session that sent the operation, or `None` if it has no session
+    /// ([`crate::Origin::Unnumbered`]). `fragment` is the byte position of the operation's payloads in the
+    /// entry block (see [`crate::block`]), or `None` if the payload lengths that the batch declares do not
+    /// add up to that block.
     pub(super) fn execute(
         &mut self,
         op: &Op,

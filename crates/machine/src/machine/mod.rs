@@ -1,8 +1,8 @@
 //! [`Machine`], the state machine of one Raft group. It handles what all groups share (sessions, log time, the hash
 //! chain and the version) and passes every other operation to its [`Shard`] or [`System`].
 //!
-//! The *block* of a log entry holds its payloads, as one *fragment* per publish (see [`crate::block`]). The *hash
-//! chain* covers all applied entries and their results, so that replicas can detect divergence.
+//! The payloads of a log entry are in its [entry block](crate::block). The *hash chain* covers all applied
+//! entries and their results, so that replicas can detect divergence.
 
 use crate::codec;
 use crate::context::Context;
@@ -12,6 +12,7 @@ use crate::op::{Commit, Op, ShardOp};
 use crate::op_error::OpError;
 use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
+use crate::sessions::owner::SessionOwner;
 use crate::sessions::producers::ProducerView;
 use crate::sessions::reply_cache::EncodedReply;
 use crate::sessions::{NodeSession, Sessions};
@@ -199,6 +200,11 @@ impl Machine {
     /// one that is not open never becomes open.
     pub fn last_session(&self) -> SessionId {
         SessionId::new(self.sessions.last_id)
+    }
+
+    /// The owner of a session. `None` if the session is not open, or belongs to a node.
+    pub fn session_owner(&self, session: SessionId) -> Option<SessionOwner> {
+        self.sessions.get(session)?.owner()
     }
 
     /// All producers, ordered by name.

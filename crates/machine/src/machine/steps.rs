@@ -1,8 +1,8 @@
-//! Estimates the work of an operation in *steps*, the unit of [`quorate_types::Limits::steps_max`].
+//! Estimates the work of an operation in steps, the unit of [`quorate_types::Limits::steps_max`].
 //!
-//! A step is about the cost of matching one filter. The leader adds up the estimates to decide how many operations fit
-//! into a log entry. `apply` also charges [`Machine::base_steps`] to each operation, so those numbers decide refusals
-//! and must be the same on all replicas. A *run* is consecutive messages that are handled together.
+//! A step is about the cost of matching one filter. The leader adds up the estimates to decide how many
+//! operations fit into a log entry. `apply` also charges [`Machine::base_steps`] to each operation, so those
+//! numbers decide refusals and must be the same on all replicas.
 
 use super::Machine;
 use crate::context::STEPS_PER_LEASE;

@@ -50,6 +50,14 @@ pub enum Outcome {
     /// The messages were removed by a purge, a seek or a cancel, were discarded as dead letters, or were deleted with
     /// their topic or subscription.
     Purged,
+    /// The messages were dead letters, and returned to the queue. This outcome alone is not final. It is reported because
+    /// a redrive removes the failure from the state.
+    Redriven {
+        /// Why the messages had been dead-lettered.
+        reason: DeathReason,
+        /// The log time of that failure.
+        dead_lettered_at: Millis,
+    },
 }
 
 impl FinishedRun {

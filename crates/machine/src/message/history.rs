@@ -1,7 +1,7 @@
 //! A bounded history of the messages that were finished (acked, expired, dead-lettered, dropped or purged) most
 //! recently.
 //!
-//! The history stores *runs*: consecutive messages of a topic that left a subscription with the same outcome.
+//! The history stores runs of messages that left a subscription with the same outcome.
 
 use super::finished::FinishedRun;
 use quorate_types::{Millis, TopicId};

@@ -1,6 +1,6 @@
 //! Per-message options that a publisher can set (key, id, priority, times), and the subset that a subscription stores.
 //!
-//! Options are stored once per *run*: consecutive messages that share them.
+//! Consecutive messages with the same options share one copy of them.
 
 use crate::message::provenance::DeathReason;
 use crate::op_error::InvalidMessage;

@@ -2,7 +2,7 @@
 //!
 //! A *death* records that a subscription dead-lettered a message, like RabbitMQ's `x-death` header.
 
-use quorate_types::{Millis, Subject, SubscriptionName, TopicName};
+use quorate_types::{FailureText, Millis, Subject, SubscriptionName, TopicName};
 use serde::{Deserialize, Serialize};
 
 /// Where consecutive messages were first stored, before they were forwarded or dead-lettered to another topic.
@@ -42,6 +42,8 @@ pub struct Death {
     pub next_address: Address,
     /// Whether the message's very first death is among these.
     pub is_first: bool,
+    /// The consumer's explanation. Only the newest death keeps it, so that a message stores at most one text.
+    pub failure: Option<FailureText>,
 }
 
 /// The topic and subject with which a message was published or dead-lettered, before any forwarding.
@@ -74,6 +76,7 @@ impl Death {
             address,
             next_address: Address { topic: dead_letter_topic, subject: None },
             is_first: true,
+            failure: None,
         }
     }
 }
@@ -116,6 +119,10 @@ impl Provenance {
             death.is_first = previous.is_first;
         }
 
+        if let Some(previous) = self.deaths.first_mut() {
+            previous.failure = None;
+        }
+
         self.deaths.insert(0, death);
         self.deaths.truncate(Self::DEATHS_MAX);
     }
@@ -153,6 +160,18 @@ impl DeathReason {
             Self::Expired => "expired",
             Self::BacklogFull => "backlog_full",
         }
+    }
+}
+
+/// The reason for a death, with the explanation of the consumer that caused it.
+pub(crate) struct DeathCause {
+    pub(crate) reason: DeathReason,
+    pub(crate) failure: Option<FailureText>,
+}
+
+impl From<DeathReason> for DeathCause {
+    fn from(reason: DeathReason) -> Self {
+        Self { reason, failure: None }
     }
 }
 

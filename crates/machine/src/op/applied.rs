@@ -1,7 +1,5 @@
 //! The result of applying a batch: replies for the proposers, effects for the nodes, and the messages that were
 //! finished.
-//!
-//! A message is *finished* when it leaves a subscription permanently. A *run* is consecutive messages of one topic.
 
 use crate::config::settings::Deletion;
 use crate::message::finished::FinishedRun;
@@ -227,4 +225,15 @@ pub struct LeaseRun {
     pub revocations: u32,
     /// Number of messages that were granted to the consumer before this run, since it attached (see `Detach::written`).
     pub granted_before: u64,
+}
+
+impl LeaseRun {
+    /// Whether `next` directly follows this run, so that the two can be merged.
+    pub fn is_continued_by(&self, next: &Self) -> bool {
+        self.topic == next.topic
+            && (self.attempt, self.revocations) == (next.attempt, next.revocations)
+            && self.position + self.count == next.position
+            && self.offset + self.count == next.offset
+            && self.granted_before + self.count == next.granted_before
+    }
 }

@@ -1,9 +1,7 @@
 //! Arguments of the operations that report what the leader has read from blocks: rewriting and backfill.
 //! `apply` never reads blocks itself.
 //!
-//! A topic's *block* refers to consecutive messages in one log entry. The *entry's block* is the payload section of the
-//! entry that carries the operation, and consists of *fragments* (see [`crate::block`]). A *run* is consecutive
-//! messages.
+//! The [entry block](crate::block) meant here is that of the entry that carries the operation.
 
 use crate::message::options::MessageOptions;
 use quorate_types::{SubscriptionId, TopicId};
@@ -19,7 +17,7 @@ pub enum Rewrite {
 }
 
 impl Rewrite {
-    /// Number of bytes of the entry's block that belong to this part.
+    /// Number of bytes of the entry block that belong to this part.
     pub(crate) fn fragment_bytes(&self) -> u64 {
         match self {
             Self::Compact(block) => block.runs.iter().map(|run| u64::from(run.fragment_bytes)).sum(),

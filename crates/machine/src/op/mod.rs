@@ -38,6 +38,7 @@ pub use system::SystemOp;
 use crate::codec;
 use publishes::{PublishView, Publishes};
 use serde::{Deserialize, Serialize};
+use settlement::Settlement;
 
 /// An operation of the state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,7 +93,7 @@ impl Op {
         }
     }
 
-    /// Number of bytes of the entry's block (see [`crate::block`]) that belong to this operation.
+    /// Number of bytes of the entry block (see [`crate::block`]) that belong to this operation.
     pub fn fragment_bytes(&self) -> u64 {
         let Self::Shard(op) = self else { return 0 };
 
@@ -111,11 +112,11 @@ impl Op {
         let Self::Shard(op) = self else { return codec::encoded_len(self) };
 
         match op {
-            ShardOp::Settle { settlements, .. } => size_of_val(settlements.as_slice()),
+            ShardOp::Settle { settlements, .. } => Settlement::total_bytes(settlements),
             ShardOp::Publish(publishes) => publishes.bytes(),
             ShardOp::Commit(commit) => {
                 let settle = |s: &CommitSettle| {
-                    size_of_val(s) + s.subscription.as_str().len() + size_of_val(&s.settlements[..])
+                    size_of_val(s) + s.subscription.as_str().len() + Settlement::total_bytes(&s.settlements)
                 };
                 let settles: usize = commit.settles.iter().map(settle).sum();
                 size_of::<Commit>() + settles + commit.publishes.bytes()
@@ -135,12 +136,14 @@ impl Op {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::op::settlement::{Settlement, Verdict};
-    use quorate_types::SubscriptionName;
+    use crate::op::settlement::Verdict;
+    use quorate_types::{FailureText, SubscriptionName};
 
     #[test]
     fn heap_bytes_of_a_commit_is_at_least_its_encoded_length() {
-        let settlement = Settlement { first: u64::MAX, last: u64::MAX, attempt: 1, verdict: Verdict::Ack };
+        let failure = FailureText::sanitize(&"x".repeat(FailureText::BYTES_MAX));
+        let settlement =
+            Settlement { first: u64::MAX, last: u64::MAX, attempt: 1, verdict: Verdict::Reject, failure };
         let settle = CommitSettle {
             subscription: SubscriptionName::parse(&"s".repeat(200)).unwrap(),
             token: [255; ConsumerIdentity::TOKEN_BYTES],

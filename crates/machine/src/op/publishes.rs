@@ -13,8 +13,8 @@
 //! Lengths are in bytes, and all numbers are little-endian. [`MessageOptions`] defines the encoding of the options.
 //! Flag 1 is `create_topic` and flag 2 is `mandatory`.
 //!
-//! A *run* is consecutive messages with the same subject and options. The payloads are not encoded here: the payloads of each
-//! publish form one *fragment* of the log entry's block (see [`crate::block`]).
+//! The messages of a run have the same subject and options. The payloads are not encoded here: the payloads
+//! of each publish form one fragment of the entry block (see [`crate::block`]).
 
 use crate::message::options::MessageOptions;
 use crate::op::Publish;
@@ -56,8 +56,8 @@ pub struct PublishesBuilder {
 #[error("the publishes are malformed")]
 pub struct MalformedPublishes;
 
-/// One element of [`Publishes`]: the routing data of messages for one topic. Their headers and payloads are in the
-/// entry's block.
+/// One element of [`Publishes`]: the routing data of messages for one topic. Their headers and payloads are
+/// in the entry block.
 #[derive(Clone, Copy, Debug)]
 pub struct PublishView<'a> {
     /// The topic to publish to. The name has not necessarily been validated.

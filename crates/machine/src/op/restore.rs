@@ -1,4 +1,4 @@
-//! The arguments and the progress of a restore. A *block* is consecutive messages of a topic in one log entry.
+//! The arguments and the progress of a restore.
 
 pub use super::content_hash::ContentHash;
 
@@ -103,7 +103,7 @@ pub enum NamespaceRestore {
 }
 
 impl Restore {
-    /// Number of bytes of the entry's block that belong to this step.
+    /// Number of bytes of the entry block that belong to this step.
     pub(crate) fn fragment_bytes(&self) -> u64 {
         self.entries().iter().map(|entry| u64::from(entry.fragment_bytes)).sum()
     }

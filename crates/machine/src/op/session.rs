@@ -1,7 +1,7 @@
 //! [`SessionOp`]: the operations that open and end sessions.
 
 use super::{Op, ProducerInstance};
-use crate::message::options::KeyHash;
+use crate::sessions::owner::SessionOwner;
 use quorate_types::{BootId, NodeId, ProducerName, SessionId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -19,8 +19,8 @@ pub enum SessionOp {
     },
     /// Opens a client session. Answer: [`crate::Answer::SessionOpened`].
     OpenSession {
-        /// Hash of the user or address that opens the session. The number of sessions per owner is limited.
-        owner: KeyHash,
+        /// The user or address that opens the session. The number of sessions per owner is limited.
+        owner: SessionOwner,
         /// The session expires after it has been idle for this long. Clamped to between 1 second and 7 days.
         timeout: Duration,
     },
@@ -36,8 +36,8 @@ pub enum SessionOp {
         instance: Option<ProducerInstance>,
         /// The producer is deleted after it has been idle for this long. Clamped to between 1 minute and 365 days.
         timeout: Duration,
-        /// Hash of the user or address whose quota a new producer counts against.
-        owner: KeyHash,
+        /// The user or address that opens the producer. Refused (`PERMISSION_DENIED`) if the producer belongs to another user.
+        owner: SessionOwner,
     },
     /// Deletes a producer. Later operations in its session are refused (`PRODUCER_EXPIRED`).
     DeleteProducer {

@@ -1,9 +1,10 @@
 //! Settlements: the requests with which a consumer acks, nacks, rejects, releases or extends its leases.
 
+use quorate_types::FailureText;
 use serde::{Deserialize, Serialize};
 
 /// Applies a verdict to the leased messages at positions `first..=last` of the consumer's subscription.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedSettlement", into = "EncodedSettlement")]
 pub struct Settlement {
     /// The first position.
@@ -15,6 +16,8 @@ pub struct Settlement {
     pub attempt: u32,
     /// The consumer's decision about the messages.
     pub verdict: Verdict,
+    /// Why processing failed. It is stored if this settlement makes the messages dead letters.
+    pub failure: Option<FailureText>,
 }
 
 /// Consecutive messages that a consumer received in the same attempt.
@@ -32,29 +35,68 @@ impl Settlement {
     /// The most settlements in one operation. Equal to the largest credit, so that each message can be settled
     /// separately.
     pub const PER_OP_MAX: usize = 10_000;
+
+    /// The memory that the settlements and their texts occupy.
+    pub(crate) fn total_bytes(settlements: &[Self]) -> usize {
+        let failures = settlements.iter().filter_map(|settlement| settlement.failure.as_ref());
+
+        size_of_val(settlements) + failures.map(|failure| failure.as_str().len()).sum::<usize>()
+    }
 }
 
 /// The encoding of a settlement in the log. It stores a length instead of the last position to save space: many
 /// subscriptions settle each message, mostly in short ranges.
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct EncodedSettlement {
     first: u64,
     /// Number of positions after the first. Wraps around if the range ends before it begins; such a range is refused
     /// when it is applied.
     additional: u64,
     attempt: u32,
-    verdict: Verdict,
+    verdict: EncodedVerdict,
+}
+
+/// A verdict and its failure text. Unlike an `Option`, this costs no byte if there is no text.
+#[derive(Serialize, Deserialize)]
+enum EncodedVerdict {
+    Ack,
+    Nack,
+    Reject,
+    NackAfter { delay_ms: u32 },
+    Extend,
+    Release,
+    WithFailure(Verdict, FailureText),
 }
 
 impl From<Settlement> for EncodedSettlement {
-    fn from(Settlement { first, last, attempt, verdict }: Settlement) -> Self {
+    fn from(Settlement { first, last, attempt, verdict, failure }: Settlement) -> Self {
+        let verdict = match (verdict, failure) {
+            (Verdict::Ack, None) => EncodedVerdict::Ack,
+            (Verdict::Nack, None) => EncodedVerdict::Nack,
+            (Verdict::Reject, None) => EncodedVerdict::Reject,
+            (Verdict::NackAfter { delay_ms }, None) => EncodedVerdict::NackAfter { delay_ms },
+            (Verdict::Extend, None) => EncodedVerdict::Extend,
+            (Verdict::Release, None) => EncodedVerdict::Release,
+            (verdict, Some(failure)) => EncodedVerdict::WithFailure(verdict, failure),
+        };
+
         Self { first, additional: last.wrapping_sub(first), attempt, verdict }
     }
 }
 
 impl From<EncodedSettlement> for Settlement {
     fn from(EncodedSettlement { first, additional, attempt, verdict }: EncodedSettlement) -> Self {
-        Self { first, last: first.wrapping_add(additional), attempt, verdict }
+        let (verdict, failure) = match verdict {
+            EncodedVerdict::Ack => (Verdict::Ack, None),
+            EncodedVerdict::Nack => (Verdict::Nack, None),
+            EncodedVerdict::Reject => (Verdict::Reject, None),
+            EncodedVerdict::NackAfter { delay_ms } => (Verdict::NackAfter { delay_ms }, None),
+            EncodedVerdict::Extend => (Verdict::Extend, None),
+            EncodedVerdict::Release => (Verdict::Release, None),
+            EncodedVerdict::WithFailure(verdict, failure) => (verdict, Some(failure)),
+        };
+
+        Self { first, last: first.wrapping_add(additional), attempt, verdict, failure }
     }
 }
 

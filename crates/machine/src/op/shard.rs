@@ -1,7 +1,6 @@
 //! [`ShardOp`]: the operations of a shard.
 //!
-//! The *entry's block* is the payload section of the log entry, and consists of *fragments* (see [`crate::block`]). The
-//! *gateway* is the node that received the client's request.
+//! Payloads are fragments of the [entry block](crate::block).
 
 use super::publishes::Publishes;
 use super::settlement::{LeaseRange, Settlement};

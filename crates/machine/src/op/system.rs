@@ -1,6 +1,4 @@
 //! [`SystemOp`]: the operations of the system group.
-//!
-//! The *revision* of a namespace is a counter that orders its concurrent creations and deletions.
 
 use super::{NodeRecord, Op};
 use crate::op::restore::NamespaceRestore;

@@ -305,6 +305,12 @@ pub enum OpError {
         "an exclusive consumer cannot share subscription {subscription}, and consumer {consumer} is already attached: wait until it detaches"
     )]
     ConsumerExclusive { subscription: SubscriptionName, consumer: ConsumerId },
+    #[error("producer {0} belongs to another user: choose another name")]
+    ProducerOfAnotherUser(ProducerName),
+    #[error(
+        "user {0} cannot have a password, because the name contains a colon: log in with a token or a certificate"
+    )]
+    PasswordNotAllowed(UserName),
 }
 
 /// A topic or a message that belongs on another shard (`WRONG_SHARD`).
@@ -334,7 +340,7 @@ impl OpError {
     #[expect(clippy::too_many_lines, reason = "a table with one arm for each reason")]
     pub fn reason(&self) -> Reason {
         match self {
-            Self::Invalid(_) | Self::Restore(_) => Reason::InvalidArgument,
+            Self::Invalid(_) | Self::Restore(_) | Self::PasswordNotAllowed(_) => Reason::InvalidArgument,
             Self::Limit(_) => Reason::LimitReached,
             Self::WrongShard(_) => Reason::WrongShard,
             Self::SessionNotFound(_) => Reason::SessionNotFound,
@@ -347,6 +353,7 @@ impl OpError {
                 Reason::ProducerFenced
             }
             Self::ProducerExpired(_) => Reason::ProducerExpired,
+            Self::ProducerOfAnotherUser(_) => Reason::PermissionDenied,
             Self::NamespaceNotFound(_)
             | Self::NamespaceDeleted(_)
             | Self::NamespaceClosed(_)

@@ -45,6 +45,7 @@ mod tests {
     use crate::codec::encode_row;
     use crate::message::options::KeyHash;
     use crate::sessions::SessionKind;
+    use crate::sessions::owner::SessionOwner;
     use crate::sessions::producers::Producer;
     use crate::sessions::reply_cache::ReplyCache;
     use quorate_types::{BootId, NodeId, ProducerName, SessionId};
@@ -68,9 +69,9 @@ mod tests {
             instance: Some([7; 16]),
             first_session: SessionId::new(1),
             previous: Some((SessionId::new(2), None)),
-            owner: KeyHash::of(b"anna"),
+            owner: SessionOwner::User(KeyHash::of(b"anna")),
         };
-        let owner = KeyHash::of(b"anna");
+        let owner = SessionOwner::User(KeyHash::of(b"anna"));
         let client = SessionKind::Client { owner, timeout: Duration::from_millis(1_500) };
         for kind in [node, client, SessionKind::Producer(Box::new(producer))] {
             let session = Session {

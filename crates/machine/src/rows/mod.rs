@@ -1,9 +1,10 @@
 //! The state as *rows*: key-value records, one for each part of the state that changes independently.
 //!
-//! A key is `[kind u8][ids, big-endian]`, so that related rows are adjacent. Applying a batch only records the keys of
-//! the rows that changed; values are encoded when a checkpoint or a snapshot needs them. Most values are stored as
-//! they are in memory; the modules here define the rows that need a conversion. Derived data (indexes, sums) is not
-//! stored, and is rebuilt on load. Large collections are split into *pages* of one row each.
+//! A key is `[kind u8][ids, big-endian]`, so that related rows are adjacent. Applying a batch only records
+//! the keys of the rows that changed; values are encoded when a checkpoint or a snapshot needs them. Most
+//! values are stored as they are in memory; the modules here define the rows that need a conversion. Derived
+//! data (indexes, sums) is not stored, and is rebuilt on load. Large collections are split into pages of one
+//! row each.
 
 pub(crate) mod dirty;
 pub(crate) mod group;

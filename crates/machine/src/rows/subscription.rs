@@ -1,8 +1,8 @@
 //! The rows (key-value records of the state) that store a subscription.
 //!
-//! One row has the subscription's settings and counters, and each mark and each consumer has a row of its own. The
-//! leases and the dead letters are split into *pages* of one row each. The ready and the delayed messages are in a
-//! [`PagedMap`](crate::paged::PagedMap), which encodes its own rows.
+//! One row has the subscription's settings and counters, and each mark and each consumer has a row of its
+//! own. The leases and the dead letters are split into pages of one row each. The ready and the delayed
+//! messages are in a [`PagedMap`](crate::paged::PagedMap), which encodes its own rows.
 
 use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};
@@ -17,9 +17,9 @@ pub(crate) fn positions_per_page() -> u64 {
 }
 
 /// Dead letters per page; a subscription numbers them consecutively. In the worst case each is a separate run of up to
-/// 80 bytes.
+/// 100 bytes with a failure text of its own, so the row stays within 64 KiB.
 pub(crate) fn numbers_per_page() -> u64 {
-    simulation::page_size(512)
+    simulation::page_size(128)
 }
 
 /// A mark (a saved point to seek to) with its name. Each mark is a row, because a subscription may have a hundred, each
@@ -55,7 +55,7 @@ pub(crate) fn encode_lease_page(subscription: &Subscription, page: u64) -> Optio
 pub(crate) fn encode_dead_letter_page(dead_letters: &DeadLetters, page: u64) -> Option<Vec<u8>> {
     let first = page.checked_mul(numbers_per_page())?;
     let runs = dead_letters.starting_in(first, first.saturating_add(numbers_per_page() - 1));
-    let row: DeadLetterPage = page_entries(first, runs);
+    let row = page_entries(first, runs);
     (!row.is_empty()).then(|| encode_row(&row))
 }
 
@@ -86,7 +86,9 @@ mod tests {
     use crate::message::provenance::DeathReason;
     use crate::op::ConsumerIdentity;
     use crate::shard::{Consumer, Holding, Pause, ReadyRun};
-    use quorate_types::{ConsumerId, Millis, NodeId, SessionId, SubscriptionName, TopicId, UserName};
+    use quorate_types::{
+        ConsumerId, FailureText, Millis, NodeId, SessionId, SubscriptionName, TopicId, UserName,
+    };
     use serde::{Deserialize, Serialize};
 
     #[test]
@@ -202,30 +204,35 @@ mod tests {
     }
 
     #[test]
-    fn dead_letter_page_round_trip() {
-        let label = Label {
-            key: KeyHash::of(b"k").into(),
-            priority: 9,
-            expires: Millis::default(),
-            due_after_secs: u32::MAX,
-            rest_due_after_secs: u32::MAX,
-            revocations: u32::MAX,
-            redriven: Some(DeathReason::Rejected),
-        };
+    fn full_dead_letter_page_fits_in_a_row() {
+        let mut dead_letters = DeadLetters::default();
+        (0..numbers_per_page()).for_each(|number| dead_letters.insert(number, largest_dead_run()));
+
+        assert!(encode_dead_letter_page(&dead_letters, 0).unwrap().len() <= 64 << 10);
+    }
+
+    fn largest_dead_run() -> DeadRun {
+        let label = label().without_expiry();
         let run = ReadyRun { topic: TopicId::new(7), offset: u64::MAX - 3, count: 2, attempts: 5, label };
-        let dead_run = DeadRun {
+
+        DeadRun {
             run,
+            failure: FailureText::sanitize(&"x".repeat(FailureText::BYTES_MAX)),
             reason: DeathReason::MaxAttempts,
             dead_lettered_at: Millis::new(1 << 42),
             is_pending: true,
             bytes: 1 << 40,
-        };
+        }
+    }
+
+    #[test]
+    fn dead_letter_page_round_trip() {
         let mut dead_letters = DeadLetters::default();
-        dead_letters.insert(numbers_per_page() + 3, dead_run);
+        dead_letters.insert(numbers_per_page() + 3, largest_dead_run());
         assert_eq!(encode_dead_letter_page(&dead_letters, 0), None);
         assert_eq!(
             decode_row::<DeadLetterPage>(&encode_dead_letter_page(&dead_letters, 1).unwrap()),
-            Ok(vec![(3, dead_run)])
+            Ok(vec![(3, largest_dead_run())])
         );
     }
 }

@@ -1,7 +1,8 @@
 //! The rows (key-value records of the state) that store a topic.
 //!
-//! One row has the topic's settings and counters. Each binding has a row of its own. The message ids and the key index
-//! are split into *pages* of one row each. The blocks are in a [`PagedMap`](crate::paged::PagedMap), which encodes its own rows.
+//! One row has the topic's settings and counters. Each binding has a row of its own. The message ids and the
+//! key index are split into pages of one row each. The blocks are in a [`PagedMap`](crate::paged::PagedMap),
+//! which encodes its own rows.
 
 use super::page_entries;
 use crate::codec::{DecodeError, check_counters, decode_row, encode_row};

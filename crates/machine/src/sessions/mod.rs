@@ -4,15 +4,16 @@
 //! with the next sequence number, and answers a retry from the session's reply cache. Fields that are marked "Derived"
 //! are not stored; loading rebuilds them.
 
+pub(crate) mod owner;
 pub(crate) mod producers;
 pub(crate) mod reply_cache;
 
-use crate::message::options::KeyHash;
 use crate::op::applied::Reply;
 use crate::op_error::OpError;
 use crate::rows::RowKey;
 use crate::rows::dirty::DirtyRows;
 use crate::timer_queue::TimerQueue;
+use owner::SessionOwner;
 use producers::{FencedSession, Producer, Producers};
 use quorate_types::{BootId, Limits, Millis, NodeId, ProducerName, SessionId, simulation};
 use reply_cache::{EncodedReply, ReplyCache, ReplyPage};
@@ -28,8 +29,8 @@ const TICK_DELAY_MAX: Duration = Duration::from_secs(5);
 pub(crate) enum SessionKind {
     /// A client. The session expires when it has been idle for `timeout`.
     Client {
-        /// Hash of the user or address that opened the session.
-        owner: KeyHash,
+        /// The user or address that opened the session.
+        owner: SessionOwner,
         timeout: Duration,
     },
     /// One boot of a node. The session is ended by `OpenNodeSession` or `ExpireNode`.
@@ -71,7 +72,7 @@ impl Session {
     }
 
     /// The user or address whose quotas the session counts against. `None` for a node.
-    fn owner(&self) -> Option<KeyHash> {
+    pub(crate) fn owner(&self) -> Option<SessionOwner> {
         match &self.kind {
             SessionKind::Client { owner, .. } => Some(*owner),
             SessionKind::Producer(producer) => Some(producer.owner),
@@ -122,7 +123,7 @@ pub(crate) struct Sessions {
     expiries: TimerQueue<SessionId>,
     pub(crate) producers: Producers,
     /// Usage by user or address. Derived.
-    owners: BTreeMap<KeyHash, Usage>,
+    owners: BTreeMap<SessionOwner, Usage>,
     /// Total size of the reply caches of client and producer sessions, in bytes. Derived.
     reply_bytes: usize,
 }
@@ -327,7 +328,7 @@ impl Sessions {
         }
     }
 
-    pub(crate) fn usage_of(&self, owner: KeyHash) -> Usage {
+    pub(crate) fn usage_of(&self, owner: SessionOwner) -> Usage {
         self.owners.get(&owner).copied().unwrap_or_default()
     }
 
@@ -395,6 +396,7 @@ impl Sessions {
 mod tests {
     use super::*;
     use crate::codec;
+    use crate::message::options::KeyHash;
     use crate::op::applied::Answer;
     use quorate_types::Reason;
 
@@ -402,7 +404,10 @@ mod tests {
 
     fn client() -> (Sessions, SessionId) {
         let mut sessions = Sessions::default();
-        let kind = SessionKind::Client { owner: KeyHash::of(b"anna"), timeout: Duration::from_secs(1) };
+        let kind = SessionKind::Client {
+            owner: SessionOwner::User(KeyHash::of(b"anna")),
+            timeout: Duration::from_secs(1),
+        };
         let id = sessions.open(kind, NOW, &mut DirtyRows::default());
         (sessions, id)
     }
@@ -466,7 +471,10 @@ mod tests {
         let reply = Err(OpError::TopicNotFound("x".repeat(100)));
         let mut bytes = Vec::new();
         codec::append(&mut bytes, &reply);
-        let kind = SessionKind::Client { owner: KeyHash::NONE, timeout: Duration::from_secs(1) };
+        let kind = SessionKind::Client {
+            owner: SessionOwner::Address(KeyHash::NONE),
+            timeout: Duration::from_secs(1),
+        };
         for _ in 0..50 {
             let id = sessions.open(kind.clone(), NOW, &mut DirtyRows::default());
             for _ in 0..500 {
@@ -477,7 +485,7 @@ mod tests {
         let kept: usize = sessions.open.values().map(|session| session.replies.bytes()).sum();
         assert_eq!(kept, sessions.reply_bytes);
         assert!(kept > 0 && kept <= 40_000 + 2 * bytes.len(), "{kept}");
-        assert_eq!(sessions.usage_of(KeyHash::NONE).sessions, 50);
+        assert_eq!(sessions.usage_of(SessionOwner::Address(KeyHash::NONE)).sessions, 50);
         for id in sessions.open.keys().copied().collect::<Vec<_>>() {
             sessions.end(id, &mut DirtyRows::default());
         }

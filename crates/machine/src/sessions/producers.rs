@@ -6,9 +6,9 @@
 //!
 //! Fields that are marked "Derived" are not stored; loading rebuilds them.
 
-use crate::message::options::KeyHash;
 use crate::op::ProducerInstance;
 use crate::op_error::OpError;
+use crate::sessions::owner::SessionOwner;
 use quorate_types::{Millis, ProducerName, SessionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,8 +32,8 @@ pub(crate) struct Producer {
     pub(crate) first_session: SessionId,
     /// The producer's previous session, and the client instance that opened it.
     pub(crate) previous: Option<(SessionId, Option<ProducerInstance>)>,
-    /// Hash of the user or address that created the producer, and whose quota it counts against.
-    pub(crate) owner: KeyHash,
+    /// The user or address that created the producer, and whose quota it counts against.
+    pub(crate) owner: SessionOwner,
 }
 
 impl Producer {

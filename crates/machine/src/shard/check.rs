@@ -1,8 +1,7 @@
 //! Invariants of a shard that must hold after every log entry. A violation is a bug. Tests and the simulator check
 //! all of them; a running node checks only that the message counters add up ([`super::ShardStats`]).
 //!
-//! Most checks compute a counter or an index again and compare it with the recorded one. A *run* is consecutive messages of
-//! a subscription in the same state. A *block* is consecutive messages of a topic in one log entry.
+//! Most checks compute a counter or an index again and compare it with the recorded one.
 
 use super::subscription::packed_runs::MESSAGES;
 use super::{ConfigCounts, Consumer, Shard, Subscription, Topic};
@@ -342,7 +341,7 @@ fn check_runs(subscription: &Subscription, report: &mut impl FnMut(&str)) {
     subscription.leases.iter().for_each(|(position, lease)| rebuilt.load_lease(*position, *lease));
     rebuilt.index_loaded_keys();
     rebuilt.dead_letters.next_number = dead_letters.next_number;
-    dead_letters.runs().for_each(|(number, dead_run)| rebuilt.dead_letters.insert(number, *dead_run));
+    dead_letters.runs().for_each(|(number, dead_run)| rebuilt.dead_letters.insert(number, dead_run.clone()));
 
     let found = MessageCounters {
         ready: subscription.ready.total(MESSAGES),

@@ -1,6 +1,5 @@
-//! Converts a shard to rows and loads it from rows. A *row* is a key-value record of state; the encodings are in
-//! [`crate::rows`]. Large collections are split into *pages*: rows that each cover a fixed range of positions, offsets
-//! or numbers.
+//! Converts a shard to rows and loads it from rows. The encodings of the rows are in [`crate::rows`]. Large
+//! collections are split into pages: rows that each cover a fixed range of positions, offsets or numbers.
 
 use super::timers::TimerTask;
 use super::{Annotated, Closing, Consumer, Mark, ReadyRun, Shard};

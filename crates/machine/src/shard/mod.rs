@@ -1,11 +1,11 @@
 //! The state of one shard: its topics, subscriptions and consumers.
 //!
-//! A topic numbers its messages by *offset* and records in *blocks* which log entries hold their payloads. A
-//! subscription numbers the messages routed to it by *position* and tracks them in *runs* of consecutive messages. To
-//! *grant* messages is to lease them to a consumer.
+//! A topic numbers its messages by *offset* and records in topic blocks which log entries hold their
+//! payloads. A subscription numbers the messages routed to it by position and tracks them in runs of
+//! consecutive messages. To *grant* messages is to lease them to a consumer.
 //!
-//! Each log entry has a limited work budget (see [`Context`]). Larger jobs, such as purging a subscription, start in one
-//! entry and continue in later *ticks*, which the leader proposes when a timer task is due.
+//! Each log entry has a limited work budget (see [`Context`]). Larger jobs, such as purging a subscription,
+//! start in one entry and continue in later ticks, which the leader proposes when a timer task is due.
 //!
 //! A field described as *derived* is not stored in a row. It is rebuilt from other state when the shard is loaded.
 

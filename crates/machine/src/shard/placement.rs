@@ -1,9 +1,8 @@
 //! Topic placement: which topics and messages belong on this shard of a namespace.
 //!
-//! A topic is either on the *home shard* of its name, or *spread by key* over all shards. Forwarding and dead-lettering
-//! never cross shards, so each message is in one entry of one log. A shard learns its number when it is opened and
-//! enforces placement itself. A client with a wrong shard count or a node with a stale view therefore cannot store data
-//! where readers would not find it.
+//! Forwarding and dead-lettering never cross shards, so each message is in one entry of one log. A shard
+//! learns its number when it is opened and enforces placement itself. A client with a wrong shard count or a
+//! node with a stale view therefore cannot store data where readers would not find it.
 
 use super::{Shard, Topic};
 use crate::config::TopicConfig;

@@ -2,11 +2,8 @@
 //! are too large for one log entry. Due tasks run in a *tick*, an operation that the leader proposes. An operation that
 //! starts a job, such as a purge, runs the first part of that job itself.
 //!
-//! Each entry has a budget of *transitions*. A transition is a visit to one run, lease or block, so purging ten million
-//! messages in ten thousand blocks costs about ten thousand transitions, not ten million.
-//!
-//! A *run* is consecutive messages of a subscription in the same state. A *block* is consecutive messages of a topic in one
-//! log entry.
+//! Each entry has a budget of transitions. A transition is a visit to one run, lease or block, so purging ten
+//! million messages in ten thousand blocks costs about ten thousand transitions, not ten million.
 
 use super::delivery::requeue::LeaseEndReason;
 use super::sets::set_member;

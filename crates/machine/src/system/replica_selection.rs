@@ -23,6 +23,17 @@ impl System {
         load
     }
 
+    /// Number of replicas that a new group should have. In a cluster of two nodes it is that of the existing groups: one if the
+    /// cluster is growing from a single node, and two if it was formed with both.
+    pub(crate) fn new_group_replica_count(&self) -> usize {
+        if self.staying_nodes().len() >= REPLICAS {
+            return REPLICAS;
+        }
+
+        // The group of the first namespace. A group that is moving lists its old nodes until it has arrived.
+        self.placements.values().next().map_or(REPLICAS, |placement| placement.nodes.len())
+    }
+
     /// Chooses nodes for `count` replicas of a new group, sorted by ID. Skips nodes that are being removed.
     pub(crate) fn choose_nodes(&self, count: usize) -> Vec<NodeId> {
         self.fill_up(Vec::new(), count, &self.staying_nodes(), &self.replica_counts())
@@ -87,7 +98,7 @@ impl System {
 }
 
 /// Number of replicas to which an existing group grows in a cluster of `nodes` nodes. Never two: two replicas tolerate
-/// no more failures than one, and both must be up. New shards do not use this: they get up to [`REPLICAS`].
+/// no more failures than one, and both must be up.
 pub(super) fn target_replica_count(nodes: usize) -> usize {
     if nodes < REPLICAS { nodes.min(1) } else { REPLICAS }
 }

@@ -5,20 +5,20 @@
 
 use super::caller::{AuthenticatedUser, Caller, Proof, Requirement, unauthenticated};
 use super::credential_cache::{CredentialCache, Fingerprint, LastLogin};
-use super::credentials::Credentials;
-use super::log_limit::LogLimit;
+use super::credentials::{self, Credentials};
 use super::password::Passwords;
 use super::queues::KeyedQueues;
-use super::token::TokenKeys;
+use super::renewal::RenewableCalls;
+use super::token::{KeyFingerprint, TokenKeys};
 use super::view::AccessView;
 use futures::FutureExt;
 use parking_lot::RwLock;
 use quorate_machine::Grant;
 use quorate_types::{Clock, Entropy, Reason, Refusal};
-use quorate_wire::ConnectionInfo;
+use quorate_wire::{ConnectionInfo, LogLimit};
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -32,7 +32,7 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The minimum time between two guesses of one user's password from one address: about as long as a hash takes.
 const GUESS_INTERVAL: Duration = Duration::from_millis(25);
 
-/// How often an open stream checks whether its token has expired.
+/// An open stream compares its token's expiry with the wall clock at least this often, because that clock can jump.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Authenticates callers and checks their permissions. Refuses all of them until the node has its replica of group 0,
@@ -42,10 +42,11 @@ pub(crate) struct AccessControl(Arc<Inner>);
 
 struct Inner {
     view: RwLock<Option<Arc<AccessView>>>,
-    /// Incremented whenever the view changes.
+    /// Incremented whenever the view or the token keys change.
     revision: watch::Sender<u64>,
     passwords: Passwords,
     tokens: Option<TokenKeys>,
+    renewable_calls: RenewableCalls,
     credential_cache: CredentialCache,
     /// One queue per source address and user name, so that guessing one user's password does not delay other users at
     /// the same address.
@@ -73,6 +74,7 @@ impl AccessControl {
             tokens,
             credential_cache: CredentialCache::new(&*entropy),
             login_queues: KeyedQueues::default(),
+            renewable_calls: RenewableCalls::default(),
             failed_logins: LogLimit::default(),
             clock,
         }))
@@ -89,10 +91,26 @@ impl AccessControl {
         self.0.revision.send_modify(|revision| *revision += 1);
     }
 
+    /// Whether this node has loaded the users, and so can check credentials.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.0.view.read().is_some()
+    }
+
+    /// Follows the changes of the token keys, so that the removal of a key ends the streams that it has signed in.
+    pub(crate) async fn follow_token_keys(self) {
+        if let Some(keys) = &self.0.tokens {
+            keys.follow_file(|| self.0.revision.send_modify(|revision| *revision += 1)).await;
+        }
+    }
+
+    pub(super) fn renewable_calls(&self) -> &RenewableCalls {
+        &self.0.renewable_calls
+    }
+
     fn view(&self) -> Result<Arc<AccessView>, Refusal> {
         let view = self.0.view.read().clone();
         view.ok_or_else(|| {
-            let text = "this node has not loaded the users yet: retry, or use another node";
+            let text = "this node has not loaded the users yet, or the first user does not exist yet: retry, or use another node";
             Refusal::new(Reason::NotReady, text)
         })
     }
@@ -125,7 +143,16 @@ impl AccessControl {
         {
             return Ok(self.caller(user, proof, remote));
         }
-        let (user, proof) = match Credentials::parse(header).ok_or_else(unauthenticated)? {
+
+        let Some(credentials) = Credentials::parse(header) else {
+            let problem = if header.len() > credentials::BYTES_MAX { "too long" } else { "malformed" };
+            return Err(self.refuse(
+                &login,
+                None,
+                &format!("the credentials are {problem} ({} bytes)", header.len()),
+            ));
+        };
+        let (user, proof) = match credentials {
             Credentials::Password { user, password } => self.check_password(&login, user, password).await?,
             Credentials::Token(token) => match self.cached(&view, &login) {
                 Some(cached) => cached,
@@ -179,29 +206,56 @@ impl AccessControl {
     }
 
     fn check_token(&self, login: &Login, token: &str) -> Result<(String, Proof), Refusal> {
-        let keys = self.0.tokens.as_ref().ok_or_else(unauthenticated)?;
+        let Some(keys) = &self.0.tokens else {
+            return Err(self.refuse(login, None, &"no token is accepted, because auth.jwks_file is not set"));
+        };
+
         let claims =
             keys.verify(token, self.now_seconds()).map_err(|error| self.refuse(login, None, &error))?;
-        let proof = Proof::Token { until: claims.expires_at, roles: claims.roles.map(Into::into) };
+        let proof = Proof::Token {
+            until: claims.expires_at,
+            roles: claims.roles.map(Into::into),
+            signed_by: claims.signed_by,
+        };
         self.0.credential_cache.put(login.fingerprint, &claims.user, &proof);
         Ok((claims.user, proof))
     }
 
     /// Writes a failed login to the audit log, at a limited rate, and returns the refusal for the client.
     fn refuse(&self, login: &Login, user: Option<&str>, error: &dyn Display) -> Refusal {
-        if let Some(skipped) = self.0.failed_logins.allow() {
-            let remote = login.remote.map(tracing::field::display);
-            tracing::warn!(target: "audit", user, remote, %error, skipped, "login failed");
-        }
+        self.log_failed_login(login.remote, user, error);
         unauthenticated()
     }
 
+    pub(crate) fn log_failed_login(
+        &self,
+        remote: Option<SocketAddr>,
+        user: Option<&str>,
+        error: &dyn Display,
+    ) {
+        if let Some(skipped) = self.0.failed_logins.allow() {
+            let remote = remote.map(tracing::field::display);
+            tracing::warn!(target: "audit", user, remote, %error, skipped, "login failed");
+        }
+    }
+
     pub(super) fn caller(&self, user: String, proof: Proof, remote: Option<SocketAddr>) -> Caller {
-        Caller::User(Arc::new(AuthenticatedUser { user, remote, proof, access: self.clone() }))
+        Caller::User(Arc::new(AuthenticatedUser {
+            user,
+            remote,
+            proof: RwLock::new(proof),
+            renewals: watch::Sender::new(0),
+            renewal_key: OnceLock::new(),
+            access: self.clone(),
+        }))
     }
 
     fn now_seconds(&self) -> u64 {
         self.0.clock.now().get() / 1_000
+    }
+
+    fn has_key(&self, fingerprint: &KeyFingerprint) -> bool {
+        self.0.tokens.as_ref().is_some_and(|keys| keys.contains(fingerprint))
     }
 
     fn has_expired(&self, proof: &Proof) -> bool {
@@ -216,35 +270,40 @@ impl AccessControl {
         let roles = match proof {
             Proof::Password(hash) if user.and_then(|user| user.password.as_ref()) != Some(hash) => None,
             Proof::Password(_) | Proof::Certificate => user_roles.cloned(),
-            Proof::Token { .. } if self.has_expired(proof) => None,
+            Proof::Token { signed_by, .. } if self.has_expired(proof) || !self.has_key(signed_by) => None,
             Proof::Token { roles, .. } => Some(roles.as_ref().or(user_roles).cloned().unwrap_or_default()),
         };
         roles.ok_or_else(unauthenticated)
     }
 
     pub(super) fn roles_of(&self, identity: &AuthenticatedUser) -> Result<Arc<[String]>, Refusal> {
-        self.current_roles(&*self.view()?, &identity.user, &identity.proof)
+        self.current_roles(&*self.view()?, &identity.user, &identity.proof.read())
     }
 
     pub(super) fn grants_of(&self, identity: &AuthenticatedUser) -> Result<Vec<Grant>, Refusal> {
         let view = self.view()?;
 
-        let mut grants = view.grants(&self.current_roles(&view, &identity.user, &identity.proof)?);
-        grants.extend(identity.account(&view).into_iter().flat_map(|user| user.grants()));
+        let proof = identity.proof.read();
+        let mut grants = view.grants(&self.current_roles(&view, &identity.user, &proof)?);
+        grants.extend(proof.account(&view, &identity.user).into_iter().flat_map(|user| user.grants()));
 
         Ok(grants)
     }
 
     pub(super) fn tags_of(&self, identity: &AuthenticatedUser) -> Vec<String> {
         let Ok(view) = self.view() else { return Vec::new() };
+        let proof = identity.proof.read();
 
-        identity.account(&view).map(|user| user.tags.clone()).unwrap_or_default()
+        proof.account(&view, &identity.user).map(|user| user.tags.clone()).unwrap_or_default()
     }
 
     pub(super) fn check(&self, identity: &AuthenticatedUser, need: Requirement<'_>) -> Result<(), Refusal> {
         let view = self.view()?;
-        let roles = self.current_roles(&view, &identity.user, &identity.proof)?;
-        if view.permits(&roles, need) || identity.account(&view).is_some_and(|user| user.permits(need)) {
+        let proof = identity.proof.read();
+        let roles = self.current_roles(&view, &identity.user, &proof)?;
+        if view.permits(&roles, need)
+            || proof.account(&view, &identity.user).is_some_and(|user| user.permits(need))
+        {
             return Ok(());
         }
         let user = &identity.user;
@@ -255,26 +314,36 @@ impl AccessControl {
     /// # Errors
     /// `UNAUTHENTICATED` if the token has expired.
     pub(super) fn check_not_expired(&self, identity: &AuthenticatedUser) -> Result<(), Refusal> {
-        if self.has_expired(&identity.proof) { Err(unauthenticated()) } else { Ok(()) }
+        if self.has_expired(&identity.proof.read()) { Err(unauthenticated()) } else { Ok(()) }
     }
 
     pub(super) fn revision(&self) -> u64 {
         *self.0.revision.borrow()
     }
 
-    /// Completes when the view has been replaced since `revision`, or within [`EXPIRY_CHECK_INTERVAL`] after the
-    /// caller's token expires.
+    /// Completes when the user's [revision](AuthenticatedUser::revision) differs from `revision`, or when its token expires.
     pub(super) async fn changed(&self, identity: &AuthenticatedUser, revision: u64) {
         let mut changes = self.0.revision.subscribe();
-        let expired = async {
-            while !self.has_expired(&identity.proof) {
-                sleep(EXPIRY_CHECK_INTERVAL).await;
-            }
-        };
+        let mut renewals = identity.renewals.subscribe();
+        if identity.revision() != revision {
+            return;
+        }
+
+        let proof = identity.proof.read().clone();
         tokio::select! {
             biased;
-            _ = changes.wait_for(|now| *now != revision) => {}
-            () = expired, if matches!(identity.proof, Proof::Token { .. }) => {}
+            _ = changes.changed() => {}
+            _ = renewals.changed() => {}
+            () = self.wait_for_expiry(&proof) => {}
+        }
+    }
+
+    async fn wait_for_expiry(&self, proof: &Proof) {
+        let Proof::Token { until, .. } = proof else { return std::future::pending().await };
+
+        while !self.has_expired(proof) {
+            let remaining_ms = until.saturating_mul(1_000).saturating_sub(self.0.clock.now().get());
+            sleep(Duration::from_millis(remaining_ms).min(EXPIRY_CHECK_INTERVAL)).await;
         }
     }
 }

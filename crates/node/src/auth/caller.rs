@@ -1,8 +1,11 @@
 //! The caller of a method, and the checks of its permissions.
 
 use super::access::AccessControl;
+use super::renewal::CallKey;
+use super::token::KeyFingerprint;
 use super::view::{AccessView, User};
 use futures::future::BoxFuture;
+use parking_lot::RwLock;
 use quorate_amqp::topology::DEFAULT_EXCHANGE;
 use quorate_machine::Grant;
 use quorate_types::{NAME_BYTES_MAX, Permission, Reason, Refusal};
@@ -10,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::watch;
 
 /// The permission that a call requires. The string fields are the namespace and, if present, the name of a topic or
 /// subscription. An empty namespace means `default`.
@@ -90,7 +94,7 @@ pub(super) enum Proof {
     /// With the password that has this hash.
     Password(quorate_machine::PasswordHash),
     /// With a token. `until` is its expiry in seconds since 1970, and `roles` is its `roles` claim.
-    Token { until: u64, roles: Option<Arc<[String]>> },
+    Token { until: u64, roles: Option<Arc<[String]>>, signed_by: KeyFingerprint },
     /// With a client certificate.
     Certificate,
 }
@@ -110,14 +114,26 @@ pub(crate) enum Caller {
 pub(crate) struct AuthenticatedUser {
     pub(super) user: String,
     pub(super) remote: Option<SocketAddr>,
-    pub(super) proof: Proof,
+    /// Changes only when a token is renewed.
+    pub(super) proof: RwLock<Proof>,
+    /// Counts the changes of `proof`.
+    pub(super) renewals: watch::Sender<u64>,
+    /// Set if the call can be renewed.
+    pub(super) renewal_key: OnceLock<CallKey>,
     pub(super) access: AccessControl,
 }
 
 impl AuthenticatedUser {
+    /// Increases whenever earlier permission checks of this user may have become wrong.
+    pub(super) fn revision(&self) -> u64 {
+        self.access.revision() + *self.renewals.borrow()
+    }
+}
+
+impl Proof {
     /// The user whose personal grants and tags apply. A token that names roles has only those roles.
-    pub(super) fn account<'v>(&self, view: &'v AccessView) -> Option<&'v User> {
-        view.users.get(&self.user).filter(|_| !matches!(self.proof, Proof::Token { roles: Some(_), .. }))
+    pub(super) fn account<'v>(&self, view: &'v AccessView, user: &str) -> Option<&'v User> {
+        view.users.get(user).filter(|_| !matches!(self, Self::Token { roles: Some(_), .. }))
     }
 }
 
@@ -125,7 +141,7 @@ impl Caller {
     /// A constant to borrow as the default in [`Option::unwrap_or`].
     pub(crate) const ANONYMOUS: Self = Self::Anonymous;
 
-    fn as_user(&self) -> Option<&Arc<AuthenticatedUser>> {
+    pub(super) fn as_user(&self) -> Option<&Arc<AuthenticatedUser>> {
         match self {
             Self::User(identity) => Some(identity),
             Self::Unrestricted | Self::Anonymous => None,
@@ -139,13 +155,14 @@ impl Caller {
 
     /// Whether the caller logged in with the password of `user`. A token is not enough: it may carry fewer roles than its user has.
     pub(crate) fn logged_in_with_password_of(&self, user: &str) -> bool {
-        self.as_user()
-            .is_some_and(|identity| identity.user == user && matches!(identity.proof, Proof::Password(_)))
+        self.as_user().is_some_and(|identity| {
+            identity.user == user && matches!(*identity.proof.read(), Proof::Password(_))
+        })
     }
 
     /// Whether the caller logged in with a token, which expires.
     pub(crate) fn has_token(&self) -> bool {
-        self.as_user().is_some_and(|identity| matches!(identity.proof, Proof::Token { .. }))
+        self.as_user().is_some_and(|identity| matches!(*identity.proof.read(), Proof::Token { .. }))
     }
 
     /// The client's address, if the caller is a user.
@@ -203,7 +220,7 @@ impl Caller {
     }
 
     fn revision(&self) -> u64 {
-        self.as_user().map_or(0, |identity| identity.access.revision())
+        self.as_user().map_or(0, |identity| identity.revision())
     }
 }
 
@@ -219,6 +236,11 @@ pub(crate) struct CachedCaller {
 const CACHED_PERMISSIONS_MAX: usize = 1_024;
 
 impl CachedCaller {
+    /// The caller itself, for checks that are too rare to cache.
+    pub(crate) fn uncached(&self) -> &Caller {
+        &self.caller
+    }
+
     /// Checks that the caller has a permission for a topic or subscription. Successful checks are cached.
     ///
     /// # Errors
@@ -237,7 +259,7 @@ impl CachedCaller {
             return Err(Refusal::invalid(text));
         }
         identity.access.check_not_expired(identity)?;
-        if identity.access.revision() != self.revision || self.permitted.len() >= CACHED_PERMISSIONS_MAX {
+        if identity.revision() != self.revision || self.permitted.len() >= CACHED_PERMISSIONS_MAX {
             self.clear_cache();
         }
         // The lookup clones the names once per request, not per message.
@@ -289,18 +311,28 @@ impl CachedCaller {
         self.caller.user()
     }
 
-    /// The client's address, if the caller is a user.
-    pub(crate) fn remote(&self) -> Option<SocketAddr> {
-        self.caller.remote()
-    }
-
     /// Whether the caller has all permissions without being a user.
     pub(crate) fn is_unrestricted(&self) -> bool {
         matches!(self.caller, Caller::Unrestricted)
     }
 
-    /// Completes when the caller must be checked again: users or roles have changed since the last [`Self::check`] (or
-    /// since this value was created), or its token has expired.
+    /// Completes when the credentials are no longer valid.
+    pub(crate) fn logged_out(&self) -> BoxFuture<'static, Refusal> {
+        let mut caller = self.caller.with_cache();
+
+        Box::pin(async move {
+            loop {
+                if let Err(refusal) = caller.check_authenticated() {
+                    return refusal;
+                }
+                caller.changed().await;
+                caller.clear_cache();
+            }
+        })
+    }
+
+    /// Completes when the caller must be checked again: users, roles or token keys have changed since the last [`Self::check`]
+    /// (or since this value was created), or its token was renewed or has expired.
     pub(crate) fn changed(&self) -> BoxFuture<'static, ()> {
         let (caller, revision) = (self.caller.clone(), self.revision);
         Box::pin(async move {

@@ -14,8 +14,7 @@ use tokio::time::Instant;
 /// of wrong passwords. A changed password takes effect at once, because each call compares the entry with the user's
 /// current hash.
 const PASSWORD_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
-/// How long a verified token is cached. After its signing key is removed, new calls accept the token for up to this
-/// long. Open streams and dashboard logins keep working until the token expires.
+/// How long a verified token is cached. Each call still checks its expiry, and that its signing key exists.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(60);
 /// The capacity of the cache: equal to the default limit on a node's client connections.
 const ENTRIES_MAX: usize = 10_000;

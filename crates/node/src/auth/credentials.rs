@@ -2,9 +2,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use quorate_wire::TOKEN_BYTES_MAX;
 
-/// The maximum length of the header. gRPC clients commonly limit all metadata to this size.
-const BYTES_MAX: usize = 8 << 10;
+/// The maximum length of the header.
+pub(super) const BYTES_MAX: usize = "Bearer ".len() + TOKEN_BYTES_MAX;
 /// The maximum length of a valid user name.
 const USER_BYTES_MAX: usize = 254;
 

@@ -51,7 +51,7 @@ impl Caller {
     pub(crate) fn to_header(&self) -> Option<HeaderValue> {
         let Self::User(caller) = self else { return None };
         let AuthenticatedUser { user, proof, remote, .. } = &**caller;
-        let identity = ForwardedIdentity { user: user.clone(), proof: proof.clone(), remote: *remote };
+        let identity = ForwardedIdentity { user: user.clone(), proof: proof.read().clone(), remote: *remote };
         let mut header = HeaderValue::try_from(STANDARD.encode(serde_json::to_vec(&identity).ok()?)).ok()?;
         header.set_sensitive(true);
         Some(header)

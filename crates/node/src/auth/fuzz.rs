@@ -1,16 +1,15 @@
 //! Fuzz targets for the parsers of credentials, tokens, keys and password hashes. See docs/development/fuzzing.md.
 
 use super::access::AccessControl;
-use super::caller::{AuthenticatedUser, Caller, Proof};
+use super::caller::Proof;
 use super::credentials::Credentials;
 use super::password::{hash, matches_hash};
-use super::token::{parse_jwks, verify_signature};
+use super::token::parse_jwks;
+use super::token::tests::{Issuer, verifier};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use quorate_fuzz::{Source, peak_bytes, run};
-use quorate_types::{Clock, Entropy, Millis};
-use ring::rand::SystemRandom;
-use ring::signature::{Ed25519KeyPair, KeyPair};
+use quorate_types::{Clock, Entropy, Millis, UserName};
 use serde_json::json;
 use std::sync::{Arc, LazyLock};
 
@@ -32,32 +31,11 @@ fn fuzz_credentials() {
     });
 }
 
-struct Issuer(Ed25519KeyPair);
-
-impl Issuer {
-    fn new() -> Self {
-        let document = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).unwrap();
-        Self(Ed25519KeyPair::from_pkcs8(document.as_ref()).unwrap())
-    }
-
-    fn jwks(&self) -> String {
-        let x = URL_SAFE_NO_PAD.encode(self.0.public_key().as_ref());
-        json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": x, "kid": "1", "use": "sig" }] }).to_string()
-    }
-
-    /// Makes a token with a valid signature from any header and payload.
-    fn sign(&self, header: &[u8], payload: &[u8]) -> String {
-        let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode(payload));
-        let signature = URL_SAFE_NO_PAD.encode(self.0.sign(message.as_bytes()).as_ref());
-        format!("{message}.{signature}")
-    }
-}
-
 /// Claims are validated even if the signature is valid. A payload without a valid signature is never parsed.
 #[test]
 fn fuzz_token() {
     let issuer = Issuer::new();
-    let keys = parse_jwks(issuer.jwks().as_bytes()).unwrap();
+    let keys = verifier(issuer.jwks().as_bytes());
     run!(|source, seen| {
         let mut header = json!({ "alg": "EdDSA", "kid": "1" }).to_string().into_bytes();
         let (sub, exp) = (source.text(), source.number());
@@ -68,7 +46,9 @@ fn fuzz_token() {
         }
         let mut payload = claims.to_string().into_bytes();
         let token = issuer.sign(&header, &payload);
-        assert!(verify_signature(&keys, &token).is_ok());
+        let is_valid =
+            UserName::parse(&sub).is_ok() && exp > 0 && claims["nbf"].as_u64().is_none_or(|nbf| nbf <= 60);
+        assert_eq!(keys.verify(&token, 0).is_ok(), is_valid);
         seen.count_valid();
         let choice = source.byte() % 3;
         match choice {
@@ -82,9 +62,7 @@ fn fuzz_token() {
         }
         let token = String::from_utf8_lossy(&token);
         let now = source.number();
-        let (read, peak) = peak_bytes(|| {
-            verify_signature(&keys, &token).and_then(|claims| claims.check("idp", "quorate", now))
-        });
+        let (read, peak) = peak_bytes(|| keys.verify(&token, now));
         assert!(peak <= PARSE_MEMORY_MAX, "{peak} bytes");
         seen.count_damaged(read.is_ok());
         if let Ok(read) = read {
@@ -113,9 +91,9 @@ fn fuzz_jwks() {
         let (keys, peak) = peak_bytes(|| parse_jwks(&jwks));
         assert!(peak <= PARSE_MEMORY_MAX, "{peak} bytes");
         seen.count_damaged(keys.is_ok());
-        if let Ok(keys) = keys {
+        if keys.is_ok() {
             // Verifying with malformed keys must not panic.
-            let _ = verify_signature(&keys, &token);
+            let _ = verifier(&jwks).verify(&token, 0);
         }
     });
 }
@@ -143,12 +121,11 @@ fn fuzz_passed_caller() {
             Proof::Certificate
         } else {
             let roles = source.boolean().then(|| (0..source.below(3)).map(|_| source.text()).collect());
-            Proof::Token { until: source.number(), roles }
+            Proof::Token { until: source.number(), roles, signed_by: [source.byte(); 32] }
         };
         let remote = source.boolean().then(|| ([127, 0, 0, source.byte()], u16::from(source.byte())).into());
-        let known = AuthenticatedUser { user: source.text(), remote, proof, access: access.clone() };
-        let user = known.user.clone();
-        let header = Caller::User(Arc::new(known)).to_header().unwrap();
+        let user = source.text();
+        let header = access.caller(user.clone(), proof, remote).to_header().unwrap();
         assert_eq!(access.caller_from_header(header.as_bytes()).user(), Some(&*user));
         seen.count_valid();
         let mut json = STANDARD.decode(header.as_bytes()).unwrap();

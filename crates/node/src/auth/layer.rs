@@ -85,11 +85,13 @@ where
                         Err(refusal) => return Ok(status_of(&refusal).into_http()),
                     };
                     request.headers_mut().remove(AUTHORIZATION);
+                    caller.allow_renewal(request.headers());
                     request.extensions_mut().insert(caller);
                     ready_service.call(request).await
                 });
             }
         };
+        caller.allow_renewal(request.headers());
         request.extensions_mut().insert(caller);
         Box::pin(self.inner.call(request))
     }

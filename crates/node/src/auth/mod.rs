@@ -14,11 +14,13 @@ mod forwarded_identity;
 #[cfg(test)]
 mod fuzz;
 mod layer;
-mod log_limit;
 mod name_matcher;
 mod password;
 mod queues;
 mod rabbitmq_hash;
+mod renewal;
+#[cfg(test)]
+mod renewal_tests;
 pub(crate) mod tags;
 mod token;
 mod view;
@@ -30,7 +32,6 @@ pub(crate) use caller::{CachedCaller, Caller, Requirement};
 pub(crate) use credential_cache::LastLogin;
 pub(crate) use forwarded_identity::{AsNode, CALLER_HEADER};
 pub(crate) use layer::{AuthLayer, Authenticated, is_health_check};
-pub(crate) use log_limit::LogLimit;
 pub use name_matcher::NameMatcher;
 pub(crate) use password::Passwords;
 pub(crate) use rabbitmq_hash::{Digest, RabbitMqHash};

@@ -63,6 +63,10 @@ impl AccessView {
         Self { users: users.collect(), roles: roles.collect() }
     }
 
+    pub(crate) fn has_users(&self) -> bool {
+        !self.users.is_empty()
+    }
+
     /// Returns whether one of `roles` has a grant that meets the requirement. The built-in admin role meets all.
     pub(super) fn permits(&self, roles: &[String], required: Requirement<'_>) -> bool {
         let required = required.widened();

@@ -69,7 +69,7 @@ impl Login {
     }
 
     /// Returns whether the login is still valid. A password login ends when the password changes or the user is
-    /// deleted, a certificate login when the user is deleted, and a token login only when the token expires.
+    /// deleted, a certificate login when the user is deleted, and a token login when the token expires or its key is removed.
     pub fn is_valid(&self) -> bool {
         self.0.with_cache().check_authenticated().is_ok()
     }
@@ -81,7 +81,7 @@ impl Login {
     pub(crate) fn caller_at(&self, remote: SocketAddr) -> Result<Caller, Refusal> {
         self.0.with_cache().check_authenticated()?;
         let Caller::User(identity) = &self.0 else { return Ok(self.0.clone()) };
-        Ok(identity.access.caller(identity.user.clone(), identity.proof.clone(), Some(remote)))
+        Ok(identity.access.caller(identity.user.clone(), identity.proof.read().clone(), Some(remote)))
     }
 }
 

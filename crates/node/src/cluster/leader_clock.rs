@@ -6,9 +6,9 @@
 //! monotonic clock, so that a jump of this node's clock before its election does not distort its estimate of the other
 //! clocks.
 //!
-//! The state machine's time, the *log time*, never goes back. If the clocks of a majority were ahead for a while, the
-//! log time stays ahead of the true time. It then advances one eighth slower until the clocks have caught up: timers
-//! fire a little late, but never stall.
+//! The state machine's time, the log time, never goes back. If the clocks of a majority were ahead for a
+//! while, the log time stays ahead of the true time. It then advances one eighth slower until the clocks have
+//! caught up: timers fire a little late, but never stall.
 
 use parking_lot::Mutex;
 use quorate_types::{Clock, GroupId, Millis, NodeId};

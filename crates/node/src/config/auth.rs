@@ -8,7 +8,7 @@ use std::path::PathBuf;
 pub struct AuthConfig {
     /// Whether callers must authenticate. Must be the same on all nodes.
     pub enabled: bool,
-    /// The token issuer's public keys, as a JWKS file (RFC 7517). Read at startup and every few seconds after that. If
+    /// The token issuer's public keys, as a JWKS file (RFC 7517). Read at startup and again when it changes. If
     /// `None`, tokens are not accepted.
     pub jwks_file: Option<PathBuf>,
     /// The required issuer of a token (`iss`).
@@ -20,6 +20,11 @@ pub struct AuthConfig {
 }
 
 impl AuthConfig {
+    /// Whether the node must wait for the first user before it serves clients. A cluster that uses only tokens needs no user.
+    pub(crate) fn needs_first_user(&self) -> bool {
+        self.jwks_file.is_none() || self.admin_password_file.as_ref().is_some_and(|file| file.exists())
+    }
+
     /// # Errors
     /// [`ConfigError::MissingSetting`] if keys are configured without an issuer and an audience. Tokens that were
     /// issued for another service would otherwise be accepted.

@@ -266,7 +266,7 @@ impl Config {
         }
         self.tls.validate()?;
         self.auth.validate()?;
-        if self.auth.enabled && self.tls.peer().is_none() {
+        if self.auth.enabled && self.peer_tls().is_none() {
             return Err(ConfigError::AuthWithoutPeerTls);
         }
         if self.auth.enabled && self.tls.client_ca == self.tls.peer_ca && self.tls.peer_names.is_empty() {

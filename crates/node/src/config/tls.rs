@@ -1,7 +1,7 @@
 //! The TLS settings of a node, and the check that refuses to expose an unprotected port to other hosts.
 
 use crate::config::{Config, ConfigError};
-use quorate_wire::{ClientFiles, KeyFiles, ServerFiles};
+use quorate_wire::{KeyFiles, PeerTls, ServerFiles};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use thiserror::Error;
@@ -37,20 +37,6 @@ impl TlsConfig {
         let identity = KeyFiles { cert: self.client_cert.clone()?, key: self.client_key.clone()? };
         let ca = self.client_ca.clone();
         Some(ServerFiles { identity, ca, client_cert_required: !has_other_auth, names: Vec::new() })
-    }
-
-    /// Returns the TLS files for accepting and for making peer connections, or `None` for plain text.
-    pub(crate) fn peer(&self) -> Option<(ServerFiles, ClientFiles)> {
-        let identity = KeyFiles { cert: self.peer_cert.clone()?, key: self.peer_key.clone()? };
-        let ca = self.peer_ca.clone()?;
-        let client = ClientFiles { ca: ca.clone(), identity: Some(identity.clone()) };
-        let server = ServerFiles {
-            identity,
-            ca: Some(ca),
-            client_cert_required: true,
-            names: self.peer_names.clone(),
-        };
-        Some((server, client))
     }
 
     /// # Errors
@@ -135,6 +121,18 @@ impl ExposureError {
 }
 
 impl Config {
+    /// Returns the TLS settings for accepting and for making peer connections, or `None` for plain text.
+    pub(crate) fn peer_tls(&self) -> Option<PeerTls> {
+        let address = self.advertise.peer.as_ref().or(self.peers.get(&self.node));
+
+        Some(PeerTls {
+            identity: KeyFiles { cert: self.tls.peer_cert.clone()?, key: self.tls.peer_key.clone()? },
+            ca: self.tls.peer_ca.clone()?,
+            names: self.tls.peer_names.clone(),
+            host: address.map(|address| host_of(address).to_owned()),
+        })
+    }
+
     /// Checks that every port that other hosts can reach is protected. The HTTP port is exempt, because it only reports
     /// the node's health and metrics.
     ///
@@ -180,9 +178,13 @@ impl Config {
     }
 }
 
-fn is_loopback(address: &str) -> bool {
+fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
+fn is_loopback(address: &str) -> bool {
+    let host = host_of(address);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 

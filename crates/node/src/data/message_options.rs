@@ -6,8 +6,8 @@ use quorate_machine::{KeyHash, MessageOptions};
 use quorate_types::Millis;
 use quorate_wire::MessageView;
 
-/// Returns the options for publishing a message: the routing options, the message ID, and whether the message is a
-/// *tombstone* (a key without a payload, which deletes the key from a compacted topic).
+/// Returns the options for publishing a message: the routing options, the message ID, and whether the message
+/// is a tombstone.
 pub(crate) fn publish_options(view: &MessageView<'_>) -> MessageOptions {
     let message_id = KeyHash::of(view.message_id.as_bytes());
     let tombstone = !view.key.is_empty() && view.payload.is_empty();

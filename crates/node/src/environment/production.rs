@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::environment::Environment;
 use quorate_storage::{DiskOpenError, OsDisk, SledStore};
 use quorate_types::{Clock, Entropy, Millis};
-use quorate_wire::{ClientTls, Connect, ServerTls, TcpNet, TlsError, TlsNet};
+use quorate_wire::{Connect, ServerTls, TcpNet, TlsError, TlsNet};
 use rand::RngExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -69,15 +69,14 @@ impl Environment {
         let client_tls = config.tls.client(config.auth.enabled).map(ServerTls::new).transpose()?;
         let auth = &config.auth;
         let token_keys = match (&auth.jwks_file, &auth.jwt_issuer, &auth.jwt_audience) {
-            (Some(file), Some(issuer), Some(audience)) => {
-                Some(TokenKeys::new(file, issuer.clone(), audience.clone())?)
-            }
+            (Some(file), Some(issuer), Some(audience)) => Some(TokenKeys::new(file, issuer, audience)?),
             _ => None,
         };
-        let (peer_tls, connect): (_, Arc<dyn Connect>) = match config.tls.peer() {
+        let (peer_tls, connect): (_, Arc<dyn Connect>) = match config.peer_tls() {
             None => (None, Arc::new(TcpNet)),
-            Some((server, client)) => {
-                (Some(ServerTls::new(server)?), Arc::new(TlsNet::new(ClientTls::new(client)?)))
+            Some(settings) => {
+                let (server, client) = settings.load()?;
+                (Some(server), Arc::new(TlsNet::new(client)))
             }
         };
         Ok(Self {

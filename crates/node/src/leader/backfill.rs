@@ -1,9 +1,10 @@
 //! Backfill: the leader finds the stored messages that match a subscription's bindings.
 //!
-//! The state machine never reads message bodies. So if a subscription filters by headers, or starts in the past and
-//! depends on the subjects or options of the stored messages, the leader reads the topic's messages and proposes which
-//! of them the subscription gets. Each *scan* covers a bounded range of one topic for one subscription. If the
-//! subscription has changed since, the state machine refuses the result and the leader scans again.
+//! The state machine never reads message bodies. So if a subscription filters by headers, or starts in the
+//! past and depends on the subjects or options of the stored messages, the leader reads the topic's messages
+//! and proposes which of them the subscription gets. Each scan covers a bounded range of one topic for one
+//! subscription. If the subscription has changed since, the state machine refuses the result and the leader
+//! scans again.
 //!
 //! With a header filter, every published message waits for a scan before that subscription receives it. Scanning
 //! therefore starts as soon as a scan is pending. One *step* runs the scans of several subscriptions and proposes their

@@ -1,4 +1,4 @@
-//! Balances the leadership of shards across the nodes. A *handover* is a transfer of Raft leadership.
+//! Balances the leadership of shards across the nodes.
 //!
 //! Every shard has a preferred leader among its nodes. The preference depends only on the namespace and the shard's
 //! nodes, not on the current leaders, so that handovers do not trigger each other. A leader hands over when the

@@ -1,8 +1,8 @@
 //! Moves dead letters to their dead-letter topic.
 //!
-//! A dead letter keeps its subject, key and priority. The state machine does not know them, so it marks the dead letter as
-//! *pending*, and the leader reads the message and proposes the move. One *step* reads the dead letters of several
-//! subscriptions, so that their moves share one log entry.
+//! A dead letter keeps its subject, key and priority. The state machine does not know them, so it marks the
+//! dead letter as pending, and the leader reads the message and proposes the move. One *step* reads the dead
+//! letters of several subscriptions, so that their moves share one log entry.
 
 use super::block_work::{LeaderTerm, Proposal, StepResult};
 use crate::data::amqp_properties::subject_list;

@@ -1,8 +1,8 @@
 //! Reconciles a group's Raft membership with its placement in the system group (group 0).
 //!
-//! Group 0 records which nodes should be a group's voters, and the current *incarnation* of each node, which changes
-//! when the node loses its disk. The leader adds missing nodes as learners, and promotes them when they have caught up.
-//! It makes one change at a time, so that the group always keeps enough live voters.
+//! Group 0 records which nodes should be a group's voters, and the current incarnation of each node. The
+//! leader adds missing nodes as learners, and promotes them when they have caught up. It makes one change at
+//! a time, so that the group always keeps enough live voters.
 
 use super::handover::{Handover, is_caught_up};
 use crate::cluster::state::ClusterState;

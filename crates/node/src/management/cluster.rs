@@ -118,7 +118,7 @@ pub(super) async fn get_memory(request: &ApiRequest<'_>, name: &str) -> Reply {
 }
 
 pub(super) async fn status(request: &ApiRequest<'_>) -> Result<v1::StatusResponse, Refusal> {
-    Box::pin(request.services.cluster.status(&v1::StatusRequest {})).await
+    Box::pin(request.services.cluster.status(&v1::StatusRequest {}, request.caller.clone())).await
 }
 
 async fn nodes(request: &ApiRequest<'_>) -> Result<Vec<Json>, Refusal> {

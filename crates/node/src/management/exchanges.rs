@@ -8,6 +8,7 @@ use super::{channel, policies};
 use crate::rpc::admin::listing::catalog::{Names, TopicEntry};
 use crate::rpc::definitions::fields::Fields;
 use crate::rpc::definitions::objects::{arguments_of, exchange_json, exchange_method, exchange_name};
+use crate::rpc::hidden_names::HideNames;
 use quorate_amqp::codec::method::ExchangeDelete;
 use quorate_amqp::topology::{DEFAULT_EXCHANGE, is_stream_topic};
 use serde_json::Value as Json;
@@ -77,6 +78,7 @@ fn describe(request: &ApiRequest<'_>, host: &Host, name: &str, topic: &TopicEntr
 
     let mut json =
         with_fields(exchange_json(&host.name, name, topic), policies::applied_json(&topic.annotations));
+    json.hide_names(&host.visible);
     json["message_stats"] = counters_json(&["publish_in", "publish_out"], &counters);
 
     json

@@ -9,6 +9,7 @@ use super::{channel, policies};
 use crate::rpc::admin::listing::catalog::{Catalog, Names, SubscriptionEntry, TopicEntry};
 use crate::rpc::definitions::fields::Fields;
 use crate::rpc::definitions::objects::{arguments_of, queue_json, queue_method};
+use crate::rpc::hidden_names::HideNames;
 use quorate_amqp::codec::method::{QueueDelete, QueuePurge};
 use quorate_amqp::topology::{
     DEFAULT_EXCHANGE, ObjectType, is_reply_address, is_stream_reader, stream_name, stream_topic,
@@ -142,7 +143,10 @@ impl<'a> Queue<'a> {
             json["delivery_limit"] = (attempts - 1).into();
         }
 
-        with_fields(with_fields(json, stats.to_json()), policies::applied_json(self.annotations))
+        let mut json = with_fields(json, policies::applied_json(self.annotations));
+        json.hide_names(&host.visible);
+
+        with_fields(json, stats.to_json())
     }
 }
 

@@ -29,8 +29,8 @@ use tokio_util::sync::CancellationToken;
 const ANONYMOUS_MAX: usize = 2_048;
 
 /// Bytes that a client may send before it is identified. This bounds every buffer of TLS and of the protocol above it.
-/// It is enough for a handshake with a certificate chain and one TLS record of the largest size, 16 KiB.
-const ANONYMOUS_BYTES_MAX: usize = 32 << 10;
+/// It is enough for a handshake and two TLS records of the largest size, 16 KiB, which the longest token can span.
+const ANONYMOUS_BYTES_MAX: usize = 36 << 10;
 
 /// The limits of one port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

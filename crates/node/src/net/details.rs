@@ -2,14 +2,12 @@
 
 use parking_lot::Mutex;
 use quorate_types::{ConsumerId, GroupId, NamespaceName, SubscriptionName};
+use quorate_wire::sanitize_client_name;
 use quorate_wire::v1::AmqpChannel;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
-
-/// Clients choose the names of their connections, and a page of the list must stay small.
-const CONNECTION_NAME_BYTES_MAX: usize = 255;
 
 /// The protocol that a port serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +54,7 @@ pub(crate) struct ConnectionDetails {
     pub(crate) opened_at: Instant,
     /// Set when the connection is established, if clients authenticate.
     pub(super) user: OnceLock<String>,
+    client_name: OnceLock<String>,
     amqp: OnceLock<AmqpDetails>,
     /// By the number in their ID, which is unique on this node.
     consumers: Mutex<BTreeMap<u64, Arc<ConsumerDetails>>>,
@@ -68,6 +67,7 @@ impl ConnectionDetails {
             origin,
             opened_at: Instant::now(),
             user: OnceLock::new(),
+            client_name: OnceLock::new(),
             amqp: OnceLock::new(),
             consumers: Mutex::default(),
         }
@@ -78,6 +78,16 @@ impl ConnectionDetails {
         self.user.get().map(String::as_str)
     }
 
+    /// The name that the client has given itself. Empty if it has given none.
+    pub(crate) fn client_name(&self) -> &str {
+        self.client_name.get().map_or("", String::as_str)
+    }
+
+    /// Records the client's name. Only the first call has an effect.
+    pub(crate) fn set_client_name(&self, name: &[u8]) {
+        self.client_name.get_or_init(|| sanitize_client_name(name));
+    }
+
     /// Records what an AMQP client has said in its handshake. Only the first call has an effect. A long name is cut.
     pub(crate) fn set_amqp(
         &self,
@@ -85,13 +95,10 @@ impl ConnectionDetails {
         connection_name: Option<&str>,
         relayed_for: Option<SocketAddr>,
     ) {
-        let name = connection_name.unwrap_or_default();
-        let name = &name[..name.floor_char_boundary(CONNECTION_NAME_BYTES_MAX)];
+        self.set_client_name(connection_name.unwrap_or_default().as_bytes());
 
         self.amqp.get_or_init(|| AmqpDetails {
             virtual_host: virtual_host.to_owned(),
-            // The name is shown on operators' terminals.
-            connection_name: name.replace(char::is_control, " "),
             relayed_for,
             channels: Mutex::default(),
         });
@@ -128,8 +135,6 @@ impl ConnectionDetails {
 /// The facts about an AMQP connection that a list of connections shows.
 pub(crate) struct AmqpDetails {
     pub(crate) virtual_host: String,
-    /// The name that the client has given its connection. Empty if it has given none.
-    pub(crate) connection_name: String,
     /// The client's address, if another node relays the connection.
     pub(crate) relayed_for: Option<SocketAddr>,
     channels: Mutex<BTreeMap<u16, AmqpChannel>>,
@@ -153,6 +158,8 @@ pub(crate) struct ConsumerDetails {
     pub(crate) user: Option<String>,
     /// The client's address. For a proxied consumer it differs from the address of the connection.
     pub(crate) remote: SocketAddr,
+    /// Empty if the client has not named itself.
+    pub(crate) client_name: Arc<str>,
     pub(crate) last_ack: Arc<LastAck>,
 }
 

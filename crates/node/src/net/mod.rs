@@ -1,7 +1,8 @@
 //! Accepts connections and limits their number, memory and CPU time, independently of the protocol.
 //!
-//! A connection is *anonymous* until its protocol has identified the client. Then it is *established*. Anonymous connections have
-//! small limits of their own, so they cannot use up the memory or the connection limit of established ones.
+//! A connection is anonymous until its protocol has identified the client. Then it is established. Anonymous
+//! connections have small limits of their own, so they cannot use up the memory or the connection limit of
+//! established ones.
 
 mod admission;
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Opens the data directory, and handles damaged data.
 //!
-//! A member of a cluster never resets its damaged data on its own. It keeps its data and its cluster ID, and asks the
-//! other nodes to rebuild it. Only after a majority has agreed does it move its data aside and rejoin with a new
-//! *incarnation*, which makes it a new Raft voter. If no majority agrees, it stops and leaves its data in place. A node
-//! that belongs to no cluster yet moves its data aside without asking.
+//! A member of a cluster never resets its damaged data on its own. It keeps its data and its cluster ID, and
+//! asks the other nodes to rebuild it. Only after a majority has agreed does it move its data aside and
+//! rejoin with a new incarnation, which makes it a new Raft voter. If no majority agrees, it stops and leaves
+//! its data in place. A node that belongs to no cluster yet moves its data aside without asking.
 
 use super::registration::register_request;
 use super::startup::own_record;

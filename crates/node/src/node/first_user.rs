@@ -1,7 +1,7 @@
 //! Creates `admin`, the first user of a cluster. Only an administrator can create users, so the node creates the first
 //! one itself. Runs at startup if authentication is enabled.
 
-use crate::auth::Passwords;
+use crate::auth::{AccessControl, AccessView, Passwords};
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use quorate_machine::{AccessChange, Op, SystemOp, UserRecord};
@@ -47,6 +47,20 @@ pub(super) async fn create_first_user(
         }
         sleep(RETRY_INTERVAL).await;
     }
+}
+
+/// Copies the users and roles to `access` until the node stops.
+///
+/// With `needs_first_user`, nothing is copied before a user exists. Clients then get `NOT_READY` and retry, instead of a final
+/// refusal of the correct password.
+pub(super) async fn follow_users(state: ClusterState, access: AccessControl, needs_first_user: bool) {
+    state
+        .follow(AccessView::from_system, |view| {
+            if !needs_first_user || view.has_users() || access.is_ready() {
+                access.set_view(view);
+            }
+        })
+        .await;
 }
 
 async fn create_admin(gateway: &Gateway, file: &Path, passwords: &Passwords) -> Result<(), Refusal> {

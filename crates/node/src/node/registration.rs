@@ -1,5 +1,5 @@
-//! Keeps this node's record in the system group (group 0) up to date: its addresses, its zone and its *incarnation*,
-//! the random number that identifies its current data directory.
+//! Keeps this node's record in the system group (group 0) up to date: its addresses, its zone and its
+//! incarnation.
 
 use super::failure::{Failure, FailureSignal};
 use super::heartbeat::is_removed;

@@ -1,5 +1,4 @@
-//! Starts, stops and deletes this node's replicas, following the *placement*: the nodes that should hold each group, as
-//! recorded in the system group (group 0).
+//! Starts, stops and deletes this node's replicas, following the placement that the system group records.
 
 use super::failure::{Failure, FailureSignal};
 use crate::cluster::formation::PeerList;

@@ -3,7 +3,7 @@
 
 use super::data_directory::{self, join_recovered, persist_node_list};
 use super::failure::{Failure, FailureSignal};
-use super::first_user::create_first_user;
+use super::first_user::{create_first_user, follow_users};
 use super::heartbeat::Heartbeats;
 use super::ports::{Listeners, bind};
 use super::registration::Registration;
@@ -12,7 +12,7 @@ use super::state_check;
 use super::store_cleanup::clean_up_stores;
 use super::{Addresses, Node, StartError};
 use crate::amqp::AmqpServer;
-use crate::auth::{AccessControl, AccessView, Passwords};
+use crate::auth::{AccessControl, Passwords};
 use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::formation::{Candidates, ForeignPeer, PeerList, find_cluster, wait_for_foreign_peer};
 use crate::cluster::identity::{BootCounter, Identity};
@@ -324,6 +324,7 @@ impl Startup {
             },
             tls: self.environment.client_tls.iter().chain(&self.environment.peer_tls).cloned().collect(),
             dashboard_url: self.dashboard_url.clone(),
+            access: self.access.clone(),
         });
         let inboxes = Inboxes::new(self.pages.metrics.clone());
         self.peers.serve(Serving { inboxes: inboxes.clone(), status: Arc::clone(&status) });
@@ -363,8 +364,11 @@ impl Startup {
             );
             spawn_supervised(
                 "users and roles",
-                state.clone().follow(AccessView::from_system, move |view| access.set_view(view)),
+                follow_users(state.clone(), access.clone(), self.config.auth.needs_first_user()),
             );
+
+            let follow_keys = self.stop.clone().run_until_cancelled_owned(access.follow_token_keys());
+            spawn_supervised("token keys", follow_keys.map(drop));
         }
         let quotas = gateway.quotas().clone();
         spawn_supervised(
@@ -391,9 +395,6 @@ impl Startup {
         };
         spawn_supervised("registration", registration.run());
         spawn_supervised("state check", state_check::run(gateway.clone(), registry.clone()));
-        if let Some(keys) = &self.environment.token_keys {
-            spawn_supervised("token keys", keys.reload_periodically());
-        }
 
         let address = self.me.peer_address.clone();
         spawn_supervised(

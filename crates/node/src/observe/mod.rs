@@ -2,4 +2,5 @@
 
 pub(crate) mod metrics;
 pub(crate) mod stats;
+pub(crate) mod subscription_report;
 pub(crate) mod traces;

@@ -1,5 +1,6 @@
 //! The statistics of a node at one moment, for the metrics page and for `Cluster.Stats`.
 
+use super::subscription_report::SubscriptionReport;
 use quorate_consensus::{GroupStatus, Role};
 use quorate_machine::ShardStats;
 use quorate_storage::StorageStats;
@@ -7,7 +8,7 @@ use quorate_types::MemoryUse;
 use std::time::Duration;
 
 /// The maximum number of topics, and of subscriptions, with individual stats on one node. It keeps the metrics page
-/// small enough to be scraped every few seconds. That page reports the oldest ones, so that its series are stable.
+/// small enough to be scraped every few seconds.
 pub(crate) const REPORTED_MAX: usize = 1_000;
 
 /// The stats of a node at one moment.
@@ -44,6 +45,7 @@ pub(crate) struct GroupStats {
     pub(crate) pending_operations: usize,
     /// The stats of the shard's topics and subscriptions. Empty for group 0.
     pub(crate) shard: ShardStats,
+    pub(crate) subscriptions: SubscriptionReport,
 }
 
 impl GroupStats {

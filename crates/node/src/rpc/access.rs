@@ -4,7 +4,7 @@ use crate::auth::{NameMatcher, Passwords, tags};
 use crate::data::gateway::Gateway;
 use crate::rpc::read_system;
 use quorate_machine::{AccessChange, Grant, RoleRecord, SystemOp, UserChange, UserRecord};
-use quorate_types::{GroupId, NamePattern, NamespaceName, Permission, Refusal, RoleName, UserName};
+use quorate_types::{GroupId, NamePattern, NamespaceName, Permission, Reason, Refusal, RoleName, UserName};
 use quorate_wire::v1;
 
 /// Serves `quorate.v1.Access`.
@@ -33,7 +33,33 @@ impl AccessService {
             None => None,
         };
         let user = UserRecord::new(name, password, roles);
-        self.change(AccessChange::CreateUser { user, only_if_first: false }).await
+
+        let created =
+            self.change(AccessChange::CreateUser { user: user.clone(), only_if_first: false }).await;
+
+        // The request may be a retry whose first attempt has succeeded.
+        if created.as_ref().is_err_and(|refusal| refusal.reason == Reason::UserExists)
+            && self.has_equal_user(user, request.password.as_deref()).await?
+        {
+            return Ok(v1::CreateUserResponse {});
+        }
+        created
+    }
+
+    /// Whether `wanted` is already stored. Each hash has its own salt, so the password is verified instead.
+    async fn has_equal_user(&self, wanted: UserRecord, password: Option<&str>) -> Result<bool, Refusal> {
+        let stored = read_system(&self.gateway, |system| system.user(&wanted.name).cloned()).await?;
+        let Some(stored) = stored else { return Ok(false) };
+
+        let with_stored_hash = UserRecord { password: stored.password.clone(), ..wanted };
+        if stored != with_stored_hash {
+            return Ok(false);
+        }
+
+        match (password, &stored.password) {
+            (Some(password), Some(hash)) => self.passwords.matches(password, hash).await,
+            (password, hash) => Ok(password.is_none() && hash.is_none()),
+        }
     }
 
     pub(super) async fn update_user(

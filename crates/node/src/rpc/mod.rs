@@ -13,6 +13,7 @@ pub(crate) mod definitions;
 #[cfg(test)]
 mod fuzz;
 pub(crate) mod guards;
+pub(crate) mod hidden_names;
 pub(crate) mod http;
 mod http2;
 pub(crate) mod in_process;
@@ -25,6 +26,7 @@ mod reader;
 mod requests;
 pub(crate) mod servers;
 mod session;
+mod token_renewal;
 pub(crate) mod web;
 
 use crate::auth::{CachedCaller, Caller};

@@ -1,23 +1,21 @@
 //! Reports whether this node has started and is ready, and collects its statistics, for the health checks, the metrics page
 //! and the cluster status. *Group 0* is the Raft group that stores the nodes of the cluster and the placement of all other groups.
 
+use crate::auth::AccessControl;
 use crate::cluster::drain_wait::DrainWait;
 use crate::cluster::state::ClusterState;
 use crate::data::gateway::Gateway;
 use crate::observe::stats::{GroupStats, NodeStats};
+use crate::observe::subscription_report::{SubscriptionReport, SubscriptionSelection};
 use crate::rpc::cluster::connections::LocalConnections;
 use quorate_consensus::{Group, Registry};
-use quorate_machine::{Machine, NodeRecord, System};
+use quorate_machine::{Machine, NodeRecord, Shard, System};
 use quorate_storage::Storage;
-use quorate_types::{GroupId, Millis, NodeId};
+use quorate_types::{GroupId, LAG_MAX, Millis, NodeId};
 use quorate_wire::ServerTls;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// A node is not ready while one of its replicas lags its leader by more entries than this. In a rolling restart, an
-/// operator stops the next node once this one is ready, and commits would then have to wait for this node to catch up.
-const READY_LAG_MAX: u64 = 1_000;
 
 /// Reads this node's health and statistics from its components.
 pub(crate) struct NodeStatus {
@@ -34,6 +32,8 @@ pub(crate) struct NodeStatus {
     pub(crate) tls: Vec<ServerTls>,
     /// Empty if the node has no dashboard.
     pub(crate) dashboard_url: String,
+    /// `None` if authentication is off.
+    pub(crate) access: Option<AccessControl>,
 }
 
 impl NodeStatus {
@@ -57,7 +57,12 @@ impl NodeStatus {
         self.gateway.leader_clock().wall()
     }
 
-    /// The earliest expiry time of this node's certificates. `None` without TLS.
+    /// Why the node refuses its current certificate files, if it does.
+    pub(crate) fn certificate_error(&self) -> Option<String> {
+        self.tls.iter().find_map(ServerTls::reload_error)
+    }
+
+    /// The earliest expiry time of this node's certificates and their CAs. `None` without TLS.
     pub(crate) fn certificate_expires_at_ms(&self) -> Option<u64> {
         let seconds = self.tls.iter().filter_map(ServerTls::expiry).min()?;
         Some(u64::try_from(seconds).unwrap_or_default().saturating_mul(1_000))
@@ -74,7 +79,7 @@ impl NodeStatus {
     }
 
     /// Why this node is not ready to serve. `None` if it is not draining, runs all its groups, votes where it should,
-    /// has nearly caught up with the leaders, and has heard from them recently. A node without shards needs only group
+    /// has nearly caught up with the leaders, and both reaches them and is reached. A node without shards needs only group
     /// 0: it forwards calls to other nodes.
     pub(crate) fn unready_reason(&self) -> Option<String> {
         if self.gateway.is_draining() {
@@ -96,7 +101,12 @@ impl NodeStatus {
         if running < expected {
             return Some(format!("only {running} of {expected} groups are running on this node"));
         }
-        groups.iter().find_map(|group| self.group_unready_reason(group))
+
+        let lacks_users = self.access.as_ref().is_some_and(|access| !access.is_ready());
+        groups.iter().find_map(|group| self.group_unready_reason(group)).or_else(|| {
+            lacks_users
+                .then(|| "the first user has not been created from auth.admin_password_file yet".to_owned())
+        })
     }
 
     fn group_unready_reason(&self, group: &Group) -> Option<String> {
@@ -126,21 +136,29 @@ impl NodeStatus {
         if !liveness.may_deliver(id) {
             return Some(format!("the leader of group {id} does not answer this node"));
         }
+        // After a restart with a new address, this node reaches the leader long before the leader reaches this node.
+        if !group.is_reached_by_leader(liveness.session_timeout() / 2) {
+            let address = &self.record.peer_address;
+            return Some(format!("the leader of group {id} does not reach this node at {address}"));
+        }
+
         let lag = liveness.leader_index(id).saturating_sub(*group.applied().borrow());
-        (lag > READY_LAG_MAX).then(|| format!("this node is {lag} entries behind the leader of group {id}"))
+        (lag > LAG_MAX).then(|| format!("this node is {lag} entries behind the leader of group {id}"))
     }
 
     /// The current statistics, with at most `shown_max` topics and as many subscriptions.
     pub(crate) fn stats(&self, shown_max: usize) -> NodeStats {
         let (gateway, pressure) = (&self.gateway, self.gateway.pressure());
-        let (mut topics_max, mut subscriptions_max) = (shown_max, shown_max);
+        let mut topics_max = shown_max;
         let namespaces = self.namespaces();
+        let mut reports = if shown_max > 0 { self.subscription_reports(shown_max) } else { BTreeMap::new() };
+
         let mut groups = Vec::new();
         for group in self.registry.groups() {
-            let shard = group.read(|m| m.shard().map(|s| s.stats(topics_max, subscriptions_max)));
+            let shard = group.read(|m| m.shard().map(|s| s.stats(topics_max)));
             let shard = shard.unwrap_or_default();
             topics_max -= shard.topics.len();
-            subscriptions_max -= shard.subscriptions.len();
+
             let pending = gateway.local_group(group.id()).map(|local| local.forwarder.pending_operations());
             groups.push(GroupStats {
                 status: group.status(),
@@ -148,6 +166,7 @@ impl NodeStatus {
                 time_ahead: self.time_ahead(&group),
                 pending_operations: pending.unwrap_or(0),
                 shard,
+                subscriptions: reports.remove(&group.id()).unwrap_or_default(),
             });
         }
         let (pending_bytes, pending_bytes_max) = gateway.pending_bytes();
@@ -167,6 +186,19 @@ impl NodeStatus {
             storage: self.storage.stats(),
             groups,
         }
+    }
+
+    fn subscription_reports(&self, named_max: usize) -> BTreeMap<GroupId, SubscriptionReport> {
+        let mut selection = SubscriptionSelection::new(named_max, self.wall_clock());
+
+        for group in self.registry.groups() {
+            group.read(|machine| {
+                let subscriptions = machine.shard().into_iter().flat_map(Shard::all_subscription_stats);
+                subscriptions.for_each(|subscription| selection.add(group.id(), subscription));
+            });
+        }
+
+        selection.finish()
     }
 
     /// How far the time of a group's log is ahead of this node's wall clock.

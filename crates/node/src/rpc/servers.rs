@@ -93,7 +93,7 @@ impl ClientServices {
     }
 }
 
-/// Serves the peer port until stopped. One server handles Raft, `Peers`, and the `Admin` and `Cluster` calls that nodes
+/// Serves the peer port until stopped. One server handles Raft, `Peers`, and the `Access`, `Admin` and `Cluster` calls that nodes
 /// make to each other. A second server handles the connections that carry proxied client calls. Each of those counts as
 /// a connection of its user in `client_table`, so the limits on memory and CPU time are the same as for a client that
 /// is connected directly. The same holds for relayed AMQP connections, which go to `serve_relayed`.
@@ -116,6 +116,7 @@ pub(crate) async fn serve_peers<F: Future<Output = ()> + Send + 'static>(
         .add_service(peers)
         .add_service(raft)
         .add_service(clients.admin.clone())
+        .add_service(clients.access)
         .add_service(clients.cluster);
     let (peer_sender, peer_connections) = mpsc::channel::<io::Result<Connection>>(1);
     let serve = router.serve_with_incoming_shutdown(ReceiverStream::new(peer_connections), stop.cancelled());

@@ -8,7 +8,9 @@
 //! cluster a new random ID, so a part of that ID is added to the session number. An older session ID then names one of 2^40
 //! sessions at random, and is refused.
 
+use quorate_machine::{KeyHash, SessionOwner};
 use quorate_types::{ClusterId, GroupId, Reason, Refusal, SessionId, simulation};
+use ring::digest::{SHA256, digest};
 
 /// Number of low bits that hold the session number; the high bits hold the group ID. At a thousand new sessions per
 /// second, the session numbers last 34 years.
@@ -42,6 +44,12 @@ pub(crate) fn from_client(cluster: ClusterId, group: GroupId, given: u64) -> Res
         return Err(Refusal::new(Reason::SessionNotFound, text));
     }
     Ok(session)
+}
+
+/// The owner of a user's sessions.
+pub(crate) fn owner_of_user(user: &str) -> SessionOwner {
+    // `KeyHash` alone does not resist deliberate collisions, and some issuers let clients choose a part of their subject.
+    SessionOwner::User(KeyHash::of(digest(&SHA256, user.as_bytes()).as_ref()))
 }
 
 /// The number from which the session IDs of a cluster count.

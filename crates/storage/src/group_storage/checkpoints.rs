@@ -1,6 +1,6 @@
 //! Writing and reading a group's checkpoint: the rows of its state machine as of one entry.
 //!
-//! A checkpoint also records which blocks are *live* (still needed). A *block* is the message payloads of one entry.
+//! A checkpoint also records which entry blocks are live.
 
 use super::GroupStorage;
 use crate::error::Result;

@@ -1,6 +1,6 @@
 //! A group's Raft log and vote.
 //!
-//! A purged entry stays readable while its block (its message payloads) is *live*: still needed by the state machine.
+//! A purged entry stays readable while its block is live.
 
 use super::GroupStorage;
 use crate::error::{Result, check_len};

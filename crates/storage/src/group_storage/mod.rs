@@ -1,8 +1,7 @@
 //! The storage of one Raft group: its log entries, its rows and its snapshots.
 //!
-//! A *checkpoint* writes the changed rows of the state machine to the row store. A *block* is the message payloads of
-//! one log entry. A block stays *live*, and readable, after Raft has purged its entry, until a checkpoint or an
-//! installed snapshot drops it.
+//! A *checkpoint* writes the changed rows of the state machine to the row store. An entry block stays *live*,
+//! and readable, after Raft has purged its entry, until a checkpoint or an installed snapshot drops it.
 
 mod checkpoints;
 mod entries;

@@ -1,7 +1,7 @@
 //! Writing a group's snapshots, and receiving and installing snapshots from other replicas.
 //!
-//! A snapshot holds the rows and lists the *live blocks*: the entries whose message payloads the state machine still
-//! needs. The blocks themselves are in the log, so a replica receives the ones that it lacks before the install.
+//! A snapshot holds the rows and lists the live entry blocks. The blocks themselves are in the log, so a
+//! replica receives the ones that it lacks before the install.
 
 use super::{GroupStorage, Recovered};
 use crate::error::{Result, StorageError};

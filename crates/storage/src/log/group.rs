@@ -1,8 +1,8 @@
 //! The in-memory index of one group's log: the location of each entry, and the cached bytes of the newest entries.
 //!
-//! The *purge point* is the last entry that Raft has purged. An entry at or below it is retained only while its block
-//! (its message payloads) is *live*: still needed by the state machine. Methods that remove entries return them as
-//! [`Released`]; their space is freed once the removal is durable.
+//! The *purge point* is the last entry that Raft has purged. An entry at or below it is retained only while
+//! its block is live. Methods that remove entries return them as [`Released`]; their space is freed once the
+//! removal is durable.
 
 use super::record::{GroupMetadata, Location};
 use bytes::Bytes;

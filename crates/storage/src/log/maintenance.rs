@@ -5,8 +5,7 @@
 //! - *Relocate*: copy the live entries of a mostly empty or damaged segment to the end of the log.
 //! - *Retire*: delete a segment that has no live entries, or keep its file as a spare for reuse.
 //!
-//! The log is a sequence of files (*segments*), of which only the newest (*active*) one is appended to. An entry is
-//! *live* while Raft or the state machine needs it.
+//! Only the active segment is appended to.
 
 use super::Log;
 use super::index;

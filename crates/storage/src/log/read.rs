@@ -1,7 +1,7 @@
 //! Reading entries: recent ones from the in-memory cache, older ones from their segment files.
 //!
-//! During a read, the maintenance task may *relocate* an entry (copy it to the end of the log) and *retire* its old
-//! segment (delete or reuse the file). The read then looks up the new location.
+//! During a read, the maintenance task may relocate an entry (copy it to the end of the log) and retire its
+//! old segment (delete or reuse the file). The read then looks up the new location.
 //!
 //! To *repair* a damaged entry is to rewrite it from the cache or from another replica. See [`Log::repair`].
 
@@ -19,8 +19,8 @@ const READ_BYTES_MAX: u64 = 1 << 20;
 /// Maximum gap between two entries of one read. The gap holds records of other groups.
 const GAP_BYTES_MAX: u64 = 64 << 10;
 
-/// Either [`GroupLog::unpurged_slot`] or [`GroupLog::retained_slot`], which also finds purged entries with a live
-/// block (message payloads that are still needed).
+/// Either [`GroupLog::unpurged_slot`] or [`GroupLog::retained_slot`], which also finds purged entries with a
+/// live block.
 type FindSlot = fn(&GroupLog, u64) -> Option<&Slot>;
 
 /// An entry to be read. `bytes` is set if the entry is cached or has been read.

@@ -3,8 +3,6 @@
 //! A *write* is the sequence of records that the writer syncs together. Each header has the number of its write and a
 //! flag for the last record of the write. With these, a scan can tell a *torn* write (one that a crash interrupted)
 //! from damage.
-//!
-//! A *block* is the message payloads of an entry. The *purge point* of a group is the last entry that Raft has purged.
 
 use super::segment::SegmentId;
 use crate::envelope::{Encoder, Malformed, unseal};

@@ -1,12 +1,11 @@
 //! Replay: rebuilds the log's in-memory state from the segment files at startup.
 //!
-//! Sealed (full) segments are read from their index files where possible. The newest segment is scanned. If its last
-//! write is *torn* (a crash interrupted it), that write is discarded from its first invalid record on. The *head* of a
-//! segment is its [`Kind::SegmentStart`] record followed by the metadata of every group, in [`Kind::State`] records.
+//! Sealed (full) segments are read from their index files where possible. The newest segment is scanned. If
+//! its last write is torn, that write is discarded from its first invalid record on. The *head* of a segment
+//! is its [`Kind::SegmentStart`] record followed by the metadata of every group, in [`Kind::State`] records.
 //!
-//! Older segments may be missing because they were *retired*: deleted, or kept as *spare* files for reuse. A *block* is
-//! the message payloads of an entry, and is *live* while the state machine needs it. Blocks that were *received* with a
-//! snapshot become part of the group when that snapshot is *installed*.
+//! Older segments may be missing because they were retired. Blocks that were *received* with a snapshot
+//! become part of the group when that snapshot is *installed*.
 
 use super::UNSYNCED_MARKER;
 use super::end_file::{END_FILE, EndFile, LogExtent};

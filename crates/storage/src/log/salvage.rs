@@ -4,8 +4,6 @@
 //! A salvage treats every existing segment as sealed (full), and continues the log in a new one. It adds no record
 //! until the operator has accepted the loss. Then each segment that lacks an index gets one that lists the records
 //! found, so later starts never scan the destroyed bytes.
-//!
-//! A *live block* is the message payloads of an applied entry that the state machine still needs.
 
 use super::end_file::{EndFile, LogExtent};
 use super::group::Slot;

@@ -1,11 +1,9 @@
 //! Reads the records of a segment file, and tells a torn write from damage. Startup, indexing and salvage scan whole
 //! segments; other readers fetch known records with [`read_bodies`].
 //!
-//! A *write* is the sequence of records that the writer syncs together. A write is *torn* if a crash interrupted it.
-//! Only the last write can be torn, because a write starts only after the previous one is durable. So an invalid record
-//! that is followed by a valid record of a later write is damage. So is one before the [recorded end](super::end_file).
-//!
-//! A *segment* is one file of the log. It is *sealed* when it is full.
+//! Only the last write can be torn, because a write starts only after the previous one is durable. So an
+//! invalid record that is followed by a valid record of a later write is damage. So is one before the
+//! [recorded end](super::end_file).
 
 use super::record::{ALIGN, BODY_BYTES_MAX, HEADER_LEN, Header, Kind, SegmentStart, record_size};
 use super::segment::SegmentId;

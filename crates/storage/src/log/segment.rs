@@ -1,5 +1,5 @@
-//! Segment IDs and the names of the files in the log directory. A *segment* is one file of the log, and a *spare* is
-//! the file of an old segment that is kept for reuse.
+//! Segment IDs and the names of the files in the log directory. A *spare* is the file of an old segment that
+//! is kept for reuse.
 
 /// The directory of the log.
 pub(crate) const DIR: &str = "log";

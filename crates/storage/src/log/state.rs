@@ -2,10 +2,8 @@
 //!
 //! One mutex protects all of it and is never held across an await.
 //!
-//! A *segment* is one file of the log, and a [`Slot`] is the index data of one entry. An entry's record is *live* until
-//! a later durable record or a checkpoint *releases* it. To *relocate* an entry is to copy it to the end of the log. A
-//! *block* is the message payloads of an entry, and a *received block* is one that arrived with a snapshot. To *retire*
-//! a segment is to delete its file or keep it as a [`Spare`].
+//! A [`Slot`] is the index data of one entry. An entry's record is *live* until a later durable record or a
+//! checkpoint *releases* it. A *received block* is an entry block that arrived with a snapshot.
 
 use super::group::{GroupLog, Released, ReleasedRecord, Slot};
 use super::record::{GroupMetadata, Header, Kind, Location, record_size};

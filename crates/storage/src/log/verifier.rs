@@ -1,6 +1,5 @@
-//! The background task that slowly rereads the entries that are still needed and not cached, so that damage is found
-//! while other replicas can still repair it. This includes *live blocks*: purged entries that are retained for their
-//! payloads.
+//! The background task that slowly rereads the entries that are still needed and not cached, so that damage
+//! is found while other replicas can still repair it. This includes the live blocks of purged entries.
 
 use super::Log;
 use super::read::{PendingRead, adjacent_entries};

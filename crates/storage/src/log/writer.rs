@@ -2,9 +2,9 @@
 //! appends them with one write and one sync, and then calls the callbacks in order. When a segment is full, it starts
 //! the next one.
 //!
-//! The writer appends to the *active* segment, which the maintenance task pre-fills with zeros. [`Prefill`] prevents
-//! the two tasks from writing to the same range. The maintenance task also *retires* segments that are no longer
-//! needed: it deletes their files or keeps them as *spares* for reuse.
+//! The writer appends to the active segment, which the maintenance task pre-fills with zeros. [`Prefill`]
+//! prevents the two tasks from writing to the same range. The maintenance task also retires segments that are
+//! no longer needed.
 
 use super::Log;
 use super::record::{GroupMetadata, HEADER_LEN, Header, Kind, Location, SegmentStart, put};

@@ -1,7 +1,7 @@
 //! The key layout of the row store, and the splitting of a large row into several values (*parts*).
 //!
-//! All keys of a group share a prefix. Rows are stored under a *generation* number, which changes when a snapshot is
-//! installed.
+//! All keys of a group share a prefix. Rows are stored under a generation number, which changes when a
+//! snapshot is installed.
 
 use super::VALUE_BYTES_MAX;
 use crate::envelope::ENVELOPE_LEN;

@@ -1,8 +1,10 @@
 //! The client side of TLS: outgoing connections of clients, and of nodes to their peers.
 
+use super::check::{Side, check_usable};
 use super::files::{self, ClientFiles, Contents};
 use super::reload::{Loaded, load_and_watch};
-use super::{TlsError, protocols, provider};
+use super::{HANDSHAKE_LINES_PER_SECOND, PeerTls, TlsError, protocols, provider};
+use crate::LogLimit;
 use crate::net::{AddressError, ChannelOptions, Connect, Socket, channel, open};
 use crate::tcp::{self, TcpNet};
 use futures::future::BoxFuture;
@@ -20,7 +22,11 @@ use tonic::transport::Channel;
 
 /// The trusted certificate authorities and the optional client certificate for outgoing connections. Cheap to clone.
 #[derive(Clone)]
-pub struct ClientTls(watch::Receiver<Loaded<ClientConfig>>);
+pub struct ClientTls {
+    loaded: watch::Receiver<Loaded<ClientConfig>>,
+    /// Only nodes log failed handshakes. A client returns the error to its caller.
+    failed_handshakes: Option<Arc<LogLimit>>,
+}
 
 /// TCP with TLS. The server must present a certificate for the dialled host name, issued by a trusted authority.
 #[derive(Clone)]
@@ -32,7 +38,19 @@ impl ClientTls {
     /// # Errors
     /// [`TlsError`] if a file is unreadable or invalid.
     pub fn new(files: ClientFiles) -> Result<Self, TlsError> {
-        load_and_watch(files.paths(), move |contents| build_config(&files, contents)).map(Self)
+        Self::load(files, None)
+    }
+
+    /// With `peer`, the certificate must also pass the checks for a node.
+    pub(super) fn load(files: ClientFiles, peer: Option<PeerTls>) -> Result<Self, TlsError> {
+        let failed_handshakes =
+            peer.is_some().then(|| Arc::new(LogLimit::per_second(HANDSHAKE_LINES_PER_SECOND)));
+        let loaded = load_and_watch(files.paths(), move |contents| {
+            peer.iter().try_for_each(|peer| peer.check(contents))?;
+            build_config(&files, contents)
+        })?;
+
+        Ok(Self { loaded, failed_handshakes })
     }
 }
 
@@ -58,6 +76,8 @@ fn build_config(settings: &ClientFiles, contents: &Contents) -> Result<Loaded<Cl
         None => (builder.with_no_client_auth(), None),
         Some(identity) => {
             let certificates = files::certificates(contents, &identity.cert)?;
+            check_usable(&certificates, Side::Client, &identity.cert)?;
+
             let expiry = files::expiry(&certificates);
             let config = builder
                 .with_client_auth_cert(certificates, files::key(contents, &identity.key)?)
@@ -66,7 +86,7 @@ fn build_config(settings: &ClientFiles, contents: &Contents) -> Result<Loaded<Cl
         }
     };
     config.alpn_protocols = protocols();
-    Ok(Loaded { value: Arc::new(config), expiry })
+    Ok(Loaded { value: Arc::new(config), expiry, reload_error: None })
 }
 
 impl Connect for TlsNet {
@@ -88,9 +108,13 @@ async fn dial(tls: ClientTls, uri: Uri) -> io::Result<TlsStream<TcpStream>> {
     let stream = tcp::dial(&uri).await?;
     let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']').to_owned();
     let name = ServerName::try_from(host).map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))?;
-    let connector = TlsConnector::from(Arc::clone(&tls.0.borrow().value));
+    let connector = TlsConnector::from(Arc::clone(&tls.loaded.borrow().value));
     connector.connect(name, stream).await.map_err(|error| {
         let authority = uri.authority().map_or("", |authority| authority.as_str());
+        if let Some(skipped) = tls.failed_handshakes.as_ref().and_then(|limit| limit.allow()) {
+            tracing::warn!(remote = authority, %error, skipped, "the TLS handshake with another node failed");
+        }
+
         io::Error::new(error.kind(), format!("TLS handshake with {authority} failed: {error}"))
     })
 }

@@ -1,5 +1,6 @@
 //! Errors from loading certificates and keys.
 
+use quorate_types::Refusal;
 use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
@@ -35,12 +36,12 @@ pub enum TlsError {
         /// The parser's error message.
         why: String,
     },
-    /// The certificate does not match the key, or its type is not supported.
+    /// The certificate does not match the key, its type is not supported, or the other side of a connection would reject it.
     #[error("the certificate {path} cannot be used: {why}")]
     Unusable {
         /// Path of the file.
         path: PathBuf,
-        /// The error message from rustls.
+        /// The check that failed.
         why: String,
     },
 }
@@ -53,4 +54,9 @@ impl TlsError {
     pub(super) fn unusable(path: &Path, why: impl ToString) -> Self {
         Self::Unusable { path: path.to_owned(), why: why.to_string() }
     }
+}
+
+/// Whether a call failed because either side rejected the other's certificate. The transport passes on only the text of a TLS error.
+pub fn is_certificate_error(failure: &Refusal) -> bool {
+    ["invalid peer certificate", "received fatal alert"].iter().any(|text| failure.message.contains(text))
 }

@@ -107,3 +107,16 @@ pub(super) fn expiry(certificates: &[CertificateDer<'_>]) -> Option<i64> {
     };
     certificates.iter().filter_map(end).min()
 }
+
+/// The expiry time of the authority that issued `chain`, in seconds since the Unix epoch. During a change of authorities, the
+/// others in the file do not count. If none of them issued `chain`, they issue the certificates of clients, and the earliest counts.
+pub(super) fn authority_expiry(
+    authorities: &[CertificateDer<'_>],
+    chain: &[CertificateDer<'_>],
+) -> Option<i64> {
+    let (_, last) = X509Certificate::from_der(chain.last()?).ok()?;
+
+    let parsed = authorities.iter().filter_map(|der| Some(X509Certificate::from_der(der).ok()?.1));
+    let issuers = parsed.filter(|authority| authority.subject().as_raw() == last.issuer().as_raw());
+    issuers.map(|issuer| issuer.validity().not_after.timestamp()).max().or_else(|| expiry(authorities))
+}

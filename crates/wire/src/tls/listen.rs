@@ -1,10 +1,12 @@
 //! The server side of TLS: the certificate of a port, and the handshake of each accepted connection.
 
+use super::check::{Side, check_usable};
 use super::files::{self, Contents, ServerFiles};
 use super::names::CertifiedNames;
 use super::plaintext;
 use super::reload::{Loaded, load_and_watch};
-use super::{TlsError, protocols, provider};
+use super::{HANDSHAKE_LINES_PER_SECOND, PeerTls, TlsError, protocols, provider};
+use crate::LogLimit;
 use crate::net::Connection;
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
@@ -18,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 pub struct ServerTls {
     loaded: watch::Receiver<Loaded<ServerConfig>>,
     names: Arc<Vec<String>>,
+    failed_handshakes: Arc<LogLimit>,
     /// Replaces the application protocols of a gRPC port.
     protocols: Option<&'static [&'static str]>,
 }
@@ -28,9 +31,19 @@ impl ServerTls {
     /// # Errors
     /// [`TlsError`] if a file is unreadable or invalid.
     pub fn new(files: ServerFiles) -> Result<Self, TlsError> {
+        Self::load(files, None)
+    }
+
+    /// With `peer`, the certificate must also pass the checks for a node.
+    pub(super) fn load(files: ServerFiles, peer: Option<PeerTls>) -> Result<Self, TlsError> {
         let names = Arc::new(files.names.clone());
-        let loaded = load_and_watch(files.paths(), move |contents| build_config(&files, contents))?;
-        Ok(Self { loaded, names, protocols: None })
+        let loaded = load_and_watch(files.paths(), move |contents| {
+            peer.iter().try_for_each(|peer| peer.check(contents))?;
+            build_config(&files, contents)
+        })?;
+
+        let failed_handshakes = Arc::new(LogLimit::per_second(HANDSHAKE_LINES_PER_SECOND));
+        Ok(Self { loaded, names, failed_handshakes, protocols: None })
     }
 
     /// The same certificates for a port that speaks HTTP/1.1. Both ports share one task that reloads the files.
@@ -45,16 +58,31 @@ impl ServerTls {
         Self { protocols: Some(&[]), ..self.clone() }
     }
 
-    /// The earliest expiry time in the port's certificate chain, in seconds since the Unix epoch.
+    /// The earliest expiry time in the port's certificate chain and its CA, in seconds since the Unix epoch.
     pub fn expiry(&self) -> Option<i64> {
         self.loaded.borrow().expiry
     }
 
-    /// Performs the handshake. The caller must limit its duration and the bytes that it reads.
+    /// Why the current files are refused, so that the previous certificate is still in use.
+    pub fn reload_error(&self) -> Option<String> {
+        self.loaded.borrow().reload_error.clone()
+    }
+
+    /// Performs the handshake, and logs failures at a limited rate. The caller must limit its duration and the bytes that it reads.
     ///
     /// # Errors
     /// If the client speaks plain text, the handshake fails, or the client's certificate has none of the required names.
     pub async fn accept(self, connection: Connection) -> io::Result<Connection> {
+        let remote = connection.info().remote;
+
+        self.handshake(connection).await.inspect_err(|error| {
+            if let Some(skipped) = self.failed_handshakes.allow() {
+                tracing::warn!(%remote, %error, skipped, "the TLS handshake of an incoming connection failed");
+            }
+        })
+    }
+
+    async fn handshake(&self, connection: Connection) -> io::Result<Connection> {
         let remote = connection.info().remote;
         let connection = plaintext::require_tls(connection).await?;
         let mut config = Arc::clone(&self.loaded.borrow().value);
@@ -68,8 +96,8 @@ impl ServerTls {
         let names = session.peer_certificates().and_then(<[_]>::first).and_then(CertifiedNames::from_der);
         if !self.names.is_empty() && !names.as_ref().is_some_and(|names| names.matches_any(&self.names)) {
             let theirs: Vec<&str> = names.iter().flat_map(CertifiedNames::all).collect();
-            let text = "the client certificate has none of the allowed names";
-            tracing::warn!(%remote, ?theirs, ours = ?self.names, "{text}");
+            let text =
+                format!("the certificate of {theirs:?} has none of the allowed names {:?}", self.names);
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
         }
         Ok(Connection::new(stream, remote).with_certified_names(names))
@@ -92,10 +120,15 @@ fn build_config(settings: &ServerFiles, contents: &Contents) -> Result<Loaded<Se
         }
     };
     let certificates = files::certificates(contents, &settings.identity.cert)?;
-    let expiry = files::expiry(&certificates);
+    check_usable(&certificates, Side::Server, &settings.identity.cert)?;
+
+    let authorities = settings.ca.as_ref().map(|ca| files::certificates(contents, ca)).transpose()?;
+    let authority_expiry = files::authority_expiry(&authorities.unwrap_or_default(), &certificates);
+    let expiry = files::expiry(&certificates).into_iter().chain(authority_expiry).min();
+
     let mut config = builder
         .with_single_cert(certificates, files::key(contents, &settings.identity.key)?)
         .map_err(|error| TlsError::unusable(&settings.identity.cert, error))?;
     config.alpn_protocols = protocols();
-    Ok(Loaded { value: Arc::new(config), expiry })
+    Ok(Loaded { value: Arc::new(config), expiry, reload_error: None })
 }

@@ -3,6 +3,7 @@
 //! The implementation is rustls with ring, and supports TLS 1.2 and 1.3. Certificates are PEM files. Changed files are
 //! reloaded without a restart and apply to new connections.
 
+mod check;
 mod connect;
 mod error;
 mod files;
@@ -10,17 +11,23 @@ mod files;
 mod fuzz;
 mod listen;
 mod names;
+mod peer;
 mod plaintext;
 mod reload;
 
 pub use connect::{ClientTls, TlsNet};
-pub use error::TlsError;
+pub use error::{TlsError, is_certificate_error};
 pub use files::{ClientFiles, KeyFiles, ServerFiles};
 pub use listen::ServerTls;
 pub use names::CertifiedNames;
+pub use peer::PeerTls;
+pub(crate) use plaintext::TLS_REQUIRED;
 
 use rustls::crypto::{CryptoProvider, ring};
 use std::sync::Arc;
+
+/// Failed handshakes that are logged per second, for each port and direction. A peer with a bad certificate retries without end.
+const HANDSHAKE_LINES_PER_SECOND: u64 = 1;
 
 /// The crypto provider. It is chosen explicitly so that it does not depend on which other crates are linked.
 #[expect(

@@ -12,7 +12,9 @@ const HANDSHAKE: u8 = 0x16;
 /// byte, and so gets the HTTP/2 error too.
 const PREFACE: u8 = b'P';
 
-const TEXT: &str = "this port requires TLS: connect with the cluster's CA certificate";
+/// The error text for a client that connects in plain text.
+pub(crate) const TLS_REQUIRED: &str =
+    "this port requires TLS: connect with the cluster's CA certificate (in commands: --ca)";
 
 /// Up to this many bytes are read and discarded before closing. Closing a socket with unread data resets the
 /// connection, and the client could lose the error response.
@@ -39,15 +41,17 @@ pub(super) async fn require_tls(mut connection: Connection) -> io::Result<Connec
 /// gRPC clients report this as `PERMISSION_DENIED` and do not retry.
 fn go_away() -> Vec<u8> {
     let mut frames = vec![0, 0, 0, 4, 0, 0, 0, 0, 0];
-    let length = u8::try_from(TEXT.len() + 8).unwrap_or(u8::MAX);
+    let length = u8::try_from(TLS_REQUIRED.len() + 8).unwrap_or(u8::MAX);
     frames.extend([0, 0, length, 7, 0, 0, 0, 0, 0]);
     frames.extend([0, 0, 0, 0, 0, 0, 0, 0x0c]);
-    frames.extend(TEXT.bytes());
+    frames.extend(TLS_REQUIRED.bytes());
     frames
 }
 
 fn bad_request() -> Vec<u8> {
-    let length = TEXT.len() + 1;
-    format!("HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{TEXT}\n")
-        .into()
+    let length = TLS_REQUIRED.len() + 1;
+    format!(
+        "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{TLS_REQUIRED}\n"
+    )
+    .into()
 }

@@ -15,6 +15,8 @@ pub(super) struct Loaded<T> {
     pub(super) value: Arc<T>,
     /// In seconds since the Unix epoch.
     pub(super) expiry: Option<i64>,
+    /// Why the current files cannot replace this configuration.
+    pub(super) reload_error: Option<String>,
 }
 
 /// Reads the files and builds a configuration from them. The returned receiver always has the newest valid one: a task
@@ -30,10 +32,10 @@ pub(super) fn load_and_watch<T: Send + Sync + 'static>(
     Ok(receiver)
 }
 
-/// `last_contents` is what was last read, valid or not, so that invalid files are logged only once.
+/// `in_use` is the source of the current configuration. Refused files are tried again, because a certificate can become valid.
 async fn watch_files<T>(
     paths: Vec<PathBuf>,
-    mut last_contents: Contents,
+    mut in_use: Contents,
     sender: watch::Sender<Loaded<T>>,
     build: impl Fn(&Contents) -> Result<Loaded<T>, TlsError>,
 ) {
@@ -45,22 +47,21 @@ async fn watch_files<T>(
         // A network file system can hang, so do not read on a thread that serves connections.
         let files = paths.clone();
         let Ok(contents) = tokio::task::spawn_blocking(move || read(&files)).await else { return };
-        match contents {
-            // The file is often just being replaced. If not, the old certificate stays in use until it expires.
-            Err(error) => tracing::warn!(%error, "cannot check the certificate files for changes"),
-            Ok(contents) if contents == last_contents => {}
-            Ok(contents) => {
-                match build(&contents) {
-                    Ok(loaded) => {
-                        tracing::info!(?paths, expiry = loaded.expiry, "reloaded the certificates");
-                        sender.send_replace(loaded);
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "the new certificates cannot be used; keeping the previous ones");
-                    }
-                }
-                last_contents = contents;
+
+        let reloaded = contents.and_then(|contents| {
+            if contents != in_use {
+                let loaded = build(&contents)?;
+                tracing::info!(?paths, expiry = loaded.expiry, "reloaded the certificates");
+                sender.send_replace(loaded);
+                in_use = contents;
             }
+            Ok(())
+        });
+
+        let error = reloaded.err().map(|error| error.to_string());
+        if error.is_some() && error != sender.borrow().reload_error {
+            tracing::warn!(error, "the new certificates cannot be used; keeping the previous ones");
         }
+        sender.send_modify(|loaded| loaded.reload_error = error);
     }
 }

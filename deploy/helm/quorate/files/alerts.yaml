@@ -2,6 +2,8 @@
 #
 # A cluster is identified by the labels (namespace, job). In Kubernetes, Prometheus adds its own `namespace` label to each
 # target and renames the Quorate namespace in subscription metrics to `exported_namespace`. A group belongs to one Quorate namespace.
+#
+# A node names at most 1,000 subscriptions. It combines the others of each group in series without the label `subscription`.
 groups:
   - name: quorate
     rules:
@@ -139,7 +141,7 @@ groups:
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "Subscription {{ $labels.subscription }} of {{ $labels.job }} is dead-lettering messages"
+          summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} is dead-lettering messages
           description: "For 30 minutes, messages have been rejected by consumers or have reached the maximum number of attempts."
 
       - alert: QuorateDeadLettersExpiring
@@ -148,7 +150,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Subscription {{ $labels.subscription }} of {{ $labels.job }} will drop dead letters"
+          summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} will drop dead letters
           description: "The oldest dead letter will be deleted in {{ $value | humanizeDuration }} unless it is redriven."
 
       - alert: QuorateDeadLettersFull
@@ -157,7 +159,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Subscription {{ $labels.subscription }} of {{ $labels.job }} has reached its dead-letter limit"
+          summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} has reached its dead-letter limit
           description: "Publishes that reach the subscription are refused."
 
       - alert: QuorateSubscriptionBehind
@@ -166,7 +168,7 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "Subscription {{ $labels.subscription }} of {{ $labels.job }} is behind"
+          summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} is behind
           description: "Its oldest ready or leased message is {{ $value | humanizeDuration }} old."
 
       - alert: QuorateCertificateExpires

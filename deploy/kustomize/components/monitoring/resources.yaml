@@ -959,7 +959,7 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: Subscription {{ $labels.subscription }} of {{ $labels.job }} is dead-lettering messages
+            summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} is dead-lettering messages
             description: For 30 minutes, messages have been rejected by consumers or have reached the maximum number of attempts.
         - alert: QuorateDeadLettersExpiring
           expr: |
@@ -968,7 +968,7 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: Subscription {{ $labels.subscription }} of {{ $labels.job }} will drop dead letters
+            summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} will drop dead letters
             description: The oldest dead letter will be deleted in {{ $value | humanizeDuration }} unless it is redriven.
         - alert: QuorateDeadLettersFull
           expr: |
@@ -977,7 +977,8 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: Subscription {{ $labels.subscription }} of {{ $labels.job }} has reached its dead-letter limit
+            summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} has reached its dead-letter
+              limit
             description: Publishes that reach the subscription are refused.
         - alert: QuorateSubscriptionBehind
           expr: |
@@ -986,7 +987,7 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: Subscription {{ $labels.subscription }} of {{ $labels.job }} is behind
+            summary: Subscription {{ or $labels.subscription "(name omitted)" }} of {{ $labels.job }} is behind
             description: Its oldest ready or leased message is {{ $value | humanizeDuration }} old.
         - alert: QuorateCertificateExpires
           expr: quorate_tls_certificate_expiry_seconds - time() < 7 * 24 * 3600

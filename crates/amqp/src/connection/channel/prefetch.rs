@@ -1,8 +1,8 @@
 //! Limits on unacked messages: for each consumer, and for a whole channel.
 //!
-//! The shard knows only the *credit* of each consumer, which is the lower of the two limits. Together, the consumers of a
-//! channel can therefore be granted more than the channel may send. The node asks for the [room](Channel::room) before it
-//! passes messages on.
+//! The shard knows only the credit of each consumer, which is the lower of the two limits. Together, the
+//! consumers of a channel can therefore be granted more than the channel may send. The node asks for the
+//! [room](Channel::room) before it passes messages on.
 
 use super::consumers::Role;
 use super::{Channel, Context};

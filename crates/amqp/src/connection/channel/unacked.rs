@@ -21,7 +21,7 @@ pub(super) struct TagRun {
 impl TagRun {
     pub(super) fn settlement(&self, verdict: Verdict) -> Settlement {
         let last = self.first_position + self.count - 1;
-        Settlement { first: self.first_position, last, attempt: self.attempt, verdict }
+        Settlement { first: self.first_position, last, attempt: self.attempt, verdict, failure: None }
     }
 
     /// The tag after the last one.

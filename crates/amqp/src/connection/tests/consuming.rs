@@ -10,7 +10,7 @@ use quorate_types::ConsumerId;
 use std::time::Duration;
 
 fn range(first: u64, last: u64, verdict: Verdict) -> Settlement {
-    Settlement { first, last, attempt: 1, verdict }
+    Settlement { first, last, attempt: 1, verdict, failure: None }
 }
 
 /// A consumer that holds the positions from 100 on, with the tags from 1 on.

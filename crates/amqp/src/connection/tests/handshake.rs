@@ -66,7 +66,8 @@ fn oversized_frame_before_the_login_is_not_buffered() {
     harness.connection.receive(&[b"\x01\x00\x00\x00\x01\x00\x00", &[0; 4_000][..]].concat());
 
     assert!(
-        harness.output()[1].contains("FRAME_ERROR - type 1, all octets = <<>>: {frame_too_large,65536,8184}")
+        harness.output()[1]
+            .contains("FRAME_ERROR - type 1, all octets = <<>>: {frame_too_large,65536,20472}")
     );
     assert_eq!(harness.connection.buffered_bytes(), 0);
 }

@@ -30,7 +30,7 @@ fn ack_and_publish_are_one_commit() {
     assert_eq!(commit.settles[0].token, consumer(1).token);
     assert_eq!(
         commit.settles[0].settlements,
-        [Settlement { first: 9, last: 9, attempt: 1, verdict: Verdict::Ack }]
+        [Settlement { first: 9, last: 9, attempt: 1, verdict: Verdict::Ack, failure: None }]
     );
     assert!(harness.output().is_empty());
 

@@ -1,7 +1,5 @@
 //! The failover benchmark: kills or pauses the leader under a steady load and measures the time until confirms resume.
 //! It also counts messages that are lost, stored twice, redelivered after their ack, or reordered.
-//!
-//! A *peer* is a third-party broker: NATS JetStream or RabbitMQ.
 
 mod consume;
 mod publish;

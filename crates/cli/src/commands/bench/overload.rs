@@ -10,6 +10,7 @@ use quorate_client::Client;
 use quorate_types::NamespaceName;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -110,8 +111,8 @@ async fn overload(
 
 /// Truncates a rate to an integer of at least 1.
 #[expect(clippy::cast_possible_truncation, reason = "rates are positive and far below 2^52")]
-fn rate_to_integer(rate: f64) -> u64 {
-    rate.max(1.0) as u64
+fn rate_to_integer(rate: f64) -> NonZeroU64 {
+    NonZeroU64::new(rate as u64).unwrap_or(NonZeroU64::MIN)
 }
 
 /// Resident bytes by node id.

@@ -5,7 +5,7 @@ use crate::connect::clients::ClientArgs;
 use crate::output::Output;
 use crate::output::failure::Failure;
 use clap::Args;
-use quorate_client::{Client, Refusal, v1};
+use quorate_client::{Client, is_certificate_error, v1};
 use quorate_node::WAITING_TO_DRAIN;
 use serde_json::json;
 use std::time::Duration;
@@ -107,11 +107,6 @@ async fn wait_until_reachable(mut client: ClientArgs) -> Result<(), Failure> {
             connected => return connected.map(drop),
         }
     }
-}
-
-/// Whether either side rejected the other's certificate. The transport passes on only the text of a TLS error.
-fn is_certificate_error(refusal: &Refusal) -> bool {
-    ["invalid peer certificate", "received fatal alert"].iter().any(|text| refusal.message.contains(text))
 }
 
 /// Returns once all other nodes are down or waiting to be drained. A drain could then never finish, and there is no

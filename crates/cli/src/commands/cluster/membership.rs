@@ -1,7 +1,6 @@
 //! `quorate cluster join`, `remove`, `replace` and `rebalance`.
 //!
-//! The cluster moves replicas in the background, and these functions poll its status until it has finished. A *group*
-//! is a Raft group: one replicated log, with replicas on several nodes.
+//! The cluster moves replicas in the background, and these functions poll its status until it has finished.
 
 use crate::output::failure::Failure;
 use quorate_client::{Client, v1};

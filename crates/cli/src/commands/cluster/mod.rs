@@ -1,9 +1,10 @@
-//! `quorate cluster`: shows the status of a cluster, and adds, removes, drains and rebalances its nodes.
+//! `quorate cluster`: sets up a cluster, shows its status, and adds, removes, drains and rebalances its nodes.
 
 mod drain;
 mod membership;
 mod rebuild;
 mod recover;
+mod setup;
 mod status;
 
 use crate::connect::clients::ClientArgs;
@@ -18,6 +19,7 @@ const EXAMPLES: &str = "\
 with 3 if the cluster works but has warnings, such as reduced redundancy.
 
 Examples:
+  quorate cluster init host-1 host-2 host-3  create the files for three machines
   quorate cluster status
   quorate cluster status --nodes 127.0.0.1:7412 --output json
   quorate cluster join 4                     wait for a node started with `quorate serve --join`
@@ -29,6 +31,19 @@ Examples:
 pub(crate) enum ClusterCommand {
     /// Show nodes, leaders, replication lag and any problems.
     Status(ClientArgs),
+    /// Create the certificates and configuration files of a new cluster.
+    ///
+    /// Writes a certificate authority, the password of the user admin, and one directory for each node, with a script
+    /// that installs the node. Contacts no machine.
+    Init(setup::InitArgs),
+    /// Create the certificate and configuration file of an additional node.
+    ///
+    /// Needs the directory that `cluster init` wrote. The node joins the cluster when it starts.
+    InitNode(setup::InitNodeArgs),
+    /// Create new certificates and keys for all nodes.
+    ///
+    /// Changes only the directory that `cluster init` wrote. Install the files on the nodes afterwards.
+    RenewCertificates(setup::DirectoryArgs),
     /// Wait until a node started with `serve --join` is serving.
     Join {
         /// Id of the new node.
@@ -121,6 +136,9 @@ pub(crate) async fn run(command: ClusterCommand, output: Output) -> Result<(), F
             let document = json!({ "removed": lost, "node": new });
             output.result(format!("replaced node {lost} with node {new}"), &document)
         }
+        ClusterCommand::Init(args) => setup::init(&args, output),
+        ClusterCommand::InitNode(args) => setup::init_node(&args, output),
+        ClusterCommand::RenewCertificates(args) => setup::renew_certificates(&args, output),
         ClusterCommand::Rebuild(args) => rebuild::run(args, output).await,
         ClusterCommand::Recover(args) => recover::run(args, output).await,
         ClusterCommand::TransferLeader { group, to, client } => {

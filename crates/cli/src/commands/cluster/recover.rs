@@ -1,7 +1,7 @@
 //! `quorate cluster recover`: rebuilds a cluster that has lost its majority from the data directory of one stopped
 //! node, or recovers one shard of a running cluster.
 //!
-//! A *group* is a Raft group. Group 0 is the system group, which holds the cluster's metadata and has no namespace.
+//! Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
 use crate::commands::time;
 use crate::connect::clients::ClientArgs;

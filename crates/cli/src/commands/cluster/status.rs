@@ -1,10 +1,10 @@
 //! `quorate cluster status`: formats the nodes, replicas and problems of a cluster, and derives the exit status.
 //!
-//! A *group* is a Raft group. Group 0 is the system group, which holds the cluster's metadata and has no namespace.
+//! Group 0 is the system group, which holds the cluster's metadata and has no namespace.
 
 use crate::output::failure::Failure;
 use crate::output::table;
-use quorate_client::syntax;
+use quorate_client::syntax::{format_rounded_ms, format_rounded_size};
 use quorate_client::v1;
 use serde_json::{Value, json};
 
@@ -17,8 +17,12 @@ pub(super) fn text(status: &v1::StatusResponse) -> String {
             state_name(n).to_owned(),
             n.client_address.clone(),
             n.peer_address.clone(),
-            if_reachable(syntax::format_duration_ms(n.uptime_ms - n.uptime_ms % 1000)),
-            if_reachable(format!("{} MB{}", n.free_bytes / 1_000_000, if n.disk_low { " LOW" } else { "" })),
+            if_reachable(format_rounded_ms(n.uptime_ms)),
+            if_reachable(format!(
+                "{}{}",
+                format_rounded_size(n.free_bytes),
+                if n.disk_low { " LOW" } else { "" }
+            )),
             if_reachable(format_memory(n)),
             if_reachable(n.version.clone()),
             n.zone.clone(),
@@ -58,10 +62,10 @@ fn problems_text(status: &v1::StatusResponse) -> String {
 /// Formats a node's memory use and its limit.
 fn format_memory(node: &v1::Node) -> String {
     let suffix = if node.memory_high { " HIGH" } else { "" };
-    match (node.memory_used_bytes / 1_000_000, node.memory_limit_bytes / 1_000_000) {
+    match (node.memory_used_bytes, node.memory_limit_bytes) {
         (0, _) => String::new(),
-        (used, 0) => format!("{used} MB{suffix}"),
-        (used, limit) => format!("{used} of {limit} MB{suffix}"),
+        (used, 0) => format!("{}{suffix}", format_rounded_size(used)),
+        (used, limit) => format!("{} of {}{suffix}", format_rounded_size(used), format_rounded_size(limit)),
     }
 }
 
@@ -206,7 +210,7 @@ mod tests {
             memory_high: true,
             ..Default::default()
         };
-        assert_eq!(format_memory(&node), "900 of 1000 MB HIGH");
+        assert_eq!(format_memory(&node), "900 MB of 1 GB HIGH");
         assert_eq!(
             format_memory(&v1::Node { memory_limit_bytes: 0, memory_high: false, ..node.clone() }),
             "900 MB"

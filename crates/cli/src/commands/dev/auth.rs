@@ -1,12 +1,9 @@
 //! The certificates and the password of `quorate dev --auth`.
 
+use crate::commands::authority::Authority;
 use crate::output::failure::Failure;
 use crate::process::secrets;
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_client::{Client, ClientOptions, Credentials};
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
-use ring::rand::{SecureRandom, SystemRandom};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,8 +13,6 @@ use tempfile::TempDir;
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time between two login attempts. Each attempt costs a node one password hash.
 const LOGIN_INTERVAL: Duration = Duration::from_millis(200);
-/// Random bytes in a password: 144 bits, which are 24 characters in base64.
-const PASSWORD_BYTES: usize = 18;
 
 /// The files that the nodes need for authentication.
 pub(super) struct AuthFiles {
@@ -41,7 +36,7 @@ impl AuthFiles {
             let password_file = dir.join("admin-password");
             let is_password_new = !password_file.exists();
             if is_password_new {
-                secrets::write_new(&password_file, &random_password()?, secrets::PRIVATE)?;
+                secrets::write_new(&password_file, &secrets::random_password()?, secrets::PRIVATE)?;
             }
             Ok(Self { certificates, password_file, is_password_new })
         };
@@ -83,22 +78,7 @@ impl AuthFiles {
 
 /// Returns the names and PEM contents of an authority's certificate, and of one certificate and key that all nodes share.
 fn issue_certificates() -> Result<[(&'static str, String); 3], rcgen::Error> {
-    let mut authority = CertificateParams::new(Vec::new())?;
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    authority.distinguished_name.push(DnType::CommonName, "quorate dev authority");
-    let authority_key = KeyPair::generate()?;
-    let authority_pem = authority.self_signed(&authority_key)?.pem();
-
-    let mut node = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
-    node.distinguished_name.push(DnType::CommonName, "quorate dev node");
-    let node_key = KeyPair::generate()?;
-    let node_pem = node.signed_by(&node_key, &Issuer::new(authority, authority_key))?.pem();
-    Ok([("ca.crt", authority_pem), ("node.crt", node_pem), ("node.key", node_key.serialize_pem())])
-}
-
-fn random_password() -> io::Result<String> {
-    let mut bytes = [0; PASSWORD_BYTES];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("no random numbers are available"))?;
-    Ok(format!("{}\n", URL_SAFE_NO_PAD.encode(bytes)))
+    let authority = Authority::generate()?;
+    let node = authority.issue(vec!["127.0.0.1".to_owned()])?;
+    Ok([("ca.crt", authority.pem.certificate), ("node.crt", node.certificate), ("node.key", node.key)])
 }

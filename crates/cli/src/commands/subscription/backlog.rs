@@ -1,17 +1,8 @@
-//! The option `--when-full`, and the output of a subscription's backlog limit:
-//! the maximum number and size of its unsettled messages.
+//! The output of a subscription's backlog limit: the maximum number and size of its unsettled messages.
 
-use crate::commands::choices::Choices;
-use quorate_client::syntax::format_when_full;
+use quorate_client::syntax::{format_rounded_size, format_size, format_when_full};
 use quorate_client::v1;
 use serde_json::{Value, json};
-
-/// The policies for a full backlog.
-pub(super) const WHEN_FULL: Choices<v1::WhenFull> = &[
-    ("reject-publish", v1::WhenFull::RejectPublish, "Refuse new publishes"),
-    ("drop-oldest", v1::WhenFull::DropOldest, "Drop the oldest messages"),
-    ("dead-letter-oldest", v1::WhenFull::DeadLetterOldest, "Turn the oldest messages into dead letters"),
-];
 
 /// Formats the limit on one line. `backlog_bytes` is the current size of the backlog.
 pub(super) fn format_limit(limit: Option<&v1::BacklogLimit>, backlog_bytes: Option<u64>) -> String {
@@ -19,8 +10,9 @@ pub(super) fn format_limit(limit: Option<&v1::BacklogLimit>, backlog_bytes: Opti
     let Some(limit) = limit else { return "no limit".to_owned() };
 
     let messages = limit.messages_max.map(|max| format!("{max} messages"));
-    let bytes_text =
-        limit.bytes_max.map(|max| format!("{} of {max} bytes", backlog_bytes.unwrap_or_default()));
+    let bytes_text = limit.bytes_max.map(|max| {
+        format!("{} of {}", format_rounded_size(backlog_bytes.unwrap_or_default()), format_size(max))
+    });
     let parts: Vec<String> = messages.into_iter().chain(bytes_text).collect();
     let counted = if limit.excludes_leased { " waiting" } else { "" };
     format!("{}{counted}, then {}", parts.join(" and "), format_when_full(limit.when_full()))
@@ -49,7 +41,7 @@ mod tests {
             excludes_leased: false,
         };
         let both = limit((Some(10), Some(2_000)), v1::WhenFull::DropOldest);
-        assert_eq!(format_limit(Some(&both), Some(7)), "10 messages and 7 of 2000 bytes, then drop-oldest");
+        assert_eq!(format_limit(Some(&both), Some(7)), "10 messages and 7 B of 2kB, then drop-oldest");
         let one = limit((Some(10), None), v1::WhenFull::RejectPublish);
         assert_eq!(format_limit(Some(&one), None), "10 messages, then reject-publish");
         assert_eq!(format_limit(None, None), "no limit");

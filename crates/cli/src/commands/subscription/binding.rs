@@ -11,6 +11,7 @@ use quorate_client::syntax::format_binding;
 use quorate_client::{Client, Start, v1};
 use quorate_types::FilterKind;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// The filter that matches every subject.
 pub(in crate::commands) const MATCH_ALL: &str = "#";
@@ -86,8 +87,18 @@ const RULES: Choices<v1::MatchRule> = &[
 impl Binding {
     pub(super) async fn add(&self, client: &Client, start: Start, output: Output) -> Result<(), Failure> {
         let binding = self.to_proto(client).await;
+        // If the subscription cannot be described, the binding itself reports why.
+        let existing = client.describe_subscription(&self.subscription).await.unwrap_or_default().bindings;
+        let exists = existing
+            .iter()
+            .any(|other| other.topic == binding.topic && format_binding(other) == format_binding(&binding));
+
         client.add_binding(binding.clone(), start).await?;
-        report("added", &binding, output)
+
+        if exists && start != Start::Latest {
+            output.note("--start does not apply to an existing binding; use `quorate subscription seek`");
+        }
+        report(if exists { "kept the existing" } else { "added" }, &binding, output)
     }
 
     pub(super) async fn remove(&self, client: &Client, output: Output) -> Result<(), Failure> {
@@ -97,9 +108,10 @@ impl Binding {
     }
 
     async fn to_proto(&self, client: &Client) -> v1::Binding {
-        let headers: Vec<v1::Header> = self
-            .headers
-            .iter()
+        // The cluster lists headers in this order too.
+        let sorted: BTreeSet<_> = self.headers.iter().collect();
+        let headers: Vec<v1::Header> = sorted
+            .into_iter()
             .map(|(name, value)| v1::Header { name: name.clone(), value: value.clone().into() })
             .collect();
 
@@ -117,7 +129,7 @@ impl Binding {
     }
 }
 
-/// Prints a binding. `verb` is "added" or "removed".
+/// Prints a binding. `verb` says what happened to it.
 fn report(verb: &str, binding: &v1::Binding, output: Output) -> Result<(), Failure> {
     let text =
         format!("{verb} binding {} {} -> {}", binding.topic, format_binding(binding), binding.subscription);

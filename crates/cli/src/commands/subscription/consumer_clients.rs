@@ -53,7 +53,13 @@ impl ConsumerClients {
         let Some((_, client)) = self.get(consumer) else { return String::new() };
         let user = if client.user.is_empty() { String::new() } else { format!("user {} ", client.user) };
         let last_ack = client.last_ack_ms.map(|ms| format!("last ack at {}", time::format_seconds(ms)));
-        format!("; {user}from {}, {}", client.address, last_ack.as_deref().unwrap_or("no ack yet"))
+        let name = if client.client_name.is_empty() {
+            String::new()
+        } else {
+            format!("client {} ", client.client_name)
+        };
+
+        format!("; {name}{user}from {}, {}", client.address, last_ack.as_deref().unwrap_or("no ack yet"))
     }
 
     /// Adds the client's fields to a consumer's JSON object. They are null if the client is unknown.
@@ -61,6 +67,8 @@ impl ConsumerClients {
         let (connection, client) = self.get(consumer).map(|(id, client)| (id, client)).unzip();
         document["connection"] = json!(connection);
         document["user"] = json!(client.map(|client| &client.user).filter(|user| !user.is_empty()));
+        document["client_name"] =
+            json!(client.map(|client| &client.client_name).filter(|name| !name.is_empty()));
         document["address"] = json!(client.map(|client| &client.address));
         document["last_ack_ms"] = json!(client.and_then(|client| client.last_ack_ms));
         document

@@ -16,13 +16,16 @@ use crate::connect::clients::ClientArgs;
 use crate::output::counters::{counters_of, unsettled};
 use crate::output::failure::Failure;
 use crate::output::{Output, counted};
-use binding::{Binding, MATCH_ALL};
+use binding::{Binding, MATCH_ALL, bindings_document};
 use clap::{Args, Subcommand};
 use quorate_client::syntax::Command;
-use quorate_client::syntax::{parse_seek_target, parse_start};
+use quorate_client::syntax::{format_binding, parse_seek_target, parse_start};
 use quorate_client::{Client, SeekTo, Start, SubscriptionSettings, v1};
 use serde_json::json;
 use settings::{ConfigureArgs, Settings};
+
+/// `create` names at most this many bindings, so that its output stays one readable line.
+const LISTED_BINDINGS_MAX: usize = 5;
 
 const EXAMPLES: &str = "\
 A subscription receives each message that matches one of its bindings, once. A binding is a topic and a
@@ -56,6 +59,8 @@ Examples:
 #[command(after_help = EXAMPLES, mut_subcommands = ClientArgs::add_to)]
 pub(crate) enum SubscriptionCommand {
     /// Create a subscription, and optionally bind it to a topic.
+    ///
+    /// If the subscription already exists with the same settings, the binding is added to its other bindings.
     Create(CreateArgs),
     /// List the subscriptions of the namespace.
     List(list::ListArgs),
@@ -272,16 +277,47 @@ async fn create(client: &Client, args: CreateArgs, output: Output) -> Result<(),
     let settings = SubscriptionSettings::from(settings);
     let config =
         v1::SubscriptionConfig { priority_max: priority_max.into(), kind: kind.into(), ..settings.into() };
-    let bound = topic.as_deref().map(|topic| (topic, filter.as_str()));
-    client.create_subscription_from(&name, config, bound.as_slice(), start).await?;
-    let suffix = match bound {
-        Some((topic, filter)) => format!(" and receives {filter} from {topic}"),
-        None => {
-            let bind = Command::new("subscription bind").argument(&name).argument("TOPIC");
-            format!("; to receive messages, run `{bind}`")
-        }
-    };
-    let (topic, filter) = bound.unzip();
-    let document = json!({ "subscription": name, "topic": topic, "filter": filter });
-    output.result(format!("subscription {name} is ready{suffix}"), &document)
+
+    match &topic {
+        Some(topic) => client.create_bound_subscription(&name, config, topic, &filter, start).await?,
+        None => client.create_subscription(&name, config, &[]).await?,
+    }
+
+    // The subscription may have existed before, with other bindings.
+    let bindings = client.describe_subscription(&name).await?.bindings;
+    let document = json!({
+        "subscription": name,
+        "topic": topic,
+        "filter": topic.is_some().then_some(&filter),
+        "bindings": bindings_document(&bindings),
+    });
+    output.result(ready_text(&name, &bindings), &document)?;
+
+    if let Some(topic) = topic
+        && bindings.iter().filter(|binding| binding.topic == topic && binding.headers.is_none()).count() > 1
+    {
+        let replace = Command::new("subscription configure")
+            .argument(&name)
+            .option("topic", topic)
+            .option("filter", filter);
+        output.note(format!("its earlier filters still apply; to replace them, run `{replace}`"));
+    }
+    Ok(())
+}
+
+/// Says which messages a subscription receives.
+fn ready_text(name: &str, bindings: &[v1::Binding]) -> String {
+    if bindings.is_empty() {
+        let bind = Command::new("subscription bind").argument(name).argument("TOPIC");
+        return format!("subscription {name} is ready; to receive messages, run `{bind}`");
+    }
+
+    let listed = bindings.iter().take(LISTED_BINDINGS_MAX);
+    let mut sources: Vec<String> =
+        listed.map(|binding| format!("{} from {}", format_binding(binding), binding.topic)).collect();
+    if bindings.len() > LISTED_BINDINGS_MAX {
+        sources.push(format!("and {} more", bindings.len() - LISTED_BINDINGS_MAX));
+    }
+
+    format!("subscription {name} is ready and receives {}", sources.join(", "))
 }

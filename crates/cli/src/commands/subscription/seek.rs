@@ -1,7 +1,7 @@
 //! `quorate subscription seek`: moves a subscription to another position and waits until it has caught up.
 //!
-//! After a seek, the cluster routes the retained messages of each bound topic to the subscription again. This is called
-//! a *backfill*.
+//! After a seek, the cluster routes the retained messages of each bound topic to the subscription again. This
+//! is called a backfill.
 
 use crate::output::counters::{counters_of, unsettled};
 use crate::output::failure::Failure;

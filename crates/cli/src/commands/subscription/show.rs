@@ -121,10 +121,11 @@ fn unsettled_text(subscription: &v1::Subscription) -> String {
 fn dead_letters_text(config: &v1::SubscriptionConfig, dead_letters: &v1::DeadLetterStats) -> String {
     let limits = config.dead_letters.unwrap_or_default();
     let age = syntax::format_duration_ms(limits.age_ms());
-    let (messages_max, bytes_max) = (limits.messages_max(), limits.bytes_max());
+    let messages_max = limits.messages_max();
+    let size_max = syntax::format_size(limits.bytes_max());
     let local_policy = match messages_max {
         0 => "dropped".to_owned(),
-        _ => format!("retained for {age}, at most {messages_max} messages and {bytes_max} bytes"),
+        _ => format!("retained for {age}, at most {messages_max} messages and {size_max}"),
     };
     let mut text = match config.dead_letter_topic.as_str() {
         "" => local_policy,
@@ -201,6 +202,7 @@ pub(super) const COLUMNS: &[Column<v1::Subscription>] = &[
         let due_ms = subscription.oldest_due_ms.filter(|_| !subscription.holds_dead_letters);
         due_ms.map_or_else(|| "-".to_owned(), time::format_seconds)
     }),
+    ("PAUSED", |subscription| if subscription.pause.is_some() { "paused" } else { "-" }.to_owned()),
 ];
 
 pub(super) fn document(subscription: &v1::Subscription) -> Value {

@@ -8,7 +8,7 @@ use crate::output::Output;
 use crate::output::failure::Failure;
 use crate::process::signals::Signals;
 use clap::Args;
-use quorate_client::v1::NodeStats;
+use quorate_client::stats::{ClusterSample, History};
 use rates::Frame;
 use screen::Screen;
 use std::time::Duration;
@@ -37,10 +37,6 @@ pub(crate) struct TopArgs {
     client: ClientArgs,
 }
 
-/// Maximum number of topics and subscriptions to request from each node: the most that nodes allow. A node with more
-/// topics reports the oldest ones, so the busiest may be missing.
-const ROWS_REQUESTED: u32 = 1_000;
-
 pub(crate) async fn run(args: TopArgs, output: Output) -> Result<(), Failure> {
     // A signal is the normal way to end this command.
     Signals::catch()?.cancel_on_signal(show_updates(&args, output)).await.unwrap_or(Ok(()))
@@ -49,10 +45,10 @@ pub(crate) async fn run(args: TopArgs, output: Output) -> Result<(), Failure> {
 async fn show_updates(args: &TopArgs, output: Output) -> Result<(), Failure> {
     let client = args.client.connect().await?;
     let mut screen = Screen::new(output, args.once);
-    let mut previous: Vec<NodeStats> = client.stats(ROWS_REQUESTED).await?;
+    let mut previous = ClusterSample::take(&client, &History::new(args.interval)).await?;
     loop {
         sleep(args.interval).await;
-        let current = client.stats(ROWS_REQUESTED).await?;
+        let current = ClusterSample::take(&client, &previous.history).await?;
         screen.show(&Frame::between(&previous, &current), args.rows)?;
         if args.once {
             return Ok(());

@@ -1,16 +1,15 @@
 //! Computes the rows of `quorate top` from two samples of the cluster's statistics. All rates are per second.
 //!
-//! A *group* is a Raft group. Every `f64` field of a row is a rate, except `fsync_ms`. The `stats` fields hold the
-//! newer sample.
+//! Every `f64` field of a row is a rate, except `fsync_ms`. The `stats` fields hold the newer sample.
 
-use quorate_client::v1::{self, NodeStats, Role};
-use quorate_types::BEHIND_AFTER;
+use quorate_client::stats::{Backlog, ClusterSample, Counter, Key};
+use quorate_client::v1::{self, NodeStats};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The rows of one update of the display.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Frame {
     pub(super) nodes: Vec<NodeRow>,
     pub(super) groups: Vec<GroupRow>,
@@ -40,7 +39,7 @@ pub(super) struct NodeRow {
 pub(super) struct GroupRow {
     pub(super) group: u64,
     pub(super) namespace: String,
-    /// Id of the leader, or 0 if no node reports itself as the leader.
+    /// Id of the leader, or 0 if the group has no leader or no majority.
     pub(super) leader: u64,
     pub(super) term: u64,
     #[serde(rename = "entries_per_second")]
@@ -53,39 +52,27 @@ pub(super) struct GroupRow {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct TopicRow {
-    pub(super) group: u64,
     pub(super) namespace: String,
     pub(super) stats: v1::TopicStats,
     pub(super) published: f64,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(super) struct SubscriptionRow {
-    pub(super) group: u64,
     pub(super) namespace: String,
-    pub(super) stats: v1::SubscriptionStats,
+    pub(super) backlog: Backlog,
     pub(super) routed: f64,
     pub(super) acked: f64,
     pub(super) redelivered: f64,
-    /// Age of the oldest ready or leased message. `None` without such a message, or if the subscription only collects
-    /// messages from dead-letter topics (`holds_dead_letters`), which are expected to wait.
-    pub(super) age_ms: Option<u64>,
 }
 
 impl SubscriptionRow {
-    pub(super) fn unsettled(&self) -> u64 {
-        self.stats.ready + self.stats.leased + self.stats.delayed
-    }
-
-    /// The subscription's own dead letters, plus its waiting messages if it only collects messages from dead-letter
-    /// topics.
     pub(super) fn dead_letters(&self) -> u64 {
-        let stats = &self.stats;
-        stats.dead + if stats.holds_dead_letters { stats.ready + stats.delayed } else { 0 }
+        Backlog::dead_letters(&self.backlog.stats)
     }
 
-    pub(super) fn is_behind(&self) -> bool {
-        self.age_ms.is_some_and(|ms| Duration::from_millis(ms) > BEHIND_AFTER)
+    fn urgency(&self) -> impl Ord + use<> {
+        (self.backlog.age_ms, self.dead_letters(), self.backlog.unsettled())
     }
 }
 
@@ -98,58 +85,45 @@ fn rate(before: Option<u64>, current: u64, seconds: f64) -> f64 {
 
 impl Frame {
     /// Computes the rates between two samples.
-    pub(super) fn between(before: &[NodeStats], current: &[NodeStats]) -> Self {
-        let previous: BTreeMap<u64, &NodeStats> =
-            before.iter().filter(|node| node.reachable).map(|node| (node.node, node)).collect();
-        // Group, topic and subscription rates use the longest interval that any node measured. The leader's own
-        // interval is 0 if it restarted or was unreachable, but its counters are replicated and remain comparable.
-        let interval_seconds = current
-            .iter()
-            .map(|node| elapsed_seconds(previous.get(&node.node).copied(), node))
-            .fold(0.0, f64::max);
-        let mut frame = Self {
-            nodes: current.iter().map(|node| node_row(previous.get(&node.node).copied(), node)).collect(),
-            groups: group_rows(before, current, interval_seconds),
-            ..Self::default()
-        };
-        let previous_leaders = leader_stats(before);
-        for (node, group) in leader_stats(current).into_values() {
-            let old_group = previous_leaders.get(&group.group).map(|(_, group)| *group);
-            let topics: BTreeMap<_, _> =
-                old_group.iter().flat_map(|old| &old.topics).map(|t| (&t.name, t.published)).collect();
-            let subscriptions: BTreeMap<_, _> =
-                old_group.iter().flat_map(|old| &old.subscriptions).map(|s| (&s.name, s)).collect();
-            for topic in &group.topics {
-                let published = topics.get(&topic.name).copied();
-                frame.topics.push(TopicRow {
-                    group: group.group,
-                    namespace: group.namespace.clone(),
-                    published: rate(published, topic.published, interval_seconds),
-                    stats: topic.clone(),
-                });
-            }
-            for stats in &group.subscriptions {
-                let previous = subscriptions.get(&stats.name).copied();
-                let due_ms = stats.oldest_due_ms.filter(|_| !stats.holds_dead_letters);
+    pub(super) fn between(before: &ClusterSample, current: &ClusterSample) -> Self {
+        let mut frame = Self { groups: group_rows(before, current), ..Self::default() };
+
+        for node in &current.nodes {
+            let previous = before.nodes.iter().find(|other| other.reachable && other.node == node.node);
+            let groups_led = current.leaders.values().filter(|leader| **leader == node.node).count();
+            frame.nodes.push(node_row(previous, node, groups_led));
+        }
+
+        for (name, namespace) in &current.namespaces {
+            frame.topics.extend(namespace.topics.iter().map(|stats| TopicRow {
+                namespace: name.clone(),
+                stats: stats.clone(),
+                published: latest_rate(current, Key::Topic(name, &stats.name), Counter::Published),
+            }));
+
+            for stats in &namespace.subscriptions {
+                let key = Key::Subscription(name, &stats.name);
                 frame.subscriptions.push(SubscriptionRow {
-                    group: group.group,
-                    namespace: group.namespace.clone(),
-                    routed: rate(previous.map(|f| f.routed), stats.routed, interval_seconds),
-                    acked: rate(previous.map(|f| f.acked), stats.acked, interval_seconds),
-                    redelivered: rate(previous.map(|f| f.redelivered), stats.redelivered, interval_seconds),
-                    age_ms: due_ms.map(|ms| node.clock_ms.saturating_sub(ms)),
-                    stats: stats.clone(),
+                    namespace: name.clone(),
+                    backlog: Backlog::new(stats.clone(), name, current),
+                    routed: latest_rate(current, key, Counter::Routed),
+                    acked: latest_rate(current, key, Counter::Acked),
+                    redelivered: latest_rate(current, key, Counter::Redelivered),
                 });
             }
         }
+
         frame.topics.sort_by(|a, b| b.published.total_cmp(&a.published));
-        let activity = |s: &SubscriptionRow| s.routed + s.acked;
-        let urgency = |s: &SubscriptionRow| (s.age_ms, s.dead_letters(), s.unsettled());
-        frame
-            .subscriptions
-            .sort_by(|a, b| urgency(b).cmp(&urgency(a)).then(activity(b).total_cmp(&activity(a))));
+        frame.subscriptions.sort_by(|a, b| {
+            b.urgency().cmp(&a.urgency()).then((b.routed + b.acked).total_cmp(&(a.routed + a.acked)))
+        });
         frame
     }
+}
+
+/// The rate of a topic or subscription since the previous sample. 0 if it is new.
+fn latest_rate(sample: &ClusterSample, key: Key<'_>, counter: Counter) -> f64 {
+    sample.history.rates_over(key, Duration::ZERO).map_or(0.0, |rates| rates[counter])
 }
 
 /// Returns the increase of a node's uptime in seconds, or 0 if there is no earlier sample or a restart lowered the
@@ -159,12 +133,12 @@ fn elapsed_seconds(before: Option<&NodeStats>, current: &NodeStats) -> f64 {
     ms as f64 / 1_000.0
 }
 
-fn node_row(before: Option<&NodeStats>, current: &NodeStats) -> NodeRow {
+fn node_row(before: Option<&NodeStats>, current: &NodeStats, groups_led: usize) -> NodeRow {
     let seconds = elapsed_seconds(before, current);
     let rate_of = |count: fn(&NodeStats) -> u64| rate(before.map(count), count(current), seconds);
     let (fsyncs, fsync_us) = (rate_of(|n| n.fsyncs), rate_of(|n| n.fsync_us));
     NodeRow {
-        groups_led: current.groups.iter().filter(|group| group.role() == Role::Leader).count(),
+        groups_led,
         published: rate_of(|n| n.published_messages),
         published_bytes: rate_of(|n| n.published_bytes),
         refused: rate_of(|n| n.publishes_refused),
@@ -176,29 +150,20 @@ fn node_row(before: Option<&NodeStats>, current: &NodeStats) -> NodeRow {
     }
 }
 
-/// Returns each group's statistics from its leader. If two nodes claim to lead, the one with the higher term wins.
-fn leader_stats(nodes: &[NodeStats]) -> BTreeMap<u64, (&NodeStats, &v1::GroupStats)> {
-    let replicas = nodes.iter().flat_map(|node| node.groups.iter().map(move |group| (node, group)));
-    let mut leaders: Vec<_> = replicas.filter(|(_, group)| group.role() == Role::Leader).collect();
-    leaders.sort_by_key(|(_, group)| group.term);
-    leaders.into_iter().map(|(node, group)| (group.group, (node, group))).collect()
-}
+fn group_rows(before: &ClusterSample, current: &ClusterSample) -> Vec<GroupRow> {
+    let interval_seconds = (current.started - before.started).as_secs_f64();
+    let previous = replicas_by_group(&before.nodes);
 
-/// Returns a row for each group. `interval_seconds` is the time between the two samples.
-fn group_rows(before: &[NodeStats], current: &[NodeStats], interval_seconds: f64) -> Vec<GroupRow> {
-    let (leaders, previous) = (leader_stats(current), replicas_by_group(before));
     let committed =
         |replicas: &Vec<&v1::GroupStats>| replicas.iter().map(|replica| replica.commit_index).max();
     let row = |(id, replicas): (u64, Vec<&v1::GroupStats>)| {
         let commit = committed(&replicas)?;
-        let leader = leaders.get(&id);
-        let most_advanced = replicas.iter().max_by_key(|replica| replica.applied_index)?;
-        let replica = leader.map_or(*most_advanced, |(_, group)| *group);
+        let replica = replicas.iter().max_by_key(|replica| (replica.applied_index, replica.term))?;
         let applied_min = replicas.iter().map(|replica| replica.applied_index).min()?;
         Some(GroupRow {
             group: id,
             namespace: replica.namespace.clone(),
-            leader: leader.map_or(0, |(node, _)| node.node),
+            leader: current.leaders.get(&id).copied().unwrap_or(0),
             term: replica.term,
             entries: rate(previous.get(&id).and_then(committed), commit, interval_seconds),
             lag: commit.saturating_sub(applied_min),
@@ -206,7 +171,7 @@ fn group_rows(before: &[NodeStats], current: &[NodeStats], interval_seconds: f64
             consumers: replica.consumers,
         })
     };
-    replicas_by_group(current).into_iter().filter_map(row).collect()
+    replicas_by_group(&current.nodes).into_iter().filter_map(row).collect()
 }
 
 fn replicas_by_group(nodes: &[NodeStats]) -> BTreeMap<u64, Vec<&v1::GroupStats>> {
@@ -220,6 +185,25 @@ fn replicas_by_group(nodes: &[NodeStats]) -> BTreeMap<u64, Vec<&v1::GroupStats>>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_client::stats::History;
+    use quorate_client::v1::Role;
+    use tokio::time::Instant;
+
+    /// The frame for two samples that are `seconds` apart.
+    fn frame(before: &[NodeStats], now: &[NodeStats], seconds: u64) -> Frame {
+        let group = v1::Group {
+            id: 1,
+            namespace: "shop".to_owned(),
+            voters: vec![1],
+            replicas: vec![v1::Replica { node: 1, role: Role::Leader.into(), ..Default::default() }],
+            ..Default::default()
+        };
+        let status = v1::StatusResponse { groups: vec![group], ..Default::default() };
+
+        let first = ClusterSample::new(Instant::now(), status.clone(), before.to_vec(), History::default());
+        let later = first.started + Duration::from_secs(seconds);
+        Frame::between(&first, &ClusterSample::new(later, status, now.to_vec(), first.history.clone()))
+    }
 
     fn node(node: u64, uptime_ms: u64, published: u64, groups: Vec<v1::GroupStats>) -> NodeStats {
         NodeStats {
@@ -256,7 +240,7 @@ mod tests {
     fn rates_are_computed_over_node_uptime() {
         let before = [node(1, 1_000, 100, vec![group(Role::Leader, 3, 10, &[("a", 5), ("b", 5)])])];
         let now = [node(1, 3_000, 300, vec![group(Role::Leader, 3, 30, &[("a", 5), ("b", 25), ("c", 9)])])];
-        let frame = Frame::between(&before, &now);
+        let frame = frame(&before, &now, 2);
         assert_eq!(
             (frame.nodes[0].published, frame.nodes[0].fsyncs, frame.nodes[0].fsync_ms),
             (100.0, 100.0, 2.0)
@@ -288,9 +272,12 @@ mod tests {
         ];
         let now =
             [node(1, 1_000, 0, vec![v1::GroupStats { subscriptions, ..group(Role::Leader, 1, 1, &[]) }])];
-        let frame = Frame::between(&now, &now);
-        let rows: Vec<_> =
-            frame.subscriptions.iter().map(|s| (s.stats.name.as_str(), s.is_behind())).collect();
+        let frame = frame(&now, &now, 1);
+        let rows: Vec<_> = frame
+            .subscriptions
+            .iter()
+            .map(|s| (s.backlog.stats.name.as_str(), s.backlog.is_behind()))
+            .collect();
         assert_eq!(rows, [("stuck", true), ("recent", false), ("failed", false), ("scheduled", false)]);
     }
 
@@ -305,7 +292,7 @@ mod tests {
             node(2, 91_000, 0, vec![group(Role::Leader, 4, 60, &[("a", 70)])]),
             NodeStats { node: 3, ..Default::default() },
         ];
-        let frame = Frame::between(&before, &now);
+        let frame = frame(&before, &now, 1);
         assert_eq!(frame.nodes.iter().map(|n| n.published).collect::<Vec<_>>(), [0.0, 0.0, 0.0]);
         assert_eq!((frame.groups[0].leader, frame.groups[0].lag, frame.groups[0].entries), (2, 10, 10.0));
         assert_eq!((frame.topics.len(), frame.topics[0].published), (1, 20.0));

@@ -4,6 +4,8 @@ use super::rates::{Frame, GroupRow, NodeRow, SubscriptionRow, TopicRow};
 use crate::output::failure::Failure;
 use crate::output::terminal;
 use crate::output::{Column, Output, table, table_of};
+use quorate_client::stats::Condition;
+use quorate_client::syntax::{format_rounded_ms, format_rounded_size};
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 
@@ -68,10 +70,6 @@ fn format_rate(rate: f64) -> String {
     if rate == 0.0 || rate >= 10.0 { format!("{rate:.0}") } else { format!("{rate:.1}") }
 }
 
-fn megabytes(bytes: u64) -> String {
-    format!("{:.0} MB", bytes as f64 / 1e6)
-}
-
 fn with_flag(text: String, is_flagged: bool, word: &str) -> String {
     if is_flagged { format!("{text} {word}") } else { text }
 }
@@ -96,9 +94,11 @@ const NODE_COLUMNS: &[Column<NodeRow>] = &[
     ("CLIENTS", |row| row.stats.client_connections.to_string()),
     ("CONSUMERS", |row| row.stats.consumers.to_string()),
     ("QUEUE", |row| format!("{} %", 100 * row.stats.pending_bytes / row.stats.pending_bytes_max.max(1))),
-    ("MEMORY", |row| with_flag(megabytes(row.stats.memory_used_bytes), row.stats.memory_high, "HIGH")),
-    ("DISK FREE", |row| with_flag(megabytes(row.stats.disk_free_bytes), row.stats.disk_low, "LOW")),
-    ("LOG", |row| megabytes(row.stats.log_bytes)),
+    ("MEMORY", |row| {
+        with_flag(format_rounded_size(row.stats.memory_used_bytes), row.stats.memory_high, "HIGH")
+    }),
+    ("DISK FREE", |row| with_flag(format_rounded_size(row.stats.disk_free_bytes), row.stats.disk_low, "LOW")),
+    ("LOG", |row| format_rounded_size(row.stats.log_bytes)),
 ];
 
 const GROUP_COLUMNS: &[Column<GroupRow>] = &[
@@ -115,37 +115,47 @@ const GROUP_COLUMNS: &[Column<GroupRow>] = &[
 const TOPIC_COLUMNS: &[Column<TopicRow>] = &[
     ("TOPIC", |row| row.stats.name.clone()),
     ("NAMESPACE", |row| row.namespace.clone()),
-    ("GROUP", |row| row.group.to_string()),
     ("PUBLISHED/S", |row| format_rate(row.published)),
     ("PUBLISHED", |row| row.stats.published.to_string()),
     ("RETAINED", |row| row.stats.messages.to_string()),
-    ("MB", |row| format!("{:.1}", row.stats.bytes as f64 / 1e6)),
+    ("SIZE", |row| format_rounded_size(row.stats.bytes)),
 ];
 
 const SUBSCRIPTION_COLUMNS: &[Column<SubscriptionRow>] = &[
-    ("SUBSCRIPTION", |row| row.stats.name.clone()),
+    ("SUBSCRIPTION", |row| row.backlog.stats.name.clone()),
     ("NAMESPACE", |row| row.namespace.clone()),
-    ("GROUP", |row| row.group.to_string()),
-    ("OLDEST", |row| row.age_ms.map_or_else(|| "-".to_owned(), |ms| format!("{} s", ms / 1_000))),
-    ("READY", |row| row.stats.ready.to_string()),
-    ("LEASED", |row| row.stats.leased.to_string()),
-    ("DELAYED", |row| row.stats.delayed.to_string()),
+    ("OLDEST", |row| row.backlog.age_ms.map_or_else(|| "-".to_owned(), format_rounded_ms)),
+    ("READY", |row| row.backlog.stats.ready.to_string()),
+    ("LEASED", |row| row.backlog.stats.leased.to_string()),
+    ("DELAYED", |row| row.backlog.stats.delayed.to_string()),
     ("DEAD LETTERS", |row| row.dead_letters().to_string()),
     ("IN/S", |row| format_rate(row.routed)),
     ("ACKED/S", |row| format_rate(row.acked)),
     ("REDELIVERED/S", |row| format_rate(row.redelivered)),
-    ("CONSUMERS", |row| row.stats.consumers.to_string()),
+    ("CONSUMERS", |row| row.backlog.stats.consumers.to_string()),
     ("STATE", subscription_state),
 ];
 
 fn subscription_state(row: &SubscriptionRow) -> String {
-    let state = match (row.stats.pause.is_some(), row.is_behind()) {
-        (true, true) => "paused, behind",
-        (true, false) => "paused",
-        (false, true) => "behind",
-        (false, false) => "",
+    let cause = match row.backlog.condition {
+        Condition::NoLeader if row.backlog.stats.pause.is_some() => "no leader, paused",
+        Condition::NoLeader => "no leader",
+        Condition::Paused => "paused",
+        Condition::HoldsDeadLetters => "holds dead letters",
+        Condition::NoConsumer => "no consumer",
+        Condition::KeepsUp => "keeps up",
+        Condition::Measuring if row.backlog.is_behind() => return "behind".to_owned(),
+        Condition::Measuring => "measuring",
+        Condition::Stuck => "stuck",
+        Condition::HoldsOldMessage => "old message held",
+        Condition::Unserved => "not served",
+        Condition::Failing { .. } => "failing",
+        Condition::TooSlow { .. } if row.backlog.is_behind() => "too slow",
+        Condition::TooSlow { .. } => "falling behind",
+        Condition::CatchingUp { .. } => "catching up",
     };
-    state.to_owned()
+
+    if row.backlog.is_behind() { format!("{cause}, behind") } else { cause.to_owned() }
 }
 
 fn document(frame: &Frame, rows: usize) -> Value {
@@ -176,7 +186,6 @@ fn document(frame: &Frame, rows: usize) -> Value {
         json!({
             "topic": row.stats.name,
             "namespace": row.namespace,
-            "group": row.group,
             "published_per_second": row.published,
             "published": row.stats.published,
             "messages": row.stats.messages,
@@ -185,20 +194,20 @@ fn document(frame: &Frame, rows: usize) -> Value {
     };
     let subscription = |row: &SubscriptionRow| {
         json!({
-            "subscription": row.stats.name,
+            "subscription": row.backlog.stats.name,
             "namespace": row.namespace,
-            "group": row.group,
-            "consumers": row.stats.consumers,
+            "consumers": row.backlog.stats.consumers,
             "routed_per_second": row.routed,
             "acked_per_second": row.acked,
             "redelivered_per_second": row.redelivered,
-            "ready": row.stats.ready,
-            "leased": row.stats.leased,
-            "delayed": row.stats.delayed,
+            "ready": row.backlog.stats.ready,
+            "leased": row.backlog.stats.leased,
+            "delayed": row.backlog.stats.delayed,
             "dead_letters": row.dead_letters(),
-            "oldest_age_seconds": row.age_ms.map(|ms| ms / 1_000),
-            "behind": row.is_behind(),
-            "paused": row.stats.pause.is_some(),
+            "oldest_age_seconds": row.backlog.age_ms.map(|ms| ms / 1_000),
+            "state": subscription_state(row),
+            "behind": row.backlog.is_behind(),
+            "paused": row.backlog.stats.pause.is_some(),
         })
     };
     json!({

@@ -7,7 +7,7 @@ use quorate_consensus::{Group, ProposeError};
 use quorate_machine::block;
 use quorate_machine::{
     Annotations, Answer, Batch, Envelope, KeyHash, MessageOptions, Op, Origin, Publish, PublishRun, Reply,
-    SessionOp, ShardOp, Start, SubscriptionConfig, TopicConfig, entry,
+    SessionOp, SessionOwner, ShardOp, Start, SubscriptionConfig, TopicConfig, entry,
 };
 use quorate_types::{Filter, LogId, Millis, SessionId, Subject, SubscriptionName, TopicName};
 use std::time::Duration;
@@ -62,7 +62,7 @@ impl Publisher {
     /// Opens the session, creates the topic and the subscription, and binds them.
     pub async fn open(cluster: &Cluster) -> Self {
         let open = leader_op(Op::Session(SessionOp::OpenSession {
-            owner: KeyHash::NONE,
+            owner: SessionOwner::Address(KeyHash::NONE),
             timeout: Duration::from_secs(3_600),
         }));
         let bytes = entry::encode(&batch(vec![open], Bytes::new()));

@@ -1,9 +1,9 @@
 //! The key index of a compacted topic. The newest message of each key is retained, settled or not, until a newer one
 //! supersedes it. A *tombstone* is a message that deletes its key; it is removed after a retention period.
 //!
-//! Superseded messages leave the index immediately, so its size depends only on the number of keys: about 100 bytes
-//! each. The index is stored in *pages*: rows that each cover [`offsets_per_page`] offsets. A [`Block`] is a range of
-//! the topic's messages in one log entry, and is identified by its first offset.
+//! Superseded messages leave the index immediately, so its size depends only on the number of keys: about 100
+//! bytes each. The index is stored in pages: rows that each cover [`offsets_per_page`] offsets. A [`Block`]
+//! is a range of the topic's messages in one log entry, and is identified by its first offset.
 
 use crate::context::Context;
 use crate::message::options::{KeyHash, MessageOptions};

@@ -1,9 +1,9 @@
 //! Finds sparse log entries: entries that stay on disk for a few unsettled messages or dead letters.
 //!
-//! A [`Block`] (consecutive messages of a topic in one entry) counts its unsettled messages, but does not know which
-//! they are; an index of them would slow down every ack. So the leader periodically searches the blocks and the
-//! subscriptions' *runs* (consecutive messages in the same state), and names the runs that it found in its proposal.
-//! Replicas check that the named runs still add up to the block's count.
+//! A [`Block`] (consecutive messages of a topic in one entry) counts its unsettled messages, but does not
+//! know which they are; an index of them would slow down every ack. So the leader periodically searches the
+//! blocks and the subscriptions' runs, and names the runs that it found in its proposal. Replicas check that
+//! the named runs still add up to the block's count.
 
 use crate::op::{RunLocation, RunRef};
 use crate::paged::Keyed;

@@ -1,11 +1,11 @@
 //! Blocks of a compacted topic in which a message has been superseded by a newer message in another block.
 //!
-//! A *tombstone* is a message that deletes its key. It must be retained as long as a message that it deletes exists,
-//! but the keys of a block are not known. However, a deleted message is always in a block that was first superseded at
-//! or before the tombstone's offset. So a tombstone stays while any such block exists, unless too many tombstones wait
-//! (see `Topic::next_expiring_key`). Blocks that were first superseded later do not affect the tombstone.
+//! A tombstone must be retained as long as a message that it deletes exists, but the keys of a block are not
+//! known. However, a deleted message is always in a block that was first superseded at or before the
+//! tombstone's offset. So a tombstone stays while any such block exists, unless too many tombstones wait (see
+//! `Topic::next_expiring_key`). Blocks that were first superseded later do not affect the tombstone.
 //!
-//! A *block* is a range of the topic's messages in one log entry, and is identified by its first offset.
+//! A topic block is identified by its first offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,4 @@
-//! A consumer that is attached to a subscription: its credit, its priority and the leases that it holds. To *grant*
-//! messages is to lease them to a consumer.
+//! A consumer that is attached to a subscription: its credit, its priority and the leases that it holds.
 
 use crate::op::{ConsumerIdentity, ConsumerMode};
 use crate::rows::RowKey;

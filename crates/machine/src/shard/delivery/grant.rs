@@ -1,9 +1,9 @@
 //! Granting: leases a subscription's ready messages to consumers that have credit, and returns the credit when a lease
 //! ends.
 //!
-//! A message that has used all its attempts, but could not be blamed for the last failure, is *isolated*: it is granted
-//! once more, alone, to an idle consumer, so that a crash or a timeout can be attributed to it. A consumer is *idle* if
-//! it holds no message. A *run* is a range of consecutive messages in the same state.
+//! A message that has used all its attempts, but could not be blamed for the last failure, is *isolated*: it
+//! is granted once more, alone, to an idle consumer, so that a crash or a timeout can be attributed to it. A
+//! consumer is *idle* if it holds no message.
 
 use super::consumer::{Consumer, Holding};
 use super::grant_by_key::grant_by_key;
@@ -150,7 +150,7 @@ impl Shard {
         &mut self,
         id: SubscriptionId,
         position: u64,
-        reason: LeaseEndReason,
+        reason: LeaseEndReason<'_>,
         ctx: &mut Context,
     ) {
         let Some(subscription) = self.subscriptions.get_mut(&id) else { return };

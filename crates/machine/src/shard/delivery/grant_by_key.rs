@@ -1,6 +1,6 @@
-//! Granting (leasing messages to consumers) in key-shared subscriptions. While a consumer holds a message, all other
-//! messages with the same key go only to that consumer. Messages are granted in *runs*: consecutive messages with the
-//! same key.
+//! Granting (leasing messages to consumers) in key-shared subscriptions. While a consumer holds a message,
+//! all other messages with the same key go only to that consumer. Messages are granted in runs that have one
+//! key.
 
 use super::consumer::Consumer;
 use super::grant::{Consumers, lease_run};

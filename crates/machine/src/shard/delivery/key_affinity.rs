@@ -1,9 +1,9 @@
 //! Key affinity in key-shared subscriptions: tracks which consumer may receive which key.
 //!
-//! Messages with the same key are *granted* (leased) in order. While a consumer holds one of them, the others go only
-//! to that consumer, the key's *holder*. A failed message in backoff blocks later messages with its key, but no others.
-//! An index has the first grantable *run* (consecutive messages) of each key, so a grant never visits keys that have
-//! nothing for its consumer.
+//! Messages with the same key are granted in order. While a consumer holds one of them, the others go only to
+//! that consumer, the key's *holder*. A failed message in backoff blocks later messages with its key, but no
+//! others. An index has the first grantable run of each key, so a grant never visits keys that have nothing
+//! for its consumer.
 //!
 //! The holder of a key is derived from the leases, so no table of holders has to be stored, rebalanced or limited.
 //! The index has all leases and all runs in backoff, but only the ready runs in the [key window](super::key_window).

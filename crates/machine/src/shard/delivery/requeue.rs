@@ -3,28 +3,34 @@
 
 use crate::context::Context;
 use crate::expected::Expected;
-use crate::message::provenance::DeathReason;
+use crate::message::provenance::{DeathCause, DeathReason};
 
 use crate::shard::{DelayedRun, Holding, Lease, QueuedRun, Shard};
-use quorate_types::SubscriptionId;
-use quorate_types::simulation;
+use quorate_types::{FailureText, SubscriptionId, simulation};
 use std::time::Duration;
 
 /// Why a lease ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LeaseEndReason {
-    /// The consumer nacked the message, which waits for the subscription's backoff.
-    Failed,
+pub(crate) enum LeaseEndReason<'a> {
+    /// The consumer nacked the message, which waits for `delay`, or else for the subscription's backoff.
+    Nacked { delay: Option<Duration>, failure: Option<&'a FailureText> },
     /// The lease expired. The message waits for the subscription's backoff.
     TimedOut,
-    /// The consumer nacked the message with an explicit delay.
-    FailedWithDelay(Duration),
     /// The consumer detached or released the message, or its session ended. There is no backoff. A message that was
     /// sent and not released still uses up an attempt, because it may have crashed the consumer.
     Detached,
     /// An earlier message with the same key was requeued. This message did not fail: it is ready immediately, and the
     /// delivery does not count as an attempt.
     OutOfOrder,
+}
+
+impl LeaseEndReason<'_> {
+    fn failure(self) -> Option<FailureText> {
+        match self {
+            Self::Nacked { failure, .. } => failure.cloned(),
+            Self::TimedOut | Self::Detached | Self::OutOfOrder => None,
+        }
+    }
 }
 
 impl Shard {
@@ -39,7 +45,7 @@ impl Shard {
         (id, position): (SubscriptionId, u64),
         lease: &Lease,
         sent_count: u64,
-        reason: LeaseEndReason,
+        reason: LeaseEndReason<'_>,
         ctx: &mut Context,
     ) {
         let sent_count = sent_count.min(lease.count);
@@ -48,7 +54,7 @@ impl Shard {
         // Leases from before a seek are about to be purged and must not be dead-lettered.
         let will_be_purged = subscription.leases_revoked;
         let caused_failure = match reason {
-            LeaseEndReason::Failed | LeaseEndReason::FailedWithDelay(_) => true,
+            LeaseEndReason::Nacked { .. } => true,
             LeaseEndReason::TimedOut | LeaseEndReason::Detached => {
                 !subscription.config.isolate_last_attempt
                     || self.consumers.get(&lease.consumer).is_some_and(|c| c.holding != Holding::Several)
@@ -68,10 +74,10 @@ impl Shard {
                 run.label.revocations = run.label.revocations.saturating_add(1);
             }
             let delay = match reason {
-                LeaseEndReason::Failed | LeaseEndReason::TimedOut => {
+                LeaseEndReason::Nacked { delay: None, .. } | LeaseEndReason::TimedOut => {
                     subscription.config.backoff.delay_after(attempts)
                 }
-                LeaseEndReason::FailedWithDelay(delay) => delay,
+                LeaseEndReason::Nacked { delay: Some(delay), .. } => delay,
                 LeaseEndReason::Detached | LeaseEndReason::OutOfOrder => Duration::ZERO,
             };
             if delay.is_zero() {
@@ -90,7 +96,8 @@ impl Shard {
         ctx.touch_subscription(id);
         if sent_count > 0 && is_last {
             simulation::reached("last attempt failed");
-            self.dead_letter_or_drop(id, &failed, DeathReason::MaxAttempts, ctx);
+            let cause = DeathCause { reason: DeathReason::MaxAttempts, failure: reason.failure() };
+            self.dead_letter_or_drop(id, &failed, cause, ctx);
         }
     }
 

@@ -1,11 +1,10 @@
-//! Peeking: lists the messages of a subscription without leasing them. Messages are listed in *runs*: consecutive
-//! messages in the same state.
+//! Peeking: lists the messages of a subscription without leasing them. Messages are listed in runs.
 
 use crate::message::provenance::DeathReason;
 use crate::op_error::{Invalid, OpError};
 use crate::shard::subscription::search::{clip, merge};
 use crate::shard::{DeadRun, QueuedRun, ReadyRun, Shard, Subscription};
-use quorate_types::{ConsumerId, Millis, NodeId, SubscriptionName, TopicId, TopicName};
+use quorate_types::{ConsumerId, FailureText, Millis, NodeId, SubscriptionName, TopicId, TopicName};
 
 /// The most runs that one peek visits, to bound its cost.
 const RUNS_MAX: usize = 10_000;
@@ -47,6 +46,8 @@ pub struct PeekedRun {
     pub attempts: u32,
     /// The messages' state.
     pub state: PeekedState,
+    /// For dead letters, the text of the settlement that dead-lettered them.
+    pub failure: Option<FailureText>,
 }
 
 /// The state of unsettled messages.
@@ -140,15 +141,17 @@ impl Shard {
     /// Describes the first run of dead letters among the numbers `first..=last`.
     pub(super) fn peek_dead(&self, subscription: &Subscription, first: u64, last: u64) -> Option<PeekedRun> {
         let (number, dead_run) = subscription.dead_letters.next_in(first, last)?;
-        let DeadRun { run, reason, dead_lettered_at, .. } = dead_run;
+        let DeadRun { run, reason, failure, dead_lettered_at, .. } = dead_run;
         let until = dead_lettered_at.after(subscription.config.dead_letters.age);
-        self.peek_run(number, run, PeekedState::Dead { reason, dead_lettered_at, until })
+
+        let peeked = self.peek_run(number, run, PeekedState::Dead { reason, dead_lettered_at, until })?;
+        Some(PeekedRun { failure, ..peeked })
     }
 
     fn peek_run(&self, position: u64, run: ReadyRun, state: PeekedState) -> Option<PeekedRun> {
         let ReadyRun { topic, offset, count, attempts, .. } = run;
         let topic_name = self.topic_name(topic)?.clone();
-        Some(PeekedRun { position, topic, topic_name, offset, count, attempts, state })
+        Some(PeekedRun { position, topic, topic_name, offset, count, attempts, state, failure: None })
     }
 }
 

@@ -11,8 +11,6 @@ pub struct ShardStats {
     pub topics: Vec<TopicStats>,
     /// Total number of topics.
     pub topics_total: usize,
-    /// The oldest subscriptions, up to the requested number.
-    pub subscriptions: Vec<SubscriptionStats>,
     /// Total number of subscriptions.
     pub subscriptions_total: usize,
     /// Number of unsettled messages in all subscriptions.
@@ -70,9 +68,8 @@ pub struct SubscriptionStats {
 }
 
 impl Shard {
-    /// Returns the shard's statistics, with details for at most `topics_max` topics and `subscriptions_max`
-    /// subscriptions.
-    pub fn stats(&self, topics_max: usize, subscriptions_max: usize) -> ShardStats {
+    /// Returns the shard's statistics, with details for at most `topics_max` topics.
+    pub fn stats(&self, topics_max: usize) -> ShardStats {
         let mut stats = ShardStats {
             topics: self.oldest_topic_stats(topics_max),
             topics_total: self.topic_names.len(),
@@ -85,11 +82,13 @@ impl Shard {
             stats.consumers += subscription.consumers.len();
             stats.unsettled += subscription.backlog();
             stats.violations += usize::from(!subscription.counters.is_conserved());
-            if stats.subscriptions.len() < subscriptions_max {
-                stats.subscriptions.push(self.stats_of(subscription));
-            }
         }
         stats
+    }
+
+    /// Statistics of every subscription, in order of creation.
+    pub fn all_subscription_stats(&self) -> impl Iterator<Item = SubscriptionStats> {
+        self.live_subscriptions().map(|subscription| self.stats_of(subscription))
     }
 
     /// Statistics of the oldest topics, at most `max` of them.

@@ -111,7 +111,7 @@ impl Shard {
         ready.into_iter().chain(leased).min()
     }
 
-    /// The earliest due time among the first few runs (consecutive messages). `runs` must be in order of position.
+    /// The earliest due time among the first few runs. `runs` must be in order of position.
     fn earliest_due(&self, runs: impl Iterator<Item = ReadyRun>) -> Option<Millis> {
         let mut earliest: Option<Millis> = None;
         for run in runs.take(RUNS_EXAMINED_MAX) {

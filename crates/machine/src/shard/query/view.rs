@@ -1,8 +1,4 @@
 //! Read-only queries on a shard, and the point-in-time views of topics, subscriptions and consumers that they return.
-//!
-//! A topic numbers its messages by *offset*, and a subscription by *position*. A *block* is consecutive messages of a
-//! topic in one log entry, and a *run* is consecutive messages that are leased together. *Log time* is the highest
-//! timestamp of all applied entries.
 
 use crate::config::{SubscriptionConfig, TopicConfig};
 use crate::message::counters::MessageCounters;
@@ -280,9 +276,9 @@ impl Shard {
         self.topics.get(&topic).map_or(0, |topic| topic.offset_of_newest(count))
     }
 
-    /// Whether the shard has any consumer, including consumers of ended sessions that still hold leases.
-    pub fn has_consumers(&self) -> bool {
-        !self.consumers.is_empty()
+    /// Whether a node has any consumer, including consumers of ended sessions that still hold leases.
+    pub fn has_consumers_on_node(&self, node: NodeId) -> bool {
+        self.consumers.values().any(|consumer| consumer.node == node)
     }
 
     /// The consumers that are attached to a node, ordered by ID. Excludes consumers of ended sessions.

@@ -5,9 +5,11 @@
 //! it, and its unmatched messages are known when it is visited. A subscription also receives a message once: see
 //! [`copies`].
 //!
-//! The messages of a publish are numbered from 0. A *run* is a range of them with the same subject and options.
+//! The messages of a publish are numbered from 0. They are routed in runs that have the same subject and
+//! options.
 //!
-//! The cost of routing is counted in *steps*, which are limited so that one publish cannot stall the state machine.
+//! The cost of routing is counted in steps, which are limited so that one publish cannot stall the state
+//! machine.
 
 pub(super) mod admission;
 mod append;

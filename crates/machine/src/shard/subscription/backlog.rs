@@ -146,7 +146,7 @@ impl Shard {
                 self.finish_messages(id, removed, Outcome::Purged, ctx);
             } else if should_dead_letter {
                 simulation::reached("oldest message dead-lettered");
-                self.dead_letter_or_drop(id, removed, DeathReason::BacklogFull, ctx);
+                self.dead_letter_or_drop(id, removed, DeathReason::BacklogFull.into(), ctx);
             } else {
                 simulation::reached("oldest message dropped");
                 self.finish_messages(id, removed, Outcome::dropped(DeathReason::BacklogFull), ctx);

@@ -7,28 +7,30 @@
 //! A dead letter is *pending* until the leader has tried to move it to the subscription's dead-letter topic. Pending dead
 //! letters do not expire, and do not count towards the limits.
 //!
-//! They are stored in *runs* of consecutive messages. Dropping them uses the log entry's limited *budget* of work, and later
-//! entries continue where it ran out.
+//! They are stored in runs. Dropping them uses the log entry's limited budget of work, and later entries
+//! continue where it ran out.
 
 use crate::config::DeadLetterLimits;
 use crate::context::Context;
 use crate::expected::Expected;
-use crate::message::finished::Outcome;
+use crate::message::finished::{FinishedRun, Outcome};
 use crate::message::options::Label;
-use crate::message::provenance::DeathReason;
+use crate::message::provenance::{DeathCause, DeathReason};
 use crate::rows::RowKey;
 use crate::rows::subscription::numbers_per_page;
 use crate::shard::{ReadyRun, RemovedRun, Shard, Subscription};
-use quorate_types::{Millis, SubscriptionId, SubscriptionName, TopicId};
+use quorate_types::{FailureText, Millis, SubscriptionId, SubscriptionName, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Consecutive messages of a topic that were dead-lettered together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DeadRun {
     /// The messages, without a TTL.
     pub(crate) run: ReadyRun,
     pub(crate) reason: DeathReason,
+    /// The text of the settlement that made the messages dead letters.
+    pub(crate) failure: Option<FailureText>,
     pub(crate) dead_lettered_at: Millis,
     /// The messages' share of their blocks' bytes when they were dead-lettered.
     pub(crate) bytes: u64,
@@ -45,6 +47,7 @@ impl DeadRun {
     fn is_continued_by(&self, next: &Self) -> bool {
         self.run.is_continued_by(&next.run)
             && self.is_pending == next.is_pending
+            && self.failure == next.failure
             && (self.reason, self.dead_lettered_at) == (next.reason, next.dead_lettered_at)
     }
 
@@ -55,7 +58,7 @@ impl DeadRun {
             u64::try_from(bytes).unwrap_or(u64::MAX)
         };
         let run = self.run.part(skipped, count);
-        Self { run, bytes: bytes_before(skipped + count) - bytes_before(skipped), ..*self }
+        Self { run, bytes: bytes_before(skipped + count) - bytes_before(skipped), ..self.clone() }
     }
 }
 
@@ -95,8 +98,8 @@ impl DeadLetters {
     }
 
     /// The runs whose first number is in `first..=last`.
-    pub(crate) fn starting_in(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, DeadRun)> {
-        self.runs.range(first..=last).map(|(number, dead_run)| (*number, *dead_run))
+    pub(crate) fn starting_in(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, &DeadRun)> {
+        self.runs.range(first..=last).map(|(number, dead_run)| (*number, dead_run))
     }
 
     /// The first run that overlaps the numbers `first..=last`, clipped to that range, with the number of its first
@@ -153,8 +156,8 @@ impl DeadLetters {
     }
 
     /// The pending runs, oldest first.
-    pub(crate) fn pending_runs(&self) -> impl Iterator<Item = (u64, DeadRun)> {
-        self.pending.first_numbers.iter().filter_map(|number| Some((*number, *self.runs.get(number)?)))
+    pub(crate) fn pending_runs(&self) -> impl Iterator<Item = (u64, &DeadRun)> {
+        self.pending.first_numbers.iter().filter_map(|number| Some((*number, self.runs.get(number)?)))
     }
 
     pub(crate) fn pending_run_count(&self) -> usize {
@@ -169,13 +172,14 @@ impl DeadLetters {
     pub(crate) fn insert(&mut self, number: u64, dead_run: DeadRun) {
         self.by_offset.insert(dead_run.index_key(number));
         self.bytes = self.bytes.saturating_add(dead_run.bytes);
-        self.runs.insert(number, dead_run);
 
         if dead_run.is_pending {
             self.pending.first_numbers.insert(number);
             self.pending.messages = self.pending.messages.saturating_add(dead_run.run.count);
             self.pending.bytes = self.pending.bytes.saturating_add(dead_run.bytes);
         }
+
+        self.runs.insert(number, dead_run);
     }
 
     fn remove(&mut self, number: u64) -> Option<DeadRun> {
@@ -232,13 +236,15 @@ impl Subscription {
         let mut first = self.dead_letters.next_number;
         self.dead_letters.next_number += dead_run.run.count;
         self.counters.dead += dead_run.run.count;
-        if let Some((&last_first, &last)) = self.dead_letters.runs.last_key_value()
+        if let Some((&last_first, last)) = self.dead_letters.runs.last_key_value()
             && last_first + last.run.count == first
             && last.is_continued_by(&dead_run)
         {
+            dead_run.run = ReadyRun { count: last.run.count + dead_run.run.count, ..last.run };
+            dead_run.bytes += last.bytes;
+            first = last_first;
+
             self.dead_letters.remove(last_first);
-            let run = ReadyRun { count: last.run.count + dead_run.run.count, ..last.run };
-            (first, dead_run) = (last_first, DeadRun { run, bytes: last.bytes + dead_run.bytes, ..last });
         }
         self.dead_letters.insert(first, dead_run);
         ctx.touch(self.dead_letter_page_key(first));
@@ -289,7 +295,7 @@ impl Shard {
         &mut self,
         id: SubscriptionId,
         removed: &RemovedRun,
-        reason: DeathReason,
+        cause: DeathCause,
         is_pending: bool,
         ctx: &mut Context,
     ) {
@@ -299,8 +305,16 @@ impl Shard {
         if subscription.tracks_bytes() {
             subscription.backlog_bytes = subscription.backlog_bytes.saturating_sub(bytes);
         }
-        let dead_run =
-            DeadRun { run: removed.to_ready(), reason, dead_lettered_at: ctx.now, bytes, is_pending };
+
+        let DeathCause { reason, failure } = cause;
+        let dead_run = DeadRun {
+            run: removed.to_ready(),
+            reason,
+            failure,
+            dead_lettered_at: ctx.now,
+            bytes,
+            is_pending,
+        };
         subscription.push_dead_letters(dead_run, ctx);
     }
 
@@ -381,6 +395,20 @@ impl Shard {
         // These messages now follow messages with later offsets.
         subscription.last_rewind_position = subscription.next_position;
         subscription.put_ready(position, run, ctx);
+
+        ctx.record_finished(FinishedRun {
+            subscription: id,
+            topic: run.topic,
+            offset: run.offset,
+            count: run.count,
+            outcome: Outcome::Redriven {
+                reason: dead_run.reason,
+                dead_lettered_at: dead_run.dead_lettered_at,
+            },
+            attempts: dead_run.run.attempts,
+            consumer: None,
+            at: ctx.now,
+        });
     }
 }
 
@@ -394,6 +422,7 @@ mod tests {
         DeadRun {
             run,
             reason: DeathReason::Rejected,
+            failure: None,
             dead_lettered_at: Millis::new(5),
             bytes,
             is_pending: false,
@@ -404,7 +433,7 @@ mod tests {
     fn bytes_of_parts_add_up_to_the_run() {
         let whole = dead_run(10, 3, 100);
         let parts = [whole.part(0, 1), whole.part(1, 1), whole.part(2, 1)];
-        assert_eq!(parts.map(|part| part.run.offset), [10, 11, 12]);
+        assert_eq!(parts.each_ref().map(|part| part.run.offset), [10, 11, 12]);
         assert_eq!(parts.map(|part| part.bytes).iter().sum::<u64>(), 100);
         assert_eq!(whole.part(0, 3), whole);
     }

@@ -1,12 +1,13 @@
 //! Dead-lettering: turns failed, expired or evicted messages into dead letters of their subscription.
 //!
-//! If the subscription has a dead-letter topic, they are *pending*. The state machine does not know their subjects, so the
-//! leader reads them and proposes [`crate::ShardOp::MoveDeadLetters`]. A message is in exactly one place at all times.
+//! If the subscription has a dead-letter topic, they are pending. The state machine does not know their
+//! subjects, so the leader reads them and proposes [`crate::ShardOp::MoveDeadLetters`]. A message is in
+//! exactly one place at all times.
 
 use crate::context::Context;
 use crate::expected::Expected;
 use crate::message::finished::Outcome;
-use crate::message::provenance::DeathReason;
+use crate::message::provenance::{DeathCause, DeathReason};
 use crate::shard::sets::wrapping_after;
 use crate::shard::{RemovedRun, Shard};
 use quorate_types::{SubscriptionId, TopicId};
@@ -72,19 +73,19 @@ impl Shard {
         &mut self,
         id: SubscriptionId,
         removed: impl Into<RemovedRun>,
-        reason: DeathReason,
+        cause: DeathCause,
         ctx: &mut Context,
     ) {
         let removed = removed.into();
         let Some(subscription) = self.subscriptions.get(&id).expected() else { return };
 
         let has_topic = subscription.config.dead_letter_topic.is_some();
-        let is_wanted = reason != DeathReason::Expired || subscription.config.dead_letter_expired;
+        let is_wanted = cause.reason != DeathReason::Expired || subscription.config.dead_letter_expired;
 
         if is_wanted && (has_topic || subscription.retains_dead_letters()) {
-            self.retain_dead_letters(id, &removed, reason, has_topic, ctx);
+            self.retain_dead_letters(id, &removed, cause, has_topic, ctx);
         } else {
-            self.finish_messages(id, removed, Outcome::dropped(reason), ctx);
+            self.finish_messages(id, removed, Outcome::dropped(cause.reason), ctx);
         }
     }
 

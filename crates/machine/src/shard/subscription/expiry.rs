@@ -1,6 +1,7 @@
 //! Message TTLs: ready and delayed messages expire. A message does not expire while it is leased.
 //!
-//! Each log entry may do only a limited amount of work (its *budget*). The leader proposes *ticks* to do the rest.
+//! Each log entry may do only a limited amount of work (its *budget*). The leader proposes ticks to do the
+//! rest.
 
 use crate::context::Context;
 use crate::message::finished::Outcome;
@@ -30,7 +31,7 @@ impl Shard {
             if purged_count > 0 {
                 self.finish_messages(id, &run, Outcome::Purged, ctx);
             } else {
-                self.dead_letter_or_drop(id, &run, DeathReason::Expired, ctx);
+                self.dead_letter_or_drop(id, &run, DeathReason::Expired.into(), ctx);
             }
         }
     }

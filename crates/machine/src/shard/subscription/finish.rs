@@ -1,8 +1,8 @@
 //! Finishing messages: the single path by which messages leave a subscription permanently, whether they were acked,
 //! expired, dead-lettered, dropped or purged.
 //!
-//! A topic stores its messages in *blocks*, and each block counts its unsettled messages. *Releasing* messages lowers that count,
-//! so that the block can be removed.
+//! Each topic block counts its unsettled messages. *Releasing* messages lowers that count, so that the block
+//! can be removed.
 
 use crate::context::Context;
 use crate::expected::Expected;
@@ -76,7 +76,7 @@ impl Shard {
             && outcome == Outcome::Purged
             && self.subscriptions.get(&id).is_some_and(is_seeking)
         {
-            self.retain_dead_letters(id, &removed, reason, false, ctx);
+            self.retain_dead_letters(id, &removed, reason.into(), false, ctx);
             return (removed.count, 1);
         }
 
@@ -116,14 +116,14 @@ impl Shard {
         let state = self.topics.get_mut(&topic);
         let (count, blocks) = state.map_or((count, 0), |state| state.release(offset, count, blocks_max, ctx));
         let counters = &mut subscription.counters;
-        let counter = match outcome {
-            Outcome::Acked => &mut counters.acked,
-            Outcome::Expired => &mut counters.expired,
-            Outcome::DeadLettered { .. } => &mut counters.dead_lettered,
-            Outcome::Dropped { .. } => &mut counters.dropped,
-            Outcome::Purged => &mut counters.purged,
-        };
-        *counter += count;
+        match outcome {
+            Outcome::Acked => counters.acked += count,
+            Outcome::Expired => counters.expired += count,
+            Outcome::DeadLettered { .. } => counters.dead_lettered += count,
+            Outcome::Dropped { .. } => counters.dropped += count,
+            Outcome::Purged => counters.purged += count,
+            Outcome::Redriven { .. } => debug_assert!(false, "redriven messages keep their blocks"),
+        }
         if count > 0 {
             let (subscription, at) = (id, ctx.now);
             let run = FinishedRun { subscription, topic, offset, count, outcome, attempts, consumer, at };

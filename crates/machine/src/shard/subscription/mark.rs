@@ -1,10 +1,10 @@
 //! Marks: named points in a subscription's progress to which it can later seek.
 //! A mark does not retain any messages.
 //!
-//! For each topic, a mark stores the offset below which all messages were settled. The subscription's *runs*
-//! (consecutive messages in one state) are not indexed by topic, so creating a mark scans them in order of position,
-//! within a budget. Offsets normally rise with positions, so a topic's first run is its oldest. That does not hold
-//! after a *rewind* (a backfill or a redrive), so every run below [`Subscription::last_rewind_position`] is scanned.
+//! For each topic, a mark stores the offset below which all messages were settled. The subscription's runs
+//! are not indexed by topic, so creating a mark scans them in order of position, within a budget. Offsets
+//! normally rise with positions, so a topic's first run is its oldest. That does not hold after a *rewind* (a
+//! backfill or a redrive), so every run below [`Subscription::last_rewind_position`] is scanned.
 
 use crate::context::Context;
 use crate::shard::{Shard, Subscription, Topic};

@@ -4,9 +4,7 @@
 //! topics. A *run* is a range of consecutive messages in the same state. Adjacent ready runs are merged, so a backlog
 //! of ten million messages from one topic can be a single run.
 //!
-//! To *grant* messages is to lease them to a consumer. A run's [`Label`] holds its key, priority, due time and expiry time.
-//!
-//! *Derived* fields are not stored in rows; they are rebuilt on load.
+//! A run's [`Label`] holds its key, priority, due time and expiry time.
 
 pub(super) mod backlog;
 pub(super) mod dead_letter_store;

@@ -17,7 +17,8 @@ pub(super) const MESSAGES: usize = 0;
 pub(super) const BYTES: usize = 1;
 pub(super) const NEWEST_BYTES: usize = 2;
 
-/// Consecutive messages of one topic whose payloads are adjacent in one log entry.
+/// A *topic block*: consecutive messages of one topic whose payloads are adjacent in one
+/// [entry block](crate::block).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Block {
     /// Index of the log entry.

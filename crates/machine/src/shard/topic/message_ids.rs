@@ -1,8 +1,8 @@
 //! Deduplication by message ID: a topic remembers recently published IDs and detects duplicates from any publisher.
 //!
-//! IDs are numbered in the order in which they were stored, so their timestamps never decrease. An ID stops matching as
-//! soon as it is older than the topic's deduplication *window*. A timer task removes it from memory later. The IDs are
-//! stored in *pages*: rows of up to [`ids_per_page`] records.
+//! IDs are numbered in the order in which they were stored, so their timestamps never decrease. An ID stops
+//! matching as soon as it is older than the topic's deduplication *window*. A timer task removes it from
+//! memory later. The IDs are stored in pages: rows of up to [`ids_per_page`] records.
 
 use crate::context::Context;
 use crate::expected::Expected;

@@ -1,13 +1,10 @@
 //! A topic: consecutive offsets, and the blocks that record which log entry holds each message's payload.
 //!
-//! A block is retained while a subscription has not settled one of its messages, while it has the newest message of a
-//! key in a compacted topic, or while retention or a backfill needs it. A *backfill* routes older messages to a binding
-//! that starts in the past.
+//! A block is retained while a subscription has not settled one of its messages, while it has the newest
+//! message of a key in a compacted topic, or while retention or a backfill needs it.
 //!
-//! A log entry's payloads are a sequence of *fragments*, each the encoded messages of one publish. A [`Block`] refers
-//! to the fragments of one topic, and is identified by its first offset, which is called `first` throughout.
-//!
-//! *Derived* fields are not stored in rows; they are rebuilt on load.
+//! The payloads are fragments of [entry blocks](crate::block). A [`Block`] refers to the fragments of one
+//! topic, and is identified by its first offset, which is called `first` throughout.
 
 mod bindings;
 mod block;

@@ -274,8 +274,9 @@ prop_compose! {
         beyond in prop_oneof![4 => Just(0), 1 => 1u64..6],
         correct_attempt in prop::bool::weighted(0.92),
         verdict in verdict(),
+        failure in failure(),
     ) -> LeaseChoice {
-        LeaseChoice { consumer, lease, skip, beyond, correct_attempt, verdict }
+        LeaseChoice { consumer, lease, skip, beyond, correct_attempt, verdict, failure }
     }
 }
 
@@ -286,15 +287,22 @@ prop_compose! {
         is_reversed in prop::bool::weighted(0.08),
         attempt in prop_oneof![8 => Just(1), 4 => Just(2), 1 => Just(3), 1 => Just(0), 1 => Just(u32::MAX)],
         verdict in verdict(),
+        failure in failure(),
     ) -> Settlement {
         let end = start.saturating_add(more);
+        let failure = failure.parse().ok();
 
         if is_reversed {
-            Settlement { first: end, last: start, attempt, verdict }
+            Settlement { first: end, last: start, attempt, verdict, failure }
         } else {
-            Settlement { first: start, last: end, attempt, verdict }
+            Settlement { first: start, last: end, attempt, verdict, failure }
         }
     }
+}
+
+/// Generates few different failure texts, so that neighbouring dead letters often have the same.
+fn failure() -> impl Strategy<Value = &'static str> {
+    select(vec!["", "timeout", "out of stock"])
 }
 
 /// Generates a verdict whose delay is sometimes too long.

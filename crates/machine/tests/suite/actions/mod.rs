@@ -348,6 +348,8 @@ pub(crate) struct LeaseChoice {
     /// Whether the settlement names the lease's attempt.
     pub(crate) correct_attempt: bool,
     pub(crate) verdict: Verdict,
+    /// Empty for a settlement without a failure text.
+    pub(crate) failure: &'static str,
 }
 
 /// The ways in which the leader rewrites blocks.

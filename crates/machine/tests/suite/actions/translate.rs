@@ -8,7 +8,8 @@ use crate::common::{self, Driver, Step, sub};
 use bytes::Bytes;
 use quorate_machine::{
     Answer, CommitSettle, ConfigureMode, ConsumerIdentity, ConsumerMode, ConsumerView, DeleteConditions,
-    Envelope, KeyHash, Op, Origin, Owner, Publish, Reply, SeekTo, SessionOp, Settlement, ShardOp, Start,
+    Envelope, KeyHash, Op, Origin, Owner, Publish, Reply, SeekTo, SessionOp, SessionOwner, Settlement,
+    ShardOp, Start,
 };
 use quorate_types::{BootId, ConsumerId, Filter, Millis, NodeId, SessionId, ShardPlace};
 use std::collections::BTreeMap;
@@ -49,7 +50,10 @@ impl Translator {
             }
             Action::OpenClient { timeout_ms } => {
                 let timeout = Duration::from_millis(timeout_ms);
-                Some(unnumbered(SessionOp::OpenSession { owner: KeyHash::NONE, timeout }))
+                Some(unnumbered(SessionOp::OpenSession {
+                    owner: SessionOwner::Address(KeyHash::NONE),
+                    timeout,
+                }))
             }
             Action::CloseClient { session_id } => {
                 Some(unnumbered(SessionOp::CloseSession { session: SessionId::new(session_id) }))
@@ -396,6 +400,7 @@ fn settle_lease(driver: &Driver, choice: &LeaseChoice) -> Option<(ConsumerView, 
         last: lease.position + lease.count - 1 + choice.beyond,
         attempt: lease.attempt + u32::from(!choice.correct_attempt),
         verdict: choice.verdict,
+        failure: choice.failure.parse().ok(),
     };
     Some((holder, settlement))
 }

@@ -16,7 +16,8 @@ use quorate_machine::{
 use quorate_types::{BootId, ConsumerId, GroupId, Limits, LogId, Millis, NodeId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An operation that is ready to be added to a log entry, with its payloads (its fragment of the entry's block).
+/// An operation that is ready to be added to a log entry, with its payloads (its fragment of the entry
+/// block).
 #[derive(Clone, Debug)]
 pub struct Step {
     pub envelope: Envelope,
@@ -63,7 +64,7 @@ impl Driver {
     /// Creates a shard and opens a session for node 1.
     pub fn shard() -> (Self, SessionId) {
         let mut driver = Self::new(SHARD);
-        let session = driver.hello(1, 1);
+        let session = driver.open_node_session(1, 1);
         (driver, session)
     }
 
@@ -192,7 +193,7 @@ impl Driver {
         effects
     }
 
-    pub fn hello(&mut self, node: u64, boot: u64) -> SessionId {
+    pub fn open_node_session(&mut self, node: u64, boot: u64) -> SessionId {
         opened_session(
             &self
                 .run_leader(SessionOp::OpenNodeSession { node: NodeId::new(node), boot: BootId::new(boot) })
@@ -266,7 +267,7 @@ impl Driver {
         let leases = self.state().leases_of(consumer);
         let Some(lease) = leases.get(lease % leases.len().max(1)) else { return };
         let (first, last) = (lease.position + skip % lease.count, lease.position + lease.count - 1);
-        let settlements = vec![Settlement { first, last, attempt: lease.attempt, verdict }];
+        let settlements = vec![Settlement { first, last, attempt: lease.attempt, verdict, failure: None }];
         self.run_ok(consumer.session, ShardOp::Settle { consumer, settlements });
     }
 
@@ -285,7 +286,7 @@ impl Driver {
         attempt: u32,
         verdict: Verdict,
     ) -> (SettleResult, Vec<Effect>) {
-        let settlements = vec![Settlement { first, last, attempt, verdict }];
+        let settlements = vec![Settlement { first, last, attempt, verdict, failure: None }];
         let (reply, effects) = self.run(consumer.session, ShardOp::Settle { consumer, settlements });
         match reply {
             Ok(Answer::Settled { results }) if results.len() == 1 => (results[0], effects),

@@ -14,8 +14,8 @@ use quorate_machine::{
     Annotations, Answer, Appended, Backoff, BlockSlice, Commit, CommitSettle, CompactableBlock,
     CompactedBlock, ConfigureMode, ConsumerIdentity, DeadLetterAction, DeadLetterRange, DeadLetterRun,
     DeadLetterSource, Effect, Envelope, KeyHash, LeaseRun, Match, MessageOptions, NodeRecord, Op, Origin,
-    Publish, PublishRun, Publishes, Reply, RetainedRun, Rewrite, Scan, SessionOp, Shard, ShardOp,
-    SparseSearch, Start, SubscriptionConfig, TopicConfig,
+    Publish, PublishRun, Publishes, Reply, RetainedRun, Rewrite, Scan, SessionOp, SessionOwner, Shard,
+    ShardOp, SparseSearch, Start, SubscriptionConfig, TopicConfig,
 };
 use quorate_machine::{ConsumerMode, DeleteConditions, block};
 use quorate_types::{
@@ -66,7 +66,7 @@ pub fn open_producer(name: &str, instance: u8, ms: u64) -> Op {
         producer: producer(name),
         instance,
         timeout: Duration::from_millis(ms),
-        owner: KeyHash::NONE,
+        owner: SessionOwner::Address(KeyHash::NONE),
     })
 }
 

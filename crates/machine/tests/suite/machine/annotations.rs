@@ -141,7 +141,7 @@ proptest! {
     ) {
         let limits = Limits { annotation_bytes_max: SHARD_BYTES_MAX, ..Limits::default() };
         let mut driver = Driver::with_limits(SHARD, limits);
-        let session = driver.hello(1, 1);
+        let session = driver.open_node_session(1, 1);
         let mut model = Model::new();
 
         for (owner, action) in actions {

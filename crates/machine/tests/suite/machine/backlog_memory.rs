@@ -52,7 +52,7 @@ impl Backlog {
     /// The memory of a replica after the leader has moved the small entries and a checkpoint was written.
     fn bytes(&mut self) -> usize {
         // Ending the session frees its cached replies, which do not belong to the backlog.
-        self.session = self.driver.hello(1, self.driver.time);
+        self.session = self.driver.open_node_session(1, self.driver.time);
         while let Some(step) = common::move_proposal(&self.driver, 4_096) {
             self.driver.run_step(&step).0.unwrap();
         }
@@ -176,7 +176,7 @@ fn idle_queue_that_was_used_takes_at_most_five_kilobytes() {
         let (consumer, _) = driver.attach(session, number, &name, 1);
         driver.settle_part(consumer, 0, 0, Verdict::Ack);
     }
-    driver.hello(1, 2);
+    driver.open_node_session(1, 2);
     driver.advance(1);
     driver.machine.take_changes();
     assert_eq!(driver.state().topic(&topic("t")).unwrap().messages, 0);

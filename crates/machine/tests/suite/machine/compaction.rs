@@ -124,7 +124,7 @@ fn any_action() -> impl Strategy<Value = Action> {
 /// forwards to a second compacted topic.
 fn check_actions(actions: Vec<Action>, age: Option<u64>, transitions_max: u32) {
     let mut driver = Driver::with_limits(SHARD, Limits { transitions_max, ..Limits::default() });
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     driver.run_ok(session, create_topic("t", compacted_config(age)));
     driver.run_ok(session, create_topic("copy", compacted_config(None)));
     driver.run_ok(
@@ -224,7 +224,7 @@ struct Writer {
 impl Writer {
     fn new(limits: Limits) -> Self {
         let mut driver = Driver::with_limits(SHARD, limits);
-        let session = driver.hello(1, 1);
+        let session = driver.open_node_session(1, 1);
         driver.run_ok(session, create_topic("t", compacted_config(None)));
         Self { driver, session, next: 0 }
     }
@@ -359,7 +359,7 @@ fn keys_are_removed_in_bounded_steps_after_compaction_is_disabled() {
 #[test]
 fn delayed_tombstones_leave_room_for_new_keys() {
     let mut driver = Driver::with_limits(SHARD, Limits::default());
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     // Retention by size keeps all blocks, including the first, whose superseded message delays the tombstones.
     driver.run_ok(
         session,

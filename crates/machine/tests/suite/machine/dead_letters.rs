@@ -8,7 +8,7 @@ use quorate_types::{Limits, SessionId};
 /// `s`, or wait in subscription `triage` if `use_topic` is set.
 fn twenty_dead_letters(use_topic: bool) -> (Driver, SessionId) {
     let mut driver = Driver::with_limits(SHARD, Limits { transitions_max: 4, ..Limits::default() });
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     driver.create_topic(session, "failed");
     driver.subscribe(session, "triage", "failed", "#");

@@ -26,7 +26,7 @@ fn topics(driver: &mut Driver, session: SessionId, count: usize) -> Vec<String> 
 #[test]
 fn number_of_reachable_topics_is_limited() {
     let mut driver = Driver::with_limits(SHARD, Limits { topics_reached_max: 8, ..Limits::default() });
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     let max = 8;
     let names = topics(&mut driver, session, max + 2);
     for pair in names[..=max].windows(2) {
@@ -99,7 +99,7 @@ fn hundreds_of_topics_can_follow_a_long_chain() {
 #[test]
 fn work_of_declarations_does_not_grow_with_the_shard() {
     let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 300, ..Limits::default() });
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     for name in topics(&mut driver, session, 300) {
         driver.subscribe(session, &name, "t0", &name);
     }
@@ -152,7 +152,7 @@ fn message_reaches_each_topic_once_over_many_paths() {
 fn binding_limit_applies_to_source_and_target_topics() {
     let limits = Limits { bindings_max: 3, ..Limits::default() };
     let mut driver = Driver::with_limits(SHARD, limits);
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     topics(&mut driver, session, 6);
     driver.run_ok(session, bind_topic("t0", "t1", &["a", "b"]));
     let refused = driver.run(session, bind_topic("t0", "t2", &["a", "b"])).0;

@@ -10,7 +10,7 @@ fn key_shared_with_window(runs: u32) -> (Driver, SessionId) {
         SHARD,
         Limits { key_window_runs_max: runs, page_records_max: 4, ..Limits::default() },
     );
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     let config = SubscriptionConfig { kind: SubscriptionKind::KeyShared, ..common::without_backoff() };
 
     driver.create_topic(session, "t");
@@ -91,6 +91,6 @@ fn scheduled_messages_that_overfill_the_window_keep_their_order_across_a_restore
     driver.check();
 
     let (mut restored, _) = backup_and_restore(&driver, 2, 10_000);
-    let session = restored.hello(1, 2);
+    let session = restored.open_node_session(1, 2);
     assert_eq!(drain(&mut restored, session), (0..=10).collect::<Vec<_>>());
 }

@@ -77,7 +77,7 @@ fn all_leases_of_an_expired_node_are_requeued() {
     assert_eq!(reply, Ok(Answer::Done));
     driver.check();
     finish_timer_tasks(&mut driver);
-    let session = driver.hello(1, 2);
+    let session = driver.open_node_session(1, 2);
     let counters = driver.subscription("s").counters;
     assert_eq!((counters.ready, counters.leased, counters.redelivered), (MANY, 0, MANY));
     let mut all = Vec::new();
@@ -111,7 +111,7 @@ fn subscription_can_be_deleted_while_leases_of_a_dead_node_are_requeued() {
     driver.publish(session, "u", &[("a", 1)]);
     driver.run_leader(SessionOp::ExpireNode { session }).0.unwrap();
     assert_eq!(driver.subscription("few").counters.leased, 1, "requeueing must still be in progress");
-    let other = driver.hello(2, 1);
+    let other = driver.open_node_session(2, 1);
     driver.run_ok(other, common::delete_subscription("few"));
     driver.check();
     assert_eq!(driver.reloaded().image(), driver.machine.image());
@@ -123,7 +123,7 @@ fn subscription_can_be_deleted_while_leases_of_a_dead_node_are_requeued() {
 fn ending_session_is_forgotten_when_its_last_subscription_is_deleted() {
     let limits = Limits { transitions_max: 1, ..Limits::default() };
     let mut driver = Driver::with_limits(SHARD, limits);
-    let (session, other) = (driver.hello(1, 1), driver.hello(2, 1));
+    let (session, other) = (driver.open_node_session(1, 1), driver.open_node_session(2, 1));
     let config = SubscriptionConfig {
         lease_timeout: Some(Duration::from_millis(LEASE_MS)),
         ..SubscriptionConfig::default()
@@ -139,7 +139,7 @@ fn ending_session_is_forgotten_when_its_last_subscription_is_deleted() {
 #[test]
 fn overdue_tasks_run_in_the_same_order_after_a_snapshot() {
     let mut driver = Driver::with_limits(SHARD, Limits { transitions_max: 1, ..Limits::default() });
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     for (name, age) in [("later", 2_000), ("sooner", 1_000)] {
         let config =
             TopicConfig { retention_age: Some(Duration::from_millis(age)), ..TopicConfig::default() };
@@ -147,7 +147,7 @@ fn overdue_tasks_run_in_the_same_order_after_a_snapshot() {
         (0..10).for_each(|_| drop(driver.publish(session, name, &[("a", 1)])));
     }
     driver.time += 10_000;
-    driver.hello(2, 1);
+    driver.open_node_session(2, 1);
     let mut loaded = driver.reloaded();
     driver.run_leader(Op::Tick).0.unwrap();
     let (id, tick) = driver.log.last().unwrap();

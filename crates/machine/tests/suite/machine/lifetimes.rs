@@ -20,7 +20,7 @@ fn owned_by(session: SessionId) -> Lifetime {
 /// Creates a shard with these limits, a node session, and a topic `t`.
 fn shard_with(limits: Limits) -> (Driver, SessionId) {
     let mut driver = Driver::with_limits(SHARD, limits);
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     (driver, session)
 }
@@ -151,7 +151,7 @@ fn counts_leave_out_passive_consumers_and_messages_that_a_purge_covers() {
 
     let state = driver.state().subscription_state("s").unwrap();
     assert_eq!((state.ready, state.consumers), (18, 1));
-    assert_eq!(driver.state().stats(1, 1).consumers, 1);
+    assert_eq!(driver.state().stats(1).consumers, 1);
     assert_eq!(driver.subscription("s").credit, 1);
 
     driver.run_ok(session, ShardOp::Purge { subscription: sub("s"), before: None });
@@ -235,7 +235,7 @@ fn largest_prefetch_of_separate_leases_is_granted_and_requeued() {
     assert_eq!(driver.state().leases_of(consumer).len(), usize::from(PREFETCH));
 
     // One entry has room for the detach, and for granting all messages to the next consumer.
-    let other = driver.hello(2, 1);
+    let other = driver.open_node_session(2, 1);
     let (next, _) = driver.attach(other, 1, "s", PREFETCH.into());
     let detach: Op = ShardOp::Detach { consumer, written: u64::MAX }.into();
     assert!(driver.machine.steps_of(&detach) < steps_max);

@@ -232,3 +232,23 @@ fn one_node_drains_at_a_time_and_the_drain_expires() {
     driver.run_leader(SystemOp::EndDrain { node: id(2) }).0.unwrap();
     driver.run_leader(begin(3)).0.unwrap();
 }
+
+#[test]
+fn new_namespace_on_two_nodes_has_as_many_replicas_as_the_others() {
+    let replicas = |driver: &Driver| -> Vec<usize> {
+        system(driver).groups().iter().map(|placement| placement.nodes.len()).collect()
+    };
+
+    let mut growing = Driver::formed_cluster(1);
+    join(&mut growing, 2, 2, "").unwrap();
+    create_namespace(&mut growing, "orders", 1);
+    assert_eq!(replicas(&growing), [1, 1]);
+
+    join(&mut growing, 3, 3, "").unwrap();
+    rebalance(&mut growing, &[1, 2, 3]);
+    assert_eq!(replicas(&growing), [3, 3]);
+
+    let mut pair = Driver::formed_cluster(2);
+    create_namespace(&mut pair, "orders", 1);
+    assert_eq!(replicas(&pair), [2, 2]);
+}

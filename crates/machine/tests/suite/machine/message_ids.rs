@@ -29,7 +29,7 @@ fn is_new(reply: &Reply) -> bool {
 #[test]
 fn publish_beyond_the_id_limit_is_refused() {
     let mut driver = Driver::with_limits(SHARD, Limits { message_ids_max: 3, ..Limits::default() });
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     driver.run_ok(session, create_topic("t", config_with_window(1_000)));
     for id in 0..3 {
         assert!(is_new(&publish(&mut driver, session, id)));
@@ -58,7 +58,7 @@ fn publish_beyond_the_id_limit_is_refused() {
 #[test]
 fn expired_ids_never_match_and_are_removed_in_bounded_steps() {
     let mut driver = Driver::with_limits(SHARD, Limits { transitions_max: 10, ..Limits::default() });
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     driver.run_ok(session, create_topic("t", config_with_window(1_000)));
     for id in 0..100 {
         assert!(is_new(&publish(&mut driver, session, id)));

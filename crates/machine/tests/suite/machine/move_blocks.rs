@@ -87,7 +87,7 @@ proptest! {
         actions in prop::collection::vec(any_action(), 1..80), age in 500u64..20_000, transitions_max in prop_oneof![Just(10_000u32), 3u32..30],
     ) {
         let mut driver = Driver::with_limits(SHARD, Limits { transitions_max, page_records_max: 4, ..Limits::default() });
-        let session = driver.hello(1, 1);
+        let session = driver.open_node_session(1, 1);
         driver.run_ok(session, create_topic("t", config(false, age)));
         driver.create_topic(session, "dead");
         let settings = SubscriptionConfig { dead_letter_topic: Some(topic("dead")), ..SubscriptionConfig::default() };
@@ -164,7 +164,7 @@ fn single_messages_are_moved_and_released_when_settled() {
     assert_eq!(driver.reloaded().image(), driver.machine.image());
 
     let (consumer, _) = driver.attach(session, 1, "s", 1_000);
-    let ack = |first, last| Settlement { first, last, attempt: 1, verdict: Verdict::Ack };
+    let ack = |first, last| Settlement { first, last, attempt: 1, verdict: Verdict::Ack, failure: None };
     driver.run_ok(session, ShardOp::Settle { consumer, settlements: vec![ack(0, 4), ack(6, 999)] });
     driver.check();
     assert_eq!(retained_messages(&driver, "t").len(), 1);

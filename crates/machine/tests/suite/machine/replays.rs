@@ -12,7 +12,7 @@ const MESSAGES_PER_SCAN: u64 = 4;
 /// A subscription that replays every second message of a topic, so that each of its messages is a run.
 fn start_replay() -> (Driver, SessionId) {
     let mut driver = Driver::with_limits(SHARD, Limits { replay_runs_max: RUNS_MAX, ..Limits::default() });
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
 
     let config = TopicConfig { retention_bytes: Some(u64::MAX), ..TopicConfig::default() };
     driver.run_ok(session, common::create_topic("t", config));
@@ -97,7 +97,7 @@ fn paused_replay_of_a_removed_binding_continues_after_a_restore() {
     let (mut restored, _) = backup_and_restore(&driver, 50, 10_000);
     assert_paused(&restored);
 
-    let session = restored.hello(1, 2);
+    let session = restored.open_node_session(1, 2);
     restored.attach(session, 1, "s", 1_000);
     scan(&mut restored);
 

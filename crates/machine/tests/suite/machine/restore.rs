@@ -8,8 +8,8 @@ use crate::properties::backup::backup_and_restore;
 use bytes::Bytes;
 use quorate_machine::{
     Answer, EncodedRow, Envelope, KeyHash, MessageOptions, NamespaceRestore, Op, Origin, Reply, Restore,
-    RestoreError, RestoreStep, RestoreToken, SessionOp, ShardBackup, ShardOp, SubscriptionConfig,
-    SubscriptionKind, SystemOp, TopicConfig, Verdict,
+    RestoreError, RestoreStep, RestoreToken, SessionOp, SessionOwner, ShardBackup, ShardOp,
+    SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig, Verdict,
 };
 use quorate_types::{NamespaceId, NamespaceName, ProducerName, Reason, ShardPlace};
 use std::time::Duration;
@@ -38,7 +38,7 @@ fn make_backup() -> (ShardBackup, Vec<Bytes>) {
         producer,
         instance: None,
         timeout: Duration::from_secs(60),
-        owner: KeyHash::NONE,
+        owner: SessionOwner::Address(KeyHash::NONE),
     });
     driver.run_leader(open).0.unwrap();
     let blocks = driver.log.iter().map(|(_, batch)| batch.block.clone()).collect();
@@ -49,7 +49,7 @@ fn make_backup() -> (ShardBackup, Vec<Bytes>) {
 fn restoring_shard_accepts_only_its_restore_steps_in_order() {
     let (backup, _) = make_backup();
     let mut target = Driver::new(SHARD);
-    let session = target.hello(1, 1);
+    let session = target.open_node_session(1, 1);
     step(&mut target, TOKEN, 0, RestoreStep::Begin(backup.header.clone())).unwrap();
     let create = common::create_topic("other", TopicConfig::default());
     assert_eq!(reason(target.run(session, create).0), Reason::NamespaceRestoring);
@@ -62,7 +62,7 @@ fn restoring_shard_accepts_only_its_restore_steps_in_order() {
     );
     assert!(target.machine.clone().into_backup().is_none(), "a partly restored shard has no backup");
     // Node restarts and timer tasks do not disturb the restore.
-    target.hello(1, 2);
+    target.open_node_session(1, 2);
     target.advance(3_600_000);
     let taken = step(&mut target, TOKEN, 1, RestoreStep::Rows(backup.rows)).unwrap();
     assert!(matches!(taken, Answer::Restored { next: 2, .. }));
@@ -86,7 +86,7 @@ fn state_with_several_pages_of_each_kind_is_restored() {
         producer: ProducerName::parse("p").unwrap(),
         instance: None,
         timeout: Duration::from_secs(3_600),
-        owner: KeyHash::NONE,
+        owner: SessionOwner::Address(KeyHash::NONE),
     };
     driver.run_leader(open).0.unwrap();
     let producer = driver.machine.last_session();
@@ -251,7 +251,7 @@ fn block_with_lost_payloads_can_be_restored() {
 fn restore_into_a_used_or_different_shard_is_refused() {
     let (backup, _) = make_backup();
     let mut used = Driver::new(SHARD);
-    let session = used.hello(1, 1);
+    let session = used.open_node_session(1, 1);
     used.create_topic(session, "mine");
     assert_eq!(
         reason(step(&mut used, TOKEN, 0, RestoreStep::Begin(backup.header.clone()))),

@@ -4,7 +4,7 @@
 use crate::common::{self, Driver, Step, bind, delivered, opened_session, positions, reason, sub, topic};
 use quorate_machine::{
     Answer, Appended, Batch, BlockSlice, Effect, Envelope, KeyHash, LeaseRun, Machine, Op, Origin, Reply,
-    SessionOp, SettleResult, Settlement, ShardOp, SubscriptionConfig, TopicConfig, Verdict,
+    SessionOp, SessionOwner, SettleResult, Settlement, ShardOp, SubscriptionConfig, TopicConfig, Verdict,
 };
 use quorate_types::{BootId, ConsumerId, Limits, LogId, Millis, NodeId, Reason, SessionId};
 use std::time::Duration;
@@ -88,10 +88,11 @@ fn rule_3_a_settle_with_a_stale_lease_is_refused() {
 #[test]
 fn rule_3_a_settle_under_another_session_is_refused() {
     let (mut driver, session) = setup();
-    let other = driver.hello(2, 1);
+    let other = driver.open_node_session(2, 1);
     let (consumer, _) = driver.attach(session, 1, "s", 1);
     driver.publish(session, "t", &[("a", 1)]);
-    let settlements = vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack }];
+    let settlements =
+        vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack, failure: None }];
     for op in [
         Op::Shard(ShardOp::Settle { consumer, settlements: settlements.clone() }),
         Op::Shard(ShardOp::Detach { consumer, written: 0 }),
@@ -207,7 +208,8 @@ fn rule_7_an_entry_carries_settles_and_publishes_together() {
     let (mut driver, session) = setup();
     let (consumer, _) = driver.attach(session, 1, "s", 1);
     driver.publish(session, "t", &[("a", 1)]);
-    let settlements = vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack }];
+    let settlements =
+        vec![Settlement { first: 0, last: 0, attempt: 1, verdict: Verdict::Ack, failure: None }];
     let settle = driver.step(session, ShardOp::Settle { consumer, settlements });
     let publish = driver.publish_step(session, "t", &[("b", 1)]);
     let applied = driver.apply(&[settle, publish]);
@@ -260,7 +262,10 @@ fn rule_8_an_unknown_or_expired_session_is_refused_and_never_recreated() {
     let (mut driver, session) = setup();
     let client = opened_session(
         &driver
-            .run_leader(SessionOp::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(60) })
+            .run_leader(SessionOp::OpenSession {
+                owner: SessionOwner::Address(KeyHash::NONE),
+                timeout: Duration::from_secs(60),
+            })
             .0,
     );
     driver.publish(client, "t", &[("a", 1)]);
@@ -271,7 +276,10 @@ fn rule_8_an_unknown_or_expired_session_is_refused_and_never_recreated() {
     assert_eq!(reason(&reply), Some(Reason::SessionNotFound));
     let newer = opened_session(
         &driver
-            .run_leader(SessionOp::OpenSession { owner: KeyHash::NONE, timeout: Duration::from_secs(60) })
+            .run_leader(SessionOp::OpenSession {
+                owner: SessionOwner::Address(KeyHash::NONE),
+                timeout: Duration::from_secs(60),
+            })
             .0,
     );
     assert!(newer > client && newer > session, "ids are not used twice");
@@ -299,7 +307,7 @@ fn rule_8_reopened_producer_keeps_its_original_results() {
 fn rule_8_producer_retry_beyond_the_reply_cache_is_refused_as_duplicate() {
     let limits = Limits { reply_cache_entries_max: 5, ..Limits::default() };
     let mut driver = Driver::with_limits(common::SHARD, limits);
-    let node = driver.hello(1, 1);
+    let node = driver.open_node_session(1, 1);
     driver.create_topic(node, "t");
     let (session, _) = opened_producer(&driver.run_leader(common::open_producer("p", 1, 0)).0);
     let steps: Vec<Step> = (0..200).map(|_| driver.publish_step(session, "t", &[("a", 1)])).collect();
@@ -364,7 +372,7 @@ fn rule_8_expired_producer_is_refused_until_it_is_reopened() {
 fn producers_have_a_limit_of_their_own() {
     let limits = Limits { producers_max: 2, ..Limits::default() };
     let mut driver = Driver::with_limits(common::SHARD, limits);
-    let node = driver.hello(1, 1);
+    let node = driver.open_node_session(1, 1);
     for name in ["p", "q", "p"] {
         opened_producer(&driver.run_leader(common::open_producer(name, 0, 0)).0);
     }
@@ -397,7 +405,7 @@ fn rule_8_node_restart_closes_the_old_session_and_requeues_its_leases() {
     driver.publish(session, "t", &[("a", 5)]);
     let stale = Op::Session(SessionOp::OpenNodeSession { node: NodeId::new(1), boot: BootId::new(0) });
     assert_eq!(reason(&driver.run_leader(stale).0), Some(Reason::StaleBoot));
-    let session = driver.hello(1, 2);
+    let session = driver.open_node_session(1, 2);
     assert_eq!(driver.subscription("s").counters.ready, 5);
     let (late, _) = driver.run(consumer.session, ShardOp::Detach { consumer, written: 0 });
     assert_eq!(reason(&late), Some(Reason::SessionNotFound));
@@ -578,7 +586,7 @@ fn consumer_must_be_attached_by_its_own_session() {
 fn rule_3_reused_consumer_number_does_not_inherit_leases() {
     let limits = Limits { transitions_max: 1, ..Limits::default() };
     let mut driver = Driver::with_limits(common::SHARD, limits);
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "x");
     driver.subscribe(session, "other", "t", "y");
@@ -596,7 +604,7 @@ fn rule_3_reused_consumer_number_does_not_inherit_leases() {
 #[test]
 fn shard_closes_only_after_pending_deletions_finish() {
     let mut driver = Driver::with_limits(common::SHARD, Limits { transitions_max: 3, ..Limits::default() });
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     driver.subscribe(session, "s", "t", "#");
     (0..20).for_each(|_| drop(driver.publish(session, "t", &[("a", 1)])));

@@ -1,4 +1,4 @@
-//! Tests that a shard's stats agree with its views, and list no more topics and subscriptions than requested.
+//! Tests that a shard's stats agree with its views, and list no more topics than requested.
 
 use crate::common::{Driver, bind, create_subscription, sub, topic};
 use quorate_machine::{BacklogLimit, ShardOp, SubscriptionConfig, SubscriptionStats, TopicStats};
@@ -25,7 +25,7 @@ fn setup() -> Driver {
 #[test]
 fn stats_agree_with_views() {
     let driver = setup();
-    let stats = driver.state().stats(10, 10);
+    let stats = driver.state().stats(10);
     assert_eq!((stats.topics_total, stats.subscriptions_total), (2, 2));
     let topic_stats = |name: &str| {
         let view = driver.topic_view(name);
@@ -56,17 +56,18 @@ fn stats_agree_with_views() {
             dead_letters: view.dead_letters,
         }
     };
-    assert_eq!(stats.subscriptions, [subscription_stats("weighs"), subscription_stats("plain")]);
+    let subscriptions: Vec<_> = driver.state().all_subscription_stats().collect();
+    assert_eq!(subscriptions, [subscription_stats("weighs"), subscription_stats("plain")]);
     assert_eq!((stats.unsettled, stats.consumers, stats.violations), (9, 1, 0));
-    assert!(stats.subscriptions[0].backlog_bytes.is_some_and(|bytes| bytes > 0));
-    assert_eq!(stats.live_blocks, driver.state().stats(0, 0).live_blocks);
+    assert!(subscriptions[0].backlog_bytes.is_some_and(|bytes| bytes > 0));
+    assert_eq!(stats.live_blocks, driver.state().stats(0).live_blocks);
 }
 
 #[test]
 fn truncated_stats_still_have_complete_totals() {
     let driver = setup();
-    let stats = driver.state().stats(1, 1);
+    let stats = driver.state().stats(1);
     assert_eq!((stats.topics.len(), stats.topics_total), (1, 2));
-    assert_eq!((stats.subscriptions.len(), stats.subscriptions_total), (1, 2));
+    assert_eq!(stats.subscriptions_total, 2);
     assert_eq!((stats.topics[0].name.as_str(), stats.unsettled), ("z", 9));
 }

@@ -24,7 +24,7 @@ fn attach(session: SessionId, number: u64, identity_number: u8, epoch: u64) -> O
 /// Opens sessions for two nodes, and creates a topic and a subscription that selects all its messages.
 fn two_nodes(limits: Limits) -> (Driver, [SessionId; 2]) {
     let mut driver = Driver::with_limits(common::SHARD, limits);
-    let sessions = [driver.hello(1, 1), driver.hello(2, 1)];
+    let sessions = [driver.open_node_session(1, 1), driver.open_node_session(2, 1)];
     driver.create_topic(sessions[0], "t");
     driver.subscribe(sessions[0], "s", "t", "#");
     (driver, sessions)
@@ -143,7 +143,8 @@ fn rule_3_replaced_consumer_cannot_settle_in_the_takeover_entry() {
     let (mut driver, [one, two]) = two_nodes(Limits::default());
     let former = consumer_with_many_leases(&mut driver, one, 4);
     let settle = |consumer, attempt| {
-        let settlement = quorate_machine::Settlement { first: 0, last: 2, attempt, verdict: Verdict::Ack };
+        let settlement =
+            quorate_machine::Settlement { first: 0, last: 2, attempt, verdict: Verdict::Ack, failure: None };
         Op::Shard(ShardOp::Settle { consumer, settlements: vec![settlement] })
     };
     let steps = [driver.step(two, attach(two, 1, 1, 2)), driver.step(one, settle(former, 1))];

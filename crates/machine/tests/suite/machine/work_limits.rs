@@ -1,12 +1,12 @@
-//! Tests of the limits that keep one client from delaying or starving others: the work per request and per entry,
-//! counted in *steps*, and the sessions, producers and cached replies per owner.
+//! Tests of the limits that keep one client from delaying or starving others: the work per request and per
+//! entry, counted in steps, and the sessions, producers and cached replies per owner.
 
 use crate::common::{
     self, Driver, SHARD, Step, bind, bind_from, create_subscription, opened_session, reason,
 };
 use quorate_machine::{
-    Answer, BacklogLimit, CommitSettle, ConsumerMode, KeyHash, MessageOptions, Op, SessionOp, Settlement,
-    ShardOp, Start, SubscriptionConfig, SubscriptionKind, Verdict, WhenFull,
+    Answer, BacklogLimit, CommitSettle, ConsumerMode, KeyHash, MessageOptions, Op, SessionOp, SessionOwner,
+    Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, Verdict, WhenFull,
 };
 use quorate_types::{ConsumerId, Limits, Reason, SessionId};
 use std::time::Duration;
@@ -42,7 +42,7 @@ fn publish_cost_depends_on_matches_not_on_bindings() {
 /// Creates a topic `t` with ten subscriptions that select every other message of [`alternating_runs`].
 fn setup_with_step_limit(steps_max: u32) -> (Driver, SessionId) {
     let mut driver = Driver::with_limits(SHARD, Limits { steps_max, ..Limits::default() });
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     (0..10).for_each(|number| driver.subscribe(session, &format!("s{number}"), "t", "a"));
     (driver, session)
@@ -75,7 +75,7 @@ fn publish_over_the_step_limit_is_refused_and_stores_nothing() {
 #[test]
 fn eviction_beyond_the_entry_budget_continues_in_ticks() {
     let mut driver = Driver::with_limits(SHARD, Limits { steps_max: 2_000, ..Limits::default() });
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     let backlog =
         BacklogLimit { messages_max: Some(100), when_full: WhenFull::DropOldest, ..BacklogLimit::default() };
@@ -106,7 +106,7 @@ fn grants_beyond_the_entry_budget_continue_in_ticks() {
     for kind in [SubscriptionKind::Shared, SubscriptionKind::KeyShared] {
         // One entry may create 20 leases.
         let mut driver = Driver::with_limits(SHARD, Limits { credit_max: 2, ..Limits::default() });
-        let session = driver.hello(1, 1);
+        let session = driver.open_node_session(1, 1);
         driver.create_topic(session, "t");
         let config = SubscriptionConfig { kind, ..SubscriptionConfig::default() };
         driver.run_ok(session, create_subscription("s", config));
@@ -180,7 +180,7 @@ fn the_estimate_of_a_request_stops_when_its_budget_is_used_up() {
 /// A consumer of subscription `s` with 100 leases. The subscription's dead-letter topic has 20 subscriptions.
 fn consumer_with_dead_letter_topic(steps_max: u32) -> (Driver, ConsumerId) {
     let mut driver = Driver::with_limits(SHARD, Limits { steps_max, ..Limits::default() });
-    let session = driver.hello(1, 1);
+    let session = driver.open_node_session(1, 1);
     driver.create_topic(session, "t");
     driver.create_topic(session, "failed");
     (0..20).for_each(|number| driver.subscribe(session, &format!("f{number}"), "failed", "#"));
@@ -208,7 +208,7 @@ fn consumer_with_dead_letter_topic(steps_max: u32) -> (Driver, ConsumerId) {
 
 /// A settle and a commit that each end all leases of [`consumer_with_dead_letter_topic`].
 fn end_all_leases(consumer: ConsumerId, verdict: Verdict) -> [Op; 2] {
-    let settlements = vec![Settlement { first: 0, last: 99, attempt: 1, verdict }];
+    let settlements = vec![Settlement { first: 0, last: 99, attempt: 1, verdict, failure: None }];
     let token = common::identity(1, 1).unwrap().token;
     let settle =
         CommitSettle { subscription: common::sub("s"), token, epoch: 0, settlements: settlements.clone() };
@@ -315,8 +315,8 @@ fn consumer_with_many_leases(driver: &mut Driver, session: SessionId) -> Consume
 fn settle_that_covers_too_many_leases_is_refused() {
     let (mut driver, session) = Driver::shard();
     let consumer = consumer_with_many_leases(&mut driver, session);
-    let all = Settlement { first: 0, last: u64::MAX, attempt: 1, verdict: Verdict::Extend };
-    let (reply, _) = driver.run(session, ShardOp::Settle { consumer, settlements: vec![all; 9] });
+    let all = Settlement { first: 0, last: u64::MAX, attempt: 1, verdict: Verdict::Extend, failure: None };
+    let (reply, _) = driver.run(session, ShardOp::Settle { consumer, settlements: vec![all.clone(); 9] });
     assert_eq!(reason(&reply), Some(Reason::LimitReached));
     let (reply, _) = driver.run(session, ShardOp::Settle { consumer, settlements: vec![all] });
     let Ok(Answer::Settled { results }) = reply else { panic!("{reply:?}") };
@@ -346,7 +346,7 @@ fn one_owner_cannot_take_all_sessions_of_a_shard() {
     let limits = Limits { sessions_max: 10, sessions_per_owner_max: 2, ..Limits::default() };
     let mut driver = Driver::with_limits(SHARD, limits);
     let mut open = |name: &str| {
-        let owner = KeyHash::of(name.as_bytes());
+        let owner = SessionOwner::User(KeyHash::of(name.as_bytes()));
         driver.run_leader(SessionOp::OpenSession { owner, timeout: Duration::from_secs(60) }).0
     };
     let [first, _] = [open("anna"), open("anna")].map(|reply| opened_session(&reply));
@@ -354,8 +354,10 @@ fn one_owner_cannot_take_all_sessions_of_a_shard() {
     opened_session(&open("bert"));
     driver.run_leader(SessionOp::CloseSession { session: first }).0.unwrap();
     let mut loaded = driver.reloaded();
-    let op =
-        Op::Session(SessionOp::OpenSession { owner: KeyHash::of(b"anna"), timeout: Duration::from_secs(60) });
+    let op = Op::Session(SessionOp::OpenSession {
+        owner: SessionOwner::User(KeyHash::of(b"anna")),
+        timeout: Duration::from_secs(60),
+    });
     opened_session(&driver.run_leader(op.clone()).0);
     assert_eq!(reason(&driver.run_leader(op).0), Some(Reason::LimitReached));
     for (id, batch) in &driver.log[driver.log.len() - 2..] {
@@ -368,7 +370,7 @@ fn one_owner_cannot_take_all_sessions_of_a_shard() {
 /// result.
 fn caches_replies(driver: &mut Driver, user: &str, count: usize) -> bool {
     let open = Op::Session(SessionOp::OpenSession {
-        owner: KeyHash::of(user.as_bytes()),
+        owner: SessionOwner::User(KeyHash::of(user.as_bytes())),
         timeout: Duration::from_secs(60),
     });
     let session = opened_session(&driver.run_leader(open).0);
@@ -397,7 +399,7 @@ fn one_user_cannot_use_up_the_reply_cache() {
 fn node_sessions_cache_replies_when_the_budget_is_used_up() {
     let mut driver = Driver::with_limits(SHARD, Limits { reply_cache_bytes_max: 1_000, ..Limits::default() });
     assert!(!caches_replies(&mut driver, "anna", 100));
-    let node = driver.hello(1, 1);
+    let node = driver.open_node_session(1, 1);
     assert!(session_caches_replies(&mut driver, node, 100));
 }
 
@@ -405,7 +407,7 @@ fn node_sessions_cache_replies_when_the_budget_is_used_up() {
 fn one_owner_cannot_take_all_producers_of_a_shard() {
     let mut driver = Driver::with_limits(SHARD, Limits { producers_per_owner_max: 1, ..Limits::default() });
     let open = |driver: &mut Driver, user: &str, name: &str| {
-        let (producer, owner) = (common::producer(name), KeyHash::of(user.as_bytes()));
+        let (producer, owner) = (common::producer(name), SessionOwner::User(KeyHash::of(user.as_bytes())));
         reason(
             &driver
                 .run_leader(SessionOp::OpenProducer {
@@ -424,4 +426,27 @@ fn one_owner_cannot_take_all_producers_of_a_shard() {
     assert_eq!(open(&mut driver, "bert", "q"), None);
     driver.run_leader(SessionOp::DeleteProducer { producer: common::producer("p") }).0.unwrap();
     assert_eq!(open(&mut driver, "anna", "r"), None);
+}
+
+#[test]
+fn producer_belongs_to_the_first_user_that_opens_it() {
+    let mut driver = Driver::with_limits(SHARD, Limits::default());
+    let user = |name: &str| SessionOwner::User(KeyHash::of(name.as_bytes()));
+    let address = |address: &str| SessionOwner::Address(KeyHash::of(address.as_bytes()));
+
+    for (owner, expected) in [
+        (address("10.0.0.1"), None),
+        (address("10.0.0.2"), None),
+        (user("anna"), None),
+        (user("bert"), Some(Reason::PermissionDenied)),
+        (address("10.0.0.1"), None),
+        (user("bert"), Some(Reason::PermissionDenied)),
+        (user("anna"), None),
+    ] {
+        let producer = common::producer("p");
+        let open = SessionOp::OpenProducer { producer, instance: None, timeout: Duration::ZERO, owner };
+
+        assert_eq!(reason(&driver.run_leader(open).0), expected, "{owner:?}");
+        driver.machine = driver.reloaded();
+    }
 }

@@ -59,8 +59,9 @@ impl Pair {
         let dead = self.driver.state().peek(&sub(name), 0, u64::MAX, PeekStates::DEAD).unwrap();
         let expand = |run: &PeekedRun| {
             let run = run.clone();
-            (0..run.count)
-                .map(move |i| (run.position + i, run.topic, run.offset + i, run.attempts, run.state))
+            (0..run.count).map(move |i| {
+                (run.position + i, run.topic, run.offset + i, run.attempts, run.state, run.failure.clone())
+            })
         };
         let found: Vec<_> = dead.runs.iter().flat_map(expand).collect();
         let letter = |m: &Message| {
@@ -69,7 +70,7 @@ impl Pair {
             };
             let until = Millis::new(dead_lettered_at + queue.dead_letter_age());
             let state = PeekedState::Dead { reason, dead_lettered_at: Millis::new(dead_lettered_at), until };
-            Some((number, m.topic, m.offset, attempts, state))
+            Some((number, m.topic, m.offset, attempts, state, m.failure.clone()))
         };
         let mut expected: Vec<_> = queue.messages.iter().filter_map(letter).collect();
         expected.sort_unstable_by_key(|(number, ..)| *number);
@@ -80,8 +81,9 @@ impl Pair {
     fn compare_finished(&self) {
         for (name, queue) in &self.model.subscriptions {
             let own = self.driver.finished.iter().filter(|ended| ended.subscription == queue.id);
-            let each =
-                own.flat_map(|e| (0..e.count).map(move |i| (e.topic, e.offset + i, final_state(e.outcome))));
+            let each = own.flat_map(|e| {
+                (0..e.count).filter_map(move |i| Some((e.topic, e.offset + i, final_state(e.outcome)?)))
+            });
             let mut reported: Vec<_> = each.collect();
             let finished = |m: &&Message| !m.state.is_present() && m.state != MessageState::Vacant;
             let settled = queue.messages.iter().filter(finished);
@@ -127,6 +129,8 @@ impl Pair {
                 topic: from.topic.to_string(),
                 offset: from.offset,
                 stored: from.stored.get(),
+                // Searches from the oldest death, to check that only the newest has a text.
+                failure: from.deaths.iter().rev().find_map(|death| death.failure.clone()),
                 deaths: from
                     .deaths
                     .iter()
@@ -260,14 +264,15 @@ impl Pair {
     }
 }
 
-fn final_state(outcome: Outcome) -> MessageState {
-    match outcome {
+fn final_state(outcome: Outcome) -> Option<MessageState> {
+    Some(match outcome {
         Outcome::Acked => MessageState::Acked,
         Outcome::Expired => MessageState::Expired,
         Outcome::DeadLettered { .. } => MessageState::DeadLettered,
         Outcome::Dropped { .. } => MessageState::Dropped,
         Outcome::Purged => MessageState::Purged,
-    }
+        Outcome::Redriven { .. } => return None,
+    })
 }
 
 /// Expands runs to one (position, topic, offset, attempt, number of earlier grants) per message.

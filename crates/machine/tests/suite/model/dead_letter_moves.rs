@@ -117,7 +117,9 @@ impl Model {
             offset: message.offset,
             stored: self.timestamps[&key],
             deaths: Vec::new(),
+            failure: None,
         });
+        provenance.failure.clone_from(&message.failure);
 
         let same = provenance.deaths.iter().position(|(by, why, ..)| *by == queue && *why == reason);
         let earlier_count = same.map_or(0, |index| provenance.deaths.remove(index).3);

@@ -64,6 +64,7 @@ impl Model {
         let state = self.subscriptions.get_mut(queue).unwrap();
         let number = state.next_dead_letter;
         state.next_dead_letter += 1;
+        state.messages[position].failure = None;
         self.set_state(
             queue,
             position,

@@ -8,7 +8,7 @@ use crate::model::subscription::{Message, MessageState, ModelSubscription, is_he
 use quorate_machine::{
     Backoff, DeathReason, SettleResult, Settlement, SubscriptionConfig, SubscriptionKind, Verdict,
 };
-use quorate_types::{ConsumerId, Reason, TopicId};
+use quorate_types::{ConsumerId, FailureText, Reason, TopicId};
 use std::collections::BTreeSet;
 
 /// The expected provenance of a forwarded or dead-lettered message.
@@ -19,6 +19,8 @@ pub(crate) struct ExpectedProvenance {
     pub(crate) stored: u64,
     /// The (subscription, reason, attempts, count) of each dead-lettering, newest first.
     pub(crate) deaths: Vec<(&'static str, DeathReason, u32, u32)>,
+    /// The failure text of the newest death.
+    pub(crate) failure: Option<FailureText>,
 }
 
 impl ExpectedProvenance {
@@ -104,6 +106,11 @@ impl Model {
                     let MessageState::Leased { consumer, attempt, nth, .. } = place else { continue };
                     self.set_state(queue, position, MessageState::Leased { consumer, attempt, nth, until });
                 }
+            }
+
+            let message = &mut self.subscriptions.get_mut(queue).unwrap().messages[position];
+            if message.state.is_dead() {
+                message.failure.clone_from(&s.failure);
             }
         }
         SettleResult { settled, stale: (s.last - s.first).saturating_add(1) - settled }

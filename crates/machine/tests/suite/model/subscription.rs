@@ -4,7 +4,7 @@ use crate::common;
 use crate::model::copies::{Copies, Location};
 use crate::model::topics::StoredMessage;
 use quorate_machine::{DeathReason, MessageOptions, SubscriptionConfig, SubscriptionKind};
-use quorate_types::{ConsumerId, SubscriptionId, TopicId};
+use quorate_types::{ConsumerId, FailureText, SubscriptionId, TopicId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -72,6 +72,8 @@ pub(crate) struct Message {
     pub(crate) revocations: u32,
     /// Why the message was a dead letter, if it was redriven.
     pub(crate) redriven: Option<DeathReason>,
+    /// For a dead letter, the text of the settlement that dead-lettered it.
+    pub(crate) failure: Option<FailureText>,
 }
 
 impl Message {
@@ -84,6 +86,7 @@ impl Message {
             expires: 0,
             revocations: 0,
             redriven: None,
+            failure: None,
         }
     }
 }

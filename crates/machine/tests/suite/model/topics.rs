@@ -331,7 +331,13 @@ impl Model {
             }
             for (offset, number) in (stored.first_offset..).zip(numbers) {
                 let (topic, at) = (name.to_owned(), first + number as u64);
-                let letter = ExpectedProvenance { topic, offset: at, stored: self.now, deaths: Vec::new() };
+                let letter = ExpectedProvenance {
+                    topic,
+                    offset: at,
+                    stored: self.now,
+                    deaths: Vec::new(),
+                    failure: None,
+                };
                 self.provenance.insert((self.topics[next].0, offset), letter);
             }
         }

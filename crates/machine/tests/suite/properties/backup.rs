@@ -18,7 +18,7 @@ pub(crate) fn backup_and_restore(
     transitions_max: u32,
 ) -> (Driver, Option<ContentHash>) {
     let mut target = Driver::with_limits(SHARD, limits(transitions_max));
-    target.hello(1, 1);
+    target.open_node_session(1, 1);
     let mut backup = source.machine.clone().into_backup().unwrap();
     let mut steps = vec![(RestoreStep::Begin(backup.header.clone()), Bytes::new())];
     steps.extend(backup.rows.chunks(rows_max).map(rows));

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use quorate_machine::{
     Batch, Commit, CommitSettle, CompactedBlock, ConfigureMode, ConsumerIdentity, ConsumerMode, Envelope,
     KeyHash, Match, MessageOptions, MovedBlock, MovedFragments, Op, Origin, Publish, PublishRun, Publishes,
-    RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp, Settlement, ShardOp, Start,
+    RetainedRun, Rewrite, RunLocation, RunRef, SeekTo, SessionOp, SessionOwner, Settlement, ShardOp, Start,
     SubscriptionSetting, SystemOp, TopicConfig,
 };
 use quorate_types::{
@@ -21,8 +21,10 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
     let consumer = move || {
         (number(), number()).prop_map(|(s, number)| ConsumerId { session: SessionId::new(s), number })
     };
-    let settlement = (number(), number(), any::<u32>(), valid_verdict())
-        .prop_map(|(first, last, attempt, verdict)| Settlement { first, last, attempt, verdict });
+    let settlement =
+        (number(), number(), any::<u32>(), valid_verdict()).prop_map(|(first, last, attempt, verdict)| {
+            Settlement { first, last, attempt, verdict, failure: None }
+        });
     let settlements = prop::collection::vec(settlement, 0..4).boxed();
     let options = move || {
         (number(), 0u8..12, number(), (number(), number())).prop_map(
@@ -179,7 +181,7 @@ pub(crate) fn malformed_batch() -> impl Strategy<Value = Batch> {
         number().prop_map(|s| Op::Session(SessionOp::ExpireNode { session: SessionId::new(s) })),
         number().prop_map(|s| Op::Session(SessionOp::CloseSession { session: SessionId::new(s) })),
         number().prop_map(|ms| Op::Session(SessionOp::OpenSession {
-            owner: KeyHash::NONE,
+            owner: SessionOwner::Address(KeyHash::NONE),
             timeout: Duration::from_millis(ms)
         })),
         (number(), 0u8..3).prop_map(|(ms, who)| common::open_producer("p0", who, ms)),

@@ -85,6 +85,7 @@ fn producer_reopened_within_an_entry_continues_after_all_its_operations() {
         beyond: 0,
         correct_attempt: true,
         verdict: Verdict::Ack,
+        failure: "",
     };
 
     let entries = vec![
@@ -225,7 +226,7 @@ proptest! {
         transitions_max in 1u32..8, retained: bool,
     ) {
         let mut driver = Driver::with_limits(SHARD, limits(transitions_max));
-        let session = driver.hello(1, 1);
+        let session = driver.open_node_session(1, 1);
         let retention_bytes = retained.then_some(u64::MAX);
         driver.run_ok(session, common::create_topic("t", TopicConfig { retention_bytes, ..TopicConfig::default() }));
         // Without retention, a second subscription keeps the earlier messages alive. It is unbound before the later

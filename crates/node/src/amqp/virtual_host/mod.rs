@@ -274,6 +274,7 @@ async fn open_consumer_scope(
         admission: Arc::clone(&client.admission),
         user: client.caller.user().map(str::to_owned),
         remote: client.admission.details().origin.remote,
+        name: client.admission.details().client_name().into(),
         form: MessageForm::Stored,
     };
 

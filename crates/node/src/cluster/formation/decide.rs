@@ -4,8 +4,7 @@
 //! A new cluster forms only when *every* listed node answers that its data directory is empty and that it has the same
 //! peer list. A node that is down might already belong to a cluster, so no cluster forms without its answer.
 //!
-//! An *incarnation* identifies one data directory of a node. The *founders* are the incarnations that formed the
-//! cluster.
+//! The *founders* are the incarnations that formed the cluster.
 
 use quorate_machine::NodeRecord;
 use quorate_types::{ClusterId, NodeId};

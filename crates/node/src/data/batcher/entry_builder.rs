@@ -1,7 +1,4 @@
 //! Collects queued operations into the next Raft entry, up to the size limit of an entry.
-//!
-//! A *settlement* is a consumer's verdict on messages, such as an ack or a nack. An operation's message payloads are
-//! its *fragment*, and the fragments of one entry form the entry's *block*.
 
 use super::{ReplyTo, Submission};
 use crate::observe::traces::Spans;
@@ -61,7 +58,7 @@ pub(super) type Waiters = Vec<(ReplyTo, OwnedSemaphorePermit, Spans)>;
 /// The content of an entry.
 pub(super) struct EntryContents {
     pub(super) ops: Vec<Envelope>,
-    /// The encoded messages of each operation that has any. Together they form the entry's block.
+    /// The encoded messages of each operation that has any. Together they form the entry block.
     pub(super) fragments: Vec<Rope>,
     pub(super) waiters: Waiters,
 }

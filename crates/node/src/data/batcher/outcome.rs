@@ -1,7 +1,6 @@
 //! The outcome of an operation that was submitted to a leader, and the channel that returns it.
 //!
-//! A *link* is a stream over which one node's forwarder sends many operations to the leader. The link's *window* limits
-//! the bytes in flight.
+//! The *window* of a forwarder's link limits the bytes in flight.
 
 use quorate_machine::RenderedReply;
 use quorate_types::Refusal;

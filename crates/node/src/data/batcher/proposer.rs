@@ -1,5 +1,4 @@
-//! The interface through which the *batcher*, which collects operations into log entries on a group's leader, proposes
-//! those entries to Raft. Tests replace it with a fake.
+//! The interface through which the batcher proposes log entries to Raft. Tests replace it with a fake.
 
 use crate::cluster::leader_clock::LeaderClock;
 use bytes::Bytes;

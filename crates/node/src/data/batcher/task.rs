@@ -1,8 +1,5 @@
 //! The batcher's task and its handle. While this node leads a group, the task collects the operations that all nodes
 //! submit, proposes them as Raft entries, and answers each operation when its entry has been applied.
-//!
-//! A *settlement* is a consumer's ack, nack, reject or release. An operation's message payloads are its *fragment*, and
-//! the fragments of one entry form the entry's *block*.
 
 use super::entry_builder::{EntryBuilder, EntryContents, QueuedOp, Size, Waiters, message_count};
 use super::{Outcome, Proposed, Proposer, ReplyTo};
@@ -14,14 +11,20 @@ use quorate_consensus::spawn_supervised;
 use quorate_machine::{Envelope, Reply, entry};
 use quorate_types::{Reason, Refusal, Rope};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The fixed overhead in bytes that is counted for each operation, so that the byte limit also bounds many small ones.
 pub(super) const OP_OVERHEAD_BYTES: usize = 128;
 
-/// How many times a batch of only settlements yields to other tasks, to collect more operations, before it is proposed.
-const LINGER_YIELDS: usize = 4;
+/// A lingering batch is proposed after this many yields in a row have brought no operation.
+const IDLE_YIELDS_MAX: usize = 4;
+/// The longest time that a batch lingers. Only a node that is short of CPU time reaches it.
+const LINGER_MAX: Duration = Duration::from_millis(5);
+/// An entry with this many operations shows that several clients are at work, so the next batch lingers.
+const BUSY_OPERATIONS_MIN: usize = 3;
 
 /// The limits of a batcher.
 #[derive(Clone, Copy, Debug)]
@@ -69,7 +72,8 @@ impl Default for BatcherOptions {
 pub(crate) struct Submission {
     /// The operation with its session and sequence number.
     pub(crate) envelope: Envelope,
-    /// The operation's payloads, which become part of the entry's block. Empty if the operation stores no messages.
+    /// The operation's payloads, which become part of the entry block. Empty if the operation stores no
+    /// messages.
     pub(crate) fragment: Rope,
     /// Where to send the outcome.
     pub(crate) reply: ReplyTo,
@@ -102,6 +106,7 @@ impl Batcher {
             metrics,
             builder: EntryBuilder::default(),
             flushing: None,
+            is_busy: false,
             in_flight: FuturesOrdered::new(),
         };
         spawn_supervised("batcher", task.run(stop));
@@ -162,6 +167,8 @@ struct Task {
     options: BatcherOptions,
     metrics: DataMetrics,
     builder: EntryBuilder,
+    /// The newest entry has at least [`BUSY_OPERATIONS_MIN`] operations.
+    is_busy: bool,
     /// Resolves when the leader has synced the newest entry to its own disk.
     flushing: Option<oneshot::Receiver<()>>,
     /// Entries that are waiting for a majority. Ordered, so that operations are answered in log order.
@@ -219,17 +226,24 @@ impl Task {
             && (may_propose_early || self.is_full())
     }
 
-    /// While only settlements are queued, yields to other tasks a few times and collects the operations that they
-    /// submit. Every entry costs the same fsyncs and network messages whatever its size, and each consumer sends its
-    /// settlements separately.
+    /// Lets other tasks run while they keep submitting operations, because a small entry costs as many fsyncs and
+    /// network messages as a large one. It never waits for a timer, and never delays a lone publisher.
     async fn linger(&mut self) {
-        for _ in 0..LINGER_YIELDS {
-            if self.is_full() || !self.builder.can_linger() {
-                return;
-            }
+        let deadline = Instant::now() + LINGER_MAX;
+        let mut idle_yields = 0;
+
+        while (self.is_busy || self.builder.can_linger())
+            && !self.is_full()
+            && idle_yields < IDLE_YIELDS_MAX
+            && Instant::now() < deadline
+        {
             tokio::task::yield_now().await;
+
             if let Ok(queued) = self.rx.try_recv() {
                 self.enqueue(queued);
+                idle_yields = 0;
+            } else {
+                idle_yields += 1;
             }
         }
     }
@@ -245,6 +259,7 @@ impl Task {
         let EntryContents { ops, fragments, waiters } = self.builder.take(count, self.options.entry_max());
         let bytes = entry::encode_parts(self.proposer.timestamp(), &ops, &fragments);
         let has_block = !fragments.is_empty();
+        self.is_busy = ops.len() >= BUSY_OPERATIONS_MIN;
         self.metrics.entry_proposed(ops.len(), bytes.len());
         match self.proposer.propose(bytes, has_block).await {
             Ok(Proposed { flushed, outcome }) => {

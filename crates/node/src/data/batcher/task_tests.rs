@@ -197,11 +197,28 @@ async fn settlements_linger_briefly_to_batch_with_others() {
     tokio::spawn(async {
         for settling in others {
             settling.await;
-            tokio::task::yield_now().await;
+            tokio::time::advance(LINGER_MAX / 5).await;
         }
     });
     let together = fixture.next_entry().await.batch.ops.len();
-    assert!((LINGER_YIELDS..=2 * LINGER_YIELDS).contains(&together), "{together}");
+    assert!((4..=8).contains(&together), "{together}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn publishes_linger_only_after_an_entry_with_several_operations() {
+    for (earlier, expected) in [(1, 1), (BUSY_OPERATIONS_MIN as u64, 20)] {
+        let mut fixture = Fixture::new(BatcherOptions::default());
+        (0..earlier).for_each(|id| fixture.publish(id, 1, b"a"));
+        fixture.next_entry().await.commit();
+        run_until_idle().await;
+
+        for id in 100..120 {
+            fixture.publish(id, 1, b"b");
+            tokio::task::yield_now().await;
+        }
+
+        assert_eq!(fixture.next_entry().await.batch.ops.len(), expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -31,7 +31,7 @@ impl GrantedRuns {
 
         for run in channel.take_runs() {
             match self.runs.back_mut() {
-                Some(last) if is_continuation(last, &run) => last.count += run.count,
+                Some(last) if last.is_continued_by(&run) => last.count += run.count,
                 _ => self.runs.push_back(run),
             }
         }
@@ -84,15 +84,6 @@ pub(super) fn part_after(run: LeaseRun, granted: u64) -> Option<LeaseRun> {
         granted_before: run.granted_before + skipped,
         ..run
     })
-}
-
-/// Whether `next` directly continues `last`, so that the two runs can be merged.
-fn is_continuation(last: &LeaseRun, next: &LeaseRun) -> bool {
-    last.topic == next.topic
-        && (last.attempt, last.revocations) == (next.attempt, next.revocations)
-        && last.offset + last.count == next.offset
-        && last.position + last.count == next.position
-        && last.granted_before + last.count == next.granted_before
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! The rules for consumers that all client protocols share.
 //!
-//! A connection opens a [`ConsumerScope`] for a shard, and attaches any number of [`Consumer`]s through it. The state
-//! machine *grants* messages to a consumer by leasing them, up to the consumer's *credit* of unsettled messages. The
-//! connection waits for grants, reads the messages, and sends them in its own protocol.
+//! A connection opens a [`ConsumerScope`] for a shard, and attaches any number of [`Consumer`]s through it.
+//! The state machine grants messages to a consumer, up to the consumer's credit. The connection waits for
+//! grants, reads the messages, and sends them in its own protocol.
 //!
 //! Granted messages are numbered per consumer (`LeaseRun::granted_before`), so a single count says how many of them
 //! have been sent. When the consumer detaches, only those use up a delivery attempt.

@@ -34,6 +34,8 @@ pub(crate) struct ConsumerClient {
     pub(crate) user: Option<String>,
     /// The client's address. For a proxied client it differs from the address of the connection.
     pub(crate) remote: SocketAddr,
+    /// Empty if the client has not named itself.
+    pub(crate) name: Arc<str>,
     /// The form in which the client's protocol needs the messages.
     pub(crate) form: MessageForm,
 }
@@ -130,6 +132,7 @@ impl ConsumerScope {
             group,
             user: self.client.user.clone(),
             remote: self.client.remote,
+            client_name: Arc::clone(&self.client.name),
             last_ack: Arc::clone(&channel.last_ack),
         };
         let mut consumer = Consumer::new(self, details, registration, channel, open_stream);

@@ -13,6 +13,7 @@ pub(super) fn settlements(leases: &[LeaseRun], sent: u64, verdict: Verdict) -> V
             last: run.position + run.count - 1,
             attempt: run.attempt,
             verdict,
+            failure: None,
         })
         .collect()
 }

@@ -1,8 +1,7 @@
 //! Tracks the consumers of one group that are connected to this node, routes granted leases to them, and reconciles
 //! them with the replicated state. Does no I/O.
 //!
-//! A consumer is identified by the node's session with the group and a number that the node assigns. A *lease* assigns
-//! a message to one consumer, and a *run* ([`LeaseRun`]) is the leases of consecutive messages.
+//! A consumer is identified by the node's session with the group and a number that the node assigns.
 
 use super::ConsumerChannel;
 use quorate_machine::LeaseRun;

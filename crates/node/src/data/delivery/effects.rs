@@ -1,5 +1,4 @@
-//! Routes the effects of applied log entries from consensus to the `Delivery` of each group. An *effect* is an action
-//! that the state machine asks a node to perform, such as sending messages to a consumer.
+//! Routes the effects of applied log entries from consensus to the `Delivery` of each group.
 
 use super::Delivery;
 use parking_lot::Mutex;

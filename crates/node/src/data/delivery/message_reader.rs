@@ -1,7 +1,7 @@
 //! Reads a range of a topic as runs of messages, for consumers, reads of a topic and the leader's backfill.
 //!
-//! Dead letters and forwarded messages get headers that describe their origin.
-//! Payloads are read from *blocks*: a block holds the payloads of one log entry.
+//! Dead letters and forwarded messages get headers that describe their origin. Payloads are read from entry
+//! blocks.
 
 use super::{BlockReader, MessageSource, origin_headers};
 use crate::data::amqp_properties;

@@ -26,7 +26,8 @@ fn headers(provenance: &Provenance, offset: u64, timestamp_ms: u64) -> Vec<v1::H
     let (topic, offset) =
         (header("topic", provenance.topic.to_string()), header("offset", offset.to_string()));
     let Some(death) = provenance.death() else { return vec![topic, offset] };
-    vec![
+
+    let mut headers = vec![
         topic,
         offset,
         header("subscription", death.subscription.to_string()),
@@ -34,7 +35,10 @@ fn headers(provenance: &Provenance, offset: u64, timestamp_ms: u64) -> Vec<v1::H
         header("attempts", death.attempts.to_string()),
         header("stored-ms", provenance.stored.get().to_string()),
         header("at-ms", timestamp_ms.to_string()),
-    ]
+    ];
+    headers.extend(death.failure.as_ref().map(|failure| header("failure", failure.to_string())));
+
+    headers
 }
 
 #[cfg(test)]

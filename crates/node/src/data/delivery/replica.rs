@@ -1,7 +1,4 @@
 //! The traits through which delivery and readers access a group's local replica, and their implementation.
-//!
-//! A *block* holds the message payloads of one log entry. A *run* ([`LeaseRun`]) is consecutive messages that are
-//! leased to one consumer.
 
 use super::BlockCache;
 use crate::cluster::liveness::Liveness;

@@ -6,7 +6,7 @@
 use super::ConsumerChannel;
 use super::consumer_registry::ConsumerRegistry;
 use super::replica::Replica;
-use crate::data::forwarder::{Answer, Forwarder, Operation, Submitted};
+use crate::data::forwarder::{Completion, Forwarder, Operation, Submitted};
 use parking_lot::Mutex;
 use quorate_consensus::GroupEvent;
 use quorate_consensus::spawn_supervised;
@@ -38,7 +38,7 @@ pub(crate) struct Delivery {
 }
 
 /// The unanswered detach operations that reconciling has sent, so that the next reconciliation does not repeat them.
-type Detaching = BTreeMap<ConsumerId, oneshot::Receiver<Answer>>;
+type Detaching = BTreeMap<ConsumerId, oneshot::Receiver<Completion>>;
 
 impl Delivery {
     /// Spawns a group's delivery task. When `stop` is cancelled, the task closes all consumers and exits.

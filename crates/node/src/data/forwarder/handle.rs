@@ -84,7 +84,8 @@ pub(crate) struct Operation {
     /// The operation. In an `Attach`, the consumer has session 0: the forwarder fills in the session that is current
     /// when the operation is sent.
     pub(crate) op: Op,
-    /// The operation's payloads, which become part of the entry's block. Empty if the operation stores no messages.
+    /// The operation's payloads, which become part of the entry block. Empty if the operation stores no
+    /// messages.
     pub(crate) fragment: Rope,
 }
 
@@ -107,7 +108,7 @@ pub(super) enum OnCallerGone {
 
 /// The final result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct Completion {
     /// The gateway's session at the time of the answer, or `SessionId::NONE`.
     pub(crate) session: SessionId,
     /// The state machine's reply, or a reply that this node has made without the group, such as `NO_QUORUM`.
@@ -115,13 +116,13 @@ pub(crate) struct Answer {
 }
 
 /// The receiver of an operation's answer, or the reason why the operation was not queued.
-pub(crate) type Submitted = Result<oneshot::Receiver<Answer>, Refusal>;
+pub(crate) type Submitted = Result<oneshot::Receiver<Completion>, Refusal>;
 
 /// A submitted operation, as the handle sends it to the forwarder's task.
 pub(super) struct Command {
     pub(super) operation: Operation,
     pub(super) on_caller_gone: OnCallerGone,
-    pub(super) caller: oneshot::Sender<Answer>,
+    pub(super) caller: oneshot::Sender<Completion>,
     pub(super) permits: Permits,
 }
 
@@ -232,7 +233,7 @@ impl Forwarder {
         operation: Operation,
         on_caller_gone: OnCallerGone,
         permits: Permits,
-    ) -> oneshot::Receiver<Answer> {
+    ) -> oneshot::Receiver<Completion> {
         let (caller, answer) = oneshot::channel();
         slot.send(Command { operation, on_caller_gone, caller, permits });
         self.pending_operations.fetch_add(1, Ordering::Relaxed);
@@ -243,7 +244,7 @@ impl Forwarder {
     ///
     /// # Errors
     /// As `submit`; `NO_QUORUM` when the deadline passes.
-    pub(crate) async fn call(&self, operation: Operation, deadline: Instant) -> Result<Answer, Refusal> {
+    pub(crate) async fn call(&self, operation: Operation, deadline: Instant) -> Result<Completion, Refusal> {
         let answer = self.submit_while_awaited(operation)?;
         Ok(wait_for_answer(answer, deadline, self.group).await)
     }
@@ -266,10 +267,10 @@ impl Forwarder {
 
 /// Waits for an answer until the deadline. After the deadline it returns `NO_QUORUM`: the outcome is unknown.
 pub(crate) async fn wait_for_answer(
-    mut answer: oneshot::Receiver<Answer>,
+    mut answer: oneshot::Receiver<Completion>,
     deadline: Instant,
     group: GroupId,
-) -> Answer {
+) -> Completion {
     // On a busy connection the answer has usually arrived already, so avoid starting a timer.
     let refusal = match answer.try_recv() {
         Ok(answer) => return answer,
@@ -280,7 +281,7 @@ pub(crate) async fn wait_for_answer(
             Err(_) => no_quorum(group),
         },
     };
-    Answer { session: SessionId::NONE, reply: Err(refusal) }
+    Completion { session: SessionId::NONE, reply: Err(refusal) }
 }
 
 fn overloaded(group: GroupId) -> Refusal {

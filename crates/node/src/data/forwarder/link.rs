@@ -1,6 +1,6 @@
-//! A *link* is an ordered channel to a group's leader. The *forwarder* sends this node's operations over it, and they
-//! arrive in the leader's *batcher*, which collects them into log entries. If this node leads, the link goes to its
-//! own batcher. Otherwise it is a gRPC stream to the leader.
+//! A *link* is an ordered channel to a group's leader. The forwarder sends this node's operations over it,
+//! and they arrive in the leader's batcher. If this node leads, the link goes to its own batcher. Otherwise
+//! it is a gRPC stream to the leader.
 
 use crate::data::batcher::{Batcher, LinkResponse, Outcome, ReplyTo, Submission};
 use quorate_consensus::Leadership;

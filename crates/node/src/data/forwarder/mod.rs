@@ -20,6 +20,6 @@ mod overload_tests;
 pub(crate) mod test_support;
 
 pub(crate) use handle::{
-    Answer, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation, Submitted, wait_for_answer,
+    Completion, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation, Submitted, wait_for_answer,
 };
 pub(crate) use routes::{GroupRoutes, reply_from_peer};

@@ -1,8 +1,6 @@
 //! Tests forwarders that together have more bytes in flight than their leader's batcher accepts.
 
-use super::handle::{
-    Answer as ForwarderAnswer, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation,
-};
+use super::handle::{Completion, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation};
 use super::link::{Link, LinkEvents, Route, Routes};
 use super::test_support::TEST_TIMEOUT;
 use crate::cluster::identity::BootCounter;
@@ -130,7 +128,7 @@ fn message() -> Operation {
 
 /// Publishes as fast as the forwarder accepts messages, and returns their offsets in publish order.
 async fn publish(forwarder: Forwarder) -> Vec<u64> {
-    let mut waiting: VecDeque<oneshot::Receiver<ForwarderAnswer>> = VecDeque::new();
+    let mut waiting: VecDeque<oneshot::Receiver<Completion>> = VecDeque::new();
     let mut offsets = Vec::new();
     let mut sent = 0;
     while offsets.len() < MESSAGES {

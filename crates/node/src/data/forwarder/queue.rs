@@ -1,11 +1,10 @@
 //! The forwarder's queue of unanswered operations. It keeps their order, assigns sequence numbers, and decides after
 //! each answer whether to continue, resend or open a new session. Does no I/O.
 //!
-//! A *link* is the current connection to the group's leader. The *gateway's session* is this node's own session with
-//! the group. A *fragment* is the message payloads of one operation.
+//! The *gateway's session* is this node's own session with the group.
 
 use super::budget::Permits;
-use super::handle::{Answer, Command, Numbering, OnCallerGone};
+use super::handle::{Command, Completion, Numbering, OnCallerGone};
 use crate::data::batcher::Outcome;
 use quorate_machine::{Envelope, Op, Origin, RenderedReply, ShardOp};
 use quorate_types::{Reason, Refusal, Rope, SessionId, simulation};
@@ -20,7 +19,7 @@ struct QueuedOp {
     op: Op,
     fragment: Rope,
     /// `None` once the operation is answered. It stays in the queue until all earlier operations are answered too.
-    caller: Option<oneshot::Sender<Answer>>,
+    caller: Option<oneshot::Sender<Completion>>,
     on_caller_gone: OnCallerGone,
     /// The operation was sent on a link that was lost, so it may or may not have been applied.
     outcome_unknown: bool,
@@ -279,7 +278,7 @@ impl QueuedOp {
         // Free the operation's memory together with its share of the budgets.
         (self.op, self.fragment, self.permits) = (Op::Tick, Rope::new(), None);
         if let Some(caller) = self.caller.take() {
-            drop(caller.send(Answer { session, reply }));
+            drop(caller.send(Completion { session, reply }));
         }
     }
 }

@@ -2,7 +2,7 @@
 use super::*;
 use crate::data::forwarder::budget::Budget;
 use crate::data::forwarder::{ForwarderOptions, Operation};
-use quorate_machine::Answer as Done;
+use quorate_machine::Answer;
 use quorate_machine::{ConsumerMode, ShardOp};
 use quorate_types::ConsumerId;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 const SESSION: SessionId = SessionId::new(7);
 
 /// Queues an operation and returns the receiver for its answer.
-fn push(queue: &mut Queue, numbering: Numbering, op: Op) -> oneshot::Receiver<Answer> {
+fn push(queue: &mut Queue, numbering: Numbering, op: Op) -> oneshot::Receiver<Completion> {
     push_with_policy(queue, numbering, op, OnCallerGone::Send)
 }
 
@@ -20,7 +20,7 @@ fn push_with_policy(
     numbering: Numbering,
     op: Op,
     on_caller_gone: OnCallerGone,
-) -> oneshot::Receiver<Answer> {
+) -> oneshot::Receiver<Completion> {
     let (caller, answer) = oneshot::channel();
     let operation = Operation { numbering, op, fragment: Rope::new() };
     let budget = Budget::new(&ForwarderOptions::default(), Arc::new(Semaphore::new(1 << 20)));
@@ -29,11 +29,11 @@ fn push_with_policy(
     answer
 }
 
-fn push_gateway_op(queue: &mut Queue) -> oneshot::Receiver<Answer> {
+fn push_gateway_op(queue: &mut Queue) -> oneshot::Receiver<Completion> {
     push(queue, Numbering::Gateway, Op::Tick)
 }
 
-fn push_client_op(queue: &mut Queue, sequence: u64) -> oneshot::Receiver<Answer> {
+fn push_client_op(queue: &mut Queue, sequence: u64) -> oneshot::Receiver<Completion> {
     push(queue, Numbering::Client { session: SessionId::new(99), sequence }, Op::Tick)
 }
 
@@ -50,7 +50,7 @@ fn refused(reason: Reason) -> Outcome {
 }
 
 fn done() -> Outcome {
-    Outcome::Replied(Ok(Done::Done))
+    Outcome::Replied(Ok(Answer::Done))
 }
 
 fn open() -> Queue {
@@ -216,7 +216,7 @@ fn rule_8_operation_in_flight_at_gateway_session_loss_has_unknown_outcome() {
         assert_eq!(queue.answer(*id, refused(Reason::ProducerFenced)), NextStep::Continue);
     }
     let reason =
-        |answer: &mut oneshot::Receiver<Answer>| answer.try_recv().unwrap().reply.unwrap_err().reason;
+        |answer: &mut oneshot::Receiver<Completion>| answer.try_recv().unwrap().reply.unwrap_err().reason;
     assert_eq!(reason(&mut sent), Reason::NoQuorum);
     assert_eq!(reason(&mut waiting), Reason::ProducerFenced);
 }
@@ -234,7 +234,7 @@ fn operations_of_stale_consumers_are_answered_locally() {
         push(&mut queue, Numbering::Gateway, Op::Shard(ShardOp::Detach { consumer: old, written: 0 }));
     assert!(queue.send_next().is_none());
     assert_eq!(settle.try_recv().unwrap().reply.unwrap_err().reason, Reason::ConsumerNotFound);
-    assert_eq!(detach.try_recv().unwrap().reply, Ok(Done::Done));
+    assert_eq!(detach.try_recv().unwrap().reply, Ok(Answer::Done));
     assert_eq!(queue.len(), 0);
 }
 

@@ -1,5 +1,5 @@
-//! The production implementation of [`Routes`]. It opens *links*, which carry operations to a group's leader in order:
-//! to the local batcher if this node leads, otherwise over a `Peers.Forward` stream.
+//! The production implementation of [`Routes`]. It opens links, which carry operations to a group's leader in
+//! order: to the local batcher if this node leads, otherwise over a `Peers.Forward` stream.
 
 use super::link::{Link, LinkEvents, Request, Route, Routes, TaskGuard, link_lost, link_response};
 use crate::cluster::peer_pool::PeerPool;

@@ -1,5 +1,5 @@
 //! Tests of the forwarder's task, in which the test plays the leader.
-use super::super::handle::{Answer as ForwarderAnswer, Numbering, Operation};
+use super::super::handle::{Completion, Numbering, Operation};
 use super::super::test_support::{Fixture, TEST_TIMEOUT, remote};
 use super::*;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ fn sequence(request: &Request) -> u64 {
     }
 }
 
-async fn await_reply(answer: oneshot::Receiver<ForwarderAnswer>) -> RenderedReply {
+async fn await_reply(answer: oneshot::Receiver<Completion>) -> RenderedReply {
     timeout(TEST_TIMEOUT, answer).await.unwrap().unwrap().reply
 }
 

@@ -1,8 +1,6 @@
 //! Fakes shared by the tests of forwarder and delivery.
 
-use super::handle::{
-    Answer as ForwarderAnswer, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation,
-};
+use super::handle::{Completion, Forwarder, ForwarderOptions, ForwarderParts, Numbering, Operation};
 use super::link::{Link, LinkEvents, Request, Route, Routes, TaskGuard, link_lost, link_response};
 use crate::cluster::identity::BootCounter;
 use crate::data::batcher::Outcome;
@@ -128,7 +126,7 @@ impl Fixture {
         self.routes.changed.send_modify(|l| l.term += 1);
     }
 
-    pub(crate) fn submit(&self) -> oneshot::Receiver<ForwarderAnswer> {
+    pub(crate) fn submit(&self) -> oneshot::Receiver<Completion> {
         let operation = Operation { numbering: Numbering::Gateway, op: Op::Tick, fragment: Rope::new() };
         self.forwarder.submit(operation).unwrap()
     }

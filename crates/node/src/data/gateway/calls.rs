@@ -66,7 +66,7 @@ impl Gateway {
         let numbering = match origin {
             Origin::Session { session, sequence } => {
                 // Boxed, because this future is large and most calls do not need it.
-                Box::pin(self.check_client_session(&local_group, session, deadline)).await?;
+                Box::pin(self.check_client_session(&local_group, session, None, deadline)).await?;
                 Numbering::Client { session, sequence }
             }
             // Operations that open or close sessions are not numbered. Otherwise their refusal could be mistaken for

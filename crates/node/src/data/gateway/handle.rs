@@ -1,7 +1,7 @@
 //! `Gateway`, the handle through which services and background tasks submit operations to groups.
 //!
-//! It also manages the *data plane* of each local group (its batcher, forwarder and delivery, see [`LocalGroup`]), and
-//! *draining*, during which the node serves no clients.
+//! It also manages the data plane of each local group (its batcher, forwarder and delivery, see
+//! [`LocalGroup`]), and draining, during which the node serves no clients.
 
 use super::{GatewayLimits, LocalGroup};
 use crate::cluster::identity::BootCounter;

@@ -1,5 +1,4 @@
-//! The limits on client requests. They are applied by the gRPC services and by the *gateway*, through which the
-//! services submit operations to the Raft groups.
+//! The limits on client requests. They are applied by the gRPC services and by the gateway.
 
 use crate::config::Config;
 use quorate_types::Limits;

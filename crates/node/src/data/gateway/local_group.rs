@@ -7,8 +7,9 @@ use crate::data::delivery::{Delivery, GroupReplica};
 use crate::data::forwarder::{Forwarder, ForwarderOptions, ForwarderParts, GroupRoutes};
 use parking_lot::Mutex;
 use quorate_consensus::Group;
+use quorate_machine::SessionOwner;
 use quorate_types::SessionId;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +26,7 @@ pub(crate) struct LocalGroup {
     /// Delivers messages to this node's consumers.
     pub(crate) delivery: Arc<Delivery>,
     /// Client sessions that were opened through this node and that the local replica may not have applied yet.
-    pub(super) client_sessions: Arc<Mutex<BTreeSet<SessionId>>>,
+    pub(super) client_sessions: Arc<Mutex<BTreeMap<SessionId, SessionOwner>>>,
     /// Stops the group's tasks. Its consumers are closed, and unanswered operations fail with an unknown outcome.
     pub(super) stop: CancellationToken,
 }

@@ -1,13 +1,13 @@
 //! Resolves namespaces and topics to shards, and shards to their Raft groups.
 //!
-//! A topic either lives on one shard, its *home*, which is derived from its name, or is *spread* over all shards of its
-//! namespace.
+//! A topic lives on its home shard, unless it is spread over all shards of its namespace.
 
 use super::Gateway;
 use quorate_consensus::Group;
 use quorate_machine::{NamespaceView, OpError};
 use quorate_types::{GroupId, NamespaceName, Reason, Refusal, ShardPlace, Shards, TopicName};
 use quorate_wire as wire;
+use quorate_wire::peer::query_request::Target;
 
 /// One shard of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,13 +156,18 @@ impl Gateway {
     /// topic, it is brought up to date first. Returns false if the topic does not exist.
     ///
     /// # Errors
-    /// A retryable refusal if this node has no replica of the topic's home shard, or cannot bring it up to date.
+    /// A retryable refusal if no up-to-date replica of the topic's home shard answers.
     pub(crate) async fn is_spread(
         &self,
         shards: &NamespaceShards,
         topic: &TopicName,
     ) -> Result<bool, Refusal> {
         let home = shards.by_number(shards.shards().home_shard(topic.as_str()))?.group;
+        if self.remote_node(home).is_some() {
+            let response = self.query(home, Target::Topic(topic.to_string()), self.deadline()).await?;
+            return Ok(response.spread.unwrap_or(false));
+        }
+
         let spread = |group: &Group| group.read(|m| m.shard().and_then(|shard| shard.is_spread(topic)));
         if let Some(spread) = spread(&self.local_group(home)?.group) {
             return Ok(spread);

@@ -137,6 +137,11 @@ impl Pressure {
         self.state.lock().memory_use
     }
 
+    /// Returns the memory use above which this node refuses publishes, if it is known.
+    pub(crate) fn memory_bytes_max(&self) -> Option<u64> {
+        self.watermarks.memory_max(self.memory())
+    }
+
     /// Returns this node's shortages.
     pub(crate) fn own(&self) -> Shortage {
         self.state.lock().own()
@@ -300,6 +305,11 @@ impl Pressure {
                 );
             }
         });
+
+        // Freed memory counts as used until it is returned, and would keep publishes refused until the next regular trim.
+        if self.own().memory {
+            self.memory.release_unused();
+        }
     }
 
     fn update_state(&self, change: impl FnOnce(&mut State)) {

@@ -107,3 +107,32 @@ fn unknown_memory_size_is_never_high_without_a_configured_limit() {
     limited.record_measurement(node(1), None, MemoryUse { used_bytes: 101, limit_bytes: 0 });
     assert_eq!(reason(&limited, 1), Some(Reason::MemoryHigh));
 }
+
+/// An allocator that keeps 900 freed bytes until it is asked to return them.
+#[derive(Default)]
+struct RetainingAllocator {
+    is_trimmed: AtomicBool,
+}
+
+impl Memory for RetainingAllocator {
+    fn read(&self) -> MemoryUse {
+        let used_bytes = if self.is_trimmed.load(Ordering::Relaxed) { 100 } else { 1_000 };
+
+        MemoryUse { used_bytes, limit_bytes: 2_000 }
+    }
+
+    fn release_unused(&self) {
+        self.is_trimmed.store(true, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn freed_memory_ends_the_shortage_at_the_next_measurement() {
+    let marks = Watermarks { disk_free_bytes_min: 0, memory_bytes_max: 500 };
+    let pressure = Pressure::new(marks, Arc::new(RetainingAllocator::default()));
+
+    for expected in [Some(Reason::MemoryHigh), None] {
+        pressure.record_measurement(node(1), None, pressure.memory.read());
+        assert_eq!(reason(&pressure, 1), expected);
+    }
+}

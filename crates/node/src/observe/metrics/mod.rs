@@ -40,7 +40,8 @@ impl Scrape {
 impl Collector for Scrape {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = Page(encoder);
-        let help = "Expiry of the port's TLS certificate, in seconds since 1970";
+        let help =
+            "Expiry of the port's TLS certificate or its CA, whichever is earlier, in seconds since 1970";
         let expiries = self.certificates.iter().map(|(port, expiry)| ([("port", *port)], *expiry));
         page.gauges("quorate_tls_certificate_expiry_seconds", help, expiries)?;
         let Some(stats) = &self.stats else { return Ok(()) };

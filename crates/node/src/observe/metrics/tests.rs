@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::observe::stats::GroupStats;
+use crate::observe::subscription_report::{SubscriptionReport, SubscriptionSelection};
 use quorate_consensus::{GroupStatus, Leadership, Members, Role};
 use quorate_machine::{DeadLettersView, MessageCounters, ShardStats, SubscriptionStats, TopicStats};
 use quorate_storage::StorageStats;
@@ -50,13 +51,8 @@ fn full() -> NodeStats {
         state_hash: 0,
         machine_version: 1,
     };
-    let shard = ShardStats {
-        topics: vec![topic],
-        topics_total: 1,
-        subscriptions: vec![subscription],
-        subscriptions_total: 1,
-        ..ShardStats::default()
-    };
+    let shard =
+        ShardStats { topics: vec![topic], topics_total: 1, subscriptions_total: 1, ..ShardStats::default() };
     let storage = StorageStats { sync_us: 1_500_000, ..StorageStats::default() };
     let group = GroupStats {
         status,
@@ -64,6 +60,7 @@ fn full() -> NodeStats {
         time_ahead: Duration::ZERO,
         pending_operations: 2,
         shard,
+        subscriptions: SubscriptionReport { named: vec![subscription], ..SubscriptionReport::default() },
     };
     NodeStats {
         cluster: "c".to_owned(),
@@ -175,4 +172,35 @@ fn settled_and_stale_messages_are_counted() {
     ] {
         assert!(page.lines().any(|l| l == line), "{line} is not in\n{page}");
     }
+}
+
+#[test]
+fn subscriptions_in_trouble_are_named_first_and_the_others_are_combined() {
+    let mut stats = full();
+    let group = &mut stats.groups[0];
+
+    let mut selection = SubscriptionSelection::new(1, Millis::new(100_000));
+    for (name, dead, due_ms) in
+        [("calm", 0, 99_000), ("behind", 0, 7_000), ("failing", 2, 1_000), ("late", 3, 9_000)]
+    {
+        let subscription = SubscriptionStats {
+            name: name.parse().unwrap(),
+            counters: MessageCounters { dead, ..MessageCounters::default() },
+            oldest_due: Some(Millis::new(due_ms)),
+            ..group.subscriptions.named[0].clone()
+        };
+        selection.add(group.status.group, subscription);
+    }
+    group.subscriptions = selection.finish().remove(&group.status.group).unwrap();
+
+    let page = Scrape { stats: Some(stats), ..Scrape::default() }.render(&DataMetrics::default()).unwrap();
+    for line in [
+        r#"quorate_subscription_messages{group="1",namespace="shop",subscription="failing",state="dead"} 2"#,
+        r#"quorate_subscription_messages{group="1",namespace="shop",subscription="",state="dead"} 3"#,
+        r#"quorate_subscription_oldest_due_timestamp_seconds{group="1",namespace="shop",subscription=""} 7"#,
+        r#"quorate_group_unnamed_subscriptions{group="1"} 3"#,
+    ] {
+        assert!(page.lines().any(|l| l == line), "{line} is not in\n{page}");
+    }
+    assert!(!page.contains("calm"), "{page}");
 }

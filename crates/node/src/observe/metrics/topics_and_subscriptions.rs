@@ -3,13 +3,18 @@
 use super::groups;
 use super::page::{Label, Page};
 use crate::observe::stats::GroupStats;
+use crate::observe::subscription_report::AlertValues;
 use quorate_machine::{MessageCounters, SubscriptionStats, TopicStats};
 use std::fmt;
 
 pub(super) fn write(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     topics(page, groups)?;
-    subscriptions(page, groups)
+    subscriptions(page, groups)?;
+    alert_values(page, groups)
 }
+
+/// The label of the series that combine all subscriptions without series of their own. No subscription has this name.
+const UNNAMED: &str = "";
 
 type Labels<'a> = [Label<'a>; 3];
 
@@ -47,17 +52,25 @@ fn topics(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
 }
 
 fn subscriptions(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
+    let unnamed_rows: Vec<_> = groups.iter().filter_map(unnamed_row).collect();
     let mut rows = Vec::new();
     for group in groups {
-        let all = group.shard.subscriptions.iter();
+        let all = group.subscriptions.named.iter();
         rows.extend(all.map(|s| (labels(group, "subscription", s.name.as_str()), s)));
     }
     let each = |value: fn(&SubscriptionStats) -> Option<u64>| samples(&rows, value);
     let states = rows.iter().flat_map(|(labels, s)| {
         counts_by_state(&s.counters).map(|(state, count)| ((&labels[..], [("state", state)]), count))
     });
+
+    let unnamed_states = unnamed_rows.iter().flat_map(|(labels, values)| {
+        let counts =
+            [("ready", values.ready), ("dead", values.dead), ("dead_lettered", values.dead_lettered)];
+        counts.map(|(state, count)| ((&labels[..], [("state", state)]), count))
+    });
+
     let help = "Messages of the subscription by state; the state routed is the sum of all others";
-    page.gauges("quorate_subscription_messages", help, states)?;
+    page.gauges("quorate_subscription_messages", help, states.chain(unnamed_states))?;
     let help =
         "Deliveries of the subscription that ended with a nack or without a settlement, causing a redelivery";
     page.counters("quorate_subscription_redelivered", help, each(|s| Some(s.counters.redelivered)))?;
@@ -66,14 +79,41 @@ fn subscriptions(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
     let help = "Bytes of unsettled messages in the subscription; reported only if it has a byte limit";
     page.gauges("quorate_subscription_backlog_bytes", help, each(|s| s.backlog_bytes))?;
     let help = "Approximate bytes of the dead letters in the subscription";
-    page.gauges("quorate_subscription_dead_letters_bytes", help, each(|s| Some(s.dead_letters.bytes)))?;
-    let full = each(|s| Some(s.dead_letters.is_full.into()));
+    page.gauges("quorate_subscription_dead_letters_bytes", help, each(|s| Some(s.dead_letters.bytes)))
+}
+
+fn unnamed_row(group: &GroupStats) -> Option<(Labels<'_>, AlertValues)> {
+    let values = group.subscriptions.unnamed;
+
+    (values.subscriptions > 0).then(|| (labels(group, "subscription", UNNAMED), values))
+}
+
+/// Writes the gauges that cover every subscription, with or without its name.
+fn alert_values(page: &mut Page<'_>, groups: &[GroupStats]) -> fmt::Result {
+    let counts =
+        groups.iter().map(|group| ([groups::label(group)], group.subscriptions.unnamed.subscriptions));
+    let help = "Subscriptions of the group that this node reports together, with an empty name";
+    page.gauges("quorate_group_unnamed_subscriptions", help, counts)?;
+
+    let mut rows = Vec::new();
+    for group in groups {
+        let named = group.subscriptions.named.iter();
+        rows.extend(named.map(|s| (labels(group, "subscription", s.name.as_str()), AlertValues::of(s))));
+        rows.extend(unnamed_row(group));
+    }
+    let each = |value: fn(&AlertValues) -> Option<u64>| {
+        rows.iter().filter_map(move |(labels, values)| Some((&labels[..], value(values)?)))
+    };
+
+    let full = each(|values| Some(values.has_full_dead_letters.into()));
     let help = "1 while the subscription's dead letters are at their limit, so that it refuses publishes";
     page.gauges("quorate_subscription_dead_letters_full", help, full)?;
-    let expiries = each(|s| Some(s.dead_letters.next_expiry?.get() / 1_000));
+
+    let expiries = each(|values| Some(values.dead_letter_expiry?.get() / 1_000));
     let help = "Time at which the subscription's oldest dead letter expires, in seconds since 1970";
     page.gauges("quorate_subscription_dead_letters_expiry_timestamp_seconds", help, expiries)?;
-    let oldest = each(|s| Some(s.oldest_due.filter(|_| !s.holds_dead_letters)?.get() / 1_000));
+
+    let oldest = each(|values| Some(values.oldest_due?.get() / 1_000));
     let help =
         "Time at which the subscription's oldest ready or leased message became due, in seconds since 1970";
     page.gauges("quorate_subscription_oldest_due_timestamp_seconds", help, oldest)

@@ -1,11 +1,11 @@
 //! Applies changes of topics, subscriptions and bindings to the affected shards of a namespace.
 //!
 //! A change of several shards is not atomic: if one shard fails, the earlier ones keep the change.
-//!
-//! A topic lives on its *home shard*, which is derived from its name, unless it is *spread* by key over all shards.
 
+use crate::auth::Caller;
 use crate::data::gateway::{Gateway, NamespaceShards, ShardLocation};
 use crate::rpc::admin::operations::{ChangeContext, ShardChange};
+use crate::rpc::hidden_names::hide_in_refusal;
 use crate::rpc::session;
 use futures::future::try_join_all;
 use quorate_machine::{Answer, Envelope, Op, OpError, Origin, ShardOp, SubscriptionSetting, TopicSetting};
@@ -16,6 +16,7 @@ use quorate_wire::{Scope, change_shards, v1};
 pub(crate) async fn create_subscription(
     gateway: &Gateway,
     request: &v1::CreateSubscriptionRequest,
+    user: Option<UserName>,
 ) -> Result<v1::CreateSubscriptionResponse, Refusal> {
     let (count, max) = (request.bindings.len(), gateway.limits().machine.bindings_max);
     if count > max as usize {
@@ -23,16 +24,25 @@ pub(crate) async fn create_subscription(
         let text = format!("subscription {name} would have {count} bindings; the limit is {max}");
         return Err(Refusal::new(Reason::LimitReached, text));
     }
-    change(gateway, request).await
+    change(gateway, request, user).await
+}
+
+pub(crate) async fn delete_topic(
+    gateway: &Gateway,
+    request: &v1::DeleteTopicRequest,
+    caller: Caller,
+) -> Result<v1::DeleteTopicResponse, Refusal> {
+    let user = caller.user().and_then(|name| UserName::parse(name).ok());
+
+    change(gateway, request, user).await.map_err(|mut refusal| {
+        hide_in_refusal(&mut refusal, &caller, &request.namespace);
+        refusal
+    })
 }
 
 /// Applies a change to the shard that the request names, or to all affected shards if it names none.
-pub(crate) async fn change<Q: ShardChange>(gateway: &Gateway, request: &Q) -> Result<Q::Response, Refusal> {
-    change_as(gateway, request, None).await
-}
-
-/// Like [`change`], for a change that records the user who made it.
-pub(crate) async fn change_as<Q: ShardChange>(
+/// `user` is `None` if authentication is off.
+pub(crate) async fn change<Q: ShardChange>(
     gateway: &Gateway,
     request: &Q,
     user: Option<UserName>,
@@ -109,6 +119,12 @@ async fn change_shard<Q: ShardChange>(
                 sequence: sequence.saturating_add(index),
             },
         };
+        if let (Origin::Session { session, .. }, Some(user)) = (&origin, &context.user) {
+            gateway
+                .check_session_user(location.group, *session, session::owner_of_user(user.as_str()))
+                .await?;
+        }
+
         let envelope = Envelope { origin, op };
         answer = gateway.call_with_origin(location.group, envelope, gateway.deadline()).await?;
     }

@@ -1,7 +1,7 @@
 //! Creates, deletes and describes namespaces.
 //!
-//! Creating or deleting a namespace takes several operations: one in the system group (group 0) and one on each shard.
-//! The namespace's *revision* orders concurrent creates and deletes.
+//! Creating or deleting a namespace takes several operations: one in the system group (group 0) and one on
+//! each shard. The namespace's revision orders concurrent creates and deletes.
 
 use crate::data::gateway::Gateway;
 use crate::rpc::admin::convert::namespace_to_proto;

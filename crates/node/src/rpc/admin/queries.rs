@@ -2,11 +2,12 @@
 //! are merged. The lists of topics and subscriptions are in [`super::listing`].
 
 use super::annotations;
-use crate::auth::AsNode;
+use crate::auth::{AsNode, Caller};
 use crate::data::gateway::{Gateway, ShardLocation};
 use crate::rpc::admin::changes::query_spread;
 use crate::rpc::admin::convert::{owner_to_proto, producer_to_proto, subscription_details, topic_details};
 use crate::rpc::admin::merge::{self, page};
+use crate::rpc::hidden_names::as_seen_by;
 use crate::rpc::{RpcResult, remote_result};
 use futures::future::join_all;
 use quorate_machine::{Machine, OpError, Shard};
@@ -22,6 +23,7 @@ type ShardResult<R> = Result<(ShardLocation, R), Refusal>;
 pub(crate) async fn fetch_topic(
     gateway: &Gateway,
     request: &v1::DescribeTopicRequest,
+    caller: Caller,
 ) -> Result<v1::DescribeTopicResponse, Refusal> {
     let name = wire::topic(&request.topic)?;
     let local = |location: ShardLocation, machine: &Machine| {
@@ -46,12 +48,16 @@ pub(crate) async fn fetch_topic(
         parts.push((location, part.topic.take().unwrap_or_default()));
         merged.get_or_insert(part);
     }
-    Ok(v1::DescribeTopicResponse { topic: Some(merge::topic(parts)), ..merged.unwrap_or_default() })
+
+    let details =
+        v1::DescribeTopicResponse { topic: Some(merge::topic(parts)), ..merged.unwrap_or_default() };
+    as_seen_by(details, &caller, &request.namespace)
 }
 
 pub(crate) async fn fetch_subscription(
     gateway: &Gateway,
     request: &v1::DescribeSubscriptionRequest,
+    caller: Caller,
 ) -> Result<v1::DescribeSubscriptionResponse, Refusal> {
     let name = wire::subscription(&request.subscription)?;
     let local = |location: ShardLocation, machine: &Machine| {
@@ -77,7 +83,9 @@ pub(crate) async fn fetch_subscription(
     let shards = shards(gateway, &request.namespace, request.shard).await?;
     let responses = query_shards(gateway, shards, request.shard, local, remote).await;
     // After an interrupted change, a subscription may exist on only some of the shards.
-    Ok(merge::subscription_details(skip_not_found(responses, Reason::SubscriptionNotFound)?))
+    let details = merge::subscription_details(skip_not_found(responses, Reason::SubscriptionNotFound)?);
+
+    as_seen_by(details, &caller, &request.namespace)
 }
 
 pub(crate) async fn fetch_producers(

@@ -1,5 +1,5 @@
-//! Converts a shard's backup to *parts*, the protobuf messages in which it is sent and stored in a file, and converts
-//! parts back to restore steps.
+//! Converts a shard's backup to parts, the protobuf messages in which it is sent and stored in a file, and
+//! converts parts back to restore steps.
 
 use bytes::Bytes;
 use quorate_machine::{
@@ -77,7 +77,7 @@ fn rows_to_proto(rows: Vec<EncodedRow>) -> Vec<v1::BackupRow> {
     rows.into_iter().map(|row| v1::BackupRow { key: row.key.into(), value: row.value }).collect()
 }
 
-/// Converts a part to its restore step and the payloads for the log entry's block.
+/// Converts a part to its restore step and the payloads for the entry block.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if the part is invalid.

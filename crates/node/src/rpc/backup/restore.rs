@@ -1,8 +1,8 @@
 //! `quorate.v1.Backup`: restores a namespace from the backups of its shards.
 //!
-//! `BeginRestore` creates the namespace in a state in which clients cannot use it. `RestorePart` writes one *part* (a
-//! piece of a shard's backup). `EndRestore` checks that all shards are complete and opens the namespace. All calls of
-//! one restore carry the same *token*.
+//! `BeginRestore` creates the namespace in a state in which clients cannot use it. `RestorePart` writes one
+//! part. `EndRestore` checks that all shards are complete and opens the namespace. All calls of one restore
+//! carry the same *token*.
 
 use crate::data::forwarder::{Numbering, Operation};
 use crate::data::gateway::{Gateway, NamespaceShards};

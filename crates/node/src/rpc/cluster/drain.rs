@@ -12,7 +12,7 @@ use crate::data::gateway::Gateway;
 use crate::rpc::remote_result;
 use quorate_consensus::Group;
 use quorate_machine::{Op, SystemOp};
-use quorate_types::{GroupId, NodeId, Reason, Refusal, simulation};
+use quorate_types::{GroupId, LAG_MAX, NodeId, Reason, Refusal, simulation};
 use quorate_wire::v1;
 use std::pin::pin;
 use std::time::Duration;
@@ -32,8 +32,6 @@ const LEADERSHIP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// After the caller has disconnected or received a retryable error, this node still reports for this long that it is
 /// waiting to drain. Twice the longest pause between a client's attempts.
 const RETRY_GRACE: Duration = Duration::from_secs(4);
-/// A replica that lacks no more entries than this counts as caught up.
-const CAUGHT_UP_LAG_MAX: u64 = 1_000;
 
 impl ClusterService {
     pub(crate) async fn drain(&self, request: &v1::DrainRequest) -> Result<v1::DrainResponse, Refusal> {
@@ -203,8 +201,7 @@ impl ClusterService {
         let others = voters.iter().filter(|node| **node != me);
         let (caught_up_voters, lagging_voters): (Vec<NodeId>, Vec<NodeId>) = others.partition(|node| {
             reports.replica(**node, id).is_some_and(|replica| {
-                reports.is_leader_or_follower(**node, id)
-                    && replica.last_index + CAUGHT_UP_LAG_MAX >= commit_index
+                reports.is_leader_or_follower(**node, id) && replica.last_index + LAG_MAX >= commit_index
             })
         });
         let needed = voters.len() / 2 + 1;

@@ -2,12 +2,11 @@
 
 use crate::cluster::drain_wait::WAITING_TO_DRAIN;
 use crate::cluster::leader_clock::SLOWDOWN_DIVISOR;
-use quorate_types::Millis;
+use quorate_types::units::{format_rounded_ms, format_rounded_size};
+use quorate_types::{LAG_MAX, Millis};
 use quorate_wire::v1::{Group, Node, Problem, Replica, Role, Severity, StatusResponse};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A replica that lags by more entries than this is reported. A smaller lag is normal under load.
-const LAG_MAX: u64 = 1_000;
 /// A group whose log time is further ahead of the nodes' clocks than this is reported. Clocks synchronised by NTP
 /// differ by milliseconds, and a leader whose clock is off by more than this transfers leadership.
 const TIME_AHEAD_MS_MAX: u64 = 5_000;
@@ -27,6 +26,7 @@ pub(crate) fn problems(status: &StatusResponse, now: Millis) -> Vec<Problem> {
     let mut problems: Vec<Problem> = status.nodes.iter().flat_map(node_problems).collect();
     problems.extend(status.nodes.iter().flat_map(data_problems));
     problems.extend(status.nodes.iter().filter_map(|node| expiring_certificate(node, now)));
+    problems.extend(status.nodes.iter().filter_map(refused_certificate));
     let nodes_by_id: BTreeMap<u64, &Node> = status.nodes.iter().map(|node| (node.id, node)).collect();
     problems.extend(status.groups.iter().flat_map(|group| group_problems(group, &nodes_by_id)));
     problems.extend(mixed_versions(status));
@@ -43,7 +43,7 @@ fn node_problems(node: &Node) -> Vec<Problem> {
     let id = node.id;
     let mut problems = Vec::new();
     if node.draining {
-        let ends = format_duration(node.drain_remaining_ms);
+        let ends = format_rounded_ms(node.drain_remaining_ms);
         let advice = format!(
             "no action is needed if the node is being restarted; otherwise run `quorate cluster undrain {id}`. The drain expires in {ends}"
         );
@@ -65,7 +65,7 @@ fn node_problems(node: &Node) -> Vec<Problem> {
     } else if !node.reachable {
         let since = node.since_last_contact_ms.map_or_else(
             || "and has not been seen since the reporting node started".to_owned(),
-            |ms| format!("and was last seen {} ago", format_duration(ms)),
+            |ms| format!("and was last seen {} ago", format_rounded_ms(ms)),
         );
         let text = format!("node {id} at {} does not answer, {since}", node.peer_address);
         let advice = format!(
@@ -80,13 +80,15 @@ fn node_problems(node: &Node) -> Vec<Problem> {
         problems.push(problem(Severity::Warning, "NODE_UNREADY", text, advice));
     }
     if node.disk_low {
-        let text = format!("node {id} is low on disk space: {} MB are free", node.free_bytes / 1_000_000);
+        let text =
+            format!("node {id} is low on disk space: {} are free", format_rounded_size(node.free_bytes));
         let advice = "consume or purge messages, shorten retention, or give the node a larger disk; until then, publishes through this node and to groups that need it are refused";
         problems.push(problem(Severity::Critical, "DISK_LOW", text, advice));
     }
     if node.memory_high {
-        let (used, limit) = (node.memory_used_bytes / 1_000_000, node.memory_limit_bytes / 1_000_000);
-        let text = format!("node {id} uses {used} MB of its {limit} MB memory limit");
+        let used = format_rounded_size(node.memory_used_bytes);
+        let limit = format_rounded_size(node.memory_limit_bytes);
+        let text = format!("node {id} uses {used} of memory, and its limit (memory_bytes_max) is {limit}");
         let advice = "publish less, let consumers catch up, or give the node more memory; until then, publishes through this node and to groups that need it are refused";
         problems.push(problem(Severity::Critical, "MEMORY_HIGH", text, advice));
     }
@@ -122,15 +124,25 @@ fn data_problems(node: &Node) -> Vec<Problem> {
     problems
 }
 
+fn refused_certificate(node: &Node) -> Option<Problem> {
+    if node.certificate_error.is_empty() {
+        return None;
+    }
+
+    let text = format!("node {} still uses its previous certificate: {}", node.id, node.certificate_error);
+    let advice = "correct the files before the node restarts, because it cannot start with them";
+    Some(problem(Severity::Warning, "CERTIFICATE_REFUSED", text, advice))
+}
+
 fn expiring_certificate(node: &Node, now: Millis) -> Option<Problem> {
     let (expires_ms, now_ms) = (node.certificate_expires_at_ms?, now.get());
     let (severity, when) = match expires_ms.saturating_sub(now_ms) {
-        0 => (Severity::Critical, format!("expired {} ago", format_duration(now_ms - expires_ms))),
+        0 => (Severity::Critical, format!("expired {} ago", format_rounded_ms(now_ms - expires_ms))),
         CERTIFICATE_REMAINING_MS_MIN.. => return None,
-        remaining_ms => (Severity::Warning, format!("expires in {}", format_duration(remaining_ms))),
+        remaining_ms => (Severity::Warning, format!("expires in {}", format_rounded_ms(remaining_ms))),
     };
-    let text = format!("a TLS certificate of node {} {when}", node.id);
-    let advice = "replace the certificate and key files, which the node reloads without a restart. New connections fail while a certificate is expired";
+    let text = format!("a TLS certificate or CA of node {} {when}", node.id);
+    let advice = "find it with `openssl x509 -noout -enddate -in FILE` and replace its files, which the node reloads without a restart. New connections fail while a certificate is expired";
     Some(problem(severity, "CERTIFICATE_EXPIRES", text, advice))
 }
 
@@ -184,8 +196,8 @@ fn group_problems(group: &Group, nodes: &BTreeMap<u64, &Node>) -> Vec<Problem> {
         problems.push(problem(Severity::Warning, "LAGGING", text, advice));
     }
     if group.time_ahead_ms > TIME_AHEAD_MS_MAX {
-        let ahead = format_duration(group.time_ahead_ms);
-        let corrected_in = format_duration(group.time_ahead_ms.saturating_mul(SLOWDOWN_DIVISOR.into()));
+        let ahead = format_rounded_ms(group.time_ahead_ms);
+        let corrected_in = format_rounded_ms(group.time_ahead_ms.saturating_mul(SLOWDOWN_DIVISOR.into()));
         let text = format!(
             "the time of {name} is {ahead} ahead of the clocks, because the clocks of most nodes were ahead for a while"
         );
@@ -297,15 +309,6 @@ fn uneven_zones(status: &StatusResponse, nodes: &BTreeMap<u64, &Node>) -> Option
 
 fn join_ids(ids: &[u64]) -> String {
     ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
-}
-
-fn format_duration(ms: u64) -> String {
-    let seconds = ms / 1_000;
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        _ => format!("{} h", seconds / 3_600),
-    }
 }
 
 #[cfg(test)]

@@ -124,8 +124,8 @@ fn certificate_is_reported_a_week_before_it_expires() {
     };
     let in_a_week = NOW.get() + CERTIFICATE_REMAINING_MS_MIN;
     assert_eq!(found(in_a_week), None);
-    let text = "a TLS certificate of node 2 expires in 167 h".to_owned();
+    let text = "a TLS certificate or CA of node 2 expires in 6d 23h".to_owned();
     assert_eq!(found(in_a_week - 1), Some((Severity::Warning, text)));
-    let text = "a TLS certificate of node 2 expired 5 s ago".to_owned();
+    let text = "a TLS certificate or CA of node 2 expired 5s ago".to_owned();
     assert_eq!(found(NOW.get() - 5_000), Some((Severity::Critical, text)));
 }

@@ -37,7 +37,7 @@ pub(crate) async fn collect_reports(local: &NodeStatus) -> Reports {
     reports
 }
 
-/// Calls another node, with a timeout. `call` receives a client and the request's *link*, which names sender and receiver.
+/// Calls another node, with a timeout. `call` receives a client and the request's link.
 ///
 /// # Errors
 /// `None` after [`REPORT_TIMEOUT`]. Otherwise the reason of the node's refusal, or `UNAVAILABLE` if the connection
@@ -131,7 +131,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
         free_bytes: pressure.free_bytes(),
         disk_low: shortage.disk,
         memory_used_bytes: memory.used_bytes,
-        memory_limit_bytes: memory.limit_bytes,
+        memory_limit_bytes: pressure.memory_bytes_max().unwrap_or(0),
         memory_high: shortage.memory,
         damaged_entries: status.storage.log().damaged().len() as u64,
         lost_entries: status.storage.stats().lost_entries,
@@ -140,6 +140,7 @@ pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
         machine_version: Machine::VERSION,
         not_ready_reason: status.drain_wait.describe(status.unready_reason()),
         certificate_expires_at_ms: status.certificate_expires_at_ms(),
+        certificate_error: status.certificate_error().unwrap_or_default(),
         dashboard_url: status.dashboard_url.clone(),
     }
 }

@@ -9,7 +9,7 @@ use crate::rpc::node_status::NodeStatus;
 use futures::future::join_all;
 use prost::Message as _;
 use quorate_machine::{Shard, SubscriptionStats, SubscriptionSummary, TopicStats};
-use quorate_types::{GroupId, Millis, Refusal};
+use quorate_types::{GroupId, Millis, Refusal, fair_shares};
 use quorate_wire::{peer, v1};
 use std::cmp::Reverse;
 
@@ -60,30 +60,30 @@ pub(crate) fn stats_to_proto(status: &NodeStatus, limit: u32) -> v1::NodeStats {
 }
 
 /// Adds totals, topics and subscriptions to the groups that this node leads. Followers have the same values, so they do
-/// not report them. `limit` applies to all groups together.
+/// not report them. The groups share `limit`, so that a large namespace cannot hide the others.
 fn add_leader_stats(status: &NodeStatus, groups: &mut [v1::GroupStats], limit: usize) {
     let now = status.wall_clock();
-    let mut led: Vec<&mut v1::GroupStats> =
-        groups.iter_mut().filter(|g| g.role() == v1::Role::Leader).collect();
-    let (mut topics_left, mut candidates) = (limit, Vec::new());
-    for (index, group) in led.iter_mut().enumerate() {
-        let read = |shard: &Shard| {
-            let (published, dead_letters) = (shard.published(), shard.unsubscribed_dead_letters());
-            let of_topics = v1::GroupTotals { published, dead_letters, ..Default::default() };
-            (of_topics, shard.oldest_topic_stats(topics_left), shard.subscription_summaries())
-        };
-        let (of_topics, topics, summaries) = read_shard(status, group.group, read);
-        topics_left -= topics.len();
+    let led: Vec<&mut v1::GroupStats> = groups.iter_mut().filter(|g| g.role() == v1::Role::Leader).collect();
+
+    let demand = |total: u64| usize::try_from(total).unwrap_or(usize::MAX);
+    let topic_shares = fair_shares(led.iter().map(|group| demand(group.topics_total)), limit);
+    let subscription_shares = fair_shares(led.iter().map(|group| demand(group.subscriptions_total)), limit);
+
+    for (index, group) in led.into_iter().enumerate() {
+        let (of_topics, topics, mut summaries) = read_shard(status, group.group, |shard| {
+            let of_topics = v1::GroupTotals {
+                published: shard.published(),
+                dead_letters: shard.unsubscribed_dead_letters(),
+                ..Default::default()
+            };
+            (of_topics, shard.oldest_topic_stats(topic_shares[index]), shard.subscription_summaries())
+        });
         group.topics = topics.iter().map(topic_to_proto).collect();
         group.totals = Some(totals(of_topics, &summaries, now));
-        candidates.extend(summaries.into_iter().map(|summary| (index, summary)));
-        keep_furthest_behind(&mut candidates, limit);
-    }
-    candidates.sort_unstable_by(|(a_index, a), (b_index, b)| (a_index, rank(a)).cmp(&(b_index, rank(b))));
-    for of_group in candidates.chunk_by(|a, b| a.0 == b.0) {
-        let group = &mut *led[of_group[0].0];
+
+        keep_furthest_behind(&mut summaries, subscription_shares[index]);
         let rows: Vec<SubscriptionStats> = read_shard(status, group.group, |shard| {
-            of_group.iter().filter_map(|(_, summary)| shard.subscription_stats(&summary.name)).collect()
+            summaries.iter().filter_map(|summary| shard.subscription_stats(&summary.name)).collect()
         });
         group.subscriptions = rows.iter().map(subscription_to_proto).collect();
     }
@@ -106,13 +106,14 @@ fn totals(mut totals: v1::GroupTotals, summaries: &[SubscriptionSummary], now: M
     totals
 }
 
-/// Keeps the `limit` subscriptions with the lowest [`rank`], in no particular order. Each is paired with the index of
-/// its group.
-fn keep_furthest_behind(candidates: &mut Vec<(usize, SubscriptionSummary)>, limit: usize) {
-    if candidates.len() > limit {
-        candidates.select_nth_unstable_by(limit, |(_, a), (_, b)| rank(a).cmp(&rank(b)));
-        candidates.truncate(limit);
+/// Keeps the `limit` subscriptions with the lowest [`rank`], in that order.
+fn keep_furthest_behind(summaries: &mut Vec<SubscriptionSummary>, limit: usize) {
+    if summaries.len() > limit {
+        summaries.select_nth_unstable_by(limit, |a, b| rank(a).cmp(&rank(b)));
+        summaries.truncate(limit);
     }
+
+    summaries.sort_unstable_by(|a, b| rank(a).cmp(&rank(b)));
 }
 
 /// A sort key that is lowest for the subscription that most needs an operator's attention.
@@ -207,10 +208,9 @@ mod tests {
     fn subscriptions_furthest_behind_are_kept() {
         let expected = summaries();
         for limit in 1..=expected.len() {
-            let mut kept: Vec<_> = summaries().into_iter().rev().enumerate().collect();
+            let mut kept: Vec<_> = summaries().into_iter().rev().collect();
             keep_furthest_behind(&mut kept, limit);
-            assert_eq!(kept.len(), limit);
-            assert!(kept.iter().all(|(_, summary)| expected[..limit].contains(summary)), "{kept:?}");
+            assert_eq!(kept, expected[..limit]);
         }
     }
 

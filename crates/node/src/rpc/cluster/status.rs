@@ -2,6 +2,8 @@
 
 use super::reports::{Reports, collect_reports};
 use super::{ClusterService, problems};
+use crate::auth::Caller;
+use crate::rpc::hidden_names::as_seen_by;
 use crate::rpc::millis;
 use quorate_machine::{NodeRecord, System};
 use quorate_types::{GroupId, NodeId, Refusal};
@@ -10,12 +12,22 @@ use std::collections::BTreeMap;
 
 impl ClusterService {
     /// The status, with the problems that need attention.
-    pub(crate) async fn status(&self, _: &v1::StatusRequest) -> Result<v1::StatusResponse, Refusal> {
+    pub(crate) async fn status(
+        &self,
+        _: &v1::StatusRequest,
+        caller: Caller,
+    ) -> Result<v1::StatusResponse, Refusal> {
         let reports = collect_reports(&self.local).await;
         let mut status =
             self.local.state.read(|system| self.build_status(system, &reports)).unwrap_or_default();
         status.cluster_id = self.local.gateway.cluster().to_string();
         status.node = self.local.me().get();
+
+        for group in status.groups.iter_mut().filter(|group| !group.dead_letters_full.is_empty()) {
+            let names = std::mem::take(&mut group.dead_letters_full);
+            group.dead_letters_full = as_seen_by(names, &caller, &group.namespace)?;
+        }
+
         status.problems = problems::problems(&status, self.local.wall_clock());
         Ok(status)
     }
@@ -78,6 +90,7 @@ impl ClusterService {
             data_lost: reports.data_lost.contains(&record.node),
             since_last_contact_ms: silence.map(millis),
             certificate_expires_at_ms: report.certificate_expires_at_ms,
+            certificate_error: report.certificate_error,
             dashboard_url: report.dashboard_url,
         }
     }

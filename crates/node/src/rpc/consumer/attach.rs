@@ -1,5 +1,5 @@
-//! Handles the first request of a `Consume` stream, which attaches a consumer to a subscription, and then runs the
-//! connection. The consumer's *credit* is the number of unsettled messages that it may hold.
+//! Handles the first request of a `Consume` stream, which attaches a consumer to a subscription, and then
+//! runs the connection.
 
 use super::connection::Connection;
 use super::outbox::Outbox;
@@ -12,6 +12,7 @@ use quorate_machine::{ConsumerIdentity, ConsumerMode, ConsumerToken, LeaseRange}
 use quorate_types::{Permission, Reason, Refusal};
 use quorate_wire as wire;
 use quorate_wire::v1::{self, consume_request::Request, consume_response::Response};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::time::timeout_at;
 use tonic::Streaming;
@@ -22,6 +23,8 @@ pub(super) async fn serve(
     mut requests: Streaming<v1::ConsumeRequest>,
     outbox: Outbox,
     caller: CachedCaller,
+    remote: SocketAddr,
+    client_name: String,
 ) {
     let first = tokio::select! {
         biased;
@@ -44,8 +47,8 @@ pub(super) async fn serve(
     let client = ConsumerClient {
         admission: Arc::clone(&outbox.admission),
         user: caller.user().map(str::to_owned),
-        // The connection of a proxied call is from a node, so the address that came with the caller has priority.
-        remote: caller.remote().unwrap_or(outbox.admission.details().origin.remote),
+        remote,
+        name: client_name.into(),
         form: MessageForm::Grpc,
     };
     let mut caller = WatchedCaller::new(caller);

@@ -6,7 +6,7 @@ use super::traced::TracedMessages;
 use super::{attach, settle};
 use crate::auth::WatchedCaller;
 use crate::data::consumer::{Consumer, DeliveryRun, ReadLimits};
-use crate::data::forwarder::{Answer, wait_for_answer};
+use crate::data::forwarder::{Completion, wait_for_answer};
 use crate::rpc::millis;
 use quorate_types::{Permission, Reason, Refusal};
 use quorate_wire::v1::{self, consume_request::Request, consume_response::Response};
@@ -37,9 +37,9 @@ pub(super) struct Connection {
     /// Responses other than deliveries that wait to be sent, oldest first.
     answers: VecDeque<Outgoing>,
     /// The credit change in flight. No further request is read until it completes.
-    pending_credit: Option<oneshot::Receiver<Answer>>,
+    pending_credit: Option<oneshot::Receiver<Completion>>,
     /// The newest extension of the leases of unsent messages. Only one is in flight at a time.
-    pending_extension: Option<oneshot::Receiver<Answer>>,
+    pending_extension: Option<oneshot::Receiver<Completion>>,
     flow: Flow,
     /// Number of messages that may still be sent to the consumer.
     remaining: u64,
@@ -309,7 +309,7 @@ impl Connection {
 
     /// # Errors
     /// `UNAVAILABLE` if a credit that resumes deliveries was not set. The consumer would otherwise keep a credit of 0.
-    fn handle_credit_answer(&mut self, answer: Option<Answer>) -> Result<(), Refusal> {
+    fn handle_credit_answer(&mut self, answer: Option<Completion>) -> Result<(), Refusal> {
         self.pending_credit = None;
         if self.flow != Flow::Resuming {
             return Ok(());

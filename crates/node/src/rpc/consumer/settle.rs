@@ -1,10 +1,9 @@
-//! Validates the settlements that a client sends, and builds the responses to them. A *settlement* applies one verdict
-//! (ack, nack, reject, release or extend) to a range of positions.
+//! Validates the settlements that a client sends, and builds the responses to them.
 
 use crate::data::forwarder;
 use crate::rpc::unexpected_answer;
 use quorate_machine::{Answer, Backoff, Settlement, Verdict};
-use quorate_types::{Limits, Reason, Refusal};
+use quorate_types::{FailureText, Limits, Reason, Refusal};
 use quorate_wire::{error_of, v1};
 
 /// Validates the settlements of a request and converts them for the state machine.
@@ -54,7 +53,20 @@ fn settlement(at: usize, requested: &v1::Settlement) -> Result<Settlement, Refus
             format!("settlement {at} ends at {} before it begins at {}", requested.last, requested.first);
         return Err(Refusal::invalid(text));
     }
-    Ok(Settlement { first: requested.first, last: requested.last, attempt: requested.attempt, verdict })
+
+    let failure = FailureText::sanitize(&requested.failure);
+    if failure.is_some() && !matches!(verdict, Verdict::Nack | Verdict::NackAfter { .. } | Verdict::Reject) {
+        let text = format!("settlement {at} has a failure text but is not a nack or reject: omit the text");
+        return Err(Refusal::invalid(text));
+    }
+
+    Ok(Settlement {
+        first: requested.first,
+        last: requested.last,
+        attempt: requested.attempt,
+        verdict,
+        failure,
+    })
 }
 
 fn nack_after(at: usize, delay_ms: u64) -> Result<Verdict, Refusal> {
@@ -73,7 +85,7 @@ pub(super) fn covered_messages(requested: &[v1::Settlement]) -> u64 {
 }
 
 /// Converts the shard's answer to the response to a settle request.
-pub(super) fn settled(id: u64, answer: forwarder::Answer) -> v1::Settled {
+pub(super) fn settled(id: u64, answer: forwarder::Completion) -> v1::Settled {
     match answer.reply {
         Ok(Answer::Settled { results }) => {
             let result =
@@ -95,13 +107,30 @@ mod tests {
     use super::*;
 
     fn one(first: u64, last: u64, verdict: v1::Verdict) -> v1::Settlement {
-        v1::Settlement { first, last, attempt: 1, verdict: verdict.into(), delay_ms: None }
+        v1::Settlement {
+            first,
+            last,
+            attempt: 1,
+            verdict: verdict.into(),
+            delay_ms: None,
+            failure: String::new(),
+        }
     }
 
     #[test]
     fn covered_messages_are_capped_at_the_maximum_credit() {
         let requested = [one(5, 9, v1::Verdict::Ack), one(0, u64::MAX, v1::Verdict::Extend)];
         assert_eq!(covered_messages(&requested), 5 + 65_535);
+    }
+
+    #[test]
+    fn failure_text_is_cut_and_needs_a_nack_or_reject() {
+        let explained =
+            |verdict| settlement(0, &v1::Settlement { failure: "x".repeat(9_000), ..one(1, 1, verdict) });
+
+        let failure = explained(v1::Verdict::Reject).unwrap().failure.unwrap();
+        assert_eq!(failure.as_str().len(), FailureText::BYTES_MAX);
+        assert_eq!(explained(v1::Verdict::Ack).unwrap_err().reason, Reason::InvalidArgument);
     }
 
     #[test]

@@ -3,8 +3,8 @@
 
 use super::{AuditEvent, caller, check, guard, guarded};
 use crate::auth::Requirement::Global;
-use crate::rpc::RpcResult;
 use crate::rpc::access::{AccessService, grant_to_proto};
+use crate::rpc::{RpcResult, token_renewal};
 use quorate_types::Permission::Administer;
 use quorate_wire::status_of;
 use quorate_wire::v1::{self, access_server::Access};
@@ -18,6 +18,12 @@ guarded! {
             let grants = caller.grants().map_err(|refusal| status_of(&refusal))?;
             let grants = grants.iter().map(grant_to_proto).collect();
             Ok(Response::new(v1::WhoAmIResponse { user, roles: caller.roles(), grants }))
+        }
+
+        // A caller can renew only the streams of its own user.
+        async fn renew_token(&self, request: Request<v1::RenewTokenRequest>) -> RpcResult<v1::RenewTokenResponse> {
+            let caller = caller(&request)?;
+            self.gateway.respond(token_renewal::renew_token(&self.cluster.local, request.get_ref(), &caller).await)
         }
 
         async fn update_user(&self, request: Request<v1::UpdateUserRequest>) -> RpcResult<v1::UpdateUserResponse> {

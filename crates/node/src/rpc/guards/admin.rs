@@ -112,32 +112,32 @@ guarded! {
     // Every authenticated caller may see the names, IDs and groups of all namespaces.
     list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse: |_m| [], None => namespaces::fetch_namespaces;
     describe_namespace(DescribeNamespaceRequest) -> DescribeNamespaceResponse: |m| [AnyInNamespace(&m.namespace)], None => namespaces::fetch_namespace;
-    create_topic(CreateTopicRequest) -> CreateTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref(), None), audit_name(&m.namespace, &m.topic) => changes::change;
-    configure_topic(ConfigureTopicRequest) -> ConfigureTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref(), m.update_mask.as_ref()), audit_name(&m.namespace, &m.topic) => changes::change;
-    delete_topic(DeleteTopicRequest) -> DeleteTopicResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => changes::change;
-    describe_topic(DescribeTopicRequest) -> DescribeTopicResponse: |m| [AnyOnName(&m.namespace, &m.topic)], None => queries::fetch_topic;
+    create_topic(CreateTopicRequest) -> CreateTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref(), None), audit_name(&m.namespace, &m.topic) => changes::change with user_name;
+    configure_topic(ConfigureTopicRequest) -> ConfigureTopicResponse: |m| topic(&m.namespace, &m.topic, m.config.as_ref(), m.update_mask.as_ref()), audit_name(&m.namespace, &m.topic) => changes::change with user_name;
+    delete_topic(DeleteTopicRequest) -> DeleteTopicResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => changes::delete_topic with super::caller;
+    describe_topic(DescribeTopicRequest) -> DescribeTopicResponse: |m| [AnyOnName(&m.namespace, &m.topic)], None => queries::fetch_topic with super::caller;
     list_topics(ListTopicsRequest) -> ListTopicsResponse: |m| [AnyInNamespace(&m.namespace)], None => listing::fetch_topics with super::caller;
-    create_subscription(CreateSubscriptionRequest) -> CreateSubscriptionResponse: |m| subscription(m), audit_name(&m.namespace, &m.subscription) => changes::create_subscription;
-    configure_subscription(ConfigureSubscriptionRequest) -> ConfigureSubscriptionResponse: |m| configure_subscription(m), audit_name(&m.namespace, &m.subscription) => changes::change;
-    delete_subscription(DeleteSubscriptionRequest) -> DeleteSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
-    describe_subscription(DescribeSubscriptionRequest) -> DescribeSubscriptionResponse: |m| [AnyOnName(&m.namespace, &m.subscription)], None => queries::fetch_subscription;
+    create_subscription(CreateSubscriptionRequest) -> CreateSubscriptionResponse: |m| subscription(m), audit_name(&m.namespace, &m.subscription) => changes::create_subscription with user_name;
+    configure_subscription(ConfigureSubscriptionRequest) -> ConfigureSubscriptionResponse: |m| configure_subscription(m), audit_name(&m.namespace, &m.subscription) => changes::change with user_name;
+    delete_subscription(DeleteSubscriptionRequest) -> DeleteSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change with user_name;
+    describe_subscription(DescribeSubscriptionRequest) -> DescribeSubscriptionResponse: |m| [AnyOnName(&m.namespace, &m.subscription)], None => queries::fetch_subscription with super::caller;
     list_subscriptions(ListSubscriptionsRequest) -> ListSubscriptionsResponse: |m| [AnyInNamespace(&m.namespace)], None => listing::fetch_subscriptions with super::caller;
-    purge_subscription(PurgeSubscriptionRequest) -> PurgeSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
-    pause_subscription(PauseSubscriptionRequest) -> PauseSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change_as with user_name;
-    resume_subscription(ResumeSubscriptionRequest) -> ResumeSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
-    redrive_dead_letters(RedriveDeadLettersRequest) -> RedriveDeadLettersResponse: |m| [redrive(m)], audit_name(&m.namespace, &m.subscription) => changes::change;
-    discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
-    cancel_scheduled(CancelScheduledRequest) -> CancelScheduledResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => changes::change;
-    seek_subscription(SeekSubscriptionRequest) -> SeekSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
-    mark_subscription(MarkSubscriptionRequest) -> MarkSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
-    delete_mark(DeleteMarkRequest) -> DeleteMarkResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change;
+    purge_subscription(PurgeSubscriptionRequest) -> PurgeSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change with user_name;
+    pause_subscription(PauseSubscriptionRequest) -> PauseSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change with user_name;
+    resume_subscription(ResumeSubscriptionRequest) -> ResumeSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change with user_name;
+    redrive_dead_letters(RedriveDeadLettersRequest) -> RedriveDeadLettersResponse: |m| [redrive(m)], audit_name(&m.namespace, &m.subscription) => changes::change with user_name;
+    discard_dead_letters(DiscardDeadLettersRequest) -> DiscardDeadLettersResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change with user_name;
+    cancel_scheduled(CancelScheduledRequest) -> CancelScheduledResponse: |m| [OnName(Configure, &m.namespace, &m.topic)], audit_name(&m.namespace, &m.topic) => changes::change with user_name;
+    seek_subscription(SeekSubscriptionRequest) -> SeekSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change with user_name;
+    mark_subscription(MarkSubscriptionRequest) -> MarkSubscriptionResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change with user_name;
+    delete_mark(DeleteMarkRequest) -> DeleteMarkResponse: |m| [OnName(Configure, &m.namespace, &m.subscription)], audit_name(&m.namespace, &m.subscription) => changes::change with user_name;
     list_producers(ListProducersRequest) -> ListProducersResponse: |m| [AnyInNamespace(&m.namespace)], None => queries::fetch_producers;
     describe_producer(DescribeProducerRequest) -> DescribeProducerResponse: |m| [AnyInNamespace(&m.namespace)], None => queries::fetch_producer;
-    delete_producer(DeleteProducerRequest) -> DeleteProducerResponse: |m| [OnName(Configure, &m.namespace, &m.producer)], audit_name(&m.namespace, &m.producer) => changes::change;
-    bind(BindRequest) -> BindResponse: |m| bind(m), audit_name(&m.namespace, binding_names(m.binding.as_ref()).1) => changes::change;
-    unbind(UnbindRequest) -> UnbindResponse: |m| [OnName(Configure, &m.namespace, binding_names(m.binding.as_ref()).1)], audit_name(&m.namespace, binding_names(m.binding.as_ref()).1) => changes::change;
-    bind_topic(BindTopicRequest) -> BindTopicResponse: |m| bind_topic(m), audit_name(&m.namespace, topic_binding_names(m.binding.as_ref()).0) => changes::change;
-    unbind_topic(UnbindTopicRequest) -> UnbindTopicResponse: |m| [OnName(Configure, &m.namespace, topic_binding_names(m.binding.as_ref()).0)], audit_name(&m.namespace, topic_binding_names(m.binding.as_ref()).0) => changes::change;
+    delete_producer(DeleteProducerRequest) -> DeleteProducerResponse: |m| [OnName(Configure, &m.namespace, &m.producer)], audit_name(&m.namespace, &m.producer) => changes::change with user_name;
+    bind(BindRequest) -> BindResponse: |m| bind(m), audit_name(&m.namespace, binding_names(m.binding.as_ref()).1) => changes::change with user_name;
+    unbind(UnbindRequest) -> UnbindResponse: |m| [OnName(Configure, &m.namespace, binding_names(m.binding.as_ref()).1)], audit_name(&m.namespace, binding_names(m.binding.as_ref()).1) => changes::change with user_name;
+    bind_topic(BindTopicRequest) -> BindTopicResponse: |m| bind_topic(m), audit_name(&m.namespace, topic_binding_names(m.binding.as_ref()).0) => changes::change with user_name;
+    unbind_topic(UnbindTopicRequest) -> UnbindTopicResponse: |m| [OnName(Configure, &m.namespace, topic_binding_names(m.binding.as_ref()).0)], audit_name(&m.namespace, topic_binding_names(m.binding.as_ref()).0) => changes::change with user_name;
 }
 
 #[cfg(test)]

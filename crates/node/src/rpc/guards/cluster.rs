@@ -10,7 +10,7 @@ use quorate_wire::v1::{self, cluster_server::Cluster};
 guarded! {
     Cluster using cluster; {}
     // Clients call this to learn the layout of the cluster.
-    status(StatusRequest) -> StatusResponse: |_m| [], None => ClusterService::status;
+    status(StatusRequest) -> StatusResponse: |_m| [], None => ClusterService::status with super::caller;
     // The statistics name the topics and subscriptions of all namespaces.
     stats(StatsRequest) -> StatsResponse: |_m| [Global(Observe)], None => ClusterService::stats;
     transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse: |m| [Global(Administer)], Some(format!("group {}", m.group)) => ClusterService::transfer_leader;

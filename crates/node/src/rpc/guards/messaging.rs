@@ -34,7 +34,7 @@ guarded! {
     // Publishing need not be permitted, because admin changes use sessions too.
     open_session(OpenSessionRequest) -> OpenSessionResponse: |m| [MessagingIn(&m.namespace)], None => sessions::open_session with owner;
     open_producer(OpenProducerRequest) -> OpenProducerResponse: |m| [OnSomeName(Publish, &m.namespace)], None => sessions::open_producer with owner;
-    close_session(CloseSessionRequest) -> CloseSessionResponse: |m| [MessagingIn(&m.namespace)], None => sessions::close_session;
+    close_session(CloseSessionRequest) -> CloseSessionResponse: |m| [MessagingIn(&m.namespace)], None => sessions::close_session with owner;
 }
 
 #[tonic::async_trait]
@@ -65,7 +65,7 @@ guarded! {
         }
     }
     peek(PeekRequest) -> PeekResponse: |m| [OnName(Consume, &m.namespace, &m.subscription)], None => inspect::peek with admission;
-    trace(TraceRequest) -> TraceResponse: |m| [OnName(Consume, &m.namespace, &m.topic)], None => inspect::trace with admission;
+    trace(TraceRequest) -> TraceResponse: |m| [OnName(Consume, &m.namespace, &m.topic)], None => inspect::trace with admission, caller;
 }
 
 #[tonic::async_trait]

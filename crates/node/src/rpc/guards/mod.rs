@@ -12,11 +12,11 @@ mod messaging;
 mod quotas;
 mod stream;
 
-use crate::auth::{Caller, LogLimit, Requirement};
+use crate::auth::{Caller, Requirement};
 use crate::data::{gateway::Gateway, inboxes::Inboxes};
 use crate::rpc::{access::AccessService, cluster::ClusterService};
 use quorate_types::{Reason, Refusal};
-use quorate_wire::{ConnectionInfo, status_of};
+use quorate_wire::{ConnectionInfo, LogLimit, status_of};
 use std::sync::LazyLock;
 use tonic::{Request, Status};
 
@@ -128,7 +128,7 @@ macro_rules! guarded {
     (
         $trait:ident using $field:ident; { $($more:tt)* }
         $($method:ident($request:ident) -> $response:ident:
-            |$message:ident| $needs:expr, $on:expr => $($handler:ident)::+ $(with $extract:path)?;)*
+            |$message:ident| $needs:expr, $on:expr => $($handler:ident)::+ $(with $($extract:path),+)?;)*
     ) => {
         #[tonic::async_trait]
         impl $trait for super::Guarded {
@@ -138,7 +138,7 @@ macro_rules! guarded {
                 let act = super::AuditEvent::of(stringify!($method), $on, &caller, &request);
                 let checked = super::check(&caller, $needs);
                 // Boxed, because the futures would nest too deeply for the compiler to compute their size.
-                let call = Box::pin($($handler)::+(&self.$field, $message $(, $extract(&request)?)?));
+                let call = Box::pin($($handler)::+(&self.$field, $message $($(, $extract(&request)?)+)?));
                 self.gateway.respond(super::guard(checked, act, call).await)
             })*
         }

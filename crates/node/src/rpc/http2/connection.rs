@@ -1,19 +1,20 @@
 //! The life cycle of a client connection: identifying the client, accepting calls, keepalive and closing.
 //!
-//! A connection is *anonymous* until its first call with valid credentials, and *established* after that. With
-//! authentication off, any call except a health check establishes it.
+//! The first call with valid credentials establishes a connection. With authentication off, any call except a
+//! health check does so.
 
 use super::call::{self, Chunk};
 use super::gate::Gate;
 use crate::auth::{AccessControl, AuthLayer, Authenticated, CALLER_HEADER, LastLogin, is_health_check};
 use crate::net::{Admission, spawn_for_client};
+use crate::rpc::proxy::CLIENT_ADDRESS_HEADER;
 use futures::FutureExt;
 use h2::server::SendResponse;
 use h2::{Ping, PingPong, RecvStream};
 use quorate_types::{Reason, Refusal};
 use quorate_wire::{
-    CONCURRENT_STREAMS_MAX, CONNECTION_WINDOW_BYTES, Connection, ConnectionInfo, KEEP_ALIVE_INTERVAL,
-    KEEP_ALIVE_TIMEOUT, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES, status_of,
+    CLIENT_NAME_KEY, CONCURRENT_STREAMS_MAX, CONNECTION_WINDOW_BYTES, Connection, ConnectionInfo,
+    KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, PEER_STREAMS_MAX, STREAM_WINDOW_BYTES, status_of,
 };
 use std::future::poll_fn;
 use std::pin::pin;
@@ -27,9 +28,8 @@ use tower::Layer;
 
 /// Maximum size of an HTTP/2 frame. With frames of 64 KiB, publishing large messages was 12 % slower.
 const FRAME_BYTES_MAX: u32 = 1 << 20;
-/// Maximum decoded size of a request's headers. gRPC clients commonly allow 8 KiB, and credentials alone may be that
-/// large.
-const HEADER_BYTES_MAX: u32 = 16 << 10;
+/// Maximum decoded size of a request's headers: the longest token, and 4 KiB for other metadata.
+const HEADER_BYTES_MAX: u32 = 20 << 10;
 /// Maximum number of headers, except in calls that another node passes on. Each takes about 100 bytes of memory, even
 /// if it was compressed to one byte. gRPC itself needs fewer than ten.
 const HEADERS_MAX: usize = 64;
@@ -122,6 +122,9 @@ impl Client {
                     None => return Ok(()),
                 },
                 _ = &mut closing => {
+                    if exhausted.is_cancelled() && anonymous_calls == 0 {
+                        self.log_oversized_login();
+                    }
                     http2.graceful_shutdown();
                     continue;
                 }
@@ -139,6 +142,13 @@ impl Client {
         }
     }
 
+    fn log_oversized_login(&self) {
+        if let Some(access) = &self.server.access {
+            let error = "the first request is too large, or its headers do not fit into one HTTP/2 frame";
+            access.log_failed_login(Some(self.info.remote), None, &error);
+        }
+    }
+
     /// Completes when an anonymous connection that is no longer read has had time to send its responses.
     async fn lingered(&self, exhausted: &CancellationToken) {
         exhausted.cancelled().await;
@@ -150,7 +160,13 @@ impl Client {
 
     async fn start_call(&self, mut request: Request<RecvStream>, mut respond: SendResponse<Chunk>) {
         self.admission.note_request();
-        request.extensions_mut().insert(self.info.clone());
+
+        // Only another node may name the address of a client.
+        let proxied = request.headers().get(CLIENT_ADDRESS_HEADER).filter(|_| self.server.is_for_proxies);
+        let remote =
+            proxied.and_then(|header| header.to_str().ok()?.parse().ok()).unwrap_or(self.info.remote);
+
+        request.extensions_mut().insert(ConnectionInfo { remote, ..self.info.clone() });
         request.extensions_mut().insert(self.last_login.clone());
         request.extensions_mut().insert(Arc::clone(&self.admission));
         if let Err(refusal) = self.admit(&request).await {
@@ -158,6 +174,12 @@ impl Client {
             drop(respond.send_response(status_of(&refusal).into_http(), true));
             return;
         }
+
+        // A proxy's connection carries the calls of many clients.
+        if let Some(name) = request.headers().get(CLIENT_NAME_KEY).filter(|_| !self.server.is_for_proxies) {
+            self.admission.details().set_client_name(name.as_bytes());
+        }
+
         let (services, admission) = (self.server.services.clone(), Arc::clone(&self.admission));
         // Charged here, because the task may wait for its turn.
         let open_call = (Arc::clone(&self.open_calls), admission.charge(call::CALL_BYTES));

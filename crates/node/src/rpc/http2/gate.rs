@@ -15,9 +15,10 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
-/// The total cost of the frames that an anonymous connection may send. Enough for a request with the longest
-/// credentials, 8 KiB.
+/// The total cost of the frames that an anonymous connection may send. Enough for its settings and some health checks.
 const ALLOWANCE_BYTES: usize = 12 << 10;
+/// A further allowance that only headers can use, so that a request with the longest token fits.
+const HEADER_ALLOWANCE_BYTES: usize = 8 << 10;
 /// Roughly what `h2` allocates for a stream or a queued frame, whatever its size.
 const QUEUED_FRAME_BYTES: usize = 256;
 
@@ -39,6 +40,7 @@ pub(super) struct Gate {
     /// establishes the connection.
     exhausted: CancellationToken,
     allowance_bytes: usize,
+    header_allowance_bytes: usize,
     head: [u8; HEAD_BYTES],
     state: State,
     /// Accounts for the largest buffer that `h2` has read into since the connection was established. `h2` keeps this
@@ -71,6 +73,7 @@ impl Gate {
             admission,
             exhausted,
             allowance_bytes: ALLOWANCE_BYTES,
+            header_allowance_bytes: HEADER_ALLOWANCE_BYTES,
             head: [0; HEAD_BYTES],
             state,
             read_buffer: None,
@@ -91,7 +94,12 @@ impl Gate {
             return false;
         }
         let overhead = if [DATA, HEADERS].contains(&kind) { QUEUED_FRAME_BYTES } else { HEAD_BYTES };
-        let Some(remaining_bytes) = self.allowance_bytes.checked_sub(overhead + self.payload_bytes()) else {
+        let header_bytes =
+            if kind == HEADERS { self.payload_bytes().min(self.header_allowance_bytes) } else { 0 };
+        self.header_allowance_bytes -= header_bytes;
+
+        let cost = overhead + self.payload_bytes() - header_bytes;
+        let Some(remaining_bytes) = self.allowance_bytes.checked_sub(cost) else {
             return false;
         };
         self.allowance_bytes = remaining_bytes;

@@ -1,6 +1,6 @@
-//! The leader's side of `Peers.Forward`: receives operations from other nodes, submits them to the group's [`Batcher`],
-//! which packs them into log entries, and streams the results back. An operation arrives as an *envelope* (the
-//! operation with its session and sequence number) and a *fragment* (its message payloads).
+//! The leader's side of `Peers.Forward`: receives operations from other nodes, submits them to the group's
+//! [`Batcher`], which packs them into log entries, and streams the results back. An operation arrives as an
+//! envelope, and a [fragment](quorate_machine::block) with its payloads.
 
 use super::check_link;
 use crate::data::batcher::{Batcher, LinkResponse, Outcome, ReplyTo, Submission};

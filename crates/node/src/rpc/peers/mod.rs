@@ -1,5 +1,6 @@
-//! `quorate.peer.v1.Peers`: the internal calls between nodes other than Raft, such as registration, heartbeats and
-//! forwarded operations. Most requests carry a *link*, which names the cluster, the sender and the intended receiver.
+//! `quorate.peer.v1.Peers`: the internal calls between nodes other than Raft, such as registration,
+//! heartbeats and forwarded operations. Most requests carry a link, which names the cluster, the sender and
+//! the intended receiver.
 
 pub(super) mod forward;
 

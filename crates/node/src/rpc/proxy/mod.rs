@@ -2,9 +2,10 @@
 //!
 //! Every node accepts every call. The first message of a call determines the shards that it may need: one if it names a
 //! shard or a session, otherwise all shards of its namespace. If this node lacks one of them and another node has them
-//! all, the whole call is forwarded to that node's peer port, where the same services run. Otherwise this node handles
-//! the call. A proxied consumer is attached to the other node. A node with a replica of every group does not inspect
-//! calls at all.
+//! all, the whole call is forwarded to that node's peer port, where the same services run. If no node has them all, a call
+//! that names a topic goes to a node with the shard of that topic or key. Otherwise this node handles the call.
+//!
+//! A proxied consumer is attached to the other node. A node with a replica of every group does not inspect calls at all.
 //!
 //! Each user's calls have a connection of their own, which the other node limits like a connection of that user.
 
@@ -31,11 +32,15 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use target::Target;
 use tonic::body::Body;
 use tonic::client::GrpcService;
 use tonic::codegen::{BoxFuture, Context, Poll, Service, http};
 use tonic::server::NamedService;
 use tonic::transport::Channel;
+
+/// The header that tells the serving node the address of the client, because the call arrives on a connection of the proxy.
+pub(super) const CLIENT_ADDRESS_HEADER: &str = "quorate-client-address";
 
 /// The proxy keeps connections for up to this many users. At the limit it forgets them all, so that the idle ones close.
 const USERS_MAX: usize = 256;
@@ -64,6 +69,19 @@ impl Proxy {
         }
         let new_pool = || PeerPool::with_options(Arc::clone(&self.connect), ChannelOptions::proxy());
         pools.entry(user.to_owned()).or_insert_with(new_pool).channel(address, Traffic::Bulk)
+    }
+
+    /// The node to which a call is forwarded. `None` if this node handles it.
+    async fn remote_node(&self, target: Option<Target>) -> Option<NodeRecord> {
+        let target = target?;
+
+        // A node with all shards is best, because later requests of a stream may name other topics.
+        if let Some(node) = self.gateway.node_with_replicas(&target.groups(&self.state)?) {
+            return Some(node);
+        }
+
+        let group = Box::pin(target.group_of_topic(&self.gateway)).await?;
+        self.gateway.node_with_replicas(&[group])
     }
 
     /// Keeps `has_all_groups` up to date with the placement of groups, until the node stops.
@@ -120,8 +138,7 @@ where
         Box::pin(async move {
             let mut request = request.map(PeekableBody::new);
             let target = request.body_mut().first_message().await.and_then(|message| parse(&message));
-            let groups = target.and_then(|target| target.groups(&proxy.state));
-            match groups.and_then(|groups| proxy.gateway.node_with_replicas(&groups)) {
+            match proxy.remote_node(target).await {
                 None => inner.call(request.map(Body::new)).await,
                 Some(remote) => Ok(forward(&proxy, &remote, request.map(Body::new)).await),
             }
@@ -158,6 +175,10 @@ async fn forward(
     if let Some(caller) = request.extensions().get::<Caller>().and_then(Caller::to_header) {
         request.headers_mut().insert(CALLER_HEADER, caller);
     }
+    if let Ok(address) = http::HeaderValue::try_from(admission.details().origin.remote.to_string()) {
+        request.headers_mut().insert(CLIENT_ADDRESS_HEADER, address);
+    }
+
     match GrpcService::<Body>::call(&mut channel, request).await {
         Ok(answer) => answer.map(|body| Body::new(ChargedBody { body, window: admission.charge(0) })),
         Err(error) => unavailable(error.to_string()),

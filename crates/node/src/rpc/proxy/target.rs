@@ -1,6 +1,7 @@
 //! Finds the namespace and shard that a call targets, by decoding a few fields of its first message.
 
 use crate::cluster::state::ClusterState;
+use crate::data::gateway::Gateway;
 use crate::rpc::session::group_of;
 use prost::Message;
 use quorate_types::GroupId;
@@ -8,12 +9,16 @@ use quorate_wire::raw_messages::PublishHead;
 use quorate_wire::{self as wire, v1};
 
 /// The namespace that a call targets, and the shard or session if the call names one.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Target {
     namespace: String,
     shard: Option<u32>,
     /// The client's session, which belongs to one group. 0 means no session.
     session: u64,
+    /// The topic, if it can determine the shard. Otherwise empty.
+    topic: String,
+    /// The key of one message of a publish. All keys of a valid publish belong to the same shard.
+    key: Vec<u8>,
 }
 
 /// The fields that have the same numbers in most requests.
@@ -23,6 +28,26 @@ struct CommonFields {
     namespace: String,
     #[prost(uint32, optional, tag = "14")]
     shard: Option<u32>,
+}
+
+/// The topic of a request that reads from it, or opens a session for it.
+#[derive(Clone, PartialEq, Message)]
+struct TopicField {
+    #[prost(string, tag = "2")]
+    topic: String,
+}
+
+/// The messages of a publish. The field is not declared as repeated, so they are merged into one, which has the last key.
+#[derive(Clone, PartialEq, Message)]
+struct MergedMessages {
+    #[prost(message, optional, tag = "5")]
+    merged: Option<KeyField>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct KeyField {
+    #[prost(bytes = "vec", tag = "2")]
+    key: Vec<u8>,
 }
 
 /// The first request of a consumer.
@@ -49,6 +74,9 @@ pub(super) fn parser_for(path: &str) -> Option<TargetParser> {
     match (service, method) {
         ("Publisher", "Publish" | "PublishStream") => Some(parse_publish),
         ("Publisher", "CloseSession") => Some(parse_close_session),
+        ("Publisher", "OpenSession" | "OpenProducer") | ("Reader", "Read" | "Trace") => {
+            Some(parse_with_topic)
+        }
         ("Consumer", "Consume") => Some(parse_consume),
         // These use the system group, of which every node has a replica.
         ("Admin", "CreateNamespace" | "DeleteNamespace" | "ListNamespaces" | "DescribeNamespace") => None,
@@ -61,27 +89,35 @@ pub(super) fn parser_for(path: &str) -> Option<TargetParser> {
 
 fn parse_common(message: &[u8]) -> Option<Target> {
     let CommonFields { namespace, shard } = CommonFields::decode(message).ok()?;
-    Some(Target { namespace, shard, session: 0 })
+    Some(Target { namespace, shard, ..Target::default() })
+}
+
+fn parse_with_topic(message: &[u8]) -> Option<Target> {
+    let TopicField { topic } = TopicField::decode(message).ok()?;
+
+    Some(Target { topic, ..parse_common(message)? })
 }
 
 fn parse_backup(message: &[u8]) -> Option<Target> {
     let BackupFields { namespace, shard } = BackupFields::decode(message).ok()?;
-    Some(Target { namespace, shard: Some(shard), session: 0 })
+    Some(Target { namespace, shard: Some(shard), ..Target::default() })
 }
 
 fn parse_publish(message: &[u8]) -> Option<Target> {
-    let PublishHead { namespace, shard, session, .. } = PublishHead::decode(message).ok()?;
-    Some(Target { namespace, shard, session })
+    let PublishHead { namespace, shard, session, topic, .. } = PublishHead::decode(message).ok()?;
+    let merged = MergedMessages::decode(message).ok().and_then(|messages| messages.merged);
+
+    Some(Target { namespace, shard, session, topic, key: merged.unwrap_or_default().key })
 }
 
 fn parse_close_session(message: &[u8]) -> Option<Target> {
     let v1::CloseSessionRequest { namespace, session, .. } = v1::CloseSessionRequest::decode(message).ok()?;
-    Some(Target { namespace, shard: None, session })
+    Some(Target { namespace, shard: None, session, ..Target::default() })
 }
 
 fn parse_consume(message: &[u8]) -> Option<Target> {
     let CommonFields { namespace, shard } = ConsumeFields::decode(message).ok()?.attach?;
-    Some(Target { namespace, shard, session: 0 })
+    Some(Target { namespace, shard, ..Target::default() })
 }
 
 impl Target {
@@ -98,6 +134,25 @@ impl Target {
             None => Some(groups),
         }
     }
+
+    /// The group to which the topic or key belongs. `None` if the call names a shard or a session, or no topic.
+    pub(super) async fn group_of_topic(&self, gateway: &Gateway) -> Option<GroupId> {
+        if self.session != 0 || self.shard.is_some() {
+            return None;
+        }
+
+        let topic = wire::topic(&self.topic).ok()?;
+        let namespace = gateway.shards(&self.namespace).await.ok()?;
+
+        let mut shard = namespace.shards().home_shard(topic.as_str());
+        if let Some(of_key) = namespace.shards().shard_for_key(&self.key).filter(|of_key| *of_key != shard)
+            && gateway.is_spread(&namespace, &topic).await.ok()?
+        {
+            shard = of_key;
+        }
+
+        Some(namespace.by_number(shard).ok()?.group)
+    }
 }
 
 #[cfg(test)]
@@ -109,7 +164,7 @@ mod tests {
     }
 
     fn target(namespace: &str, shard: Option<u32>, session: u64) -> Option<Target> {
-        Some(Target { namespace: namespace.to_owned(), shard, session })
+        Some(Target { namespace: namespace.to_owned(), shard, session, ..Target::default() })
     }
 
     #[test]

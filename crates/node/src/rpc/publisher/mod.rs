@@ -80,7 +80,7 @@ impl Pipeline {
             Err(refusal) if *call == Call::Unary => return Err(refusal),
             encoded => encoded,
         };
-        submit::submit(gateway, *call, self.route.insert(route), info, encoded).await
+        submit::submit(gateway, *call, self.caller.user(), self.route.insert(route), info, encoded).await
     }
 }
 
@@ -103,7 +103,7 @@ pub(super) async fn publish(
     let spans = request::start_spans(gateway.traces(), &request);
     let submitted = pipeline.publish(request, &info, &denied).await;
     let pending = Pending { submitted, arrived, deadline: gateway.deadline(), spans };
-    let outcomes = pending.outcomes(gateway.metrics()).await;
+    let outcomes = pending.outcomes(gateway.metrics(), pipeline.caller.uncached()).await;
     match &outcomes.first {
         Err(refusal) if outcomes.is_single() => Err(gateway.status(refusal)),
         _ => Ok(Response::new(outcomes.response(0))),

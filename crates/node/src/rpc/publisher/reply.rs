@@ -2,9 +2,11 @@
 
 use super::encode::Contents;
 use super::submit::Submitted;
+use crate::auth::Caller;
 use crate::data::forwarder::wait_for_answer;
 use crate::observe::metrics::DataMetrics;
 use crate::observe::traces::Spans;
+use crate::rpc::hidden_names::hide_in_refusal;
 use crate::rpc::unexpected_answer;
 use quorate_machine::{Answer, Appended, Discarded, OpError, RenderedReply};
 use quorate_types::{GroupId, LogId, Reason, Refusal};
@@ -25,14 +27,17 @@ pub(super) struct Pending {
 
 impl Pending {
     /// Waits for the answer until the deadline, and records it in metrics and traces.
-    pub(super) async fn outcomes(self, metrics: &DataMetrics) -> Outcomes {
+    pub(super) async fn outcomes(self, metrics: &DataMetrics, caller: &Caller) -> Outcomes {
         let outcomes = match self.submitted {
-            Ok(Submitted { group, answer, transfer_time, contents }) => {
+            Ok(Submitted { namespace, group, answer, transfer_time, contents }) => {
                 let reply = wait_for_answer(answer, self.deadline + transfer_time, group).await.reply;
-                match contents {
+                let mut outcomes = match contents {
                     Ok(contents) => Outcomes::from_reply(group, reply, contents),
                     Err(refusal) => Outcomes::from_refused_request(group, reply, refusal),
-                }
+                };
+
+                outcomes.refusals_mut().for_each(|refusal| hide_in_refusal(refusal, caller, &namespace));
+                outcomes
             }
             Err(refusal) => Outcomes::refused(refusal),
         };
@@ -115,6 +120,10 @@ impl Outcomes {
             Some(first) => Self { first, more: outcomes.collect(), bytes },
             None => Self::refused(unexpected_answer(&Answer::Published { outcomes: Vec::new(), log_id })),
         }
+    }
+
+    fn refusals_mut(&mut self) -> impl Iterator<Item = &mut Refusal> {
+        std::iter::once(&mut self.first).chain(&mut self.more).filter_map(|outcome| outcome.as_mut().err())
     }
 
     /// Whether there is one outcome for the whole request.

@@ -60,6 +60,13 @@ pub(super) fn settlement_count(request: &v1::PublishRequest) -> usize {
     settles.map(|settle| settle.settlements.len()).sum()
 }
 
+/// Total length of the failure texts in the request's commit.
+pub(super) fn failure_bytes(request: &v1::PublishRequest) -> usize {
+    let settles = request.commit.iter().flat_map(|commit| &commit.settles);
+
+    settles.flat_map(|settle| &settle.settlements).map(|settlement| settlement.failure.len()).sum()
+}
+
 /// Starts a span for each message of a request that is traced.
 pub(super) fn start_spans(traces: &Traces, request: &v1::PublishRequest) -> Spans {
     traces.begin_for_messages(Kind::Publish, all_messages(request), |span| {

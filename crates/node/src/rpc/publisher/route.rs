@@ -1,7 +1,7 @@
 //! Step 2 of a publish: finds the target shard of the request.
 //!
-//! The messages of a topic belong to its *home shard*, which is derived from its name. If the topic is *spread*, each
-//! message belongs to the shard of its key instead, or to any shard if it has no key.
+//! The messages of a topic belong to its home shard. If the topic is spread, each message belongs to the
+//! shard of its key instead, or to any shard if it has no key.
 
 use super::request;
 use crate::data::gateway::{Gateway, LocalGroup, NamespaceShards, ShardLocation};
@@ -10,10 +10,11 @@ use bytes::Bytes;
 use quorate_types::{Reason, Refusal, SessionId, ShardPlace, Shards, TopicName};
 use quorate_wire as wire;
 use quorate_wire::v1;
+use std::sync::Arc;
 
 /// The target shard of a request. It is cached because the next request of a stream usually has the same route.
 pub(super) struct Route {
-    namespace: String,
+    pub(super) namespace: Arc<str>,
     pub(super) shard: ShardLocation,
     /// This node's replica of the shard; `None` until a request is submitted.
     pub(super) replica: Option<LocalGroup>,
@@ -31,7 +32,7 @@ impl Route {
             session => !shards.is_sharded() || session::group_of(session) == group,
         };
         let is_running = self.replica.as_ref().is_some_and(|replica| !replica.is_stopped());
-        is_same_shard && is_running && self.namespace == request.namespace
+        is_same_shard && is_running && *self.namespace == *request.namespace
     }
 }
 
@@ -51,7 +52,7 @@ pub(super) async fn route(
         return Ok(previous);
     }
     let shard = find_shard(gateway, request).await?;
-    let namespace = request.namespace.clone();
+    let namespace = request.namespace.as_str().into();
     Ok(Route { namespace, shard, replica: None, checked_session: SessionId::NONE })
 }
 

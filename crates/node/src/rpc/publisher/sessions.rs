@@ -4,7 +4,7 @@
 use super::route::shard_of_session;
 use crate::data::gateway::{Gateway, ShardLocation};
 use crate::rpc::{caller, not_from_client, session, unexpected_answer};
-use quorate_machine::{Answer, KeyHash, Op, ProducerInstance, SessionOp};
+use quorate_machine::{Answer, KeyHash, Op, ProducerInstance, SessionOp, SessionOwner};
 use quorate_types::{GroupId, Refusal, SessionId};
 use quorate_wire::{self as wire, ConnectionInfo, v1};
 use std::ops::RangeInclusive;
@@ -23,21 +23,21 @@ const PRODUCER_TIMEOUT_MS_DEFAULT: u64 = 604_800_000;
 pub(crate) async fn open_session(
     gateway: &Gateway,
     request: &v1::OpenSessionRequest,
-    owner: KeyHash,
+    owner: SessionOwner,
 ) -> Result<v1::OpenSessionResponse, Refusal> {
     let timeout_ms = timeout_or_default(request.timeout_ms, &SESSION_TIMEOUT_MS, SESSION_TIMEOUT_MS_DEFAULT)?;
     let group = shard(gateway, &request.namespace, request.shard, &request.topic).await?.group;
     let op = Op::Session(SessionOp::OpenSession { owner, timeout: Duration::from_millis(timeout_ms) });
     let answer = gateway.call(group, op, gateway.deadline()).await?;
     let Answer::SessionOpened { session } = answer else { return Err(unexpected_answer(&answer)) };
-    let (session, leader) = register_session(gateway, group, session);
+    let (session, leader) = register_session(gateway, group, session, owner);
     Ok(v1::OpenSessionResponse { session, timeout_ms, leader })
 }
 
 pub(crate) async fn open_producer(
     gateway: &Gateway,
     request: &v1::OpenProducerRequest,
-    owner: KeyHash,
+    owner: SessionOwner,
 ) -> Result<v1::OpenProducerResponse, Refusal> {
     let timeout_ms =
         timeout_or_default(request.timeout_ms, &PRODUCER_TIMEOUT_MS, PRODUCER_TIMEOUT_MS_DEFAULT)?;
@@ -54,14 +54,19 @@ pub(crate) async fn open_producer(
     let Answer::ProducerOpened { session, epoch, last_sequence } = answer else {
         return Err(unexpected_answer(&answer));
     };
-    let (session, leader) = register_session(gateway, group, session);
+    let (session, leader) = register_session(gateway, group, session, owner);
     Ok(v1::OpenProducerResponse { session, epoch, last_sequence, timeout_ms, leader })
 }
 
 /// Records a new session, so that the client can use it before the local replica has applied the opening. Returns the
 /// session ID for the client, and the address of the shard's leader (empty if unknown).
-fn register_session(gateway: &Gateway, group: GroupId, session: SessionId) -> (u64, String) {
-    gateway.record_client_session(group, session);
+fn register_session(
+    gateway: &Gateway,
+    group: GroupId,
+    session: SessionId,
+    owner: SessionOwner,
+) -> (u64, String) {
+    gateway.record_client_session(group, session, owner);
     let leader = gateway.leader_client_address(group).unwrap_or_default();
     (session::for_client(gateway.cluster(), group, session), leader)
 }
@@ -69,13 +74,14 @@ fn register_session(gateway: &Gateway, group: GroupId, session: SessionId) -> (u
 pub(crate) async fn close_session(
     gateway: &Gateway,
     request: &v1::CloseSessionRequest,
+    client: SessionOwner,
 ) -> Result<v1::CloseSessionResponse, Refusal> {
     let namespace_shards = gateway.shards(&request.namespace).await?;
     let group = shard_of_session(&namespace_shards, request.session)?.group;
-    let op = Op::Session(SessionOp::CloseSession {
-        session: session::from_client(gateway.cluster(), group, request.session)?,
-    });
-    gateway.call(group, op, gateway.deadline()).await?;
+    let session = session::from_client(gateway.cluster(), group, request.session)?;
+
+    gateway.check_session_user(group, session, client).await?;
+    gateway.call(group, SessionOp::CloseSession { session }, gateway.deadline()).await?;
     Ok(v1::CloseSessionResponse {})
 }
 
@@ -96,10 +102,13 @@ async fn shard(
 
 /// The owner of the session that a request opens: the user, or the client's IP address if authentication is off.
 /// Sessions, producers and cached replies are limited per owner.
-pub(crate) fn owner<R>(request: &Request<R>) -> Result<KeyHash, Status> {
+pub(crate) fn owner<R>(request: &Request<R>) -> Result<SessionOwner, Status> {
     let connection = request.extensions().get::<ConnectionInfo>().ok_or_else(not_from_client)?;
-    let user = caller(request).user().map(|user| format!("user {user}"));
-    Ok(KeyHash::of(user.unwrap_or_else(|| connection.remote.ip().to_string()).as_bytes()))
+
+    Ok(match caller(request).user() {
+        Some(user) => session::owner_of_user(user),
+        None => SessionOwner::Address(KeyHash::of(connection.remote.ip().to_string().as_bytes())),
+    })
 }
 
 /// The requested timeout, or the default for 0.

@@ -3,7 +3,7 @@
 use super::reply::Pending;
 use super::request::{self, RequestInfo};
 use super::{Call, Pipeline};
-use crate::auth::CachedCaller;
+use crate::auth::{CachedCaller, Caller};
 use crate::data::gateway::Gateway;
 use crate::net::{Admission, Charge, spawn_for_client};
 use futures::Stream;
@@ -45,8 +45,8 @@ pub(super) fn serve(
     spawn_for_client(admission, stream.run(requests));
     futures::stream::unfold((rx, first_error, metrics), |(mut rx, first_error, metrics)| async move {
         let response = match rx.recv().await? {
-            Ok(InFlight { sequence, pending, reservation, charge }) => {
-                let outcomes = pending.outcomes(&metrics).await;
+            Ok(InFlight { sequence, caller, pending, reservation, charge }) => {
+                let outcomes = pending.outcomes(&metrics, &caller).await;
                 drop((reservation, charge));
                 if let Err(refusal) = &outcomes.first {
                     first_error.record(refusal);
@@ -62,6 +62,7 @@ pub(super) fn serve(
 /// A request that the response stream will answer.
 struct InFlight {
     sequence: u64,
+    caller: Caller,
     pending: Pending,
     /// The request's share of the stream's memory budget, which is released once the request is answered.
     reservation: OwnedSemaphorePermit,
@@ -113,6 +114,8 @@ impl PublishStream {
     async fn publish_all(&mut self, mut requests: Streaming<v1::PublishRequest>) -> Result<(), Status> {
         let gateway = self.pipeline.gateway.clone();
         let draining = gateway.draining();
+        let mut logged_out = self.pipeline.caller.logged_out();
+
         loop {
             let request = tokio::select! {
                 biased;
@@ -122,6 +125,7 @@ impl PublishStream {
                     return Err(gateway.status(&refusal));
                 }
                 request = requests.message() => request?,
+                refusal = &mut logged_out => return Err(gateway.status(&refusal)),
             };
             let Some(request) = request else { return Ok(()) };
             // A client whose credentials have changed or expired opens another stream. The request uses up no sequence number.
@@ -159,7 +163,8 @@ impl PublishStream {
             self.first_error.record(refusal);
         }
         let pending = Pending { submitted, arrived, deadline, spans };
-        Some(InFlight { sequence: info.sequence, pending, reservation, charge })
+        let caller = self.pipeline.caller.uncached().clone();
+        Some(InFlight { sequence: info.sequence, caller, pending, reservation, charge })
     }
 
     /// Waits until the request fits into the stream's memory budget. `None` if the client has disconnected. As long as
@@ -170,7 +175,8 @@ impl PublishStream {
         request: &v1::PublishRequest,
         info: &RequestInfo,
     ) -> Option<OwnedSemaphorePermit> {
-        let settlements = request::settlement_count(request) * size_of::<Settlement>();
+        let settlements =
+            request::settlement_count(request) * size_of::<Settlement>() + request::failure_bytes(request);
         let messages = usize::try_from(info.message_bytes).unwrap_or(usize::MAX);
         // A request that is larger than a small configured budget takes the whole budget.
         let bytes = (topic_bytes(request) + settlements).saturating_add(messages);

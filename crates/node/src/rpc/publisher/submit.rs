@@ -4,18 +4,20 @@ use super::Call;
 use super::encode::{Contents, Encoded, empty_publish};
 use super::request::RequestInfo;
 use super::route::Route;
-use crate::data::forwarder::{Answer, Numbering, Operation};
+use crate::data::forwarder::{Completion, Numbering, Operation};
 use crate::data::gateway::Gateway;
 use crate::rpc::session;
 use quorate_types::{GroupId, Refusal, Rope, SessionId};
 use quorate_wire::slow_transfer_time;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// An operation whose answer is awaited.
 pub(super) struct Submitted {
+    pub(super) namespace: Arc<str>,
     pub(super) group: GroupId,
-    pub(super) answer: oneshot::Receiver<Answer>,
+    pub(super) answer: oneshot::Receiver<Completion>,
     /// The time by which the deadline is extended for the size of the messages.
     pub(super) transfer_time: Duration,
     /// The submitted messages; or the refusal of the request, if the operation only uses up its sequence number.
@@ -28,12 +30,13 @@ pub(super) struct Submitted {
 /// instead, so that the request's sequence number is used up. A producer keeps its number.
 ///
 /// # Errors
-/// Nothing was submitted. The refusal in `encoded` if the request has no session, or `SESSION_NOT_FOUND` if no client
-/// has opened its session on this shard. The others are retryable, such as `DISK_LOW` or `MEMORY_HIGH` while the shard
+/// Nothing was submitted. The refusal in `encoded` if the request has no session, or `SESSION_NOT_FOUND` if the
+/// caller has no such session on this shard. The others are retryable, such as `DISK_LOW` or `MEMORY_HIGH` while the shard
 /// takes no publishes, `UNAVAILABLE` while this node drains, and `OVERLOADED` when its queue is full.
 pub(super) async fn submit(
     gateway: &Gateway,
     call: Call,
+    user: Option<&str>,
     route: &mut Route,
     info: &RequestInfo,
     encoded: Result<Encoded, Refusal>,
@@ -50,7 +53,9 @@ pub(super) async fn submit(
     };
     let session = session::from_client(gateway.cluster(), group, info.session)?;
     if session != SessionId::NONE && session != route.checked_session {
-        gateway.check_client_session(replica, session, gateway.deadline()).await?;
+        gateway
+            .check_client_session(replica, session, user.map(session::owner_of_user), gateway.deadline())
+            .await?;
         route.checked_session = session;
     }
     let numbering = match session {
@@ -69,5 +74,5 @@ pub(super) async fn submit(
         Call::Unary => replica.forwarder.submit_while_awaited(operation)?,
         Call::Stream => replica.forwarder.submit(operation)?,
     };
-    Ok(Submitted { group, answer, transfer_time, contents })
+    Ok(Submitted { namespace: Arc::clone(&route.namespace), group, answer, transfer_time, contents })
 }

@@ -1,16 +1,18 @@
-//! The diagnostic calls of `quorate.v1.Reader`. `Peek` lists the unsettled messages and dead letters of a subscription
-//! without leasing them, as *runs* of consecutive messages in the same state. `Trace` reports what happened to one
-//! message in each subscription.
+//! The diagnostic calls of `quorate.v1.Reader`. `Peek` lists runs of the unsettled messages and dead letters
+//! of a subscription, without leasing them. `Trace` reports what happened to one message in each
+//! subscription.
 
+use crate::auth::Caller;
 use crate::data::delivery::MessageReader;
 use crate::data::gateway::Gateway;
 use crate::net::Admission;
+use crate::rpc::hidden_names::as_seen_by;
 use crate::rpc::reader::{RESPONSE_BYTES_MAX, beyond_end, find_topic, replica};
 use quorate_machine::{
     FinishedRun, Machine, OpError, Outcome, PeekPage, PeekStates, PeekedRun, PeekedState, Shard, TopicView,
     TraceRoute,
 };
-use quorate_types::{Millis, Refusal};
+use quorate_types::{Millis, Refusal, TopicId};
 use quorate_wire::{self as wire, MessageView, v1};
 use std::sync::Arc;
 
@@ -66,6 +68,7 @@ pub(crate) async fn trace(
     gateway: &Gateway,
     request: &v1::TraceRequest,
     admission: Arc<Admission>,
+    caller: Caller,
 ) -> Result<v1::TraceResponse, Refusal> {
     let offset = request.offset;
     let names = (request.namespace.as_str(), request.shard, request.topic.as_str());
@@ -88,13 +91,15 @@ pub(crate) async fn trace(
         let routes: Vec<_> = routes.iter().map(|route| route_to_proto(route, shard)).collect();
         (routes, slice.map(|slice| slice.index), history.since())
     });
-    Ok(v1::TraceResponse {
+
+    let trace = v1::TraceResponse {
         group: local_group.group.id().get(),
         index: index.filter(|_| run.is_some()).unwrap_or(0),
         run,
         routes,
         history_since_ms: since.get(),
-    })
+    };
+    as_seen_by(trace, &caller, &request.namespace)
 }
 
 fn parse_states(requested: &[i32]) -> Result<PeekStates, Refusal> {
@@ -138,6 +143,7 @@ fn status_to_proto(peeked: &PeekedRun, skip: u64) -> v1::MessageStatus {
         PeekedState::Dead { reason, dead_lettered_at, until } => v1::MessageStatus {
             reason: reason.code().to_owned(),
             dead_lettered_at_ms: dead_lettered_at.get(),
+            failure: peeked.failure.as_ref().map(ToString::to_string).unwrap_or_default(),
             ..status(v1::PeekState::Dead, until.get())
         },
     }
@@ -177,6 +183,11 @@ fn finished_to_proto(finished: &FinishedRun, shard: &Shard) -> v1::FinishRecord 
         Outcome::Acked => message(v1::FinishOutcome::Acked),
         Outcome::Expired => message(v1::FinishOutcome::Expired),
         Outcome::Purged => message(v1::FinishOutcome::Purged),
+        Outcome::Redriven { reason, dead_lettered_at } => v1::FinishRecord {
+            reason: reason.code().to_owned(),
+            dead_lettered_at_ms: dead_lettered_at.get(),
+            ..message(v1::FinishOutcome::Redriven)
+        },
         Outcome::Dropped { reason } => {
             v1::FinishRecord { reason: reason.code().to_owned(), ..message(v1::FinishOutcome::Dropped) }
         }
@@ -184,20 +195,37 @@ fn finished_to_proto(finished: &FinishedRun, shard: &Shard) -> v1::FinishRecord 
             reason: reason.code().to_owned(),
             dead_letter_topic: shard.topic_name(topic).map(ToString::to_string).unwrap_or_default(),
             dead_letter_offset: offset,
+            failure: failure_at(shard, topic, offset).unwrap_or_default(),
             ..message(v1::FinishOutcome::DeadLettered)
         },
     }
+}
+
+/// The failure text of a message in a dead-letter topic.
+fn failure_at(shard: &Shard, topic: TopicId, offset: u64) -> Option<String> {
+    let slice = shard.locate(topic, offset, 1).pop()?;
+
+    slice.provenance?.death()?.failure.as_ref().map(ToString::to_string)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use quorate_machine::DeathReason;
-    use quorate_types::{ConsumerId, Millis, NodeId, Reason, SessionId, SubscriptionId, TopicId};
+    use quorate_types::{ConsumerId, Millis, NodeId, Reason, SessionId, SubscriptionId};
 
     fn peeked(state: PeekedState) -> PeekedRun {
         let topic_name = wire::topic("t").unwrap();
-        PeekedRun { position: 7, topic: TopicId::new(1), topic_name, offset: 3, count: 5, attempts: 2, state }
+        PeekedRun {
+            position: 7,
+            topic: TopicId::new(1),
+            topic_name,
+            offset: 3,
+            count: 5,
+            attempts: 2,
+            state,
+            failure: None,
+        }
     }
 
     #[test]

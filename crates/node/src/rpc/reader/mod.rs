@@ -198,7 +198,7 @@ impl ReadCursor {
             }
             // Checking before the scan lets it reach the current end, so that the check after it rarely extends the read.
             self.include_replacements();
-            let count = self.window.min(self.end - self.next).min(self.remaining.max(self.gap_window()));
+            let count = self.scan_width().min(self.end - self.next);
             let mut scan = self.reader.read(self.topic, self.next, count, RESPONSE_BYTES_MAX).await?;
             self.reader.release();
             self.include_replacements();
@@ -239,10 +239,12 @@ impl ReadCursor {
         Ok(None)
     }
 
-    /// The scan width inside a gap, or 0 outside one. The request's limit counts messages, not offsets, so a scan over
-    /// a gap may exceed it.
-    fn gap_window(&self) -> u64 {
-        if self.window > RESPONSE_MESSAGES_MAX { self.window } else { 0 }
+    /// Number of offsets that the next scan may cover. The request's limit counts returned messages, so it does not narrow a
+    /// scan that skips a gap or other keys.
+    fn scan_width(&self) -> u64 {
+        let skips_offsets = self.key.is_some() || self.window > RESPONSE_MESSAGES_MAX;
+
+        if skips_offsets { self.window } else { self.window.min(self.remaining) }
     }
 }
 

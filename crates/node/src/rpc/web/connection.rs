@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Roughly the memory of a busy connection apart from its response: the buffers of TLS and HTTP, and the state of a handler.
 const CONNECTION_BYTES: usize = 128 << 10;
 
-/// An anonymous client that has sent this much is asked to reconnect. That leaves 24 KiB of its allowance for the next
+/// An anonymous client that has sent this much is asked to reconnect. That leaves 28 KiB of its allowance for the next
 /// request, which is enough for a sign-in form with the largest token.
 pub(super) const ANONYMOUS_KEEP_ALIVE_BYTES_MAX: usize = 8 << 10;
 

@@ -10,6 +10,8 @@ use std::fs::{self, File};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// The size of sled's segments, fixed when the database is created. sled puts tree nodes above a quarter of this size
 /// in blob files, which it never syncs. With 8 MiB, no tree node comes near that size.
@@ -36,12 +38,12 @@ const COMPLETE: &[u8] = &[0];
 const ROW: u8 = 1;
 const REMOVE: u8 = 0;
 const PUT: u8 = 1;
-/// Maximum number of objects that one crossbeam collection frees: 8 bags of 64.
-const FREED_AT_ONCE: usize = 512;
-/// Number of crossbeam collections before earlier garbage can be freed.
-const EPOCHS: usize = 3;
-/// Upper bound on the garbage objects that sled creates per written page. Measurements show two to three.
-const GARBAGE_PER_PAGE: usize = 4;
+/// Number of crossbeam collections between two pauses. Each frees up to 512 objects, and a written page leaves two or three.
+const COLLECTIONS_PER_ATTEMPT: usize = 128;
+/// The pause while one of sled's threads may still read the garbage.
+const COLLECTION_PAUSE: Duration = Duration::from_millis(2);
+/// After this many attempts, about a second, the garbage is left for the next write.
+const COLLECTION_ATTEMPTS_MAX: usize = 500;
 
 /// An open sled database. All calls go through [`Database::run_guarded`], which rejects them after the first failure.
 pub(super) struct Database {
@@ -168,8 +170,13 @@ impl Database {
 
     /// Applies changes to a tree atomically. Durable on return.
     fn write(&self, tree: &Pages, changes: Vec<Change>) -> Result<(), StoreError> {
-        collect_garbage(tree.apply(changes)?);
-        self.flush()
+        let written_pages = tree.apply(changes)?;
+        self.flush()?;
+
+        if written_pages > 0 {
+            collect_garbage();
+        }
+        Ok(())
     }
 
     fn flush(&self) -> Result<(), StoreError> {
@@ -199,12 +206,27 @@ fn intent_row_to_change((key, encoded): Pair) -> Result<Change, StoreError> {
     key.zip(value).ok_or_else(|| broken("a row of an intent is malformed"))
 }
 
-/// Frees the garbage from writing `pages` pages. sled copies the tree node of each written page and hands the old one
-/// to crossbeam, which frees [`FREED_AT_ONCE`] objects for every 128 calls of `pin` on a thread. A thread that pins
-/// once per batch would create garbage faster than it is freed.
-fn collect_garbage(pages: usize) {
-    for _ in 0..EPOCHS + pages * GARBAGE_PER_PAGE / FREED_AT_ONCE {
-        crossbeam_epoch::pin().flush();
+/// Frees the garbage of earlier writes. sled copies the tree node of each written page and hands the old one to
+/// crossbeam, which collects only once in 128 calls of `pin` on a thread. A thread that pins once per batch would create
+/// garbage faster than it is freed.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "crossbeam has no event to wait for, and the store has its own thread"
+)]
+fn collect_garbage() {
+    // Garbage is freed in order, so the marker is freed last.
+    let marker = Arc::new(());
+    let watched = Arc::downgrade(&marker);
+    crossbeam_epoch::pin().defer(move || drop(marker));
+
+    for _ in 0..COLLECTION_ATTEMPTS_MAX {
+        for _ in 0..COLLECTIONS_PER_ATTEMPT {
+            crossbeam_epoch::pin().flush();
+            if watched.strong_count() == 0 {
+                return;
+            }
+        }
+        std::thread::sleep(COLLECTION_PAUSE);
     }
 }
 

@@ -28,7 +28,7 @@
 //! | `publish-each T SUBJECT[*COUNT]… [auto] / T …` | publish to several topics in one operation |
 //! | `attach N S CREDIT [priority=N] [identity=IDENTITY] [epoch=N]`, `credit N C`, `detach N WRITTEN` | manage consumer N of the session |
 //! | `attach N S CREDIT … [exclusive] [passive]`, `make-passive N`, `pull N` | use the modes of consumers |
-//! | `ack N FIRST-LAST@ATTEMPT…`, `nack …`, `reject …`, `extend …`, `release …`, `nack-after MS N …` | settle positions as consumer N |
+//! | `ack N FIRST-LAST@ATTEMPT…`, `nack …`, `reject …`, `extend …`, `release …`, `nack-after MS N …` | settle positions as consumer N; `:FAILURE` after a range is its failure text |
 //! | `settle N VERDICT FIRST-LAST@ATTEMPT / …` | settle with several verdicts in one operation |
 //! | `commit PART / PART…` | commit; a part is `ack S IDENTITY[:EPOCH] FIRST-LAST@ATTEMPT…`, `nack …`, `reject …` or `T SUBJECT[*COUNT]… [auto]` |
 //! | `commit-stored PART / PART…` | a commit that must store each of its messages |
@@ -59,8 +59,8 @@ use bytes::Bytes;
 use quorate_machine::{
     BacklogLimit, Backoff, CommitSettle, ConfigureMode, ConsumerIdentity, DeadLetterLimits, DeadLetterRange,
     Envelope, KeyHash, Machine, Match, MessageOptions, Op, Origin, Publish, Routing, SeekTo, SessionOp,
-    Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig, Verdict,
-    WhenFull,
+    SessionOwner, Settlement, ShardOp, Start, SubscriptionConfig, SubscriptionKind, SystemOp, TopicConfig,
+    Verdict, WhenFull,
 };
 use quorate_types::{
     BootId, ConsumerId, GroupId, Millis, NamespaceId, NamespaceName, NodeId, SessionId, ShardPlace, Shards,
@@ -302,7 +302,7 @@ fn session_op(name: &str, args: &[&str]) -> Option<Op> {
             boot: BootId::new(number(boot)),
         }),
         ("open-session", [ms]) => Op::Session(SessionOp::OpenSession {
-            owner: KeyHash::NONE,
+            owner: SessionOwner::Address(KeyHash::NONE),
             timeout: Duration::from_millis(number(ms)),
         }),
         ("open-producer", [p, ms, options @ ..]) => {
@@ -498,11 +498,18 @@ fn settlements(verdict: Verdict, ranges: &[&str]) -> Vec<Settlement> {
     ranges.iter().map(|range| settlement(range, verdict)).collect()
 }
 
-/// Parses `FIRST-LAST@ATTEMPT` or `POSITION@ATTEMPT`. The attempt defaults to 1.
+/// Parses `FIRST-LAST@ATTEMPT` or `POSITION@ATTEMPT`. The attempt defaults to 1. `:FAILURE` may follow.
 fn settlement(range: &str, verdict: Verdict) -> Settlement {
+    let (range, failure) = range.split_once(':').unwrap_or((range, ""));
     let (range, attempt) = range.split_once('@').unwrap_or((range, "1"));
     let (first, last) = range.split_once('-').unwrap_or((range, range));
-    Settlement { first: number(first), last: number(last), attempt: number_u32(attempt), verdict }
+    Settlement {
+        first: number(first),
+        last: number(last),
+        attempt: number_u32(attempt),
+        verdict,
+        failure: failure.parse().ok(),
+    }
 }
 
 /// Parses ranges of the form `FIRST-LAST` or `NUMBER`. An empty list selects all dead letters.

@@ -7,7 +7,7 @@ use quorate_machine::{
     LeaseRun, Machine, MessageCounters, OpError, Outcome, PeekStates, PeekedRun, PeekedState, Reply, Scan,
     Shard, System, TraceRoute,
 };
-use quorate_types::{Millis, NodeId, SubscriptionName, TopicName};
+use quorate_types::{FailureText, Millis, NodeId, SubscriptionName, TopicName};
 use std::fmt::Display;
 
 /// Ids of the nodes whose consumers `show` lists.
@@ -236,7 +236,10 @@ pub(super) fn blocks(shard: &Shard, name: &TopicName) -> Vec<String> {
                 let (by, reason, attempts) = (&death.subscription, death.reason.code(), death.attempts);
                 let times = if death.count > 1 { format!(" {} times", death.count) } else { String::new() };
                 let before = if nth > 0 { ", earlier" } else { "" };
-                format!("{before} by {by} {reason} attempts {attempts}{times}")
+                format!(
+                    "{before} by {by} {reason} attempts {attempts}{times}{}",
+                    failure_suffix(death.failure.as_ref())
+                )
             };
             let death: String = from.deaths.iter().enumerate().map(death).collect();
             format!("{} {origin_offsets}{death} stored {stored}", from.topic)
@@ -278,7 +281,13 @@ fn peeked(run: &PeekedRun) -> String {
             format!("dead since {}: {}, kept until {}", dead_lettered_at.get(), reason.code(), until.get())
         }
     };
-    format!("{positions} ({} {offsets}) attempts {}: {state}", run.topic_name, run.attempts)
+    let failure = failure_suffix(run.failure.as_ref());
+
+    format!("{positions} ({} {offsets}) attempts {}: {state}{failure}", run.topic_name, run.attempts)
+}
+
+fn failure_suffix(failure: Option<&FailureText>) -> String {
+    failure.map(|failure| format!(" ({failure})")).unwrap_or_default()
 }
 
 /// The output of `trace`: the state or outcome of a message in each subscription.
@@ -314,6 +323,7 @@ fn outcome(shard: &Shard, finished: &FinishedRun) -> String {
         Outcome::Acked => "acked".to_owned(),
         Outcome::Expired => "expired".to_owned(),
         Outcome::Purged => "purged".to_owned(),
+        Outcome::Redriven { reason, .. } => format!("redriven: {}", reason.code()),
         Outcome::Dropped { reason } => format!("dropped: {}", reason.code()),
         Outcome::DeadLettered { reason, topic, offset } => {
             let topic = shard.topic_name(topic).map_or("a deleted topic".to_owned(), ToString::to_string);

@@ -11,6 +11,7 @@ use super::merge::{self, PAGE_MAX};
 use super::queries::shards;
 use crate::auth::{Caller, VisibleNames};
 use crate::data::gateway::{Gateway, ShardLocation};
+use crate::rpc::hidden_names::as_seen_by;
 use futures::future::try_join_all;
 use quorate_consensus::Group;
 use quorate_machine::NodeRecord;
@@ -43,7 +44,7 @@ pub(crate) async fn fetch_topics(
     let names: Vec<String> = names.filter(|name| visible.contains(name)).collect();
     let page = selection::topics(&names, request);
     let parts = fetch_page(gateway, &sources, Kind::Topics, &page, |r| r.topics, |topic| &topic.name).await?;
-    let topics = parts.into_iter().map(merge::topic).collect();
+    let topics = as_seen_by(parts.into_iter().map(merge::topic).collect(), &caller, &request.namespace)?;
     Ok(v1::ListTopicsResponse { topics, has_more: page.has_more(), total: page.total, skipped: page.skipped })
 }
 
@@ -66,7 +67,11 @@ pub(crate) async fn fetch_subscriptions(
     let parts =
         fetch_page(gateway, &sources, Kind::Subscriptions, &page, |r| r.subscriptions, |s| &s.name).await?;
     Ok(v1::ListSubscriptionsResponse {
-        subscriptions: parts.into_iter().map(merge::subscription).collect(),
+        subscriptions: as_seen_by(
+            parts.into_iter().map(merge::subscription).collect(),
+            &caller,
+            &request.namespace,
+        )?,
         has_more: page.has_more(),
         total: page.total,
         skipped: page.skipped,

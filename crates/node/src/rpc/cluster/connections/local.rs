@@ -160,6 +160,7 @@ fn connection_to_proto(
             last_ack_ms: consumer.last_ack.get().map(|at| clock.ms_at(at)),
             user: consumer.user.clone().unwrap_or_default(),
             address: consumer.remote.to_string(),
+            client_name: consumer.client_name.to_string(),
             shard: consumer.shard,
         });
     let amqp = connection.amqp();
@@ -172,7 +173,7 @@ fn connection_to_proto(
         protocol: connection.origin.protocol.name().to_owned(),
         tls: connection.origin.tls,
         virtual_host: amqp.map(|amqp| amqp.virtual_host.clone()).unwrap_or_default(),
-        name: amqp.map(|amqp| amqp.connection_name.clone()).unwrap_or_default(),
+        name: connection.client_name().to_owned(),
         relayed_for: amqp
             .and_then(|amqp| amqp.relayed_for)
             .map(|client| client.to_string())

@@ -32,6 +32,7 @@ fn consumer(number: u64, namespace: &str, subscription: &str) -> ConsumerDetails
         group: GroupId::new(1),
         user: Some("ann".to_owned()),
         remote: ([10, 0, 0, 2], 40_000).into(),
+        client_name: Arc::default(),
         last_ack: Arc::default(),
     }
 }

@@ -54,8 +54,14 @@ mod tests {
 
     fn settle(subscription: &str, identity: usize, positions: &[u64]) -> v1::CommitSettle {
         let ack = v1::Verdict::Ack.into();
-        let settlement =
-            |p: &u64| v1::Settlement { first: *p, last: *p, attempt: 1, verdict: ack, delay_ms: None };
+        let settlement = |p: &u64| v1::Settlement {
+            first: *p,
+            last: *p,
+            attempt: 1,
+            verdict: ack,
+            delay_ms: None,
+            failure: String::new(),
+        };
         v1::CommitSettle {
             subscription: subscription.into(),
             identity: vec![7; identity].into(),
@@ -95,7 +101,7 @@ mod tests {
     fn commit_contains_settlements_or_publishes_or_both() {
         let (commit, fragment) =
             encoded(vec![settle("s", 16, &[3, 4]), settle("z", 16, &[9])], &[("a", 1), ("b", 2)]).unwrap();
-        let ack = |p| Settlement { first: p, last: p, attempt: 1, verdict: Verdict::Ack };
+        let ack = |p| Settlement { first: p, last: p, attempt: 1, verdict: Verdict::Ack, failure: None };
         assert_eq!(commit.settles[0].settlements, [ack(3), ack(4)]);
         assert_eq!((commit.settles[1].subscription.as_str(), commit.settles[1].token), ("z", [7; 16]));
         assert_eq!(commit.publishes.iter().map(|p| p.topic).collect::<Vec<_>>(), ["a", "b"]);

@@ -1,4 +1,4 @@
-//! Encodes messages as a *fragment*: one publish's share of the *block*, which holds all payloads of a log entry.
+//! Encodes the messages of one publish as a fragment of an [entry block](quorate_machine::block).
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -4,12 +4,14 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Far more than mistyped passwords and misconfigured clients normally cause.
+/// The default rate. Far more than mistyped passwords and misconfigured clients normally cause.
 const LINES_PER_SECOND: u64 = 20;
 
 /// Limits the rate of one kind of log line.
-#[derive(Default)]
-pub(crate) struct LogLimit(Mutex<State>);
+pub struct LogLimit {
+    lines_per_second: u64,
+    state: Mutex<State>,
+}
 
 #[derive(Default)]
 struct State {
@@ -19,15 +21,26 @@ struct State {
     skipped: u64,
 }
 
+impl Default for LogLimit {
+    fn default() -> Self {
+        Self::per_second(LINES_PER_SECOND)
+    }
+}
+
 impl LogLimit {
+    /// Allows this many lines in each second.
+    pub fn per_second(lines: u64) -> Self {
+        Self { lines_per_second: lines, state: Mutex::default() }
+    }
+
     /// `None` if this line must be skipped. Otherwise the number of lines that were skipped since the last one.
-    pub(crate) fn allow(&self) -> Option<u64> {
-        let mut state = self.0.lock();
+    pub fn allow(&self) -> Option<u64> {
+        let mut state = self.state.lock();
         let now = Instant::now();
         if state.second_end.is_none_or(|second_end| second_end <= now) {
             (state.second_end, state.logged) = (Some(now + Duration::from_secs(1)), 0);
         }
-        if state.logged == LINES_PER_SECOND {
+        if state.logged == self.lines_per_second {
             state.skipped += 1;
             return None;
         }

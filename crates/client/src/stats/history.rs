@@ -1,6 +1,5 @@
 //! Ten minutes of counters in a ring of fixed size, and the rates that follow from them.
 
-use crate::view::{Now, Series};
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -13,12 +12,15 @@ const POINTS_MAX: usize = 60;
 const RECENT_MAX: usize = 4;
 /// A current rate is the average over at least this time, if the history is long enough. Shorter times are noisy.
 const RATE_WINDOW: Duration = Duration::from_secs(3);
-/// No rate is computed for a time shorter than this.
+/// By default, no rate is computed for a time shorter than this.
 const RATE_WINDOW_MIN: Duration = Duration::from_millis(900);
+
+/// Values over time, oldest first. Each time is in milliseconds since 1970.
+pub type Series = Vec<(u64, f64)>;
 
 /// Names the counters of one object. The comment of each variant lists them in order.
 #[derive(Clone, Copy, Debug, Hash)]
-pub(crate) enum Key<'a> {
+pub enum Key<'a> {
     /// Messages published and delivered in a namespace.
     Traffic(&'a str),
     /// Waiting messages and dead letters of a namespace. These are current values, not counters.
@@ -33,14 +35,22 @@ pub(crate) enum Key<'a> {
 
 /// One of the counters of a [`Key`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Counter {
+pub enum Counter {
+    /// Messages that arrived in a subscription.
     Routed,
+    /// Messages that consumers acked.
     Acked,
+    /// Deliveries after the first attempt.
     Redelivered,
+    /// Messages that were published.
     Published,
+    /// Deliveries to consumers.
     Delivered,
+    /// Messages that matched no binding and were discarded.
     Unrouted,
+    /// The current number of ready and delayed messages.
     Waiting,
+    /// The current number of dead letters.
     DeadLetters,
 }
 
@@ -57,7 +67,7 @@ impl Counter {
 
 /// The increase per second of each counter of a [`Key`].
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Rates(pub(crate) [f64; 3]);
+pub struct Rates(pub(super) [f64; 3]);
 
 impl std::ops::Index<Counter> for Rates {
     type Output = f64;
@@ -94,7 +104,7 @@ struct Point {
     /// Monotonic time, for computing rates.
     at: Instant,
     /// Wall-clock time, for display.
-    clock: Now,
+    clock_ms: u64,
     /// Sorted by ID.
     counters: Box<[Counters]>,
 }
@@ -105,7 +115,7 @@ impl Point {
     }
 
     /// Returns `None` if the object is missing at either point, was recreated in between or has a different
-    /// number of shards, or if the points are less than [`RATE_WINDOW_MIN`] apart.
+    /// number of shards, or if the points have the same time.
     fn rates_since(&self, earlier: &Self, id: u64) -> Option<Rates> {
         let (now, before, elapsed) = (self.get(id)?, earlier.get(id)?, self.at - earlier.at);
         // Only the first counter shows a reset reliably. The count of deliveries also decreases when a message is purged.
@@ -113,27 +123,39 @@ impl Point {
         let rate = |index: usize| {
             now.values[index].saturating_sub(before.values[index]) as f64 / elapsed.as_secs_f64()
         };
-        (!is_reset && now.parts == before.parts && elapsed >= RATE_WINDOW_MIN)
-            .then(|| Rates([0, 1, 2].map(rate)))
+        (!is_reset && now.parts == before.parts && !elapsed.is_zero()).then(|| Rates([0, 1, 2].map(rate)))
     }
 }
 
 /// The counters of recent samples. Clones share their points.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct History {
+#[derive(Clone, Debug)]
+pub struct History {
+    /// No rate is computed for a time shorter than this.
+    window_min: Duration,
     /// Points that are at least [`Self::INTERVAL`] apart, oldest first.
     ring: VecDeque<Arc<Point>>,
     /// The newest points, however close together, oldest first.
     recent: VecDeque<Arc<Point>>,
 }
 
+impl Default for History {
+    fn default() -> Self {
+        Self::new(RATE_WINDOW_MIN)
+    }
+}
+
 impl History {
     /// Time between two points of the ring.
-    pub(super) const INTERVAL: Duration = Duration::from_secs(10);
+    pub const INTERVAL: Duration = Duration::from_secs(10);
 
-    pub(super) fn push(&mut self, at: Instant, clock: Now, mut counters: Vec<Counters>) {
+    /// An empty history that computes no rate for a time shorter than `window_min`.
+    pub fn new(window_min: Duration) -> Self {
+        Self { window_min, ring: VecDeque::new(), recent: VecDeque::new() }
+    }
+
+    pub(super) fn push(&mut self, at: Instant, clock_ms: u64, mut counters: Vec<Counters>) {
         counters.sort_unstable_by_key(|counters| counters.id);
-        let point = Arc::new(Point { at, clock, counters: counters.into() });
+        let point = Arc::new(Point { at, clock_ms, counters: counters.into() });
         if self.ring.back().is_none_or(|newest| at - newest.at >= Self::INTERVAL) {
             self.ring.push_back(Arc::clone(&point));
         }
@@ -143,31 +165,33 @@ impl History {
     }
 
     /// The rates over the last few seconds. `None` if they have not been measured yet.
-    pub(crate) fn rates(&self, key: Key<'_>) -> Option<Rates> {
+    pub fn rates(&self, key: Key<'_>) -> Option<Rates> {
         self.rates_over(key, RATE_WINDOW)
     }
 
     /// The rate of one counter over the last few seconds.
-    pub(crate) fn rate(&self, key: Key<'_>, counter: Counter) -> Option<f64> {
+    pub fn rate(&self, key: Key<'_>, counter: Counter) -> Option<f64> {
         self.rates(key).map(|rates| rates[counter])
     }
 
     /// The earliest known time from which a counter has had its current value.
     /// `None` if the counter has changed since the newest point of the ring.
-    pub(crate) fn unchanged_since_ms(&self, key: Key<'_>, counter: Counter) -> Option<u64> {
+    pub fn unchanged_since_ms(&self, key: Key<'_>, counter: Counter) -> Option<u64> {
         let id = id_of(key);
         let value = |point: &Point| point.get(id).map(|counters| counters.values[counter.index()]);
         let current = value(self.recent.back()?)?;
         let unchanged = self.ring.iter().rev().take_while(|point| value(point) == Some(current));
-        unchanged.last().map(|point| point.clock.0)
+        unchanged.last().map(|point| point.clock_ms)
     }
 
     /// The rates over at least `window`, or over all of the object's history if that is shorter.
-    pub(crate) fn rates_over(&self, key: Key<'_>, window: Duration) -> Option<Rates> {
+    pub fn rates_over(&self, key: Key<'_>, window: Duration) -> Option<Rates> {
         let (id, newest, oldest_recent) = (id_of(key), self.recent.back()?, self.recent.front()?);
         let older = self.ring.iter().rev().filter(|point| point.at < oldest_recent.at);
         let mut rates = None;
-        for point in self.recent.iter().rev().chain(older) {
+        for point in
+            self.recent.iter().rev().chain(older).filter(|point| newest.at - point.at >= self.window_min)
+        {
             rates = newest.rates_since(point, id).or(rates);
             if rates.is_some() && newest.at - point.at >= window {
                 break;
@@ -177,21 +201,22 @@ impl History {
     }
 
     /// The rate of a counter over the last ten minutes. The last value is the current rate.
-    pub(crate) fn rate_series(&self, key: Key<'_>, counter: Counter) -> Series {
+    pub fn rate_series(&self, key: Key<'_>, counter: Counter) -> Series {
         let id = id_of(key);
         let points: Vec<_> = self.ring.iter().filter(|point| point.get(id).is_some()).collect();
-        let rate = |pair: &[&Arc<Point>]| Some((pair[1].clock.0, pair[1].rates_since(pair[0], id)?[counter]));
+        let rate =
+            |pair: &[&Arc<Point>]| Some((pair[1].clock_ms, pair[1].rates_since(pair[0], id)?[counter]));
         let current =
-            self.recent.back().zip(self.rates(key)).map(|(newest, rates)| (newest.clock.0, rates[counter]));
+            self.recent.back().zip(self.rates(key)).map(|(newest, rates)| (newest.clock_ms, rates[counter]));
         points.windows(2).filter_map(rate).chain(current).collect()
     }
 
     /// The value of a counter over the last ten minutes.
-    pub(crate) fn value_series(&self, key: Key<'_>, counter: Counter) -> Series {
+    pub fn value_series(&self, key: Key<'_>, counter: Counter) -> Series {
         let id = id_of(key);
         let points = self.ring.iter().chain(self.recent.back());
         points
-            .filter_map(|point| Some((point.clock.0, point.get(id)?.values[counter.index()] as f64)))
+            .filter_map(|point| Some((point.clock_ms, point.get(id)?.values[counter.index()] as f64)))
             .collect()
     }
 }
@@ -207,7 +232,7 @@ mod tests {
         let (start, mut history) = (Instant::now(), History::default());
         for (second, parts, value) in samples {
             let counters = vec![Counters::new(KEY, parts, [value, 0, 0])];
-            history.push(start + Duration::from_secs(second), Now(second * 1_000), counters);
+            history.push(start + Duration::from_secs(second), second * 1_000, counters);
         }
         history
     }

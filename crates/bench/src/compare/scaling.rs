@@ -1,0 +1,92 @@
+//! `compare scaling`: measures how shards divide the work of a topic among the nodes.
+//!
+//! One machine cannot show the throughput of a larger cluster, because the nodes share its cores. With a machine for
+//! each node, the busiest node sets the limit. So this measures that node's CPU time for each message of the whole cluster.
+
+use crate::brokers::{Paths, READY_TIMEOUT};
+use crate::report::cell;
+use crate::results::Spread;
+use anyhow::Result;
+use quorate_bench::{Load, Quorate, StopCondition, run};
+use quorate_client::{Client, ClientOptions, v1};
+use quorate_processes::{ClusterSpec, LocalCluster, Ports};
+use std::time::Duration;
+
+const NAMESPACE: &str = "scaling";
+
+/// The size of a cluster and of its namespace.
+#[derive(Clone, Copy, Debug)]
+struct Size {
+    nodes: u16,
+    shards: u32,
+}
+
+const SIZES: [Size; 4] = [
+    Size { nodes: 3, shards: 1 },
+    Size { nodes: 3, shards: 3 },
+    Size { nodes: 6, shards: 6 },
+    Size { nodes: 9, shards: 9 },
+];
+
+/// CPU time for each confirmed message, in microseconds.
+#[derive(Clone, Copy, Debug)]
+struct Cost {
+    busiest_node: f64,
+    all_nodes: f64,
+}
+
+/// Measures each size `rounds` times, and returns a Markdown table.
+pub(crate) async fn table(rounds: u32, duration: Duration, paths: &Paths) -> Result<String> {
+    let mut costs = SIZES.map(|_| Vec::new());
+    for _ in 0..rounds {
+        for (size, costs) in SIZES.iter().zip(&mut costs) {
+            costs.push(measure(*size, duration, paths).await?);
+        }
+    }
+
+    let mut text = "| nodes | shards | busiest node, µs per message | all nodes, µs per message |\n|---:|---:|---:|---:|\n".to_owned();
+    for (Size { nodes, shards }, costs) in SIZES.iter().zip(costs) {
+        let busiest = cell(Spread::of(costs.iter().map(|cost| cost.busiest_node).collect()), 2);
+        let all = cell(Spread::of(costs.iter().map(|cost| cost.all_nodes).collect()), 2);
+        text += &format!("| {nodes} | {shards} | {busiest} | {all} |\n");
+    }
+
+    Ok(text)
+}
+
+/// Starts a cluster, and runs one publisher for each shard of a topic that is spread over all shards.
+async fn measure(size: Size, duration: Duration, paths: &Paths) -> Result<Cost> {
+    let directory = paths.new_data_directory("scaling")?;
+    let mut cluster = LocalCluster::new(&ClusterSpec {
+        binary: paths.quorate_binary()?,
+        directory: directory.path().to_owned(),
+        ports: Ports::find_free(size.nodes)?,
+        arguments: Vec::new(),
+    });
+    cluster.start_all()?;
+    cluster.wait_ready(READY_TIMEOUT, |_, _| {}).await?;
+
+    let client = Client::connect(&cluster.addresses(), ClientOptions::default()).await?.namespace(NAMESPACE);
+    client.create_namespace(NAMESPACE, size.shards).await?;
+
+    let load = Load { producers: size.shards, until: StopCondition::Elapsed(duration), ..Load::default() };
+    for topic in &load.layout().topics {
+        let config =
+            v1::TopicConfig { spread_by_key: true, retention_bytes: Some(1 << 40), ..Default::default() };
+        client.create_topic(topic, config).await?;
+    }
+
+    let target = Quorate::new((0..size.shards).map(|shard| client.on_shard(shard)).collect());
+    let before = cpu_seconds(&cluster)?;
+    let report = run(&target, &load, |_| {}).await?;
+    let after = cpu_seconds(&cluster)?;
+
+    let messages = report.publish.messages.max(1) as f64;
+    let costs = after.iter().zip(&before).map(|(after, before)| (after - before) * 1e6 / messages);
+    Ok(Cost { busiest_node: costs.clone().fold(0.0, f64::max), all_nodes: costs.sum() })
+}
+
+/// Returns the CPU time that each node has used.
+fn cpu_seconds(cluster: &LocalCluster) -> Result<Vec<f64>> {
+    cluster.nodes().iter().map(|node| Ok(node.usage()?.cpu_seconds)).collect()
+}

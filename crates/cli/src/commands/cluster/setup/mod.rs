@@ -1,0 +1,127 @@
+//! `cluster init`, `init-node` and `renew-certificates`: write the files with which nodes are installed on machines.
+
+mod directory;
+mod host;
+mod node;
+
+use crate::commands::authority::NODE_VALIDITY_DAYS;
+use crate::output::failure::Failure;
+use crate::output::{Output, counted};
+use clap::Args;
+use directory::ClusterDirectory;
+use host::Host;
+use node::{CLIENT_PORT, Node};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+
+#[derive(Args, Debug)]
+pub(crate) struct InitArgs {
+    /// Host name or IP address of each node, starting with node 1.
+    #[arg(value_name = "HOST", required = true)]
+    hosts: Vec<Host>,
+    /// Another name for the certificates, such as a load balancer's; repeatable.
+    #[arg(long = "alias", value_name = "HOST")]
+    aliases: Vec<Host>,
+    #[command(flatten)]
+    directory: DirectoryArgs,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct InitNodeArgs {
+    /// An id that the cluster has not used before.
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    node: u64,
+    /// Host name or IP address of the node.
+    host: Host,
+    /// Another name for the certificate, such as a load balancer's; repeatable.
+    #[arg(long = "alias", value_name = "HOST")]
+    aliases: Vec<Host>,
+    #[command(flatten)]
+    directory: DirectoryArgs,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct DirectoryArgs {
+    /// Directory of the certificate authority and the nodes' files.
+    #[arg(long, value_name = "PATH", default_value = "quorate-cluster")]
+    dir: PathBuf,
+}
+
+pub(super) fn init(args: &InitArgs, output: Output) -> Result<(), Failure> {
+    let dir = &args.directory.dir;
+    let mut nodes: Vec<Node> = Vec::new();
+    for (id, host) in (1..).zip(&args.hosts) {
+        if nodes.iter().any(|node| node.host == *host) {
+            return Err(Failure::Usage(format!("{host} is listed twice; give each node its own machine")));
+        }
+        nodes.push(Node { id, host: host.clone(), aliases: args.aliases.clone() });
+    }
+
+    ClusterDirectory::create(dir, &nodes)?;
+
+    let addresses: Vec<String> = nodes.iter().map(|node| node.host.with_port(CLIENT_PORT)).collect();
+    let text = format!(
+        "created a certificate authority, the password of admin and the files of {count} in {dir}\n\n\
+         Install the nodes:\n{commands}\n\n\
+         Then check the cluster:\n  \
+         quorate cluster status --nodes {addresses} --ca {dir}/ca.crt --user admin --password-file {dir}/admin-password",
+        count = counted(nodes.len() as u64, "node"),
+        commands = install_commands(dir, &nodes, Install::Everything),
+        addresses = addresses.join(","),
+        dir = dir.display(),
+    );
+    output.result(text, &document(dir, &nodes))
+}
+
+pub(super) fn init_node(args: &InitNodeArgs, output: Output) -> Result<(), Failure> {
+    let dir = &args.directory.dir;
+    let node = Node { id: args.node, host: args.host.clone(), aliases: args.aliases.clone() };
+
+    ClusterDirectory::open(dir)?.add(&node)?;
+
+    let nodes = [node];
+    let commands = install_commands(dir, &nodes, Install::Everything);
+    let text = format!("created the files of node {}\n\nInstall the node:\n{commands}", args.node);
+    output.result(text, &document(dir, &nodes))
+}
+
+pub(super) fn renew_certificates(args: &DirectoryArgs, output: Output) -> Result<(), Failure> {
+    let nodes = ClusterDirectory::open(&args.dir)?.renew()?;
+
+    let text = format!(
+        "created {}, valid for {NODE_VALIDITY_DAYS} days\n\nInstall the files; no restart is needed:\n{}",
+        counted(nodes.len() as u64, "certificate"),
+        install_commands(&args.dir, &nodes, Install::Certificates),
+    );
+    output.result(text, &document(&args.dir, &nodes))
+}
+
+/// The files that an operator has to install on a machine.
+#[derive(Clone, Copy)]
+enum Install {
+    Everything,
+    Certificates,
+}
+
+fn install_commands(dir: &Path, nodes: &[Node], install: Install) -> String {
+    let (binary, argument) = match install {
+        Install::Everything => ("\"$(command -v quorate)\" ", "./quorate"),
+        Install::Certificates => ("", "--certificates"),
+    };
+
+    let mut lines = Vec::new();
+    for node in nodes {
+        let name = node.directory_name();
+        lines.push(format!("  scp -r {binary}{} {}:", dir.join(&name).display(), node.host.bracketed()));
+        lines.push(format!("  ssh -t {} sudo {name}/install {argument}", node.host));
+    }
+    lines.join("\n")
+}
+
+fn document(dir: &Path, nodes: &[Node]) -> Value {
+    let nodes = nodes.iter().map(|node| {
+        let directory = dir.join(node.directory_name());
+        json!({ "node": node.id, "host": node.host.to_string(), "directory": directory.to_string_lossy() })
+    });
+    json!({ "directory": dir.to_string_lossy(), "nodes": nodes.collect::<Vec<_>>() })
+}

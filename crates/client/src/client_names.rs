@@ -1,0 +1,64 @@
+//! Finds the names of the clients behind the consumer IDs in peeks and traces.
+
+use crate::client::Client;
+use crate::inspect::{MessageTrace, PeekedState};
+use quorate_wire::v1;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A trace can cover thousands of subscriptions, and each lookup asks every node.
+const SUBSCRIPTIONS_MAX: usize = 8;
+/// Longer than the one second that the called node waits for the other nodes.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The [names](crate::ClientOptions::name) of the clients of attached consumers in one shard.
+#[derive(Clone, Debug, Default)]
+pub struct ClientNames {
+    by_consumer: BTreeMap<String, String>,
+    subscriptions: Vec<String>,
+}
+
+impl ClientNames {
+    /// Adds the consumers on up to 1,000 connections of a subscription. Does nothing for a subscription that was already looked
+    /// up, after eight subscriptions, or if the call fails: the names only add to the IDs.
+    pub async fn look_up(&mut self, client: &Client, subscription: &str, shard: u32) {
+        if self.subscriptions.len() == SUBSCRIPTIONS_MAX
+            || self.subscriptions.iter().any(|known| known == subscription)
+        {
+            return;
+        }
+        self.subscriptions.push(subscription.to_owned());
+
+        let (namespace, subscription) = client.full_name(subscription);
+        let request = v1::ListConnectionsRequest { namespace, subscription, ..Default::default() };
+        let Ok(Ok(list)) = timeout(LOOKUP_TIMEOUT, client.list_connections(request)).await else { return };
+
+        for consumer in list.connections.into_iter().flat_map(|connection| connection.consumers) {
+            if consumer.shard == shard && !consumer.client_name.is_empty() {
+                self.by_consumer.insert(consumer.consumer, consumer.client_name);
+            }
+        }
+    }
+
+    /// Adds the consumers that a trace mentions, as far as they are still attached.
+    pub async fn look_up_trace(&mut self, client: &Client, trace: &MessageTrace, shard: u32) {
+        for route in &trace.routes {
+            let is_leased =
+                route.statuses.iter().any(|(.., state)| matches!(state, PeekedState::Leased { .. }));
+
+            if is_leased || route.history.iter().any(|record| !record.consumer.is_empty()) {
+                self.look_up(client, &route.subscription, shard).await;
+            }
+        }
+    }
+
+    /// A consumer's ID, followed by the name of its client in parentheses if that is known.
+    #[must_use]
+    pub fn describe(&self, consumer: &str) -> String {
+        match self.by_consumer.get(consumer) {
+            Some(name) => format!("{consumer} ({name})"),
+            None => consumer.to_owned(),
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Changes the settings of topics and subscriptions that are in use.
+
+mod subscription;
+mod table;
+mod topic;
+
+pub use subscription::SubscriptionSettings;
+pub use table::{Setting, SettingTable, ValueForm};
+pub use topic::TopicSettings;
+
+use crate::client::Client;
+use crate::error::CallError;
+use crate::syntax::format_rounded_size;
+use quorate_types::{Reason, Refusal};
+use quorate_wire::v1;
+
+/// How a change of settings treats messages that the new settings no longer retain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ConfigureMode {
+    /// Fail with `WOULD_DELETE_MESSAGES` if the change would delete messages.
+    #[default]
+    KeepMessages,
+    /// Make the change, even if it deletes messages.
+    AllowDeletion,
+    /// Only count the messages that the change would delete.
+    DryRun,
+}
+
+impl Client {
+    /// Changes the given settings of a topic and keeps all others. Returns how many messages the change deletes.
+    ///
+    /// # Errors
+    /// [`CallError`]: `WOULD_DELETE_MESSAGES`, `TOPIC_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn configure_topic(
+        &self,
+        topic: &str,
+        settings: &TopicSettings,
+        mode: ConfigureMode,
+    ) -> Result<v1::Deletion, CallError> {
+        let change = |dry_run| async move {
+            let request = v1::ConfigureTopicRequest {
+                namespace: self.namespace_name(),
+                topic: topic.to_owned(),
+                config: Some(settings.config.clone()),
+                update_mask: Some(v1::FieldMask { paths: settings.paths.clone() }),
+                allow_deletion: mode == ConfigureMode::AllowDeletion,
+                dry_run,
+                ..Default::default()
+            };
+            let changed = self.change(request, async |node, r| node.admin().configure_topic(r).await);
+            Ok(changed.await?.deleted.unwrap_or_default())
+        };
+        check_then_change(&format!("topic {topic}"), mode, change).await
+    }
+
+    /// Changes the given settings of a subscription and keeps all others. Returns how many messages the change deletes.
+    ///
+    /// Consumers stay attached. Leases and delays that have begun keep their deadlines.
+    ///
+    /// # Errors
+    /// [`CallError`]: `WOULD_DELETE_MESSAGES`, `SUBSCRIPTION_NOT_FOUND`, `INVALID_ARGUMENT`, or no answer.
+    pub async fn configure_subscription(
+        &self,
+        subscription: &str,
+        settings: &SubscriptionSettings,
+        mode: ConfigureMode,
+    ) -> Result<v1::Deletion, CallError> {
+        let change = |dry_run| async move {
+            let request = v1::ConfigureSubscriptionRequest {
+                namespace: self.namespace_name(),
+                subscription: subscription.to_owned(),
+                config: Some(settings.config.clone()),
+                update_mask: Some(v1::FieldMask { paths: settings.paths.clone() }),
+                allow_deletion: mode == ConfigureMode::AllowDeletion,
+                dry_run,
+                ..Default::default()
+            };
+            let changed = self.change(request, async |node, r| node.admin().configure_subscription(r).await);
+            Ok(changed.await?.deleted.unwrap_or_default())
+        };
+        check_then_change(&format!("subscription {subscription}"), mode, change).await
+    }
+}
+
+/// Makes a dry run on all shards first, so that no shard is changed if another would refuse. `change(true)` is the dry
+/// run. The two steps are not atomic: a shard can still refuse the real change.
+async fn check_then_change<F>(
+    subject: &str,
+    mode: ConfigureMode,
+    change: impl Fn(bool) -> F,
+) -> Result<v1::Deletion, CallError>
+where
+    F: Future<Output = Result<v1::Deletion, CallError>>,
+{
+    let deletion @ v1::Deletion { messages, bytes } = change(true).await?;
+    match mode {
+        ConfigureMode::DryRun => Ok(deletion),
+        ConfigureMode::KeepMessages if messages > 0 => {
+            let text = format!(
+                "{subject} was not changed: the new settings would delete {messages} messages ({})",
+                format_rounded_size(bytes)
+            );
+            Err(Refusal::new(Reason::WouldDeleteMessages, text).into())
+        }
+        ConfigureMode::KeepMessages | ConfigureMode::AllowDeletion => change(false).await,
+    }
+}

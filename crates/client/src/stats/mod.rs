@@ -1,0 +1,13 @@
+//! The statistics of a cluster: sums over shards, rates, and the judgement whether a subscription keeps up.
+//!
+//! The dashboard and `quorate top` both show these results, so they agree. Start with [`ClusterSample::take`].
+
+mod backlog;
+mod history;
+mod namespace;
+mod sample;
+
+pub use backlog::{Backlog, Condition};
+pub use history::{Counter, History, Key, Rates, Series};
+pub use namespace::{NamespaceSample, stats_of};
+pub use sample::{ClusterSample, has_majority, running_voters, voters};

@@ -1,0 +1,120 @@
+//! The statistics of a namespace, and how those of its shards add up.
+
+use quorate_wire::v1;
+use std::collections::BTreeMap;
+
+/// The statistics of a namespace, summed over the shards that have a leader.
+#[derive(Debug, Default)]
+pub struct NamespaceSample {
+    /// Number of shards.
+    pub shards: u32,
+    /// If this is not 0, the other fields are incomplete.
+    pub shards_without_leader: u32,
+    /// Sums over all topics and subscriptions. `behind` is the maximum over the shards.
+    pub totals: v1::GroupTotals,
+    /// The highest number of topics in one shard.
+    pub topics_total: u64,
+    /// The highest number of subscriptions in one shard.
+    pub subscriptions_total: u64,
+    /// The tracked subscriptions, furthest behind first.
+    pub subscriptions: Vec<v1::SubscriptionStats>,
+    /// The tracked topics, by name.
+    pub topics: Vec<v1::TopicStats>,
+}
+
+impl NamespaceSample {
+    /// `stats` is the report of the shard's leader, if it has one.
+    pub(super) fn add_shard(&mut self, stats: Option<&v1::GroupStats>) {
+        self.shards += 1;
+        let Some(stats) = stats else {
+            self.shards_without_leader += 1;
+            return;
+        };
+        let totals = stats.totals.unwrap_or_default();
+        self.totals.published += totals.published;
+        self.totals.delivered += totals.delivered;
+        self.totals.waiting += totals.waiting;
+        self.totals.dead_letters += totals.dead_letters;
+        // Subscriptions and spread topics exist on all shards, so a sum would count them repeatedly. The maximum is a
+        // lower bound.
+        self.totals.behind = self.totals.behind.max(totals.behind);
+        self.topics_total = self.topics_total.max(stats.topics_total);
+        self.subscriptions_total = self.subscriptions_total.max(stats.subscriptions_total);
+    }
+}
+
+/// The topics and subscriptions that the shards of one namespace have reported, by name.
+#[derive(Default)]
+pub(super) struct Reported {
+    pub(super) subscriptions: BTreeMap<String, Sum<v1::SubscriptionStats>>,
+    pub(super) topics: BTreeMap<String, Sum<v1::TopicStats>>,
+}
+
+/// Statistics that are summed over shards.
+pub(super) struct Sum<T> {
+    pub(super) stats: T,
+    pub(super) shards: u32,
+}
+
+impl Reported {
+    /// Moves the topics and subscriptions out of the report of a shard's leader.
+    pub(super) fn take_from(&mut self, shard: &mut v1::GroupStats) {
+        for part in std::mem::take(&mut shard.subscriptions) {
+            add(&mut self.subscriptions, part.name.clone(), part, add_subscription);
+        }
+        for part in std::mem::take(&mut shard.topics) {
+            add(&mut self.topics, part.name.clone(), part, add_topic);
+        }
+    }
+}
+
+fn add<T>(sums: &mut BTreeMap<String, Sum<T>>, name: String, part: T, add_part: fn(&mut T, T)) {
+    if let Some(sum) = sums.get_mut(&name) {
+        sum.shards += 1;
+        add_part(&mut sum.stats, part);
+    } else {
+        sums.insert(name, Sum { stats: part, shards: 1 });
+    }
+}
+
+fn add_subscription(sum: &mut v1::SubscriptionStats, part: v1::SubscriptionStats) {
+    sum.routed += part.routed;
+    sum.acked += part.acked;
+    sum.redelivered += part.redelivered;
+    sum.ready += part.ready;
+    sum.leased += part.leased;
+    sum.delayed += part.delayed;
+    sum.dead += part.dead;
+    sum.credit += part.credit;
+    sum.consumers = sum.consumers.max(part.consumers);
+    sum.oldest_due_ms = sum.oldest_due_ms.into_iter().chain(part.oldest_due_ms).min();
+    sum.holds_dead_letters &= part.holds_dead_letters;
+    sum.pause = sum.pause.take().or(part.pause);
+}
+
+fn add_topic(sum: &mut v1::TopicStats, part: v1::TopicStats) {
+    sum.published += part.published;
+    sum.unrouted += part.unrouted;
+    sum.messages += part.messages;
+    sum.bytes += part.bytes;
+}
+
+/// Converts a subscription from a list or a description to the form that samples use.
+pub fn stats_of(subscription: &v1::Subscription) -> v1::SubscriptionStats {
+    let counters = subscription.counters.unwrap_or_default();
+    v1::SubscriptionStats {
+        name: subscription.name.clone(),
+        consumers: subscription.consumers,
+        routed: counters.routed,
+        acked: counters.acked,
+        redelivered: counters.redelivered,
+        ready: counters.ready,
+        leased: counters.leased,
+        delayed: counters.delayed,
+        dead: counters.dead,
+        oldest_due_ms: subscription.oldest_due_ms,
+        holds_dead_letters: subscription.holds_dead_letters,
+        credit: subscription.credit,
+        pause: subscription.pause.clone(),
+    }
+}

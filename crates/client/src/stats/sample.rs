@@ -1,0 +1,236 @@
+//! The state of the cluster at one moment.
+
+use super::backlog::Backlog;
+use super::history::{Counters, History, Key};
+use super::namespace::{NamespaceSample, Reported, Sum};
+use crate::client::Client;
+use crate::error::CallError;
+use quorate_types::fair_shares;
+use quorate_wire::v1;
+use std::collections::BTreeMap;
+use tokio::time::Instant;
+
+/// The number of tracked subscriptions, and of tracked topics: the most that a node reports. The history also covers up
+/// to half as many namespaces.
+const TRACKED_MAX: u16 = 1_000;
+
+/// The status and the statistics of the cluster at one moment, with the history up to that moment.
+///
+/// A sample *tracks* up to 1,000 subscriptions and as many topics. Each namespace has an equal claim to these places, and
+/// fills its share with the subscriptions that are furthest behind.
+#[derive(Debug)]
+pub struct ClusterSample {
+    /// When the sample was requested.
+    pub started: Instant,
+    /// The clock of the answering node, in milliseconds since 1970. 0 if no node reported statistics.
+    pub clock_ms: u64,
+    /// The answering node's view of the cluster.
+    pub status: v1::StatusResponse,
+    /// The statistics of all nodes. Their topics and subscriptions have been moved to `namespaces`.
+    pub nodes: Vec<v1::NodeStats>,
+    /// The ID of the leading node, for each group that has a leader and a majority.
+    pub leaders: BTreeMap<u64, u64>,
+    /// The namespaces by name.
+    pub namespaces: BTreeMap<String, NamespaceSample>,
+    /// The counters of this sample and of earlier ones.
+    pub history: History,
+}
+
+impl ClusterSample {
+    /// Asks the cluster. `history` is that of the previous sample.
+    ///
+    /// # Errors
+    /// [`CallError`]: `PERMISSION_DENIED` without `observe` for all namespaces, or no answer.
+    pub async fn take(client: &Client, history: &History) -> Result<Self, CallError> {
+        let started = Instant::now();
+        let (status, nodes) =
+            futures::future::try_join(client.status(), client.stats(TRACKED_MAX.into())).await?;
+
+        Ok(Self::new(started, status, nodes, history.clone()))
+    }
+
+    /// Builds a sample from the results of [`Client::status`] and [`Client::stats`].
+    pub fn new(
+        started: Instant,
+        status: v1::StatusResponse,
+        mut nodes: Vec<v1::NodeStats>,
+        history: History,
+    ) -> Self {
+        let answering = nodes.iter().max_by_key(|node| (node.reachable, node.node == status.node));
+        let clock_ms = answering.map_or(0, |node| node.clock_ms);
+
+        let mut reports = leader_reports(&mut nodes);
+        let mut leaders = BTreeMap::new();
+        let mut namespaces: BTreeMap<String, NamespaceSample> = BTreeMap::new();
+        let mut reported: BTreeMap<String, Reported> = BTreeMap::new();
+
+        for group in &status.groups {
+            // A leader that has lost its followers may still call itself the leader.
+            let (leader, report) = reports.remove(&group.id).filter(|_| has_majority(group)).unzip();
+            leaders.extend(leader.map(|leader| (group.id, leader)));
+            if group.namespace.is_empty() {
+                continue;
+            }
+
+            namespaces.entry(group.namespace.clone()).or_default().add_shard(report.as_deref());
+            if let Some(report) = report {
+                reported.entry(group.namespace.clone()).or_default().take_from(report);
+            }
+        }
+
+        let mut sample = Self { started, clock_ms, status, nodes, leaders, namespaces, history };
+        let mut counters = sample.track(reported);
+        counters.extend(sample.total_counters());
+        sample.history.push(started, clock_ms, counters);
+        sample
+    }
+
+    /// Keeps each namespace's share of the subscriptions and topics, and returns their counters.
+    fn track(&mut self, reported: BTreeMap<String, Reported>) -> Vec<Counters> {
+        let places = usize::from(TRACKED_MAX);
+        let subscription_shares = fair_shares(reported.values().map(|all| all.subscriptions.len()), places);
+        let topic_shares = fair_shares(reported.values().map(|all| all.topics.len()), places);
+
+        let mut counters = Vec::new();
+        for (index, (name, all)) in reported.into_iter().enumerate() {
+            let namespace = self.namespaces.entry(name.clone()).or_default();
+
+            let mut subscriptions: Vec<_> = all.subscriptions.into_values().collect();
+            subscriptions
+                .sort_by_key(|sum| (Backlog::sort_key(&sum.stats, self.clock_ms), sum.stats.dead == 0));
+            for Sum { stats, shards } in subscriptions.into_iter().take(subscription_shares[index]) {
+                let values = [stats.routed, stats.acked, stats.redelivered];
+                counters.push(Counters::new(Key::Subscription(&name, &stats.name), shards, values));
+                namespace.subscriptions.push(stats);
+            }
+
+            for Sum { stats, shards } in all.topics.into_values().take(topic_shares[index]) {
+                let values = [stats.published, stats.unrouted, 0];
+                counters.push(Counters::new(Key::Topic(&name, &stats.name), shards, values));
+                namespace.topics.push(stats);
+            }
+        }
+
+        counters
+    }
+
+    /// The counters of whole namespaces and nodes.
+    fn total_counters(&self) -> Vec<Counters> {
+        let mut counters = Vec::new();
+
+        let complete = self.namespaces.iter().filter(|(_, namespace)| namespace.shards_without_leader == 0);
+        for (name, NamespaceSample { totals, .. }) in complete.take(usize::from(TRACKED_MAX) / 2) {
+            counters.push(Counters::new(Key::Traffic(name), 1, [totals.published, totals.delivered, 0]));
+            counters.push(Counters::new(Key::Amounts(name), 1, [totals.waiting, totals.dead_letters, 0]));
+        }
+
+        for node in self.nodes.iter().filter(|node| node.reachable) {
+            counters.push(Counters::new(Key::Node(node.node), 1, [node.published_messages, 0, 0]));
+        }
+
+        counters
+    }
+}
+
+/// The voters of a group. During a move and after a recovery, they differ from its target voters.
+pub fn voters(group: &v1::Group) -> &[u64] {
+    if group.voters.is_empty() { &group.target_voters } else { &group.voters }
+}
+
+/// The voters of a group that are running.
+pub fn running_voters(group: &v1::Group) -> impl Iterator<Item = &v1::Replica> {
+    group.replicas.iter().filter(|replica| {
+        voters(group).contains(&replica.node)
+            && matches!(replica.role(), v1::Role::Leader | v1::Role::Follower | v1::Role::Candidate)
+    })
+}
+
+/// Whether enough voters of a group are running to elect a leader and to commit.
+pub fn has_majority(group: &v1::Group) -> bool {
+    running_voters(group).count() > voters(group).len() / 2
+}
+
+/// The leading node and its report, by group. If two nodes claim to lead a group, the higher term wins.
+fn leader_reports(nodes: &mut [v1::NodeStats]) -> BTreeMap<u64, (u64, &mut v1::GroupStats)> {
+    let mut claims = Vec::new();
+    for node in nodes {
+        for group in node.groups.iter_mut().filter(|group| group.role() == v1::Role::Leader) {
+            claims.push((node.node, group));
+        }
+    }
+
+    claims.sort_by_key(|(_, group)| group.term);
+    claims.into_iter().map(|(node, group)| (group.group, (node, group))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shard(group: u64, term: u64, subscriptions: Vec<v1::SubscriptionStats>) -> v1::GroupStats {
+        v1::GroupStats { group, term, role: v1::Role::Leader.into(), subscriptions, ..Default::default() }
+    }
+
+    fn subscription(name: &str, ready: u64, oldest_due_ms: u64) -> v1::SubscriptionStats {
+        v1::SubscriptionStats {
+            name: name.to_owned(),
+            ready,
+            oldest_due_ms: Some(oldest_due_ms),
+            ..Default::default()
+        }
+    }
+
+    fn shop(groups: Vec<v1::GroupStats>) -> NamespaceSample {
+        sample(groups).namespaces.remove("shop").unwrap()
+    }
+
+    /// The groups 1 and 2 are the shards of the namespace `shop`, and group 3 is that of `web`.
+    fn sample(groups: Vec<v1::GroupStats>) -> ClusterSample {
+        let replicas = vec![v1::Replica { node: 1, role: v1::Role::Leader.into(), ..Default::default() }];
+        let group = v1::Group {
+            namespace: "shop".to_owned(),
+            replicas,
+            target_voters: vec![1],
+            ..Default::default()
+        };
+        let group = |id| v1::Group { id, ..group.clone() };
+        let web = v1::Group { namespace: "web".to_owned(), ..group(3) };
+        let status = v1::StatusResponse { groups: vec![group(1), group(2), web], ..Default::default() };
+        let nodes = vec![v1::NodeStats { reachable: true, clock_ms: 10_000, groups, ..Default::default() }];
+        ClusterSample::new(Instant::now(), status, nodes, History::default())
+    }
+
+    #[tokio::test]
+    async fn large_namespace_leaves_places_for_the_others() {
+        let filled = |group, count, due_ms| v1::GroupStats {
+            topics: (0..count)
+                .map(|n| v1::TopicStats { name: format!("t{n}"), ..Default::default() })
+                .collect(),
+            ..shard(group, 1, (0..count).map(|n| subscription(&format!("s{n}"), 1, due_ms)).collect())
+        };
+
+        let sample = sample(vec![filled(1, 1_000, 1), filled(3, 10, 9_999)]);
+
+        let tracked = sample.namespaces.values().map(|found| (found.topics.len(), found.subscriptions.len()));
+        assert_eq!(tracked.collect::<Vec<_>>(), [(990, 990), (10, 10)]);
+    }
+
+    #[tokio::test]
+    async fn shards_are_summed_and_a_deposed_leader_is_ignored() {
+        let shop = shop(vec![
+            shard(1, 5, vec![subscription("a", 1, 30), subscription("b", 2, 20)]),
+            shard(1, 4, vec![subscription("a", 100, 1)]),
+            shard(2, 1, vec![subscription("a", 4, 10)]),
+        ]);
+        assert_eq!(shop.subscriptions, [subscription("a", 5, 10), subscription("b", 2, 20)]);
+        assert_eq!((shop.shards, shop.shards_without_leader), (2, 0));
+    }
+
+    #[tokio::test]
+    async fn only_the_subscriptions_furthest_behind_are_kept() {
+        let many = (0..1_500).map(|n| subscription(&format!("s{n}"), 1, 2_000 - n)).collect();
+        let shop = shop(vec![shard(1, 1, many)]);
+        assert_eq!((shop.subscriptions.len(), shop.subscriptions[0].name.as_str()), (1_000, "s1499"));
+        assert_eq!(shop.shards_without_leader, 1);
+    }
+}

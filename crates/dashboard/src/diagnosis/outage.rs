@@ -1,0 +1,181 @@
+//! Describes nodes that do not answer: the cause, its effect and the remedy.
+//!
+//! A node cannot tell a stopped node from a broken network, and cannot see the disks of a node that does not answer. The
+//! sentences therefore say only what this node has observed, and what follows from it.
+
+use super::safety::blocked_groups;
+use crate::view::{Count, Level, Sentence, join_with_and};
+use quorate_client::stats::{has_majority, running_voters, voters};
+use quorate_client::v1;
+
+/// The banner at the top of every page while a node or a majority is missing.
+#[derive(Debug)]
+pub(crate) struct Outage {
+    /// `Bad` if a group cannot work, and `Warning` if all groups still have a majority.
+    pub(crate) level: Level,
+    pub(crate) headline: String,
+    pub(crate) effect: String,
+    pub(crate) remedy: Sentence,
+    /// Names what this node cannot know. Empty if that does not matter.
+    pub(crate) caveat: String,
+    /// The codes of the problems that this outage already explains.
+    pub(crate) symptoms: &'static [&'static str],
+}
+
+impl Outage {
+    /// `None` if all nodes answer and all groups have a majority.
+    pub(crate) fn of(status: &v1::StatusResponse) -> Option<Self> {
+        // A node that has lost its data counts as unreachable, but it runs, and needs other advice.
+        let silent: Vec<u64> = status
+            .nodes
+            .iter()
+            .filter(|node| !node.reachable && !node.data_lost)
+            .map(|node| node.id)
+            .collect();
+
+        if status.nodes.is_empty() {
+            Some(Self::without_status())
+        } else if !status.groups.iter().all(has_majority) {
+            Some(Self::without_majority(status, &silent))
+        } else {
+            (!silent.is_empty()).then(|| Self::with_majority(status, &silent))
+        }
+    }
+
+    fn without_status() -> Self {
+        Self {
+            level: Level::Bad,
+            headline: "This node cannot report the state of its cluster.".to_owned(),
+            effect: "It is starting, has not joined its cluster yet, or is overloaded.".to_owned(),
+            remedy: "Check its log, or open the dashboard of another node.".into(),
+            caveat: String::new(),
+            symptoms: &["NOT_JOINED"],
+        }
+    }
+
+    fn with_majority(status: &v1::StatusResponse, silent: &[u64]) -> Self {
+        let is_electing = status.problems.iter().any(|problem| problem.code == "NO_LEADER");
+        let refuses_publishes = status.nodes.iter().any(|node| node.disk_low || node.memory_high);
+        let work =
+            if refuses_publishes { "consuming continues" } else { "publishing and consuming continue" };
+        let when = if is_electing { " after an election of a few seconds" } else { "" };
+        let mut effect = format!("The other nodes have a majority, so {work}{when}.");
+
+        if !status.nodes.iter().any(|node| node.data_lost || node.damaged_entries > 0) {
+            effect += " Confirmed messages are safe.";
+        }
+        if status.nodes.iter().any(|node| !blocked_groups(status, node.id).is_empty()) {
+            effect += " One more failure can cause an outage.";
+        }
+
+        let lost = if let [only] = silent { only.to_string() } else { "OLD".to_owned() };
+        let remedy = format!(
+            "start {}, or repair the network. To replace a lost machine, start a new node with `--join` and run `quorate cluster replace {lost} NEW`",
+            name_nodes(silent)
+        );
+
+        Self {
+            level: Level::Warning,
+            headline: Sentence::from_message(&describe_silence(silent)).plain(),
+            effect,
+            remedy: Sentence::from_message(&remedy),
+            caveat: String::new(),
+            symptoms: &["NODE_DOWN", "NO_LEADER", "UNDER_REPLICATED"],
+        }
+    }
+
+    fn without_majority(status: &v1::StatusResponse, silent: &[u64]) -> Self {
+        let me = status.node;
+        let shards: Vec<_> = status.groups.iter().filter(|group| !group.namespace.is_empty()).collect();
+        let stopped = match shards.iter().filter(|group| has_majority(group)).count() {
+            0 => "accept or deliver messages",
+            working if working < shards.len() => "accept or deliver messages in some namespaces",
+            _ => "change namespaces, users or nodes",
+        };
+        let effect = format!(
+            "Node {me}, which serves this page, cannot {stopped}, because it reaches too few nodes for a majority."
+        );
+
+        let would_restart_help = status.groups.iter().all(|group| {
+            let returning = voters(group).iter().filter(|voter| silent.contains(voter)).count();
+            running_voters(group).count() + returning > voters(group).len() / 2
+        });
+        if !would_restart_help {
+            let has_lost_data = status.nodes.iter().any(|node| node.data_lost);
+            let cause =
+                if has_lost_data { "nodes have lost their data" } else { "too few replicas are running" };
+            return Self {
+                level: Level::Bad,
+                headline: format!("Outage: {cause}."),
+                effect,
+                remedy: "Read the advice on the page Nodes before you change anything.".into(),
+                caveat: String::new(),
+                symptoms: &["NODE_UNREADY", "UNDER_REPLICATED"],
+            };
+        }
+
+        let nodes = name_nodes(silent);
+        Self {
+            level: Level::Bad,
+            headline: format!("Outage: {}.", describe_silence(silent)),
+            effect,
+            remedy: format!(
+                "Start {nodes} with the existing data, or repair the network. Work resumes as soon as a majority is back, and no confirmed message is lost if the disks are intact."
+            )
+            .into(),
+            caveat: format!(
+                "Node {me} cannot tell a stopped node from a broken network. If it is only cut off, the others may still work: try their dashboards."
+            ),
+            symptoms: &["NODE_DOWN", "NODE_UNREADY", "NO_MAJORITY", "NO_LEADER", "UNDER_REPLICATED"],
+        }
+    }
+}
+
+/// Such as "nodes 1 and 2".
+fn name_nodes(ids: &[u64]) -> String {
+    format!("{} {}", (ids.len() as u64).choose("node", "nodes"), join_with_and(ids))
+}
+
+fn describe_silence(ids: &[u64]) -> String {
+    format!("{} {} not answer", name_nodes(ids), (ids.len() as u64).choose("does", "do"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::diagnosis::safety::tests::cluster;
+
+    #[test]
+    fn headline_names_the_nodes_that_do_not_answer() {
+        assert!(Outage::of(&cluster(&[], &[])).is_none());
+
+        let one = Outage::of(&cluster(&[2], &[])).unwrap();
+        assert_eq!((one.level, one.headline.as_str()), (Level::Warning, "Node 2 does not answer."));
+
+        let two = Outage::of(&cluster(&[2, 3], &[])).unwrap();
+        assert_eq!((two.level, two.headline.as_str()), (Level::Bad, "Outage: nodes 2 and 3 do not answer."));
+    }
+
+    #[test]
+    fn messages_are_called_safe_only_if_an_intact_majority_answers() {
+        let mut damaged = cluster(&[2], &[]);
+        damaged.nodes[0].damaged_entries = 1;
+
+        let statuses = [cluster(&[2], &[]), damaged, cluster(&[2, 3], &[])];
+
+        assert_eq!(
+            statuses.map(|status| format!("{:?}", Outage::of(&status)).contains("safe")),
+            [true, false, false]
+        );
+    }
+
+    #[test]
+    fn advice_on_recovery_is_kept_if_a_restart_cannot_help() {
+        let mut status = cluster(&[2, 3], &[]);
+        status.nodes[1].data_lost = true;
+        assert_eq!(Outage::of(&status).unwrap().headline, "Outage: node 3 does not answer.");
+
+        status.nodes[2].data_lost = true;
+        assert!(!Outage::of(&status).unwrap().symptoms.contains(&"NO_MAJORITY"));
+    }
+}
