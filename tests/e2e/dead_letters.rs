@@ -36,6 +36,7 @@ async fn dead_letters_are_readable_through_another_node() -> Result<()> {
         let message = Message::new(payload).subject("7.paid").header("own", "1");
         publisher.publish("orders", message).await?;
     }
+    ensure!(client.delete_empty_subscription("packing").await.is_err(), "waiting messages were deleted");
 
     let mut consumer = client.consume("packing", ConsumerOptions::default()).await?;
     let mut next = async || -> Result<Delivery> {

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "c10f1312c5506a99e6b6ccc15df89dbbabd14548";
+pub(crate) const OLDER_COMMIT: &str = "bdb64b43c64c4cf6617f130ed35c6af27facb5ac";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]

@@ -177,11 +177,28 @@ impl Client {
         if is_new
             && matches!(&created, Err(CallError::Refused(refusal)) if refusal.reason != Reason::SubscriptionExists)
             && self.describe_subscription(subscription).await.is_ok_and(|described| is_unused(&described))
-            && let Err(error) = self.delete_subscription(subscription).await
+            && let Err(error) = self.delete_empty_subscription(subscription).await
         {
             tracing::warn!(subscription, %error, "cannot delete the subscription whose binding was refused");
         }
         created
+    }
+
+    /// Deletes a subscription unless it has consumers or waiting messages. The check and the deletion are one step on each
+    /// shard.
+    ///
+    /// # Errors
+    /// [`CallError`]: `SUBSCRIPTION_NOT_EMPTY`, `SUBSCRIPTION_IN_USE`, `SUBSCRIPTION_NOT_FOUND`, or no answer.
+    pub async fn delete_empty_subscription(&self, subscription: &str) -> Result<(), CallError> {
+        let (namespace, subscription) = self.full_name(subscription);
+        let request = v1::DeleteSubscriptionRequest {
+            namespace,
+            subscription,
+            if_unused: true,
+            if_empty: true,
+            ..Default::default()
+        };
+        self.change(request, async |node, r| node.admin().delete_subscription(r).await).await.map(drop)
     }
 
     /// Deletes a subscription and disconnects its consumers.

@@ -93,7 +93,7 @@ pub use quorate_types::{
 pub use quorate_wire::v1;
 pub use quorate_wire::{
     AddressError, ChannelOptions, ClientFiles, ClientTls, Connect, InProcess, KeyFiles, TcpNet, TlsError,
-    TlsNet, is_certificate_error,
+    TlsNet, is_certificate_error, is_control, public_key_of,
 };
 pub use reader::{ReadFrom, ReadOptions, Reader, StoredMessage};
 pub use routing::Headers;

@@ -36,7 +36,7 @@ mod vectored_message;
 mod view;
 
 pub use change::{ChangeError, ChangeRequest, change_shards};
-pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, sanitize_client_name};
+pub use client_name::{CLIENT_NAME_BYTES_MAX, CLIENT_NAME_KEY, is_control, sanitize_client_name};
 pub use headers::{add_headers, amqp_properties, headers, replace_subject};
 pub use in_process::InProcess;
 pub use known_addresses::KnownAddresses;
@@ -62,7 +62,7 @@ pub use status::{
 pub use tcp::TcpNet;
 pub use tls::{
     CertifiedNames, ClientFiles, ClientTls, KeyFiles, PeerTls, ServerFiles, ServerTls, TlsError, TlsNet,
-    is_certificate_error,
+    is_certificate_error, public_key_of,
 };
 pub use token::{RENEWAL_ID_KEY, TOKEN_BYTES_MAX};
 pub use vectored_message::VectoredMessage;

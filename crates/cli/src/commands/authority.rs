@@ -28,6 +28,15 @@ pub(super) struct CertifiedKey {
     pub(super) key: String,
 }
 
+/// Why an existing CA cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LoadError {
+    #[error(transparent)]
+    Malformed(#[from] rcgen::Error),
+    #[error("the key does not belong to the first certificate")]
+    WrongKey,
+}
+
 impl Authority {
     /// Creates a CA with a new key.
     pub(super) fn generate() -> Result<Self, rcgen::Error> {
@@ -42,8 +51,15 @@ impl Authority {
     }
 
     /// Loads an existing CA. If there are several certificates, the key must belong to the first.
-    pub(super) fn from_pem(pem: CertifiedKey) -> Result<Self, rcgen::Error> {
-        let issuer = Issuer::from_ca_cert_pem(&pem.certificate, KeyPair::from_pem(&pem.key)?)?;
+    pub(super) fn from_pem(pem: CertifiedKey) -> Result<Self, LoadError> {
+        let key = KeyPair::from_pem(&pem.key)?;
+        if quorate_client::public_key_of(&pem.certificate)
+            .is_none_or(|certified| certified != key.public_key_raw())
+        {
+            return Err(LoadError::WrongKey);
+        }
+
+        let issuer = Issuer::from_ca_cert_pem(&pem.certificate, key)?;
         Ok(Self { issuer, pem })
     }
 
@@ -70,4 +86,19 @@ fn valid_for(days: u32, names: Vec<String>) -> Result<CertificateParams, rcgen::
     params.not_before = now - BACKDATING;
     params.not_after = now + Duration::from_hours(24) * days;
     Ok(params)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_of_another_authority_is_refused() {
+        let own = Authority::generate().unwrap().pem;
+        let other = Authority::generate().unwrap().pem;
+        let certificate = own.certificate + &other.certificate;
+
+        assert!(Authority::from_pem(CertifiedKey { certificate: certificate.clone(), key: own.key }).is_ok());
+        assert!(Authority::from_pem(CertifiedKey { certificate, key: other.key }).is_err());
+    }
 }

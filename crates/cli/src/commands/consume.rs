@@ -41,7 +41,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     /// Stop when no message arrives for this long.
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = quorate_client::syntax::parse_duration)]
     idle: Option<Duration>,
     /// Print ready messages without consuming them.
     ///

@@ -21,7 +21,7 @@ pub(crate) struct HealthArgs {
     #[arg(default_value = "http://127.0.0.1:7431/readyz")]
     url: String,
     /// How long to wait for a response.
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = quorate_client::syntax::parse_duration)]
     timeout: Duration,
 }
 

@@ -53,7 +53,7 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "NAME")]
     producer: String,
     /// How long a repeated import is recognized.
-    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = quorate_client::syntax::parse_duration)]
     expiry: Duration,
     /// Input file, or `-` for standard input.
     #[arg(long, short, value_name = "PATH", default_value = "-")]

@@ -53,7 +53,7 @@ pub(crate) struct MoveArgs {
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     /// Stop when no message arrives for this long.
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = quorate_client::syntax::parse_duration)]
     idle: Option<Duration>,
     /// Maximum number of messages in progress.
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]

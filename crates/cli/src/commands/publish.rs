@@ -74,10 +74,10 @@ pub(crate) struct PublishArgs {
     #[arg(long, value_name = "ID", default_value = "")]
     message_id: String,
     /// Expire the message if it waits longer than this.
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = quorate_client::syntax::parse_duration)]
     ttl: Option<Duration>,
     /// Delay delivery by this long.
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = quorate_client::syntax::parse_duration)]
     delay: Option<Duration>,
     /// Deliver at this time (RFC 3339, or milliseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = syntax::parse_time)]
@@ -95,7 +95,7 @@ pub(crate) struct PublishArgs {
     sequence: Option<u64>,
     /// How long the cluster remembers an idle producer.
     #[arg(long, value_name = "DURATION", requires = "producer", default_value = "7d",
-          value_parser = humantime::parse_duration)]
+          value_parser = quorate_client::syntax::parse_duration)]
     expiry: Duration,
     /// Fail with UNROUTABLE if no subscription would receive the message.
     #[arg(long)]

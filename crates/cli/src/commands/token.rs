@@ -67,7 +67,7 @@ pub(crate) struct Create {
     #[arg(long = "role", value_name = "ROLE")]
     roles: Vec<String>,
     /// How long the token is valid.
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = quorate_client::syntax::parse_duration)]
     valid: Duration,
 }
 
@@ -93,9 +93,13 @@ fn create_keys(key_file: &Path, jwks_file: &Path, output: Output) -> Result<(), 
         "x": URL_SAFE_NO_PAD.encode(pair.public_key().as_ref()),
     });
     let jwks = format!("{:#}\n", json!({ "keys": [jwk] }));
-    for (path, text, mode) in [(key_file, pem, secrets::PRIVATE), (jwks_file, jwks, 0o644)] {
-        secrets::write_new(path, &text, mode).map_err(Failure::cannot_use(path))?;
+
+    secrets::write_new(key_file, &pem, secrets::PRIVATE).map_err(Failure::cannot_use(key_file))?;
+    if let Err(error) = secrets::write_new(jwks_file, &jwks, 0o644) {
+        std::fs::remove_file(key_file).map_err(Failure::cannot_use(key_file))?;
+        return Err(Failure::cannot_use(jwks_file)(error));
     }
+
     let text = format!(
         "wrote the signing key to {}, and the public key set for the nodes to {}",
         key_file.display(),

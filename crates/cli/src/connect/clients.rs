@@ -27,7 +27,7 @@ pub(crate) struct ClientArgs {
     pub(crate) shard: Option<u32>,
     /// How long to retry before the command fails.
     #[arg(long, value_name = "DURATION", env = "QUORATE_TIMEOUT", default_value = "15s",
-          value_parser = humantime::parse_duration, help_heading = COMMON_OPTIONS)]
+          value_parser = quorate_client::syntax::parse_duration, help_heading = COMMON_OPTIONS)]
     pub(crate) timeout: Duration,
     /// Name to show in lists of connections and consumers.
     #[arg(long, value_name = "NAME", env = "QUORATE_CLIENT_NAME", help_heading = COMMON_OPTIONS)]

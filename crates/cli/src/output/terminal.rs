@@ -4,6 +4,7 @@
 //! lines. Characters are escaped as in JSON strings, so JSON output keeps its meaning. Bytes that are not UTF-8, which
 //! JSON never contains, become `\xNN`.
 
+use quorate_client::is_control;
 use std::fmt::Write;
 
 /// Escapes control characters, except line feeds and tabs, and bytes that are not UTF-8.
@@ -29,13 +30,6 @@ pub(crate) fn escape(bytes: &[u8]) -> String {
 /// Like [`escape`], and also escapes line feeds, so that the text cannot pose as further lines of output.
 pub(crate) fn escape_line(text: &str) -> String {
     escape(text.as_bytes()).replace('\n', "\\n")
-}
-
-/// Returns true for control characters (C0, DEL and C1), the Unicode line and paragraph separators, and the characters
-/// that change the direction of text.
-fn is_control(character: char) -> bool {
-    character.is_control()
-        || matches!(character, '\u{061c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]

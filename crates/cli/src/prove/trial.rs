@@ -56,7 +56,7 @@ pub(crate) enum Protocol {
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct TrialOptions {
     /// How long to publish and inject faults.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = quorate_client::syntax::parse_duration)]
     pub(crate) duration: Duration,
     /// How publishers and consumers connect.
     #[arg(long, value_enum, default_value_t = Protocol::Grpc)]

@@ -1,4 +1,4 @@
-//! The statistics of a namespace, and how those of its shards add up.
+//! The statistics of a namespace, summed over its shards.
 
 use quorate_wire::v1;
 use std::collections::BTreeMap;

@@ -20,6 +20,13 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     {
         return Err("the duration is too long".to_owned());
     }
+    // humantime reads `M` as months.
+    if text.contains('M') {
+        return Err(format!(
+            "{text:?} is not a duration: write units in lower case, such as 10m for minutes"
+        ));
+    }
+
     humantime::parse_duration(text).map_err(|error| format!("{text:?} is not a duration: {error}"))
 }
 

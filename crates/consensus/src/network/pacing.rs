@@ -39,7 +39,7 @@ pub(super) struct Pacing {
     is_spare: bool,
 }
 
-/// What the next request waits for.
+/// The event or time that the next request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Delay {
     None,
@@ -77,7 +77,7 @@ impl Pacing {
 }
 
 impl Delay {
-    /// Waits until the delay is over. `appended` is the index of the leader's last entry.
+    /// Waits until the delay has ended. `appended` is the index of the leader's last entry.
     pub(super) async fn wait(self, appended: &mut watch::Receiver<u64>) {
         match self {
             Self::None => {}

@@ -85,7 +85,7 @@ fn choice_dialog(visit: &Visit, bindings: &[Binding]) -> Dialog {
     dialog
 }
 
-/// The bindings that match the parameters. Fails if there is none.
+/// The bindings that match the parameters. Fails if no binding matches.
 fn selected(visit: &Visit, details: &v1::DescribeTopicResponse) -> Result<Vec<Binding>, Failure> {
     let to_subscriptions = details.bindings.iter().cloned().map(Binding::ToSubscription);
     let to_topics = details.topic_bindings.iter().cloned().map(Binding::ToTopic);

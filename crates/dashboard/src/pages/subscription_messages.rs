@@ -3,7 +3,7 @@
 use super::message_row::MessageRow;
 use crate::view::{UNKNOWN, Url};
 use crate::visit::{Failure, Search, Visit, scan};
-use quorate_client::{PeekOptions, PeekedMessage, PeekedState, v1};
+use quorate_client::{ClientNames, PeekOptions, PeekedMessage, PeekedState, v1};
 use quorate_types::Permission::Consume;
 use std::ops::ControlFlow;
 
@@ -63,9 +63,14 @@ impl Messages {
         let shard = visit.params.number("shard").or(oldest.map(|part| part.shard)).unwrap_or_default();
         let page = visit.client.on_shard(shard).peek(&subscription.name, options).await?;
 
+        let mut names = ClientNames::default();
+        if page.messages.iter().any(|peeked| matches!(peeked.state, PeekedState::Leased { .. })) {
+            names.look_up(&visit.client, &subscription.name, shard).await;
+        }
+
         Ok(Self {
             shard,
-            rows: page.messages.iter().map(|peeked| Row::new(visit, shard, peeked)).collect(),
+            rows: page.messages.iter().map(|peeked| Row::new(visit, shard, peeked, &names)).collect(),
             searched: None,
             next: page.next_position.map(|position| url_from(visit, shard, position)),
         })
@@ -79,10 +84,13 @@ impl Messages {
 
         for shard in shards.clone() {
             let client = visit.client.on_shard(shard);
+            let mut names = ClientNames::default();
+            names.look_up(&client, visit.name(), shard).await;
+
             let next_position = scan(&client, visit.name(), options.clone(), shards.len(), |peeked| {
                 searched += 1;
                 if search.matches(&peeked.stored.message, &peeked.state) {
-                    found.rows.push(Row::new(visit, shard, &peeked));
+                    found.rows.push(Row::new(visit, shard, &peeked, &names));
                 }
                 if found.rows.len() < MATCHES_MAX {
                     ControlFlow::Continue(())
@@ -108,12 +116,12 @@ fn url_from(visit: &Visit, shard: u32, position: u64) -> Url {
 }
 
 impl Row {
-    fn new(visit: &Visit, shard: u32, peeked: &PeekedMessage) -> Self {
+    fn new(visit: &Visit, shard: u32, peeked: &PeekedMessage, names: &ClientNames) -> Self {
         Self {
             id: format!("position-{shard}-{}", peeked.position),
             message: MessageRow::new(visit, &peeked.topic, shard, &peeked.stored),
             state: match &peeked.state {
-                PeekedState::Leased { consumer, .. } => format!("leased to {consumer}"),
+                PeekedState::Leased { consumer, .. } => format!("leased to {}", names.describe(consumer)),
                 PeekedState::Delayed { until } => format!("delayed until {}", visit.now().time(until.get())),
                 PeekedState::Ready => "ready".to_owned(),
                 PeekedState::Dead { .. } | PeekedState::Unknown => UNKNOWN.to_owned(),

@@ -160,6 +160,11 @@ impl Caller {
         })
     }
 
+    /// Whether the caller has some permission for every topic and subscription of the namespace.
+    pub(crate) fn sees_all_names(&self, namespace: &str) -> bool {
+        Permission::ALL.into_iter().any(|permission| self.may(Requirement::OnAllNames(permission, namespace)))
+    }
+
     /// Whether the caller logged in with a token, which expires.
     pub(crate) fn has_token(&self) -> bool {
         self.as_user().is_some_and(|identity| matches!(*identity.proof.read(), Proof::Token { .. }))

@@ -121,6 +121,11 @@ impl ExposureError {
 }
 
 impl Config {
+    /// Returns the host at which clients reach this node.
+    pub(crate) fn client_host(&self) -> Option<String> {
+        self.advertise.client.as_deref().map(|address| host_of(address).to_owned())
+    }
+
     /// Returns the TLS settings for accepting and for making peer connections, or `None` for plain text.
     pub(crate) fn peer_tls(&self) -> Option<PeerTls> {
         let address = self.advertise.peer.as_ref().or(self.peers.get(&self.node));

@@ -66,7 +66,11 @@ impl Environment {
     /// # Errors
     /// If the directory is locked by another process or is unusable, or if a certificate or key cannot be loaded.
     pub fn production(data_dir: &Path, config: &Config) -> Result<Self, EnvironmentError> {
-        let client_tls = config.tls.client(config.auth.enabled).map(ServerTls::new).transpose()?;
+        let client_files = config.tls.client(config.auth.enabled);
+        let client_tls = client_files
+            .map(|files| ServerTls::new(files, config.client_host(), config.peer_tls()))
+            .transpose()?;
+
         let auth = &config.auth;
         let token_keys = match (&auth.jwks_file, &auth.jwt_issuer, &auth.jwt_audience) {
             (Some(file), Some(issuer), Some(audience)) => Some(TokenKeys::new(file, issuer, audience)?),

@@ -1,6 +1,6 @@
 //! Chooses the subscriptions that the metrics page reports by name, and combines all others.
 //!
-//! A node can have more subscriptions than a scrape can carry. Those that need attention are named first, and the others
+//! A node can have more subscriptions than a scrape can carry. Subscriptions that need attention are named first, and the others
 //! of each group share one set of series. An alert therefore fires for any subscription, usually with its name.
 
 use quorate_machine::SubscriptionStats;
@@ -104,7 +104,7 @@ impl SubscriptionSelection {
         Self { named_max, now, named: BTreeMap::new(), counts: BTreeMap::new(), reports: BTreeMap::new() }
     }
 
-    /// Adds a subscription. Those of one group must be added in the same order at every scrape.
+    /// Adds a subscription. The subscriptions of one group must be added in the same order at every scrape.
     pub(crate) fn add(&mut self, group: GroupId, subscription: SubscriptionStats) {
         let priority = Priority::of(&subscription, self.now);
         let count = self.counts.entry((group, priority)).or_default();

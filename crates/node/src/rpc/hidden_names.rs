@@ -3,12 +3,12 @@
 //! A list omits these objects. Where a permitted object refers to one, the name becomes [`HIDDEN_NAME`] instead. Omitting a
 //! binding or a route would tell the caller that messages go nowhere.
 
-use crate::auth::{Caller, Requirement, VisibleNames};
+use crate::auth::{Caller, VisibleNames};
 use crate::rpc::admin::annotations::{AnnotationMap, RESERVED_PREFIX};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_amqp::topology::DEFAULT_EXCHANGE;
-use quorate_types::{HIDDEN_NAME, Permission, Reason, Refusal};
+use quorate_types::{HIDDEN_NAME, Reason, Refusal};
 use quorate_wire::v1;
 use serde_json::Value as Json;
 
@@ -50,10 +50,7 @@ pub(super) fn hide_in_refusal(refusal: &mut Refusal, caller: &Caller, namespace:
         _ => return,
     };
 
-    if !Permission::ALL
-        .into_iter()
-        .any(|permission| caller.may(Requirement::OnAllNames(permission, namespace)))
-    {
+    if !caller.sees_all_names(namespace) {
         without_names.clone_into(&mut refusal.message);
     }
 }

@@ -1,7 +1,9 @@
 //! Checks one's own certificate when it is loaded. Open connections would hide a bad certificate until the next restart.
 
 use super::TlsError;
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::client::verify_server_name;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use std::path::Path;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -35,4 +37,11 @@ pub(super) fn check_usable(chain: &[CertificateDer<'_>], side: Side, path: &Path
         _ => return Ok(()),
     };
     Err(TlsError::unusable(path, format!("its extendedKeyUsage lacks {missing}")))
+}
+
+/// Whether the first certificate of `chain` is for this host name or IP address.
+pub(super) fn names_host(chain: &[CertificateDer<'_>], host: &str) -> bool {
+    let Some(Ok(certificate)) = chain.first().map(ParsedCertificate::try_from) else { return false };
+
+    ServerName::try_from(host).is_ok_and(|name| verify_server_name(&certificate, &name).is_ok())
 }

@@ -56,6 +56,14 @@ impl ClientFiles {
     }
 }
 
+/// Returns the raw public key of the first certificate in a PEM text, or `None` if it cannot be parsed.
+pub fn public_key_of(pem: &str) -> Option<Vec<u8>> {
+    let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+    let (_, certificate) = X509Certificate::from_der(&der).ok()?;
+
+    Some(certificate.public_key().subject_public_key.data.to_vec())
+}
+
 /// The contents of each file, by path.
 pub(super) type Contents = BTreeMap<PathBuf, Vec<u8>>;
 

@@ -1,6 +1,6 @@
 //! The server side of TLS: the certificate of a port, and the handshake of each accepted connection.
 
-use super::check::{Side, check_usable};
+use super::check::{Side, check_usable, names_host};
 use super::files::{self, Contents, ServerFiles};
 use super::names::CertifiedNames;
 use super::plaintext;
@@ -12,6 +12,7 @@ use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
@@ -26,20 +27,46 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    /// Loads the files, and reloads them whenever they change. Must be called within a Tokio runtime.
+    /// Loads the files of a port for clients, and reloads them whenever they change. Must be called within a Tokio runtime.
+    ///
+    /// If `peer` uses the same certificate, both ports accept or refuse a new one together. Once a certificate has named
+    /// `host`, the node's address for clients, each later one must name it too.
     ///
     /// # Errors
     /// [`TlsError`] if a file is unreadable or invalid.
-    pub fn new(files: ServerFiles) -> Result<Self, TlsError> {
-        Self::load(files, None)
+    pub fn new(files: ServerFiles, host: Option<String>, peer: Option<PeerTls>) -> Result<Self, TlsError> {
+        let peer = peer.filter(|peer| peer.identity.cert == files.identity.cert);
+        Self::load(files, host, peer)
     }
 
     /// With `peer`, the certificate must also pass the checks for a node.
-    pub(super) fn load(files: ServerFiles, peer: Option<PeerTls>) -> Result<Self, TlsError> {
+    pub(super) fn load(
+        files: ServerFiles,
+        host: Option<String>,
+        peer: Option<PeerTls>,
+    ) -> Result<Self, TlsError> {
         let names = Arc::new(files.names.clone());
-        let loaded = load_and_watch(files.paths(), move |contents| {
+        let mut paths = files.paths();
+        paths.extend(peer.as_ref().map(|peer| peer.ca.clone()));
+        paths.dedup();
+
+        let has_named_host = AtomicBool::new(false);
+        let loaded = load_and_watch(paths, move |contents| {
             peer.iter().try_for_each(|peer| peer.check(contents))?;
-            build_config(&files, contents)
+            let config = build_config(&files, contents)?;
+
+            let path = &files.identity.cert;
+            if let Some(host) = &host {
+                if names_host(&files::certificates(contents, path)?, host) {
+                    has_named_host.store(true, Ordering::Relaxed);
+                } else if has_named_host.load(Ordering::Relaxed) {
+                    return Err(TlsError::unusable(
+                        path,
+                        format!("its subjectAltName lacks {host}, the host of the client address"),
+                    ));
+                }
+            }
+            Ok(config)
         })?;
 
         let failed_handshakes = Arc::new(LogLimit::per_second(HANDSHAKE_LINES_PER_SECOND));
@@ -131,4 +158,42 @@ fn build_config(settings: &ServerFiles, contents: &Contents) -> Result<Loaded<Se
         .map_err(|error| TlsError::unusable(&settings.identity.cert, error))?;
     config.alpn_protocols = protocols();
     Ok(Loaded { value: Arc::new(config), expiry, reload_error: None })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::KeyFiles;
+
+    fn write_certificate(files: &KeyFiles, host: &str) {
+        let generated = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
+        std::fs::write(&files.cert, generated.cert.pem()).unwrap();
+        std::fs::write(&files.key, generated.signing_key.serialize_pem()).unwrap();
+    }
+
+    #[tokio::test]
+    async fn client_port_refuses_the_certificate_of_another_host_or_authority() {
+        let dir = tempfile::tempdir().unwrap();
+        let identity = KeyFiles { cert: dir.path().join("crt"), key: dir.path().join("key") };
+        let ca = dir.path().join("ca");
+        write_certificate(&identity, "n1");
+        std::fs::copy(&identity.cert, &ca).unwrap();
+
+        let files = ServerFiles {
+            identity: identity.clone(),
+            ca: None,
+            client_cert_required: false,
+            names: Vec::new(),
+        };
+        let peer = PeerTls { identity: identity.clone(), ca, names: Vec::new(), host: None };
+        let separate = ServerTls::new(files.clone(), Some("n1".to_owned()), None).unwrap();
+        let shared = ServerTls::new(files, None, Some(peer)).unwrap();
+
+        write_certificate(&identity, "n2");
+
+        for (mut port, reason) in [(separate, "lacks n1"), (shared, "would reject")] {
+            port.loaded.changed().await.unwrap();
+            assert!(port.reload_error().unwrap().contains(reason));
+        }
+    }
 }

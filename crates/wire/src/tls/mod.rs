@@ -17,7 +17,7 @@ mod reload;
 
 pub use connect::{ClientTls, TlsNet};
 pub use error::{TlsError, is_certificate_error};
-pub use files::{ClientFiles, KeyFiles, ServerFiles};
+pub use files::{ClientFiles, KeyFiles, ServerFiles, public_key_of};
 pub use listen::ServerTls;
 pub use names::CertifiedNames;
 pub use peer::PeerTls;

@@ -1,11 +1,10 @@
 //! Mutual TLS between nodes. A node uses one certificate both to accept and to open connections.
 
-use super::check::{Side, check_usable};
+use super::check::{Side, check_usable, names_host};
 use super::files::{self, ClientFiles, Contents, KeyFiles, ServerFiles};
 use super::{CertifiedNames, ClientTls, ServerTls, TlsError, provider};
-use rustls::client::verify_server_name;
-use rustls::pki_types::{ServerName, UnixTime};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::pki_types::UnixTime;
+use rustls::server::WebPkiClientVerifier;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -36,7 +35,7 @@ impl PeerTls {
             names: self.names.clone(),
         };
 
-        Ok((ServerTls::load(server, Some(self.clone()))?, ClientTls::load(client, Some(self))?))
+        Ok((ServerTls::load(server, None, Some(self.clone()))?, ClientTls::load(client, Some(self))?))
     }
 
     /// Checks the certificate as the other nodes will.
@@ -59,17 +58,11 @@ impl PeerTls {
             )
         })?;
 
-        if let Some(host) = &self.host {
-            let name =
-                ServerName::try_from(host.as_str()).map_err(|error| TlsError::unusable(path, error))?;
-            ParsedCertificate::try_from(own).and_then(|own| verify_server_name(&own, &name)).map_err(
-                |_| {
-                    TlsError::unusable(
-                        path,
-                        format!("its subjectAltName lacks {host}, the host of the peer address"),
-                    )
-                },
-            )?;
+        if let Some(host) = self.host.as_ref().filter(|host| !names_host(&chain, host)) {
+            return Err(TlsError::unusable(
+                path,
+                format!("its subjectAltName lacks {host}, the host of the peer address"),
+            ));
         }
 
         let is_allowed = CertifiedNames::from_der(own).is_some_and(|names| names.matches_any(&self.names));

@@ -49,7 +49,7 @@ pub(crate) struct BenchArgs {
     ///
     /// First finds the peak throughput of the other settings. Then uses ten times as many publishers, and reports the
     /// throughput and the memory use of the nodes.
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration, conflicts_with_all = ["idle", "messages", "rate"])]
+    #[arg(long, value_name = "DURATION", value_parser = quorate_client::syntax::parse_duration, conflicts_with_all = ["idle", "messages", "rate"])]
     overload: Option<Duration>,
     /// Number of publishers, each with its own session.
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -61,7 +61,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "BYTES", default_value_t = 256)]
     message_bytes: usize,
     /// How long to publish, or to watch with --idle.
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = quorate_client::syntax::parse_duration)]
     duration: Duration,
     /// Publish this many messages, however long it takes.
     #[arg(long, value_name = "N", conflicts_with = "duration")]

@@ -37,7 +37,7 @@ pub(crate) struct DrainArgs {
     #[command(flatten)]
     target: Target,
     /// Time for the node to restart. Afterwards another node can be drained.
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = quorate_client::syntax::parse_duration)]
     expires_after: Duration,
     /// Stop waiting if the whole cluster is being stopped.
     ///

@@ -105,7 +105,7 @@ pub(crate) struct WaitArgs {
     /// How long to wait for completion.
     ///
     /// The operation continues in the background if the command times out.
-    #[arg(long = "wait", value_name = "DURATION", default_value = "10m", value_parser = humantime::parse_duration)]
+    #[arg(long = "wait", value_name = "DURATION", default_value = "10m", value_parser = quorate_client::syntax::parse_duration)]
     wait: Duration,
     #[command(flatten)]
     client: ClientArgs,

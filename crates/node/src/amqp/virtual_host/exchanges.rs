@@ -139,7 +139,10 @@ impl VirtualHost {
             return Ok(false);
         };
 
-        declaration.check_equivalent(config, annotations, &self.name).map(|()| true)
+        declaration
+            .check_equivalent(config, annotations, &self.name)
+            .map(|()| true)
+            .map_err(|exception| self.hide_names(exception))
     }
 
     /// Returns `false` if an exchange with this name exists.

@@ -25,6 +25,15 @@ impl VirtualHost {
         self.caller.lock().clone()
     }
 
+    /// Removes the name of another exchange from the refusal of a declaration, unless the user may see all names.
+    pub(super) fn hide_names(&self, exception: Exception) -> Exception {
+        if self.caller().sees_all_names(self.namespace.as_str()) {
+            exception
+        } else {
+            exception.without_current_exchange()
+        }
+    }
+
     pub(in crate::amqp) fn replace_caller(&self, caller: Caller) {
         *self.caller.lock() = caller;
     }

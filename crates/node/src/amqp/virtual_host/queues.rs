@@ -215,7 +215,9 @@ impl VirtualHost {
             };
         };
 
-        declaration.check_equivalent(state.config, annotations, Some(self.connection), &self.name)?;
+        declaration
+            .check_equivalent(state.config, annotations, Some(self.connection), &self.name)
+            .map_err(|exception| self.hide_names(exception))?;
         Ok(Some(state.into()))
     }
 

@@ -64,7 +64,10 @@ single_operations! {
         annotations: annotations::of_new(r.config.as_ref().map(|config| &config.annotations)),
     };
     DeleteTopicRequest: |r| ShardOp::DeleteTopic { topic: topic(&r.topic)?, if_unused: r.if_unused };
-    DeleteSubscriptionRequest: |r| ShardOp::DeleteSubscription { subscription: subscription(&r.subscription)?, conditions: DeleteConditions::default() };
+    DeleteSubscriptionRequest: |r| ShardOp::DeleteSubscription {
+        subscription: subscription(&r.subscription)?,
+        conditions: DeleteConditions { if_unused: r.if_unused, if_empty: r.if_empty, owner: None },
+    };
     ResumeSubscriptionRequest: |r| ShardOp::SetPaused { subscription: subscription(&r.subscription)?, paused: false, user: None };
     DeleteProducerRequest: |r| SessionOp::DeleteProducer { producer: producer(&r.producer)? };
     MarkSubscriptionRequest: |r| ShardOp::Mark { subscription: subscription(&r.subscription)?, mark: mark(&r.mark)? };
