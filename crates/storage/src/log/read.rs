@@ -152,7 +152,12 @@ impl Log {
         extents: &[(u64, u32)],
     ) -> Result<Option<Vec<Option<Bytes>>>> {
         let Some(OpenSegment { id, file }) = self.open_segment(segment).await? else { return Ok(None) };
-        let bodies = read_bodies(&file, id, extents).await?;
+        let bodies = match read_bodies(&file, id, extents).await {
+            // On a network file system, deleting a file can fail a read that is in progress.
+            Err(_) if !self.state.lock().segments.contains_key(&segment) => return Ok(None),
+            bodies => bodies?,
+        };
+
         // Copy each body, so that one small entry does not keep the whole read buffer allocated.
         let detach = |body: Bytes| if extents.len() > 1 { Bytes::copy_from_slice(&body) } else { body };
         Ok(Some(bodies.into_iter().map(|record| record.map(|(_, body)| detach(body))).collect()))
