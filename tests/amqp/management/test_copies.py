@@ -40,6 +40,13 @@ class Copies(OwnClusterTest):
         self.assertEqual(stat.S_IMODE(path.stat().st_mode), 0o600)
         return path
 
+    def test_confirmed_message_has_passed_the_header_filters(self):
+        channel = self.channel(self.admin)
+
+        for _ in range(30):
+            channel.basic_publish("orders", "eu.paid", "order")
+            self.assertEqual(drain(channel, "packing"), ["order"])
+
     def test_export_of_messages_is_private(self):
         self.write_private_file("export failed", "failed.jsonl")
 

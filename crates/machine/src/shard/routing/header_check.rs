@@ -12,6 +12,15 @@ impl Shard {
         self.find_topic(topic).is_some_and(|topic| topic.forwards() || !topic.backfills.is_empty())
     }
 
+    /// Whether a subscription receives this topic's new messages a moment after they are stored, as with a binding that
+    /// compares headers. False during a replay, which can take any time.
+    pub fn routes_shortly_after_storing(&self, topic: &str) -> bool {
+        self.find_topic(topic).is_some_and(|topic| {
+            !topic.backfills.is_empty()
+                && topic.backfills.values().all(|backfill| backfill.ready_runs_max.is_none())
+        })
+    }
+
     /// Whether any topic has an alternate topic.
     pub fn has_alternate_topics(&self) -> bool {
         self.alternate_users.topics().next().is_some()

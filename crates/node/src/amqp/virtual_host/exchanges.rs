@@ -90,7 +90,9 @@ impl VirtualHost {
                 );
             }
 
-            if shard.topic_annotations(topic.as_str()).map(ExchangeKind::of) == Some(ExchangeKind::Headers) {
+            if shard.topic_annotations(topic.as_str()).map(ExchangeKind::of) == Some(ExchangeKind::Headers)
+                || shard.routes_shortly_after_storing(topic.as_str())
+            {
                 self.uses_headers_exchange.store(true, Ordering::Relaxed);
             }
 

@@ -74,7 +74,7 @@ pub(super) struct VirtualHost {
     created_queues: Mutex<CreatedQueues>,
     /// Held while a channel creates an exclusive queue.
     creating_exclusive_queue: tokio::sync::Mutex<()>,
-    /// Whether the connection has published to a headers exchange.
+    /// Whether the connection has published to a headers exchange, or to another topic with header filters.
     uses_headers_exchange: AtomicBool,
 }
 
