@@ -107,7 +107,7 @@ tests:
           - { labels: '{alertname="QuorateSubscriptionBehind"}', value: 1 }
           - { labels: '{alertname="QuorateVersionsMixed"}', value: 1 }
 
-  # The subscriptions that a node reports without their names trigger the same alerts, next to those that have a name.
+  # Subscriptions that are reported without a name trigger the same alerts as named ones.
   - interval: 1m
     input_series:
       - { series: 'quorate_subscription_messages{job="q", group="1", state="dead"}', values: 0+4x70 }

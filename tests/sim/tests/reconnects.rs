@@ -89,7 +89,7 @@ fn restarted_node_is_not_ready_until_the_leader_reaches_it() {
             let leads = |node| scenario.groups(node).into_iter().any(|group| scenario.leads(node, group));
             let follower = (1..=3).find(|node| !leads(*node)).unwrap();
 
-            // After a restart, the node's checkpoint has all that it needs without the leader.
+            // After a restart, the node can load its state from its checkpoint, without the leader.
             scenario.restart(follower);
             scenario.kill(follower);
             scenario.set_stale_address(Some(follower));

@@ -1,7 +1,7 @@
 //! Describes nodes that do not answer: the cause, its effect and the remedy.
 //!
 //! A node cannot tell a stopped node from a broken network, and cannot see the disks of a node that does not answer. The
-//! sentences therefore say only what this node has observed, and what follows from it.
+//! sentences therefore state only the observations of this node and their consequences.
 
 use super::safety::blocked_groups;
 use crate::view::{Count, Level, Sentence, join_with_and};

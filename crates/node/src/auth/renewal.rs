@@ -1,7 +1,7 @@
 //! Moves open calls to a new token (`Access.RenewToken`).
 //!
-//! A client marks its calls with a random *renewal ID*. The subject or the previous token would not be enough to select the
-//! calls: the rightful client would then also renew the streams of a thief who has copied one of its tokens.
+//! A client marks its calls with a random *renewal ID*. If calls were selected by subject or by the previous token,
+//! a renewal would also extend streams that were opened with a stolen token.
 
 use super::caller::{AuthenticatedUser, Caller};
 use parking_lot::Mutex;
