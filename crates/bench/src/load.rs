@@ -158,11 +158,15 @@ pub async fn run<T: Target>(
         warm_ups.spawn(ProducerTask { producer, shared: Arc::clone(&shared), index }.warm_up());
     }
     let producer_tasks = join_all(warm_ups).await?;
+    // Allocated before the measurement, because a thousand histograms take 170 MB.
+    let histograms = vec![LatencyHistogram::new(); producer_tasks.len()];
+
     progress(Progress::default());
     let mut ticks = interval(PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut monitor = Monitor { started_at: Instant::now(), shared: &shared, progress, ticks, consumers };
-    let producers = producer_tasks.into_iter().map(ProducerTask::run).collect();
+    let producers =
+        producer_tasks.into_iter().zip(histograms).map(|(task, latency)| task.run(latency)).collect();
     let producer_results = monitor.wait_for_producers(producers).await?;
     if load.consume_after_publishing {
         monitor.started_at = Instant::now();

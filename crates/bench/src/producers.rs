@@ -40,10 +40,13 @@ pub(crate) struct ProducerTask<P> {
 
 impl<P: Producer> ProducerTask<P> {
     /// Publishes until the load ends, then waits for the outstanding confirms.
-    pub(crate) async fn run(mut self) -> Result<ProducerResult, BenchError<P::Error>> {
+    pub(crate) async fn run(
+        mut self,
+        latency: LatencyHistogram,
+    ) -> Result<ProducerResult, BenchError<P::Error>> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let started_at = Instant::now();
-        let confirms = tokio::spawn(await_confirms::<P>(receiver, Arc::clone(&self.shared)));
+        let confirms = tokio::spawn(await_confirms::<P>(receiver, Arc::clone(&self.shared), latency));
         let send_result = match self.shared.load.pace {
             Pace::Flood { per_second } => Ok(Some(self.flood(per_second, started_at, sender).await)),
             Pace::ClosedLoop | Pace::OpenLoop { .. } => {
@@ -130,8 +133,9 @@ impl StopCondition {
 async fn await_confirms<P: Producer>(
     mut sent: mpsc::UnboundedReceiver<(Instant, P::Confirm)>,
     shared: Arc<Shared>,
+    mut latency: LatencyHistogram,
 ) -> Result<(LatencyHistogram, u64), BenchError<P::Error>> {
-    let (mut latency, mut failed) = (LatencyHistogram::new(), 0);
+    let mut failed = 0;
     let is_flood = matches!(shared.load.pace, Pace::Flood { .. });
     let sent = poll_fn(|context| sent.poll_recv(context));
     let await_confirm =

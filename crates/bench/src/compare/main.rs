@@ -286,7 +286,7 @@ mod tests {
         let args = Args::try_parse_from(["compare", "--against", "quorate"]).unwrap();
         assert_eq!((args.rounds, args.seconds), (6, 3));
         let workloads = workloads::select(&args.workloads, Duration::ZERO).unwrap();
-        assert_eq!(workloads.len(), 10);
+        assert_eq!(workloads.len(), 13);
 
         let args =
             Args::try_parse_from(["compare", "--against", "quorate", "--workloads", "w1,e2e"]).unwrap();

@@ -18,8 +18,23 @@ type WorkloadFilter = fn(&Workload) -> bool;
 type TableSpec = (&'static str, MetricFn, usize, WorkloadFilter);
 /// A chart's file name, its title, the workloads that it includes, and its metric.
 type ChartSpec = (&'static str, &'static str, WorkloadFilter, MetricFn);
-/// A summary row's title, the name of its workload, its metric, and the number of decimals.
-type SummaryRow = (&'static str, &'static str, MetricFn, usize);
+/// A summary row's title, the name of its workload, its metric, the number of decimals, and which values are better.
+type SummaryRow = (&'static str, &'static str, MetricFn, usize, Better);
+
+#[derive(Clone, Copy)]
+enum Better {
+    Higher,
+    Lower,
+}
+
+impl Better {
+    fn beats(self, value: f64, other: f64) -> bool {
+        match self {
+            Self::Higher => value > other,
+            Self::Lower => value < other,
+        }
+    }
+}
 
 const CONFIRM_RATE: MetricFn = |m| Some(m.report.publish.messages_per_second);
 const DELIVERY_RATE: MetricFn = |m| Some(m.report.deliver.as_ref()?.messages_per_second);
@@ -169,6 +184,7 @@ fn summary_page(results: &Results, charts: &str) -> String {
     let hardware: String = results.about.iter().map(|description| format!("- {description}\n")).collect();
     include_str!("head.txt")
         .replace("@SUMMARY@", &summary_table(results))
+        .replace("@LOSSES@", &losses(results))
         .replace("@CHARTS@", charts)
         .replace("@HARDWARE@", &hardware)
 }
@@ -176,7 +192,7 @@ fn summary_page(results: &Results, charts: &str) -> String {
 /// Renders the medians of [`SUMMARY_ROWS`], without their ranges.
 fn summary_table(results: &Results) -> String {
     let brokers = results.brokers();
-    let rows = SUMMARY_ROWS.map(|(title, workload, metric, decimals)| {
+    let rows = SUMMARY_ROWS.map(|(title, workload, metric, decimals, _)| {
         let median = |broker| Some(results.spread(broker, workload, metric)?.median);
         row(title, &brokers, |broker| number_cell(median(broker), decimals))
     });
@@ -187,6 +203,33 @@ fn summary_table(results: &Results) -> String {
     table("Summary", &brokers, rows.into_iter().chain([perf_test]))
 }
 
+/// Renders a table row for each of [`SUMMARY_ROWS`] and each of Quorate's protocols, if another broker is better.
+fn losses(results: &Results) -> String {
+    const PEERS: [Broker; 4] =
+        [Broker::JetstreamAlways, Broker::Jetstream, Broker::RabbitmqQuorum, Broker::RabbitmqStream];
+    let mut text = String::new();
+
+    for (title, workload, metric, decimals, better) in SUMMARY_ROWS {
+        let median = |broker| Some(results.spread(broker, workload, metric)?.median);
+        let number = |broker| number_cell(median(broker), decimals);
+
+        for (quorate, protocol) in [(Broker::Quorate, "gRPC"), (Broker::QuorateAmqp, "AMQP")] {
+            let Some(own) = median(quorate) else { continue };
+            let winners: Vec<String> = PEERS
+                .into_iter()
+                .filter(|peer| median(*peer).is_some_and(|theirs| better.beats(theirs, own)))
+                .map(|peer| format!("{}: {}", peer.title(), number(peer)))
+                .collect();
+
+            if !winners.is_empty() {
+                text +=
+                    &format!("| {title} | {protocol} | {} | {} |\n", number(quorate), winners.join("<br>"));
+            }
+        }
+    }
+    text
+}
+
 /// Renders the page with all tables and the commands that produced them.
 fn details_page(results: &Results) -> String {
     let commands: String =
@@ -195,20 +238,33 @@ fn details_page(results: &Results) -> String {
 }
 
 /// The rows of the summary table.
-const SUMMARY_ROWS: [SummaryRow; 13] = [
-    ("Publish, window 1, messages/s", "w1", CONFIRM_RATE, 0),
-    ("Publish, window 64, messages/s", "w64", CONFIRM_RATE, 0),
-    ("Publish, window 4,096, messages/s", "w4096", CONFIRM_RATE, 0),
-    ("Publish 16 KiB, window 64, messages/s", "16k", CONFIRM_RATE, 0),
-    ("1,000 connections, window 1 each, messages/s", "connections1", CONFIRM_RATE, 0),
-    ("1,000 connections, window 4 each, messages/s", "connections", CONFIRM_RATE, 0),
-    ("Publish, deliver and ack, messages/s", "e2e", DELIVERY_RATE, 0),
-    ("The same with window and prefetch 300, messages/s", "prefetch300", DELIVERY_RATE, 0),
-    ("Fan-out to 50 subscriptions, deliveries/s", "fan50", DELIVERY_RATE, 0),
-    ("End-to-end p50 at 1,000 messages/s, ms", "open1k", DELIVERY_P50, 2),
-    ("End-to-end p99 at 1,000 messages/s, ms", "open1k", DELIVERY_P99, 2),
-    ("Node CPU (publish, deliver and ack), µs per message", "e2e", |m| Some(m.costs.node_cpu_us), 1),
-    ("Memory of all nodes (publish, deliver and ack), MB", "e2e", |m| Some(m.costs.memory_megabytes), 0),
+const SUMMARY_ROWS: [SummaryRow; 14] = [
+    ("Publish, window 1, messages/s", "w1", CONFIRM_RATE, 0, Better::Higher),
+    ("Publish, window 64, messages/s", "w64", CONFIRM_RATE, 0, Better::Higher),
+    ("Publish, window 1,024, messages/s", "w1024", CONFIRM_RATE, 0, Better::Higher),
+    ("Publish, window 4,096, messages/s", "w4096", CONFIRM_RATE, 0, Better::Higher),
+    ("Publish 16 KiB, window 64, messages/s", "16k", CONFIRM_RATE, 0, Better::Higher),
+    ("1,000 connections, window 1 each, messages/s", "connections1", CONFIRM_RATE, 0, Better::Higher),
+    ("1,000 connections, window 4 each, messages/s", "connections", CONFIRM_RATE, 0, Better::Higher),
+    ("Publish, deliver and ack, messages/s", "e2e", DELIVERY_RATE, 0, Better::Higher),
+    ("The same with window and prefetch 300, messages/s", "prefetch300", DELIVERY_RATE, 0, Better::Higher),
+    ("Fan-out to 50 subscriptions, deliveries/s", "fan50", DELIVERY_RATE, 0, Better::Higher),
+    ("End-to-end p50 at 1,000 messages/s, ms", "open1k", DELIVERY_P50, 2, Better::Lower),
+    ("End-to-end p99 at 1,000 messages/s, ms", "open1k", DELIVERY_P99, 2, Better::Lower),
+    (
+        "Node CPU (publish, deliver and ack), µs per message",
+        "e2e",
+        |m| Some(m.costs.node_cpu_us),
+        1,
+        Better::Lower,
+    ),
+    (
+        "Memory of all nodes (publish, deliver and ack), MB",
+        "e2e",
+        |m| Some(m.costs.memory_megabytes),
+        0,
+        Better::Lower,
+    ),
 ];
 
 /// The command that runs this binary, as shown on the details page.
