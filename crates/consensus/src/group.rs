@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::timeout;
 
 /// A handle to this node's replica of one Raft group. Cheap to clone.
@@ -41,6 +41,7 @@ struct Inner {
     /// The term and the id of the newest leader that sent a request.
     newest_leader: watch::Sender<Option<(u64, Voter)>>,
     leader_liveness: LeaderLiveness,
+    append_connection_replaced: Arc<Notify>,
     stop: watch::Sender<bool>,
 }
 
@@ -66,8 +67,16 @@ impl Group {
         newest_leader: watch::Sender<Option<(u64, Voter)>>,
         stop: watch::Sender<bool>,
     ) -> Self {
-        let leader_liveness = LeaderLiveness::new();
-        Self { inner: Arc::new(Inner { raft, replica, leadership, newest_leader, leader_liveness, stop }) }
+        let inner = Inner {
+            raft,
+            replica,
+            leadership,
+            newest_leader,
+            leader_liveness: LeaderLiveness::new(),
+            append_connection_replaced: Arc::default(),
+            stop,
+        };
+        Self { inner: Arc::new(inner) }
     }
 
     pub(crate) fn raft(&self) -> &Raft {
@@ -98,6 +107,17 @@ impl Group {
 
     pub(crate) fn leader_liveness(&self) -> &LeaderLiveness {
         &self.inner.leader_liveness
+    }
+
+    /// Notified when a leader opens an append connection to this replica.
+    pub(crate) fn append_connection_replaced(&self) -> &Arc<Notify> {
+        &self.inner.append_connection_replaced
+    }
+
+    /// Completes when the replica is told to stop.
+    pub(crate) async fn stopped(&self) {
+        // This cannot fail, because `self` owns the sender.
+        drop(self.inner.stop.subscribe().wait_for(|stop| *stop).await);
     }
 
     pub(crate) fn replica(&self) -> &Arc<Replica> {
@@ -157,11 +177,11 @@ impl Group {
     /// # Errors
     /// [`ProposeError::Stopped`] if the replica stops first.
     pub async fn wait_applied(&self, index: u64) -> Result<(), ProposeError> {
-        let (mut applied, mut stop) = (self.applied(), self.inner.stop.subscribe());
+        let mut applied = self.applied();
         tokio::select! {
             biased;
             Ok(_) = applied.wait_for(|applied| *applied >= index) => Ok(()),
-            _ = stop.wait_for(|stop| *stop) => Err(ProposeError::Stopped(self.id())),
+            () = self.stopped() => Err(ProposeError::Stopped(self.id())),
         }
     }
 

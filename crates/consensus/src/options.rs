@@ -35,6 +35,10 @@ pub struct ConsensusOptions {
     /// Maximum bytes in one append request, which always has at least one entry. Default 4 MiB, the size of a full
     /// batch.
     pub append_bytes: usize,
+    /// Maximum number of connections that carry log entries, in both directions together. A leader needs one for each
+    /// follower. Without it, the leader sends one request at a time, and the follower notices a crash only when the lease
+    /// expires. Default 16,384.
+    pub append_connections_max: usize,
     /// Time after which an unanswered append, or a request for a copy of a damaged entry, fails. Default 3 s, so that a
     /// slow fsync does not cause a retransmission. An append gets another second for each megabyte.
     pub request_timeout: Duration,
@@ -66,6 +70,7 @@ impl Default for ConsensusOptions {
             tail_bytes: 64 << 20,
             tail_entries: 50_000,
             append_bytes: 4 << 20,
+            append_connections_max: 16_384,
             request_timeout: Duration::from_secs(3),
             transfer_idle_timeout: Duration::from_secs(20),
             transfer_timeout: Duration::from_secs(600),

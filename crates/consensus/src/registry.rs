@@ -24,7 +24,6 @@ use quorate_storage::Storage;
 use quorate_types::simulation::{self, Fact};
 use quorate_types::{ClusterId, GroupId, Voter};
 use quorate_wire::Connect;
-use quorate_wire::peer::raft_server::RaftServer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -217,8 +216,8 @@ impl Registry {
     }
 
     /// The service for this node's peer port.
-    pub fn service(&self) -> RaftServer<RaftService> {
-        RaftService::server(Arc::clone(&self.shared))
+    pub fn service(&self) -> RaftService {
+        RaftService { registry: Arc::clone(&self.shared) }
     }
 
     /// Watches for a fatal error that requires the node to stop. The value is set at most once.

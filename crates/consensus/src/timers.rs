@@ -12,14 +12,18 @@
 //! A wrong decision here causes an unnecessary election but never loses an entry, because Raft's rules for granting
 //! votes still apply.
 
+use crate::codec::VoteRequest;
 use crate::group::Group;
-use crate::network::Peers;
+use crate::network::{Client, Peers};
 use crate::status::Leadership;
 use crate::type_config::{TypeConfig, Vote, raft_log_id};
+use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::Fatal;
+use openraft::network::{NetVote, RPCOption};
 use openraft::raft::TransferLeaderRequest;
 use quorate_types::{Voter, simulation};
+use std::cmp::Reverse;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -30,6 +34,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 /// Voters campaign one after another in the order of their ids, this far apart, so that the first one wins without a
 /// split vote. An election takes two round trips and a sync. This replaces Raft's random timeouts, which can collide.
 const VOTER_STAGGER: Duration = Duration::from_millis(100);
+/// How long a voter waits to learn where the logs of the others end. The election has the rest of [`VOTER_STAGGER`].
+const LOG_QUERY_TIMEOUT: Duration = Duration::from_millis(40);
 /// Delays before each attempt to connect to the leader's port. An exiting process may close its port after its streams.
 const PORT_CHECK_DELAYS: [Duration; 5] = [
     Duration::ZERO,
@@ -167,7 +173,9 @@ impl Timers {
                 return self.start_pre_vote(Some(leader)).await;
             }
         }
-        if self.wait_for_turn(Some(leader)).await? {
+
+        let voters_ahead = self.voters_ahead_by_log(leader).await;
+        if self.wait_for_turn(voters_ahead, Some(leader)).await? {
             self.campaign_without_lease(leader).await?;
         }
         self.wait_for_change().await.map(drop)
@@ -207,28 +215,70 @@ impl Timers {
 
     /// Waits for this voter's turn and starts a pre-vote. openraft starts the election if the pre-vote succeeds.
     async fn start_pre_vote(&mut self, leader: Option<Voter>) -> Result<(), RaftStopped> {
-        if self.wait_for_turn(leader).await? {
+        if self.wait_for_turn(self.voters_ahead_by_id(leader), leader).await? {
             simulation::reached("pre-vote requested");
             self.group.raft().trigger().elect(true).await?;
         }
         self.wait_for_change().await.map(drop)
     }
 
-    /// Waits until the voters with lower ids have had their chance, and returns whether this replica should campaign.
+    fn voters_ahead_by_id(&self, former_leader: Option<Voter>) -> usize {
+        let me = self.group.replica().me;
+
+        self.group
+            .members()
+            .voters
+            .iter()
+            .filter(|voter| **voter < me && Some(**voter) != former_leader)
+            .count()
+    }
+
+    /// Lets the voter with the longest log campaign first, and the others after it in the order of their ids. Under load,
+    /// a follower that the majority did not need is always behind, and cannot win.
+    async fn voters_ahead_by_log(&self, former_leader: Voter) -> usize {
+        let replica = self.group.replica();
+        let members = self.group.members();
+        let own_last = replica.storage.last().map(raft_log_id);
+        let vote: Vote = self.group.raft().server_metrics().borrow_watched().vote;
+
+        let rivals = members.addresses.iter().filter(|(voter, _)| {
+            members.voters.contains(voter) && ![replica.me, former_leader].contains(voter)
+        });
+        let comparisons = rivals.map(|(&rival, address)| {
+            let mut client = Client::new(&self.peers, replica, rival, address);
+
+            async move {
+                // A pre-vote changes nothing, and even a refusal names the last entry.
+                let response =
+                    client.pre_vote(VoteRequest::new(vote, own_last), RPCOption::new(LOG_QUERY_TIMEOUT));
+                let last = response.await.map_or(own_last, |response| response.last_log_id);
+                (last, Reverse(rival)) > (own_last, Reverse(replica.me))
+            }
+        });
+
+        let is_behind = join_all(comparisons).await.contains(&true);
+        if is_behind { 1 + self.voters_ahead_by_id(Some(former_leader)) } else { 0 }
+    }
+
+    /// Waits until `voters_ahead` voters have had their chance, and returns whether this replica should campaign.
     ///
     /// Returns false if a leader has been elected by then, if this replica is not a voter, or if its log is behind
     /// the log of this node's former replica of the group ([`quorate_storage::GroupStorage::catch_up_target`]).
     ///
     /// A voter whose removal is not committed yet may campaign: it may be the only voter that has the entry with the
     /// removal, and then no other voter can win.
-    async fn wait_for_turn(&mut self, former_leader: Option<Voter>) -> Result<bool, RaftStopped> {
+    async fn wait_for_turn(
+        &mut self,
+        voters_ahead: usize,
+        former_leader: Option<Voter>,
+    ) -> Result<bool, RaftStopped> {
         let me = self.group.replica().me;
         let voters = self.group.members().voters;
         let may_campaign = voters.contains(&me) || self.group.applied_members().voters.contains(&me);
         if !may_campaign || self.group.replica().storage.catch_up_target().is_some() {
             return Ok(false);
         }
-        let voters_ahead = voters.iter().filter(|v| **v < me && Some(**v) != former_leader).count();
+
         let delay = VOTER_STAGGER * u32::try_from(voters_ahead).unwrap_or(u32::MAX);
         Ok(!self.is_replaced_within(delay, former_leader).await?)
     }

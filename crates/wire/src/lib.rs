@@ -5,6 +5,7 @@
 //! them without decoding them ([`MessageView`]), then stores and delivers the same bytes. Only [`add_headers`]
 //! changes a message on delivery: it appends the decoded AMQP headers, and the origin of a forwarded message or a dead letter.
 
+pub mod framed;
 pub mod peer;
 pub mod raw_messages;
 pub mod v1;
@@ -46,8 +47,8 @@ pub use limits::{
 };
 pub use log_limit::LogLimit;
 pub use net::{
-    AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, Io, Listen, Listener, PeerUse,
-    RELAY_MARKER, ReadMeter, Socket, Traffic, channel, open, server,
+    APPEND_MARKER, AddressError, ChannelOptions, Connect, Connection, ConnectionInfo, Io, Listen, Listener,
+    PeerUse, RELAY_MARKER, ReadMeter, Socket, Traffic, channel, open, server,
 };
 pub use parse::{
     check_subject, filter, mark, message_view, namespace, producer, subject, subscription, topic,
@@ -65,5 +66,5 @@ pub use tls::{
     is_certificate_error, public_key_of,
 };
 pub use token::{RENEWAL_ID_KEY, TOKEN_BYTES_MAX};
-pub use vectored_message::VectoredMessage;
+pub use vectored_message::VectoredForward;
 pub use view::{MessageError, MessageView};

@@ -15,7 +15,7 @@ pub const PEER_BYTES_MAX: usize = 64 << 20;
 /// count as elements too.
 pub(crate) const ELEMENTS_MAX: usize = 40_000;
 
-/// Maximum number of concurrent streams on a connection between nodes. A node needs two for each group that the other
+/// Maximum number of concurrent streams on a connection between nodes. A node needs one for each group that the other
 /// node leads, and one for each forwarded call. At the limit, even heartbeats would have to wait.
 pub const PEER_STREAMS_MAX: u32 = 1 << 20;
 

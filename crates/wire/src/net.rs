@@ -158,11 +158,16 @@ const PROXY_MARKER: u8 = 1;
 /// The first byte of a relayed AMQP connection.
 pub const RELAY_MARKER: u8 = 2;
 
+/// The first byte of a connection that carries the log entries of one Raft group.
+pub const APPEND_MARKER: u8 = 3;
+
 /// The purpose of a connection from another node to the peer port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerUse {
     /// The node's own calls, such as Raft requests.
     OwnCalls,
+    /// The log entries of one Raft group, in [frames](crate::framed).
+    Append,
     /// The gRPC calls of one user.
     Proxy,
     /// One AMQP connection. It starts with a [`crate::peer::AmqpHandover`].
@@ -320,6 +325,7 @@ impl Connection {
     pub async fn read_peer_use(&mut self) -> io::Result<PeerUse> {
         let peer_use = match self.peek().await? {
             PROXY_MARKER => PeerUse::Proxy,
+            APPEND_MARKER => PeerUse::Append,
             RELAY_MARKER => PeerUse::Relay,
             _ => return Ok(PeerUse::OwnCalls),
         };

@@ -776,6 +776,32 @@ fn killed_leader_is_replaced_before_its_lease_expires() {
 }
 
 #[test]
+fn follower_with_the_longest_log_replaces_a_killed_leader_without_waiting_for_its_turn() {
+    let _core = one_core();
+    let script = |scenario: &mut Scenario| {
+        let group = GroupId::new(1);
+        scenario
+            .run_client(async |client: Client| client.create_topic("t", v1::TopicConfig::default()).await)
+            .unwrap();
+        scenario.advance(Duration::from_secs(1));
+        let leader = scenario.leader(group).unwrap();
+        let followers: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
+
+        scenario.hold(leader, followers[0]);
+        let publishing = scenario.spawn(Some(leader), |client| publish(client, 1));
+        scenario.finish(&publishing).unwrap();
+        scenario.kill(leader);
+        let killed_at = scenario.now();
+
+        scenario.wait_until(|scenario| scenario.leads(followers[1], group));
+        let pause = scenario.now() - killed_at;
+        assert!(pause < Duration::from_millis(100), "it took {pause:?}");
+    };
+
+    Scenario::run(1, |_| {}, script);
+}
+
+#[test]
 fn killed_leader_is_replaced_during_a_dns_outage() {
     let _core = one_core();
     Scenario::run(

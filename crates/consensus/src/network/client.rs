@@ -1,7 +1,7 @@
 //! Implements openraft's network traits. Each group has its own clients for each peer, but all groups share the channels
 //! to a peer.
 
-use super::append_stream::AppendStream;
+use super::append_stream;
 use super::peers::Peers;
 use crate::codec::{self, AppendRequest, AppendResponse, DecodeError, VoteRequest, VoteResponse};
 use crate::replica::{Image, Replica};
@@ -19,12 +19,13 @@ use openraft::raft::SnapshotResponse;
 use openraft::raft::StreamAppendError;
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, OptionalSend};
-use quorate_types::Voter;
+use quorate_types::{Voter, simulation};
 use quorate_wire::peer::raft_client::RaftClient;
 use quorate_wire::peer::{Frame, Link};
-use quorate_wire::{PEER_BYTES_MAX, Traffic};
+use quorate_wire::{PEER_BYTES_MAX, Traffic, slow_transfer_time};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -46,7 +47,7 @@ impl RaftNetworkFactory<TypeConfig> for ClientFactory {
     }
 
     async fn new_heartbeat_client(&mut self, target: Voter, address: &Address) -> Client {
-        Client { is_unary: true, ..Client::new(&self.peers, &self.replica, target, address) }
+        Client { is_for_heartbeats: true, ..Client::new(&self.peers, &self.replica, target, address) }
     }
 }
 
@@ -58,11 +59,13 @@ pub(crate) struct Client {
     control_channel: Result<Channel, Status>,
     /// The channel for entries and snapshots.
     pub(super) bulk_channel: Result<Channel, Status>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) address: Arc<str>,
     /// The cluster, sender and receiver that every request names.
     pub(super) link: Link,
     pub(super) target: Voter,
-    /// Whether appends are unary calls instead of a stream. True for the heartbeat client.
-    is_unary: bool,
+    /// Whether the appends of this client are heartbeats.
+    is_for_heartbeats: bool,
     /// Number of entries that the peer has acknowledged to this client, which exists for one term.
     acknowledged_count: Arc<AtomicU64>,
     pub(super) replica: Arc<Replica>,
@@ -83,13 +86,15 @@ pub(super) fn stub(channel: Channel) -> RaftClient<Channel> {
 }
 
 impl Client {
-    pub(super) fn new(peers: &Peers, replica: &Arc<Replica>, target: Voter, address: &str) -> Self {
+    pub(crate) fn new(peers: &Arc<Peers>, replica: &Arc<Replica>, target: Voter, address: &str) -> Self {
         Self {
             control_channel: peers.channel(address, Traffic::Control),
             bulk_channel: peers.channel(address, Traffic::Bulk),
+            peers: Arc::clone(peers),
+            address: address.into(),
             link: peers.link(target),
             target,
-            is_unary: false,
+            is_for_heartbeats: false,
             acknowledged_count: Arc::default(),
             replica: Arc::clone(replica),
         }
@@ -101,7 +106,8 @@ impl Client {
             Ok(Some(matched)) => _ = self.acknowledged_count.fetch_max(matched.index + 1, Ordering::Relaxed),
             // A heartbeat names the last entry that the peer has acknowledged to the other client.
             Err(StreamAppendError::Conflict(missing))
-                if self.is_unary || missing.index < self.acknowledged_count.swap(0, Ordering::Relaxed) =>
+                if self.is_for_heartbeats
+                    || missing.index < self.acknowledged_count.swap(0, Ordering::Relaxed) =>
             {
                 tracing::error!(
                     group = %self.replica.group,
@@ -112,6 +118,43 @@ impl Client {
             }
             _ => {}
         }
+    }
+
+    /// The time that the response to an append of this size may take.
+    pub(super) fn append_timeout(&self, bytes: usize) -> Duration {
+        self.replica.options.request_timeout + slow_transfer_time(bytes)
+    }
+
+    /// Sends entries in a gRPC call.
+    pub(super) async fn append(&self, request: AppendRequest) -> Result<AppendResponse, RpcError> {
+        self.check_not_purged(&request)?;
+
+        let frame = self.frame(codec::encode_append(&request).concat());
+        let option = RPCOption::new(self.append_timeout(frame.data.len()));
+        let mut stub = stub(self.bulk_channel.clone().map_err(unreachable)?);
+
+        let response = call("an append", option, stub.append(frame), codec::decode_append_response).await?;
+        self.check_for_lost_entries(&response);
+        Ok(response)
+    }
+
+    /// Fails if a request is empty because the entries that the follower needs next were purged.
+    ///
+    /// openraft (0.10.0-alpha.37) stops protecting the entries in flight to a peer after any error, even one from an
+    /// earlier attempt. The log may then be purged while the current stream continues. That stream would send empty
+    /// requests forever and ignore new instructions from openraft. Failing the stream makes openraft start over.
+    pub(super) fn check_not_purged(&self, request: &AppendRequest) -> Result<(), RpcError> {
+        let next = request.prev_log_id.as_ref().map_or(0, |id| id.index + 1);
+
+        if request.entries.is_empty()
+            && self.replica.storage.purged().is_some_and(|purged| next <= purged.index)
+        {
+            simulation::reached("replication of purged entries stopped");
+            return Err(unreachable(AnyError::error(
+                "the entries to send were purged: the peer needs a snapshot",
+            )));
+        }
+        Ok(())
     }
 
     fn stub(&self) -> Result<RaftClient<Channel>, RpcError> {
@@ -154,8 +197,8 @@ impl NetStreamAppend<TypeConfig> for Client {
             // openraft's backoff sleeps inside `input`. Connecting before the first request was taken from it would
             // never back off, and reconnect to a dead peer in a hot loop.
             let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
-            if !self.is_unary {
-                return Ok(AppendStream::open(self.clone(), first, input).await?.responses().boxed());
+            if !self.is_for_heartbeats {
+                return Ok(append_stream::responses(self.clone(), first, input).boxed());
             }
             let frame = self.frame(codec::encode_append(&first).concat());
             let answer =

@@ -11,7 +11,9 @@ use quorate_types::{ClusterId, Reason, Refusal, Voter};
 use quorate_wire::peer::Link;
 use quorate_wire::{Connect, Traffic, member, status_of, voter};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, Once};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -23,6 +25,8 @@ pub(crate) struct Peers {
     pub(crate) options: Arc<ConsensusOptions>,
     /// The schedule on which all groups of this node send heartbeats.
     pub(crate) tick_schedule: TickSchedule,
+    append_connections: Arc<Semaphore>,
+    limit_warning: Once,
     channels: Mutex<BTreeMap<(String, Traffic), Channel>>,
 }
 
@@ -33,8 +37,29 @@ impl Peers {
         connect: Arc<dyn Connect>,
         options: ConsensusOptions,
     ) -> Self {
-        let (options, tick_schedule) = (Arc::new(options), TickSchedule::start());
-        Self { me, cluster, connect, options, tick_schedule, channels: Mutex::default() }
+        Self {
+            me,
+            cluster,
+            connect,
+            append_connections: Arc::new(Semaphore::new(options.append_connections_max)),
+            limit_warning: Once::new(),
+            options: Arc::new(options),
+            tick_schedule: TickSchedule::start(),
+            channels: Mutex::default(),
+        }
+    }
+
+    /// Counts a connection against [`ConsensusOptions::append_connections_max`] until the result is dropped.
+    pub(super) fn reserve_append_connection(&self) -> io::Result<OwnedSemaphorePermit> {
+        Arc::clone(&self.append_connections).try_acquire_owned().map_err(|_| {
+        self.limit_warning.call_once(|| {
+            tracing::warn!(
+                limit = self.options.append_connections_max,
+                "no connection is left for some shards, so they replicate and fail over more slowly: raise the open file limit, or add nodes"
+            );
+        });
+        io::Error::other("this node has reached its limit on append connections")
+    })
     }
 
     /// Returns the channel to an address, creating it on first use. It reconnects automatically.

@@ -12,8 +12,8 @@ use crate::registry::RegistryState;
 use crate::repair::is_blocked_by_damage;
 use crate::type_config::{Raft, log_id};
 use bytes::Bytes;
+use futures::StreamExt;
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt, future, stream};
 use quorate_types::{GroupId, LogId};
 use quorate_wire::peer::raft_server::{self, RaftServer};
 use quorate_wire::peer::{
@@ -28,25 +28,30 @@ use tonic::{Request, Response, Status, Streaming};
 /// Passes Raft messages from peers to their groups. Refuses messages for another cluster or incarnation.
 #[derive(Clone)]
 pub struct RaftService {
-    registry: Arc<RegistryState>,
+    pub(crate) registry: Arc<RegistryState>,
 }
 
 impl RaftService {
-    pub(crate) fn server(registry: Arc<RegistryState>) -> RaftServer<Self> {
-        RaftServer::new(Self { registry })
+    /// Returns the gRPC server. The peer port must also pass connections to [`Self::accept_appends`].
+    pub fn into_server(self) -> RaftServer<Self> {
+        RaftServer::new(self)
             .max_decoding_message_size(PEER_BYTES_MAX)
             .max_encoding_message_size(PEER_BYTES_MAX)
     }
 
     /// Checks a frame's link and returns its group.
-    fn group_of(&self, frame: &Frame) -> Result<Group, Status> {
+    pub(super) fn group_of(&self, frame: &Frame) -> Result<Group, Status> {
         self.registry.peers.check_link(frame.link.as_ref())?;
         self.registry.get(GroupId::new(frame.group)).ok_or_else(|| no_group(frame.group))
     }
 
     /// Refuses the request of a leader that has replaced an entry which this replica has applied. That can only happen if
     /// another node has lost committed entries without noticing. openraft would skip the leader's entry and acknowledge it.
-    fn check_not_diverged(&self, group: &Group, append: &codec::AppendRequest) -> Result<(), Status> {
+    pub(super) fn check_not_diverged(
+        &self,
+        group: &Group,
+        append: &codec::AppendRequest,
+    ) -> Result<(), Status> {
         let is_current = append.vote.leader_id.term >= group.leadership().borrow().term;
         let mut ids = append.prev_log_id.iter().chain(append.entries.iter().map(|entry| &entry.log_id));
         if is_current && ids.any(|id| group.replica().has_applied_other_than(log_id(id))) {
@@ -97,27 +102,9 @@ fn response_frame(data: Bytes) -> Frame {
     Frame { link: None, group: 0, data }
 }
 
-type FrameStream = BoxStream<'static, Result<Frame, Status>>;
-
 #[tonic::async_trait]
 impl raft_server::Raft for RaftService {
-    type StreamAppendStream = FrameStream;
     type SnapshotStream = BoxStream<'static, Result<SnapshotReply, Status>>;
-
-    async fn stream_append(
-        &self,
-        request: Request<Streaming<Frame>>,
-    ) -> Result<Response<FrameStream>, Status> {
-        let mut frames = request.into_inner();
-        // The first frame names the group. openraft then processes the whole stream.
-        let first = frames.message().await?.ok_or_else(|| Status::invalid_argument("the stream is empty"))?;
-        let group = self.group_of(&first)?;
-        let raft = group.raft().clone();
-        let requests = append_requests(self.clone(), group, first, frames);
-        let encode = |result| response_frame(codec::encode_append_response(&result));
-        let answers = raft.stream_append(requests).map(move |result| result.map(encode).map_err(stopped));
-        Ok(Response::new(answers.boxed()))
-    }
 
     async fn append(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let (group, append) = self.accept(request, codec::decode_append)?;
@@ -203,38 +190,5 @@ impl raft_server::Raft for RaftService {
         let idle_timeout = self.registry.peers.options.transfer_idle_timeout;
         tokio::spawn(receive_snapshot(receiver, header, frames, replies, idle_timeout));
         Ok(Response::new(ReceiverStream::new(queue).boxed()))
-    }
-}
-
-/// Decodes the append requests in `first` and `frames`. The stream ends at the first frame that is misaddressed or
-/// malformed, and the leader then opens a new one.
-fn append_requests(
-    service: RaftService,
-    group: Group,
-    first: Frame,
-    frames: Streaming<Frame>,
-) -> impl Stream<Item = codec::AppendRequest> + Send + 'static {
-    let id = first.group;
-    let guard = StreamCloseGuard(group);
-    let frames = stream::once(future::ready(Ok(first))).chain(frames);
-    tokio_stream::StreamExt::map_while(frames, move |frame| {
-        let frame = frame.ok()?;
-        if frame.group != id || service.registry.peers.check_link(frame.link.as_ref()).is_err() {
-            return None;
-        }
-        codec::decode_append(frame.data)
-            .inspect(|append| guard.0.record_leader_contact(append.vote))
-            .inspect_err(|error| tracing::warn!(group = id, %error, "cannot decode an append request"))
-            .ok()
-            .filter(|append| service.check_not_diverged(&guard.0, append).is_ok())
-    })
-}
-
-/// Notifies the group's election timer when an append stream closes.
-struct StreamCloseGuard(Group);
-
-impl Drop for StreamCloseGuard {
-    fn drop(&mut self) {
-        self.0.leader_liveness().record_stream_closed();
     }
 }

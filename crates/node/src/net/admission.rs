@@ -254,7 +254,7 @@ impl Admission {
         Ok(())
     }
 
-    /// Removes this anonymous connection from the table, because the table of another port counts it from now on. It is
+    /// Removes this anonymous connection from the table, because another limit applies to it from now on. It is
     /// no longer anonymous, and takes no place among the established connections of this port.
     pub(crate) fn hand_over(&self) {
         self.port.table.lock().anonymous.remove(self.slot.id);

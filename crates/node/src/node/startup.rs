@@ -258,12 +258,17 @@ impl Startup {
         let Config { disk_free_bytes_min, memory_bytes_max, .. } = self.config;
         let watermarks = Watermarks { disk_free_bytes_min, memory_bytes_max };
         let block_cache_bytes = usize::try_from(self.config.storage.cache_bytes / 2).unwrap_or(usize::MAX);
+
+        // Append connections may take half of the peer port's share of open files.
+        let mut consensus = self.config.consensus.clone();
+        consensus.append_connections_max =
+            consensus.append_connections_max.min(environment.port_connections_max / 2);
         let registry = Registry::new(
             self.identity.voter(),
             cluster,
             self.storage.clone(),
             Arc::clone(&environment.connect),
-            self.config.consensus.clone(),
+            consensus,
             effects.clone(),
         );
         let state = ClusterState::new(registry.clone(), effects.placement_changed(), self.stop.clone());

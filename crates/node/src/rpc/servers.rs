@@ -40,7 +40,32 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
 const NAME_REQUEST_BYTES_MAX: usize = 1 << 10;
 
 /// The Raft service, which is set once the registry of groups exists.
-pub(crate) type DeferredRaft = DeferredService<RaftServer<RaftService>>;
+#[derive(Clone, Default)]
+pub(crate) struct DeferredRaft {
+    calls: DeferredService<RaftServer<RaftService>>,
+    appends: DeferredService<RaftService>,
+}
+
+impl DeferredRaft {
+    pub(crate) fn set(&self, service: RaftService) {
+        self.appends.set(service.clone());
+        self.calls.set(service.into_server());
+    }
+
+    /// Serves a connection that carries log entries. It stays anonymous until it has named a group of this node.
+    async fn serve_appends(&self, connection: Connection, admission: &Admission, stop: &CancellationToken) {
+        let Some(service) = self.appends.get().cloned() else { return };
+
+        match stop.run_until_cancelled(service.accept_appends(connection)).await {
+            Some(Ok(serving)) => {
+                admission.hand_over();
+                stop.run_until_cancelled(serving).await;
+            }
+            Some(Err(error)) => tracing::debug!(%error, "refused an append connection"),
+            None => {}
+        }
+    }
+}
 
 /// The public services, which are set once the node belongs to a cluster.
 #[derive(Clone, Default)]
@@ -114,7 +139,7 @@ pub(crate) async fn serve_peers<F: Future<Output = ()> + Send + 'static>(
     let router = server(PEER_STREAMS_MAX)
         .layer(AuthLayer::for_peers(access.clone()))
         .add_service(peers)
-        .add_service(raft)
+        .add_service(raft.calls.clone())
         .add_service(clients.admin.clone())
         .add_service(clients.access)
         .add_service(clients.cluster);
@@ -134,9 +159,11 @@ pub(crate) async fn serve_peers<F: Future<Output = ()> + Send + 'static>(
     let (relay_sender, relay_port) = port_for_clients_of_peers(&port, &client_table);
     let serve_relays = relay_port.serve(stop.clone(), serve_relayed);
 
+    let stop_appends = stop.clone();
     // A connection that gets this far is from a node: it has passed mutual TLS, or the port is trusted without TLS.
     let dispatch = move |mut connection: Connection, admission: Arc<Admission>| async move {
         let sender = match connection.read_peer_use().await {
+            Ok(PeerUse::Append) => return raft.serve_appends(connection, &admission, &stop_appends).await,
             // All nodes count as one owner, so that none is evicted for another.
             Ok(PeerUse::OwnCalls) if admission.establish(Some("nodes")).is_ok() => peer_sender,
             Ok(PeerUse::OwnCalls) | Err(_) => return,

@@ -2,11 +2,13 @@
 //! writes.
 
 use super::{CLUSTER, GROUP, MemoryNetwork};
+use futures::stream::{BoxStream, StreamExt};
 use parking_lot::Mutex;
-use quorate_consensus::{ConsensusOptions, EffectSink, Group, GroupEvent, Registry, StartError};
+use quorate_consensus::{ConsensusOptions, EffectSink, Group, GroupEvent, RaftService, Registry, StartError};
 use quorate_storage::{SimDisk, SimStore, Storage, StorageOptions};
 use quorate_types::Voter;
-use quorate_wire::{PEER_STREAMS_MAX, server};
+use quorate_wire::{Connection, PEER_STREAMS_MAX, PeerUse, server};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -77,8 +79,7 @@ impl TestNode {
             let storage = Storage::open(disk, store, StorageOptions::default()).await.unwrap();
             let connect = Arc::new(hub.clone());
             let registry = Registry::new(me, CLUSTER, storage.clone(), connect, options, Arc::new(sink));
-            let router = server(PEER_STREAMS_MAX).add_service(registry.service());
-            tokio::spawn(router.serve_with_incoming(hub.listen(&address)));
+            tokio::spawn(serve_peers(registry.service(), hub.listen(&address)));
             match registry.start_group(GROUP, initial_voters.clone()).await {
                 Ok(_) => {}
                 // The other nodes may have to start first.
@@ -177,5 +178,24 @@ impl Drop for TestNode {
         if let Some(running) = self.running.take() {
             running.runtime.shutdown_background();
         }
+    }
+}
+
+/// Serves append connections and gRPC on one address, as a node's peer port does.
+async fn serve_peers(service: RaftService, mut incoming: BoxStream<'static, io::Result<Connection>>) {
+    let (grpc, grpc_connections) = futures::channel::mpsc::unbounded::<io::Result<Connection>>();
+    let router = server(PEER_STREAMS_MAX).add_service(service.clone().into_server());
+    tokio::spawn(router.serve_with_incoming(grpc_connections));
+
+    while let Some(Ok(mut connection)) = incoming.next().await {
+        let (service, grpc) = (service.clone(), grpc.clone());
+
+        tokio::spawn(async move {
+            match connection.read_peer_use().await? {
+                PeerUse::Append => service.accept_appends(connection).await?.await,
+                _ => drop(grpc.unbounded_send(Ok(connection))),
+            }
+            io::Result::Ok(())
+        });
     }
 }

@@ -1,0 +1,153 @@
+//! An *append connection* carries the log entries of one group from its leader to one follower. This module has the
+//! handshake and the follower's side, and `peer.proto` describes the bytes.
+//!
+//! It avoids HTTP/2, where each request and each response passes through two more tasks.
+
+use super::RaftService;
+use super::client::Client;
+use crate::codec::{self, AppendRequest};
+use crate::group::Group;
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use prost::Message as _;
+use quorate_wire::framed::{self, FrameReader, FrameWriter};
+use quorate_wire::peer::Frame;
+use quorate_wire::{APPEND_MARKER, Connection};
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{sleep, timeout};
+
+/// The pause after a failed attempt to connect. Replication continues meanwhile.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// One end of an append connection, after the handshake.
+pub(super) struct AppendConnection {
+    pub(super) reader: FrameReader,
+    pub(super) writer: FrameWriter,
+    /// Counts the connection against [`crate::ConsensusOptions::append_connections_max`].
+    permit: OwnedSemaphorePermit,
+}
+
+impl AppendConnection {
+    /// Connects to the client's peer, and retries until that succeeds.
+    pub(super) async fn open(client: Client) -> Self {
+        loop {
+            let attempt = timeout(client.peers.options.request_timeout, Self::try_open(&client));
+
+            match attempt.await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(connection) => return connection,
+                Err(error) => {
+                    tracing::debug!(group = %client.replica.group, peer = %client.target, %error, "cannot open an append connection");
+                    sleep(RETRY_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    async fn try_open(client: &Client) -> io::Result<Self> {
+        let permit = client.peers.reserve_append_connection()?;
+        let mut socket = client.peers.connect.open(&client.address).await?;
+        socket.write_u8(APPEND_MARKER).await?;
+
+        let (mut reader, mut writer) = framed::split(socket);
+        writer.send(client.frame(Bytes::new()).encode_to_vec().into()).await?;
+        reader.read().await?;
+
+        Ok(Self { reader, writer, permit })
+    }
+}
+
+impl RaftService {
+    /// Waits for the first frame of a connection whose use is [`quorate_wire::PeerUse::Append`], without a time limit.
+    /// Returns the future that serves the connection. It ends when the connection is closed or replaced, or its group stops.
+    ///
+    /// # Errors
+    /// The connection has failed, is not meant for a group on this node, or exceeds
+    /// [`crate::ConsensusOptions::append_connections_max`].
+    pub async fn accept_appends(self, connection: Connection) -> io::Result<impl Future<Output = ()> + Send> {
+        let (mut reader, writer) = framed::split(Box::pin(connection));
+        let header = Frame::decode(reader.read().await?)?;
+        let group = self.group_of(&header).map_err(io::Error::other)?;
+
+        // The previous connection would stay open forever if its other end has vanished.
+        group.append_connection_replaced().notify_waiters();
+        let permit = self.registry.peers.reserve_append_connection()?;
+
+        Ok(Box::pin(async move {
+            if let Err(error) = self.serve_appends(&group, AppendConnection { reader, writer, permit }).await
+            {
+                tracing::debug!(group = %group.id(), %error, "an append connection failed");
+            }
+        }))
+    }
+
+    async fn serve_appends(self, group: &Group, connection: AppendConnection) -> io::Result<()> {
+        let AppendConnection { reader, mut writer, permit: _permit } = connection;
+        let replaced = Arc::clone(group.append_connection_replaced()).notified_owned();
+
+        // openraft reads the requests in a task of its own, which ends only when their stream does.
+        let requests = Requests { service: self, group: group.clone(), reader };
+        let requests =
+            stream::unfold(requests, |mut requests| async { Some((requests.next().await?, requests)) });
+        let (requests, abort) = stream::abortable(requests);
+        let _abort_on_return = AbortOnDrop(abort);
+
+        let respond = async {
+            writer.send(Bytes::new()).await?;
+
+            let mut responses = pin!(group.raft().stream_append(requests));
+            while let Some(Ok(response)) = responses.next().await {
+                writer.send(codec::encode_append_response(&response)).await?;
+            }
+            Ok(())
+        };
+
+        tokio::select! {
+            biased;
+            result = respond => result,
+            () = replaced => Ok(()),
+            () = group.stopped() => Ok(()),
+        }
+    }
+}
+
+struct AbortOnDrop(stream::AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// The requests that a follower receives on one connection.
+struct Requests {
+    service: RaftService,
+    group: Group,
+    reader: FrameReader,
+}
+
+impl Requests {
+    /// Returns `None` if the connection has ended, or the request is refused.
+    async fn next(&mut self) -> Option<AppendRequest> {
+        let frame = self.reader.read().await.ok()?;
+        let append = codec::decode_append(frame)
+            .inspect_err(
+                |error| tracing::warn!(group = %self.group.id(), %error, "cannot decode an append request"),
+            )
+            .ok()?;
+
+        self.group.record_leader_contact(append.vote);
+        self.service.check_not_diverged(&self.group, &append).ok()?;
+        Some(append)
+    }
+}
+
+impl Drop for Requests {
+    fn drop(&mut self) {
+        self.group.leader_liveness().record_stream_closed();
+    }
+}

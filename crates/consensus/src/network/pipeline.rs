@@ -1,0 +1,141 @@
+//! The leader's side of an append connection: it sends requests without waiting for the responses to earlier ones.
+
+use super::append_connection::AppendConnection;
+use super::client::{Client, RpcError, timeout_error, unreachable};
+use super::pacing::{Delay, Pacing, SentEntries};
+use crate::codec::{self, AppendRequest, AppendResponse};
+use crate::type_config::{Entry, Payload};
+use bytes::Bytes;
+use futures::{Stream, StreamExt};
+use quorate_types::simulation;
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+/// How often a busy stream looks up whether its follower has consumers. The lookup may visit all consumers of the shard.
+const CONSUMER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The requests in flight to one follower.
+pub(super) struct Pipeline {
+    client: Client,
+    connection: AppendConnection,
+    has_input_ended: bool,
+    /// The timeouts of the requests that were sent and have no response yet.
+    unanswered: VecDeque<Duration>,
+    /// When the stream times out. Each response restarts the timeout, and it applies only while requests are
+    /// unanswered. openraft has no timeout of its own here, so a lost response would stop replication forever.
+    deadline: Instant,
+    /// Index of the last entry that the leader has appended since its replica started, or 0.
+    appended: watch::Receiver<u64>,
+    pacing: Pacing,
+    /// Whether requests may be delayed. They may not in the system group, or if a consumer waits on the follower's node.
+    is_paced: bool,
+    next_consumer_check: Instant,
+}
+
+impl Pipeline {
+    pub(super) fn new(client: Client, connection: AppendConnection) -> Self {
+        Self {
+            appended: client.replica.appended.subscribe(),
+            client,
+            connection,
+            has_input_ended: false,
+            unanswered: VecDeque::new(),
+            deadline: Instant::now(),
+            pacing: Pacing::default(),
+            is_paced: false,
+            next_consumer_check: Instant::now(),
+        }
+    }
+
+    /// Sends requests until a response arrives. Returns `None` when `input` has ended and all requests are answered.
+    pub(super) async fn next_response(
+        &mut self,
+        input: &mut (impl Stream<Item = AppendRequest> + Unpin),
+    ) -> Result<Option<AppendResponse>, RpcError> {
+        let confirm_early_bug = simulation::bug_enabled("confirm before commit");
+
+        while !self.has_input_ended || !self.unanswered.is_empty() {
+            let delay = if self.is_paced { self.pacing.delay() } else { Delay::None };
+            let request = async {
+                self.connection.writer.flush().await?;
+                delay.wait(&mut self.appended).await;
+                io::Result::Ok(input.next().await)
+            };
+
+            tokio::select! {
+                biased;
+                frame = self.connection.reader.read() => {
+                    let response = self.receive(frame.map_err(unreachable)?)?;
+                    if !confirm_early_bug {
+                        return Ok(Some(response));
+                    }
+                }
+                () = sleep_until(self.deadline), if !self.unanswered.is_empty() => return Err(timeout_error("an append")),
+                request = request, if !self.has_input_ended => {
+                    let Some(request) = request.map_err(unreachable)? else {
+                        self.has_input_ended = true;
+                        continue;
+                    };
+
+                    self.queue(&request)?;
+                    if confirm_early_bug {
+                        return Ok(Some(Ok(request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id))));
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn queue(&mut self, request: &AppendRequest) -> Result<(), RpcError> {
+        self.client.check_not_purged(request)?;
+
+        let frame = codec::encode_append(request);
+        let timeout = self.client.append_timeout(frame.len());
+        self.connection.writer.queue(&frame.into_parts().0);
+
+        if self.unanswered.is_empty() {
+            self.deadline = Instant::now() + timeout;
+        }
+        self.unanswered.push_back(timeout);
+        self.record_sent(&request.entries);
+        Ok(())
+    }
+
+    fn receive(&mut self, frame: Bytes) -> Result<AppendResponse, RpcError> {
+        let response = codec::decode_append_response(frame).map_err(unreachable)?;
+        self.unanswered.pop_front();
+        self.deadline = Instant::now() + self.unanswered.front().copied().unwrap_or_default();
+
+        self.client.check_for_lost_entries(&response);
+        if let Ok(Some(matched)) = &response {
+            self.pacing.record_acknowledged(matched.index, *self.client.replica.applied.borrow());
+        }
+        Ok(response)
+    }
+
+    fn record_sent(&mut self, entries: &[Entry]) {
+        let Some(last) = entries.last() else { return };
+        let now = Instant::now();
+
+        let mut sent = SentEntries { at: now, last_index: last.log_id.index, bytes: 0, has_messages: false };
+        for entry in entries {
+            if let Payload::Normal(data) = &entry.payload {
+                sent.bytes += data.bytes.len();
+                sent.has_messages |= data.has_block;
+            }
+        }
+        self.pacing.record_sent(sent);
+
+        if now >= self.next_consumer_check {
+            let Client { replica, target, .. } = &self.client;
+            self.is_paced = replica.read(|machine| {
+                machine.shard().is_some_and(|shard| !shard.has_consumers_on_node(target.node))
+            });
+            self.next_consumer_check = now + CONSUMER_CHECK_INTERVAL;
+        }
+    }
+}
