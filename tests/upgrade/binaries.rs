@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 /// The commit to upgrade from. It has the same disk formats and peer protocol as this tree. Until 1.0, a change that
 /// replaces a format must set this to a commit that already has the new format.
-pub(crate) const OLDER_COMMIT: &str = "bdb64b43c64c4cf6617f130ed35c6af27facb5ac";
+pub(crate) const OLDER_COMMIT: &str = "370a59ae0a8d348d73766f42c5ce0e6ef29c1c5b";
 
 /// The paths of both binaries.
 #[derive(Clone, Debug)]
