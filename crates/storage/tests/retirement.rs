@@ -145,6 +145,29 @@ async fn segments_filled_by_large_writes_are_reused() {
     assert!(names.iter().any(|name| name.starts_with("spare")), "{names:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn segment_is_prefilled_only_while_all_writes_are_small() {
+    let host = Host::simulated(7);
+    let options = StorageOptions::default();
+    let storage = host.start(&options).await;
+    let Host::Simulated(disk, _) = &host else { unreachable!() };
+    let (mut index, mut payload_bytes) = (0, 0);
+
+    // Returns the bytes on the disk that are not payloads.
+    let mut write = async |sizes: &[usize]| {
+        for &size in sizes {
+            append(&storage.group(GROUP), vec![block(1, index, size)]).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            index += 1;
+            payload_bytes += size as u64;
+        }
+        disk.used_bytes() - payload_bytes
+    };
+
+    assert!(write(&[1 << 20, 100, 100].repeat(6)).await < options.zero_ahead_bytes / 4);
+    assert!(write(&[100; 20]).await >= options.zero_ahead_bytes / 2);
+}
+
 #[tokio::test]
 async fn the_log_of_an_idle_group_does_not_hold_segments() {
     let host = Host::simulated(5);

@@ -102,7 +102,7 @@ impl MaintenanceTask {
         let (_, active) = state.segments.last_key_value()?;
         let (segment, end) = (active.id, active.end);
         let prefill = &mut state.prefill;
-        if prefill.in_progress || prefill.last_write_large {
+        if prefill.in_progress || prefill.is_paused() {
             return other_work;
         }
         let from = prefill.filled_to.max(prefill.writing_to).next_multiple_of(COMMIT_PAGE_BYTES);

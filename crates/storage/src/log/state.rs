@@ -139,8 +139,23 @@ pub(crate) struct Prefill {
     pub(crate) in_progress: bool,
     /// The offset up to which the writer has written or is writing records.
     pub(crate) writing_to: u64,
-    /// Whether the last write was so large that pre-filling is not worth its cost.
-    pub(crate) last_write_large: bool,
+    /// Number of small writes that must follow before pre-filling resumes.
+    pub(crate) paused_for_writes: u8,
+}
+
+impl Prefill {
+    /// Pre-filling is not worth its cost for large writes. A fast publisher also causes a few small ones between them, and
+    /// each of those would otherwise start a write of zeros.
+    const PAUSE_WRITES: u8 = 16;
+
+    pub(crate) fn record_write(&mut self, is_large: bool) {
+        self.paused_for_writes =
+            if is_large { Self::PAUSE_WRITES } else { self.paused_for_writes.saturating_sub(1) };
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.paused_for_writes > 0
+    }
 }
 
 /// An entry or received block whose bytes are cached in memory.

@@ -287,10 +287,9 @@ impl Writer {
             state.mark_durable(record, *location);
         }
         state.evict(self.log.options.cache_bytes);
-        let is_large = bytes >= self.log.options.large_write_bytes();
-        state.prefill.last_write_large = is_large;
+        state.prefill.record_write(bytes >= self.log.options.large_write_bytes());
         let ahead_bytes = state.prefill.filled_to.saturating_sub(self.tail.end);
-        let needs_prefill = !is_large
+        let needs_prefill = !state.prefill.is_paused()
             && ahead_bytes < self.log.options.zero_ahead_bytes / 2
             && state.prefill.filled_to < self.log.options.segment_bytes;
         drop(state);
@@ -325,8 +324,8 @@ impl Writer {
         }
         state.close_later(self.tail.segment.number);
         state.segments.insert(next.number, Segment::new(next, Arc::clone(&file)));
-        let last_write_large = state.prefill.last_write_large;
-        state.prefill = Prefill { filled_to: file_len, in_progress: false, writing_to: 0, last_write_large };
+        let paused_for_writes = state.prefill.paused_for_writes;
+        state.prefill = Prefill { filled_to: file_len, in_progress: false, writing_to: 0, paused_for_writes };
         drop(state);
         let previous = Some((self.tail.segment.number, self.tail.end));
         let group_metadata = std::mem::take(&mut self.tail.group_metadata);
