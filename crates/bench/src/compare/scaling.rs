@@ -10,9 +10,14 @@ use anyhow::Result;
 use quorate_bench::{Load, Quorate, StopCondition, run};
 use quorate_client::{Client, ClientOptions, v1};
 use quorate_processes::{ClusterSpec, LocalCluster, Ports};
+use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 const NAMESPACE: &str = "scaling";
+
+/// A node starts to hand shards over five seconds after their election, and moves one per second.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The size of a cluster and of its namespace.
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +81,8 @@ async fn measure(size: Size, duration: Duration, paths: &Paths) -> Result<Cost> 
         client.create_topic(topic, config).await?;
     }
 
+    wait_for_spread_leaders(&client, size).await?;
+
     let target = Quorate::new((0..size.shards).map(|shard| client.on_shard(shard)).collect());
     let before = cpu_seconds(&cluster)?;
     let report = run(&target, &load, |_| {}).await?;
@@ -84,6 +91,26 @@ async fn measure(size: Size, duration: Duration, paths: &Paths) -> Result<Cost> 
     let messages = report.publish.messages.max(1) as f64;
     let costs = after.iter().zip(&before).map(|(after, before)| (after - before) * 1e6 / messages);
     Ok(Cost { busiest_node: costs.clone().fold(0.0, f64::max), all_nodes: costs.sum() })
+}
+
+/// Waits until each shard has its leader on another node. Prints a note and returns if that does not happen.
+async fn wait_for_spread_leaders(client: &Client, size: Size) -> Result<()> {
+    let deadline = Instant::now() + SPREAD_TIMEOUT;
+
+    loop {
+        let groups = client.status().await?.groups;
+        let shards = groups.iter().filter(|group| group.namespace == NAMESPACE);
+        let leaders: BTreeSet<_> = shards.map(|group| group.leader).filter(|leader| *leader != 0).collect();
+
+        if leaders.len() == size.shards as usize {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            eprintln!("only {} nodes lead the {} shards", leaders.len(), size.shards);
+            return Ok(());
+        }
+        sleep(Duration::from_millis(250)).await;
+    }
 }
 
 /// Returns the CPU time that each node has used.
