@@ -184,6 +184,8 @@ const FRAME_BYTES_MAX: u32 = 1 << 20;
 pub fn server(streams_max: u32) -> Server {
     Server::builder()
         .max_concurrent_streams(streams_max)
+        // While a node is paused, the heartbeats of all its groups time out. By default, 20 of them close the connection.
+        .http2_max_pending_accept_reset_streams(Some(streams_max as usize))
         .max_frame_size(FRAME_BYTES_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
 /// The pause after a failed attempt to connect. Replication continues meanwhile.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,6 +35,11 @@ pub(super) struct AppendConnection {
 impl AppendConnection {
     /// Connects to the client's peer, and retries until that succeeds.
     pub(super) async fn open(client: Client) -> Self {
+        let connect_after = *client.connect_after.lock();
+        if let Some(time) = connect_after {
+            sleep_until(time).await;
+        }
+
         loop {
             let attempt = timeout(client.peers.options.request_timeout, Self::try_open(&client));
 

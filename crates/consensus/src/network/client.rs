@@ -19,6 +19,7 @@ use openraft::raft::SnapshotResponse;
 use openraft::raft::StreamAppendError;
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, OptionalSend};
+use parking_lot::Mutex;
 use quorate_types::{Voter, simulation};
 use quorate_wire::peer::raft_client::RaftClient;
 use quorate_wire::peer::{Frame, Link};
@@ -26,7 +27,7 @@ use quorate_wire::{PEER_BYTES_MAX, Traffic, slow_transfer_time};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -68,6 +69,8 @@ pub(crate) struct Client {
     is_for_heartbeats: bool,
     /// Number of entries that the peer has acknowledged to this client, which exists for one term.
     acknowledged_count: Arc<AtomicU64>,
+    /// No append connection is opened before this time.
+    pub(super) connect_after: Arc<Mutex<Option<Instant>>>,
     pub(super) replica: Arc<Replica>,
 }
 
@@ -96,6 +99,7 @@ impl Client {
             target,
             is_for_heartbeats: false,
             acknowledged_count: Arc::default(),
+            connect_after: Arc::default(),
             replica: Arc::clone(replica),
         }
     }

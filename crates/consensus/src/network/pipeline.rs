@@ -17,11 +17,15 @@ use tokio::time::{Instant, sleep_until};
 /// How often a busy stream looks up whether its follower has consumers. The lookup may visit all consumers of the shard.
 const CONSUMER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long gRPC calls replace an append connection that has never carried a response.
+const FALLBACK_TIME: Duration = Duration::from_secs(30);
+
 /// The requests in flight to one follower.
 pub(super) struct Pipeline {
     client: Client,
     connection: AppendConnection,
     has_input_ended: bool,
+    has_received: bool,
     /// The timeouts of the requests that were sent and have no response yet.
     unanswered: VecDeque<Duration>,
     /// When the stream times out. Each response restarts the timeout, and it applies only while requests are
@@ -42,6 +46,7 @@ impl Pipeline {
             client,
             connection,
             has_input_ended: false,
+            has_received: false,
             unanswered: VecDeque::new(),
             deadline: Instant::now(),
             pacing: Pacing::default(),
@@ -73,7 +78,7 @@ impl Pipeline {
                         return Ok(Some(response));
                     }
                 }
-                () = sleep_until(self.deadline), if !self.unanswered.is_empty() => return Err(timeout_error("an append")),
+                () = sleep_until(self.deadline), if !self.unanswered.is_empty() => return Err(self.time_out()),
                 request = request, if !self.has_input_ended => {
                     let Some(request) = request.map_err(unreachable)? else {
                         self.has_input_ended = true;
@@ -88,6 +93,17 @@ impl Pipeline {
             }
         }
         Ok(None)
+    }
+
+    /// If the network passes only the handshake, each new connection would stop replication for another timeout.
+    fn time_out(&self) -> RpcError {
+        if !self.has_received {
+            let Client { replica, target, connect_after, .. } = &self.client;
+            *connect_after.lock() = Some(Instant::now() + FALLBACK_TIME);
+            tracing::warn!(group = %replica.group, peer = %target, "a new append connection is silent; using gRPC for {FALLBACK_TIME:?}");
+        }
+
+        timeout_error("an append")
     }
 
     fn queue(&mut self, request: &AppendRequest) -> Result<(), RpcError> {
@@ -107,6 +123,7 @@ impl Pipeline {
 
     fn receive(&mut self, frame: Bytes) -> Result<AppendResponse, RpcError> {
         let response = codec::decode_append_response(frame).map_err(unreachable)?;
+        self.has_received = true;
         self.unanswered.pop_front();
         self.deadline = Instant::now() + self.unanswered.front().copied().unwrap_or_default();
 

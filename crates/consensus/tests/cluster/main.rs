@@ -63,6 +63,19 @@ async fn entry_that_travels_for_several_election_timeouts_is_committed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replication_continues_over_grpc_if_append_connections_are_silent() {
+    let cluster = Cluster::start_on(MemoryNetwork::swallowing_appends()).await;
+    let mut publisher = Publisher::open(&cluster).await;
+
+    // With one timeout of two seconds for each entry, this would take minutes.
+    let deadline = Instant::now() + Duration::from_secs(30);
+    for _ in 0..100 {
+        publisher.publish(&cluster, b"payload").await;
+        assert!(Instant::now() < deadline);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn confirmed_publish_survives_a_leader_crash() {
     let mut cluster = Cluster::start().await;
     let mut publisher = Publisher::open(&cluster).await;

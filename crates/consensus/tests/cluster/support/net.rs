@@ -22,12 +22,18 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub struct MemoryNetwork {
     listeners: Arc<Mutex<BTreeMap<String, UnboundedSender<io::Result<Connection>>>>>,
     is_slow: bool,
+    swallows_appends: bool,
 }
 
 impl MemoryNetwork {
     /// A network in which each connection carries 1 MB/s to its listener.
     pub fn slow() -> Self {
         Self { is_slow: true, ..Self::default() }
+    }
+
+    /// A network in which an append connection completes its handshake, and then never answers.
+    pub fn swallowing_appends() -> Self {
+        Self { swallows_appends: true, ..Self::default() }
     }
 
     /// Listens on an address, replacing any previous listener.
@@ -53,6 +59,17 @@ impl MemoryNetwork {
         listener.send(Ok(Connection::new(far, from))).map_err(|_| refused())?;
         Ok(if self.is_slow { throttle(near) } else { near })
     }
+}
+
+/// Returns a stream that receives one empty frame and nothing else.
+fn accept_and_ignore() -> DuplexStream {
+    let (near, mut far) = tokio::io::duplex(BUFFER_BYTES);
+
+    tokio::spawn(async move {
+        far.write_u32(0).await?;
+        tokio::io::copy(&mut far, &mut tokio::io::sink()).await
+    });
+    near
 }
 
 /// Returns a stream whose writes reach `stream` at one byte per microsecond.
@@ -81,7 +98,8 @@ impl Connect for MemoryNetwork {
     }
 
     fn open(&self, address: &str) -> BoxFuture<'static, io::Result<quorate_wire::Socket>> {
-        quorate_wire::open(address, |_| std::future::ready(self.dial(address)))
+        let stream = if self.swallows_appends { Ok(accept_and_ignore()) } else { self.dial(address) };
+        quorate_wire::open(address, |_| std::future::ready(stream))
     }
 
     fn probe<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<()>> {
