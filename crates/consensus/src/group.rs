@@ -114,7 +114,7 @@ impl Group {
         &self.inner.append_connection_replaced
     }
 
-    /// Completes when the replica is told to stop.
+    /// Completes when the replica starts to shut down.
     pub(crate) async fn stopped(&self) {
         // This cannot fail, because `self` owns the sender.
         drop(self.inner.stop.subscribe().wait_for(|stop| *stop).await);

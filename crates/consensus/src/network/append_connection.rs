@@ -21,7 +21,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, sleep_until, timeout};
 
-/// The pause after a failed attempt to connect. Replication continues meanwhile.
+/// The pause after a failed attempt to connect. Replication continues over gRPC.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// One end of an append connection, after the handshake.

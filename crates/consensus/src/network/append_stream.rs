@@ -2,7 +2,7 @@
 //!
 //! It starts with one gRPC call for each request, on the channel that all groups share. Many streams have only one
 //! request, because a new leader searches for the end of the follower's log. A longer stream opens an
-//! [`AppendConnection`] meanwhile, and continues on it as a [`Pipeline`].
+//! [`AppendConnection`] during these calls, and continues on it as a [`Pipeline`].
 
 use super::append_connection::AppendConnection;
 use super::client::{Client, RpcError};
