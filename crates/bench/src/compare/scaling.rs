@@ -6,7 +6,7 @@
 use crate::brokers::{Paths, READY_TIMEOUT};
 use crate::report::cell;
 use crate::results::Spread;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use quorate_bench::{Load, Quorate, StopCondition, run};
 use quorate_client::{Client, ClientOptions, v1};
 use quorate_processes::{ClusterSpec, LocalCluster, Ports};
@@ -93,7 +93,7 @@ async fn measure(size: Size, duration: Duration, paths: &Paths) -> Result<Cost> 
     Ok(Cost { busiest_node: costs.clone().fold(0.0, f64::max), all_nodes: costs.sum() })
 }
 
-/// Waits until each shard has its leader on another node. Prints a note and returns if that does not happen.
+/// Waits until each shard has its leader on another node.
 async fn wait_for_spread_leaders(client: &Client, size: Size) -> Result<()> {
     let deadline = Instant::now() + SPREAD_TIMEOUT;
 
@@ -105,10 +105,7 @@ async fn wait_for_spread_leaders(client: &Client, size: Size) -> Result<()> {
         if leaders.len() == size.shards as usize {
             return Ok(());
         }
-        if Instant::now() >= deadline {
-            eprintln!("only {} nodes lead the {} shards", leaders.len(), size.shards);
-            return Ok(());
-        }
+        ensure!(Instant::now() < deadline, "only {} nodes lead the {} shards", leaders.len(), size.shards);
         sleep(Duration::from_millis(250)).await;
     }
 }

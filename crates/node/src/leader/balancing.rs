@@ -1,7 +1,7 @@
 //! Balances the leadership of shards across the nodes.
 //!
-//! Every shard has a preferred leader among its nodes. The preference depends only on the namespace and the shard's
-//! nodes, not on the current leaders, so that handovers do not trigger each other. A leader hands over when the
+//! Every shard has a preferred leader among its nodes. The preference depends only on the placement of its namespace
+//! and the size of the cluster, not on the current leaders, so that handovers do not trigger each other. A leader hands over when the
 //! preferred node is up, has caught up and is healthy. Balancing affects only load, so it is not urgent: a new leader
 //! waits first, and a node hands over one shard at a time.
 
@@ -10,6 +10,7 @@ use super::handover::{Handover, is_caught_up};
 use quorate_consensus::Group;
 use quorate_machine::System;
 use quorate_types::{GroupId, NodeId, simulation};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -85,41 +86,77 @@ impl LeaderTasks {
 /// Returns a group's preferred leader. Returns `None` for the system group, and if the group's namespace is the only
 /// one that has a single shard, because moving that leader balances nothing.
 pub(crate) fn preferred_leader(system: &System, group: GroupId) -> Option<NodeId> {
-    let namespaces: Vec<_> =
-        system.namespaces().into_iter().map(|namespace| (namespace.id.get(), namespace.groups)).collect();
-    round_robin(&namespaces, group, system.voters_of(group)?)
+    let namespaces = system.namespaces();
+    let namespace = namespaces.iter().find(|namespace| namespace.groups.contains(&group))?;
+
+    let unsharded_count = namespaces.iter().filter(|namespace| namespace.groups.len() == 1).count();
+    if namespace.groups.len() == 1 && unsharded_count == 1 {
+        return None;
+    }
+
+    let shard = namespace.groups.iter().position(|other| *other == group)?;
+    let voters: Option<Vec<_>> = namespace.groups.iter().map(|group| system.voters_of(*group)).collect();
+    let namespace_id = usize::try_from(namespace.id.get()).ok()?;
+
+    spread_leaders(namespace_id, &voters?, system.nodes().len())?.get(shard).copied()
 }
 
-/// Shard `i` of the namespace with ID `n` prefers node `(n + i) % nodes`. `namespaces` lists each namespace's ID and
-/// groups.
-fn round_robin(namespaces: &[(u64, Vec<GroupId>)], group: GroupId, nodes: &[NodeId]) -> Option<NodeId> {
-    let (id, groups) = namespaces.iter().find(|(_, groups)| groups.contains(&group))?;
-    let shard = groups.iter().position(|other| *other == group)?;
-    let is_only_unsharded =
-        groups.len() == 1 && namespaces.iter().filter(|(_, groups)| groups.len() == 1).count() < 2;
-    let index =
-        id.wrapping_add(shard as u64).checked_rem(nodes.len() as u64).filter(|_| !is_only_unsharded)?;
-    nodes.get(usize::try_from(index).ok()?).copied()
+/// Chooses for each shard of a namespace the voter that leads the fewest of the shards before it. Other namespaces do not
+/// count, so that creating or deleting one moves no leaders. Returns `None` if a shard has no voters.
+fn spread_leaders(
+    namespace_id: usize,
+    voters_by_shard: &[&[NodeId]],
+    cluster_size: usize,
+) -> Option<Vec<NodeId>> {
+    let mut led_counts: BTreeMap<NodeId, usize> = BTreeMap::new();
+    let mut leaders = Vec::new();
+
+    for (shard, voters) in voters_by_shard.iter().enumerate() {
+        // Ties rotate among the voters. If the cluster divides into disjoint sets of voters, new groups rotate among those
+        // sets too. Ties must then rotate more slowly, or the same voter of each set could always win.
+        let disjoint_sets = cluster_size.checked_div(voters.len())?.max(1);
+        let groups_per_round = if cluster_size.is_multiple_of(voters.len()) { disjoint_sets } else { 1 };
+        let round = namespace_id.wrapping_add(shard) / groups_per_round;
+
+        let rotated = voters.iter().cycle().skip(round % voters.len()).take(voters.len());
+        let leader = *rotated.min_by_key(|node| led_counts.get(node).copied().unwrap_or_default())?;
+
+        *led_counts.entry(leader).or_default() += 1;
+        leaders.push(leader);
+    }
+
+    Some(leaders)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Places groups as a cluster without zones does, and returns how many of them its busiest node leads.
+    fn most_led(cluster_size: usize, namespaces: usize, shards: usize) -> usize {
+        let mut nodes = (1..=cluster_size as u64).map(NodeId::new).cycle();
+        let mut led_counts: BTreeMap<NodeId, usize> = BTreeMap::new();
+
+        for id in 1..=namespaces {
+            let mut replicas: Vec<NodeId> = nodes.by_ref().take(3 * shards).collect();
+            replicas.chunks_mut(3).for_each(<[NodeId]>::sort_unstable);
+            let voters: Vec<&[NodeId]> = replicas.chunks(3).collect();
+
+            for leader in spread_leaders(id, &voters, cluster_size).unwrap() {
+                *led_counts.entry(leader).or_default() += 1;
+            }
+        }
+
+        led_counts.into_values().max().unwrap()
+    }
+
     #[test]
-    fn preferred_leaders_rotate_and_a_lone_shard_has_none() {
-        let groups = |ids: &[u64]| ids.iter().copied().map(GroupId::new).collect::<Vec<_>>();
-        let nodes: Vec<NodeId> = (1..=3).map(NodeId::new).collect();
-        let mut namespaces = vec![(1, groups(&[1])), (2, groups(&[5, 6, 7, 8]))];
-        let of = |namespaces: &[(u64, Vec<GroupId>)], ids: &[u64]| {
-            let led =
-                ids.iter().map(|id| round_robin(namespaces, GroupId::new(*id), &nodes).map(NodeId::get));
-            led.collect::<Vec<_>>()
-        };
-        assert_eq!(of(&namespaces, &[5, 6, 7, 8]), [Some(3), Some(1), Some(2), Some(3)]);
-        assert_eq!(of(&namespaces, &[1, 9]), [None, None]);
-        namespaces.extend([(3, groups(&[9])), (4, groups(&[10]))]);
-        assert_eq!(of(&namespaces, &[1, 9, 10]), [Some(2), Some(1), Some(2)]);
-        assert_eq!(round_robin(&namespaces, GroupId::new(5), &[]), None);
+    fn preferred_leaders_are_spread_in_clusters_of_any_size() {
+        for size in 3..=18_usize {
+            let tolerance = usize::from(!size.is_multiple_of(3));
+
+            assert!(most_led(size, 1, size) <= 1 + tolerance, "one namespace on {size} nodes");
+            assert_eq!(most_led(size, 3 * size, 1), 3, "many namespaces on {size} nodes");
+        }
     }
 }
