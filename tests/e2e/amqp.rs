@@ -116,6 +116,21 @@ async fn nodes_without_a_replica_relay_amqp_connections_with_their_user() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn amqp_connection_is_relayed_right_after_a_replica_has_crashed() -> Result<()> {
+    // The default namespace is on the first three nodes, and the other two prefer the first.
+    let mut cluster = Cluster::start(5).await?;
+    connect(&cluster, 4, ConnectOptions::default()).await?.close().await?;
+
+    cluster.nodes[0].kill().await?;
+
+    let mut connection = connect(&cluster, 4, ConnectOptions::default()).await?;
+    connection.call(CHANNEL, queue("orders")).await?;
+    connection.close().await?;
+
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn message_of_16_mib_passes_between_amqp_and_grpc() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     cluster.create_subscribed_topic("files").await?;

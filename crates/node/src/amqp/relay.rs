@@ -8,7 +8,7 @@ use futures::future::{Either, select};
 use prost::Message as _;
 use quorate_amqp::topology::namespace_of;
 use quorate_machine::NodeRecord;
-use quorate_types::{Reason, Refusal};
+use quorate_types::{NodeId, Reason, Refusal};
 use quorate_wire::peer::AmqpHandover;
 use quorate_wire::{Connect, Connection, RELAY_MARKER, Socket};
 use std::io;
@@ -27,18 +27,35 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest handover. Its fields come from two frames of the handshake, which have at most 8 KiB each.
 const HANDOVER_BYTES_MAX: usize = 64 << 10;
 
-/// The node to relay to. `None` if this node must answer, with the virtual host or with an error.
-pub(super) async fn find_target(gateway: &Gateway, virtual_host: &str) -> Option<NodeRecord> {
-    let location = gateway.shard(namespace_of(virtual_host), None).await.ok()?;
+/// Hands the connection over to the first node with a replica that can be reached. A node that has just crashed still
+/// counts as live. Returns `None` if this node must answer, with the virtual host or with an error.
+///
+/// # Errors
+/// `UNAVAILABLE` if no such node can be reached.
+pub(super) async fn connect(
+    gateway: &Gateway,
+    net: &dyn Connect,
+    virtual_host: &str,
+    handover: &AmqpHandover,
+) -> Result<Option<(NodeId, Socket)>, Refusal> {
+    let Ok(location) = gateway.shard(namespace_of(virtual_host), None).await else { return Ok(None) };
+    if gateway.is_draining() {
+        return Ok(None);
+    }
 
-    gateway.node_with_replicas(&[location.group]).filter(|_| !gateway.is_draining())
+    let mut last_error = None;
+    for target in gateway.nodes_with_replicas(&[location.group]) {
+        match hand_over(net, &target, handover).await {
+            Ok(socket) => return Ok(Some((target.node, socket))),
+            Err(error) => last_error = Some(error),
+        }
+    }
+
+    last_error.map_or(Ok(None), Err)
 }
 
 /// Connects to the peer port of `target`, and sends the handover.
-///
-/// # Errors
-/// `UNAVAILABLE` if the node cannot be reached.
-pub(super) async fn hand_over(
+async fn hand_over(
     net: &dyn Connect,
     target: &NodeRecord,
     handover: &AmqpHandover,

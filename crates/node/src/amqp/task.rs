@@ -369,13 +369,12 @@ impl ConnectionTask {
         let server = Arc::clone(&self.server);
 
         self.events.push(Box::pin(async move {
-            if let Some(handover) = handover
-                && let Some(target) = relay::find_target(&gateway, &virtual_host).await
-            {
-                return match relay::hand_over(&*server.net, &target, &handover).await {
-                    Ok(socket) => Event::HandedOver(target.node, socket),
-                    Err(refusal) => Event::Opened(Err(unavailable(&refusal))),
-                };
+            if let Some(handover) = handover {
+                match relay::connect(&gateway, &*server.net, &virtual_host, &handover).await {
+                    Ok(None) => {}
+                    Ok(Some((node, socket))) => return Event::HandedOver(node, socket),
+                    Err(refusal) => return Event::Opened(Err(unavailable(&refusal))),
+                }
             }
 
             Event::Opened(VirtualHost::open(gateway, &server.hosts, virtual_host, client).await)

@@ -18,23 +18,33 @@ impl Gateway {
     /// Picks another node that has replicas of all `groups`. Returns `None` if this node has them all, or if no node
     /// does.
     pub(crate) fn node_with_replicas(&self, groups: &[GroupId]) -> Option<NodeRecord> {
-        let system = self.local_group(GroupId::SYSTEM).ok()?.group;
-        system.read(|machine| {
-            let system = machine.system()?;
+        self.nodes_with_replicas(groups).into_iter().next()
+    }
+
+    /// The other nodes that have replicas of all `groups`, best first. Empty if this node has them all.
+    pub(crate) fn nodes_with_replicas(&self, groups: &[GroupId]) -> Vec<NodeRecord> {
+        let Ok(system) = self.local_group(GroupId::SYSTEM) else { return Vec::new() };
+
+        system.group.read(|machine| {
+            let Some(system) = machine.system() else { return Vec::new() };
             let me = self.me().node;
             let has_all = |node: NodeId| groups.iter().all(|group| has_replica(system, *group, node));
             if has_all(me) {
-                return None;
+                return Vec::new();
             }
-            let candidates = system.nodes().into_iter().filter(|record| has_all(record.node));
+
+            let mut candidates = system.nodes();
+            candidates.retain(|record| has_all(record.node));
+
             // Prefer a live node that is not draining. Among equals, take the next ID after this node's, so that
             // callers spread out.
-            candidates.min_by_key(|record| {
+            candidates.sort_by_cached_key(|record| {
                 let silence =
                     self.liveness().last_heartbeat_at(record.node).map(|at| at.elapsed().as_secs() / 2);
                 let is_draining = system.drain().is_some_and(|drain| drain.node == record.node);
                 (silence.is_none(), silence, is_draining, record.node.get().wrapping_sub(me.get()))
-            })
+            });
+            candidates
         })
     }
 
