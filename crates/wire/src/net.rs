@@ -398,3 +398,53 @@ impl AsyncWrite for Connection {
         self.io.is_write_vectored()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::{StreamExt, stream};
+    use tokio::io::{AsyncReadExt, duplex};
+
+    // Frame types and flags of HTTP/2 (RFC 9113, section 6).
+    const HEADERS: u8 = 1;
+    const RST_STREAM: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GOAWAY: u8 = 7;
+    const END_HEADERS: u8 = 4;
+
+    /// `POST`, `http` and `/` from the static table of HPACK.
+    const REQUEST: &[u8] = &[0x83, 0x86, 0x84];
+    const CANCEL: &[u8] = &[0, 0, 0, 8];
+
+    fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
+        [&[0, 0, u8::try_from(payload.len()).unwrap(), kind, flags, 0, 0, 0, stream], payload].concat()
+    }
+
+    #[tokio::test]
+    async fn connection_survives_many_calls_that_timed_out_during_a_pause() {
+        let mut input = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+        input.extend(frame(SETTINGS, 0, 0, &[]));
+        for stream in (1..200).step_by(2) {
+            input.extend(frame(HEADERS, END_HEADERS, stream, REQUEST));
+            input.extend(frame(RST_STREAM, 0, stream, CANCEL));
+        }
+        input.extend(frame(HEADERS, END_HEADERS, 201, REQUEST));
+
+        let (mut client, accepted) = duplex(1 << 16);
+        client.write_all(&input).await.unwrap();
+        let incoming = stream::iter([io::Result::Ok(accepted)]).chain(stream::pending());
+        tokio::spawn(server(1_000).serve_with_incoming(tonic::service::Routes::default(), incoming));
+
+        loop {
+            let mut header = [0; 9];
+            client.read_exact(&mut header).await.unwrap();
+            let [_, _, length, kind, ..] = header;
+            client.read_exact(&mut vec![0; length.into()]).await.unwrap();
+
+            assert_ne!(kind, GOAWAY);
+            if kind == HEADERS {
+                break;
+            }
+        }
+    }
+}

@@ -13,6 +13,7 @@ use prost::Message as _;
 use quorate_wire::framed::{self, FrameReader, FrameWriter};
 use quorate_wire::peer::Frame;
 use quorate_wire::{APPEND_MARKER, Connection};
+use std::fmt;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -139,15 +140,17 @@ impl Requests {
     /// Returns `None` if the connection has ended, or the request is refused.
     async fn next(&mut self) -> Option<AppendRequest> {
         let frame = self.reader.read().await.ok()?;
-        let append = codec::decode_append(frame)
-            .inspect_err(
-                |error| tracing::warn!(group = %self.group.id(), %error, "cannot decode an append request"),
-            )
-            .ok()?;
+        let append = codec::decode_append(frame).inspect_err(|error| self.warn_malformed(error)).ok()?;
 
         self.group.record_leader_contact(append.vote);
         self.service.check_not_diverged(&self.group, &append).ok()?;
         Some(append)
+    }
+
+    fn warn_malformed(&self, error: &impl fmt::Display) {
+        if let Some(skipped) = self.service.registry.peers.malformed_requests.allow() {
+            tracing::warn!(group = %self.group.id(), %error, skipped, "cannot decode an append request");
+        }
     }
 }
 

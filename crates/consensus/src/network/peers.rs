@@ -9,7 +9,7 @@ use crate::tick_schedule::TickSchedule;
 use parking_lot::Mutex;
 use quorate_types::{ClusterId, Reason, Refusal, Voter};
 use quorate_wire::peer::Link;
-use quorate_wire::{Connect, Traffic, member, status_of, voter};
+use quorate_wire::{Connect, LogLimit, Traffic, member, status_of, voter};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Once};
@@ -27,6 +27,8 @@ pub(crate) struct Peers {
     pub(crate) tick_schedule: TickSchedule,
     append_connections: Arc<Semaphore>,
     limit_warning: Once,
+    /// Limits the warnings about requests that cannot be decoded, because their sender retries at once.
+    pub(super) malformed_requests: LogLimit,
     channels: Mutex<BTreeMap<(String, Traffic), Channel>>,
 }
 
@@ -43,6 +45,7 @@ impl Peers {
             connect,
             append_connections: Arc::new(Semaphore::new(options.append_connections_max)),
             limit_warning: Once::new(),
+            malformed_requests: LogLimit::per_second(1),
             options: Arc::new(options),
             tick_schedule: TickSchedule::start(),
             channels: Mutex::default(),
@@ -52,14 +55,15 @@ impl Peers {
     /// Counts a connection against [`ConsensusOptions::append_connections_max`] until the result is dropped.
     pub(super) fn reserve_append_connection(&self) -> io::Result<OwnedSemaphorePermit> {
         Arc::clone(&self.append_connections).try_acquire_owned().map_err(|_| {
-        self.limit_warning.call_once(|| {
-            tracing::warn!(
-                limit = self.options.append_connections_max,
-                "no connection is left for some shards, so they replicate and fail over more slowly: raise the open file limit, or add nodes"
-            );
-        });
-        io::Error::other("this node has reached its limit on append connections")
-    })
+            self.limit_warning.call_once(|| {
+                tracing::warn!(
+                    limit = self.options.append_connections_max,
+                    "no connection is left for some shards, so they replicate and fail over more slowly: \
+                     raise the open file limit, or add nodes"
+                );
+            });
+            io::Error::other("this node has reached its limit on append connections")
+        })
     }
 
     /// Returns the channel to an address, creating it on first use. It reconnects automatically.
