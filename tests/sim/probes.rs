@@ -74,6 +74,7 @@ pub const PROBES: &[&str] = &[
     "publish outcome lost with its session",
     "publish refused for a full backlog",
     "publish refused for a full disk",
+    "publish split for a limit in bytes",
     "publish to several topics",
     "quarantine",
     "replication of purged entries stopped",

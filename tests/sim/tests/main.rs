@@ -4,6 +4,7 @@
 //! ignored tests.
 
 mod bugs;
+mod byte_limits;
 mod determinism;
 mod frequent_faults;
 mod members;

@@ -7,6 +7,7 @@ use crate::{all_cores, assert_seeds_pass};
 
 /// Each seed with the bug that it found.
 const SEEDS: &[(u64, &str)] = &[
+    (27, "an error advised a producer to retry a message that exceeded the whole backlog limit"),
     (620, "a node stopped because the read of a segment failed while the segment was deleted"),
     (1004, "the row of a cancelled message outlived its block, so the state could not be loaded"),
     (4, "a node with a damaged identity file did not start"),

@@ -168,7 +168,9 @@ fn report_response(
     number: u64,
     answer: Result<Receipt, PublishError>,
 ) -> bool {
-    let Some(line) = usize::try_from(number - 1).ok().and_then(|at| file.lines.get(at)) else { return false };
+    let Some(line) = usize::try_from(number - 1).ok().and_then(|at| file.lines.get_mut(at)) else {
+        return false;
+    };
     crate::trace::detail(format_args!(
         "producer p{producer_index} line {number}, message {}: {answer:?}",
         line.uid.0
@@ -192,6 +194,9 @@ fn report_response(
         Err(PublishError::Refused(refusal))
             if refusal.reason == Reason::BacklogFull && shared.workload.backlog_limits =>
         {
+            if refusal.message.contains("publish less at a time") {
+                line.message.payload = payload(line.uid, 0).into();
+            }
             false
         }
         // Unexpected: no other client opens this producer, the topics exist, and the reply cache holds all results.

@@ -160,6 +160,7 @@ impl Batch {
 
             builder.push(&PublishView {
                 unmatched: None,
+                split_fragments: &[],
                 topic: publish.topic.as_str(),
                 runs: Runs::Listed(&runs),
                 fragment_bytes: to_u32(fragments.len()) - publish.fragment_start,

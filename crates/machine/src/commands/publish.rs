@@ -76,7 +76,7 @@ impl Shard {
         ctx: &mut Context,
     ) -> Result<Option<RoutingPlan>, OpError> {
         let Some(id) = self.topic_names.get(publish.topic) else { return Ok(None) };
-        let routing = ctx.with_steps_left(|steps_left| self.route_within(id, publish.runs, steps_left));
+        let routing = ctx.with_steps_left(|steps_left| self.route_publish(id, publish, steps_left));
 
         routing.map(Some).ok_or_else(|| {
             simulation::reached("publish refused for its work");
@@ -100,7 +100,7 @@ impl Shard {
             has_timed_messages: checked.has_timing,
             ..Block::new(fragment, checked.count, publish.fragment_bytes, ctx)
         };
-        let appended = self.append_and_forward(publish.runs, block, &routing, ctx);
+        let appended = self.append_publish(publish.runs, block, &routing, ctx);
 
         // The id of a discarded message is not recorded, so that the message can be published again.
         if let Some(message_id) = checked.message_id.filter(|_| appended.discarded.is_empty()) {

@@ -10,8 +10,8 @@ pub struct BacklogLimit {
     pub messages_max: Option<u64>,
     /// The most bytes, at least 1. `None` means no limit.
     ///
-    /// Counts the size as published: payloads, keys, headers and a few bytes per message. Messages that were published
-    /// together each count for a share of their total size.
+    /// Counts the size as published: payloads, keys, headers and a few bytes per message. Messages that were stored
+    /// together before the limit applied to them count with their average size.
     pub bytes_max: Option<u64>,
     /// The policy that applies when the limit is reached.
     pub when_full: WhenFull,

@@ -24,6 +24,7 @@ use quorate_types::{GroupId, Limits, LogId, Millis, ProducerName, SessionId, sim
 mod dispatch;
 mod hash_chain;
 mod load;
+mod split;
 mod steps;
 
 /// The part of the state that depends on the kind of group.

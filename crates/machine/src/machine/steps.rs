@@ -6,7 +6,7 @@
 
 use super::Machine;
 use crate::context::STEPS_PER_LEASE;
-use crate::op::publishes::Runs;
+use crate::op::publishes::PublishView;
 use crate::op::settlement::Settlement;
 use crate::op::{CommitSettle, ConsumerIdentity, ConsumerMode, Op, ShardOp};
 use crate::shard::{STEPS_PER_BINDING, STEPS_PER_ROUTE, Shard, Subscription};
@@ -77,7 +77,7 @@ impl Machine {
 
         for publish in op.publishes() {
             add(&|remaining| match shard.topic_names.get(publish.topic) {
-                Some(topic) => shard.steps_of_routing(topic, publish.runs, estimate, remaining),
+                Some(topic) => shard.steps_of_routing(topic, &publish, estimate, remaining),
                 None => STEPS_PER_ROUTE,
             });
         }
@@ -165,12 +165,25 @@ impl Shard {
         }
     }
 
-    fn steps_of_routing(&self, topic: TopicId, runs: Runs<'_>, estimate: Estimate, steps_max: u64) -> u64 {
+    fn steps_of_routing(
+        &self,
+        topic: TopicId,
+        publish: &PublishView<'_>,
+        estimate: Estimate,
+        steps_max: u64,
+    ) -> u64 {
         match estimate {
-            Estimate::UpperBound => self.routing_steps_bound(topic, runs.counts().count() as u64),
+            Estimate::UpperBound => {
+                let runs = publish.runs.counts().count();
+                let fragments = publish.split_fragments.len();
+
+                // A split publish is routed again in fragments, each of which can divide a run.
+                let split_runs = if fragments == 0 { 0 } else { runs + fragments };
+                self.routing_steps_bound(topic, (runs + split_runs) as u64)
+            }
             Estimate::Routed => {
                 let mut steps_left = steps_max;
-                self.route_within(topic, runs, &mut steps_left);
+                self.route_publish(topic, publish, &mut steps_left);
                 steps_max - steps_left
             }
         }

@@ -77,6 +77,7 @@ impl Publish {
             create_topic: self.create_topic,
             mandatory: self.mandatory,
             unmatched: None,
+            split_fragments: &[],
         });
     }
 }

@@ -7,15 +7,16 @@
 //!
 //! ```text
 //! publish = [topic length u8][flags u8][fragment length u32][largest message u32][length of runs u32][topic][runs]
-//!           [unmatched u32, only with flag 4]
+//!           [unmatched u32, only with flag 4][number of fragments u32 and their headers, only with flag 8]
 //! run     = [subject length u16][count u32][subject][options]
 //! ```
 //! Lengths are in bytes, and all numbers are little-endian. [`MessageOptions`] defines the encoding of the options.
 //! Flag 1 is `create_topic` and flag 2 is `mandatory`.
 //!
 //! The messages of a run have the same subject and options. The payloads are not encoded here: the payloads
-//! of each publish form one fragment of the entry block (see [`crate::block`]).
+//! of each publish form one fragment of the entry block (see [`crate::block`]), unless the leader has split it.
 
+use crate::block::{self, FragmentHeader, FragmentSize};
 use crate::message::options::MessageOptions;
 use crate::op::Publish;
 use bytes::{Buf, BufMut, Bytes};
@@ -30,6 +31,7 @@ const PUBLISH_BYTES_TYPICAL: usize = 128;
 const CREATE_TOPIC: u8 = 1;
 const MANDATORY: u8 = 2;
 const HAS_UNMATCHED: u8 = 4;
+const IS_SPLIT: u8 = 8;
 
 /// An ordered list of encoded publishes.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +79,9 @@ pub struct PublishView<'a> {
     /// In a mandatory publish, the number of the first message whose headers match none of the bindings that its subject
     /// matches. `apply` does not read messages, so the leader sets this ([`crate::Shard::unmatched_messages`]).
     pub unmatched: Option<u32>,
+    /// The fragments into which the leader has split the messages ([`crate::Machine::split_by_size`]), or none.
+    /// `fragment_bytes` is their total length.
+    pub split_fragments: &'a [FragmentHeader],
 }
 
 /// Consecutive messages with the same subject and options.
@@ -163,11 +168,12 @@ impl PublishesBuilder {
         let create = if publish.create_topic { CREATE_TOPIC } else { 0 };
         let mandatory = if publish.mandatory { MANDATORY } else { 0 };
         let has_unmatched = if publish.unmatched.is_some() { HAS_UNMATCHED } else { 0 };
+        let is_split = if publish.split_fragments.is_empty() { 0 } else { IS_SPLIT };
 
         let bytes = &mut self.bytes;
         bytes.reserve(PUBLISH_BYTES_TYPICAL);
         bytes.put_u8(u8::try_from(publish.topic.len()).unwrap_or(u8::MAX));
-        bytes.put_u8(create | mandatory | has_unmatched);
+        bytes.put_u8(create | mandatory | has_unmatched | is_split);
         bytes.put_u32_le(publish.fragment_bytes);
         bytes.put_u32_le(publish.message_bytes_max);
         let length_position = bytes.len();
@@ -185,6 +191,10 @@ impl PublishesBuilder {
 
         if let Some(number) = publish.unmatched {
             bytes.put_u32_le(number);
+        }
+        if !publish.split_fragments.is_empty() {
+            bytes.put_u32_le(u32::try_from(publish.split_fragments.len()).unwrap_or(u32::MAX));
+            bytes.put_slice(publish.split_fragments.as_flattened());
         }
 
         self.totals.add_to_totals(publish);
@@ -204,7 +214,11 @@ fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
     let (topic, tail) = tail.split_at_checked(usize::from(*topic))?;
     let (runs, mut tail) = tail.split_at_checked(u32::from_le_bytes(*runs) as usize)?;
     let unmatched = if flags & HAS_UNMATCHED == 0 { None } else { Some(tail.try_get_u32_le().ok()?) };
-    *rest = tail;
+
+    let fragment_count = if flags & IS_SPLIT == 0 { 0 } else { tail.try_get_u32_le().ok()? };
+    let split_fragments: &[FragmentHeader] = tail.as_chunks().0.get(..fragment_count as usize)?;
+    *rest = &tail[size_of_val(split_fragments)..];
+
     Some(PublishView {
         topic: std::str::from_utf8(topic).ok()?,
         runs: Runs::Encoded(runs),
@@ -213,6 +227,7 @@ fn next_publish<'a>(rest: &mut &'a [u8]) -> Option<PublishView<'a>> {
         create_topic: flags & CREATE_TOPIC != 0,
         mandatory: flags & MANDATORY != 0,
         unmatched,
+        split_fragments,
     })
 }
 
@@ -236,7 +251,7 @@ impl TryFrom<Bytes> for Publishes {
             let mut runs = publish.runs;
             runs.by_ref().for_each(drop);
             // Iteration stops before the end at a malformed run.
-            if !matches!(runs, Runs::Encoded([])) {
+            if !matches!(runs, Runs::Encoded([])) || !publish.has_valid_split() {
                 return Err(MalformedPublishes);
             }
             totals.add_to_totals(&publish);
@@ -261,6 +276,22 @@ impl PublishView<'_> {
     /// Number of messages in the publish.
     pub fn count(&self) -> u64 {
         self.runs.counts().map(u64::from).sum()
+    }
+
+    /// Whether the split fragments, if there are any, add up to the publish.
+    fn has_valid_split(&self) -> bool {
+        let mut count = 0;
+        let mut bytes = 0;
+
+        for size in self.split_fragments.iter().map(FragmentSize::from) {
+            if size.count == 0 || (size.bytes as usize) < block::fragment_bytes(size.count as usize, 0) {
+                return false;
+            }
+            count += u64::from(size.count);
+            bytes += u64::from(size.bytes);
+        }
+
+        count == 0 || (count == self.count() && bytes == u64::from(self.fragment_bytes))
     }
 }
 
@@ -365,6 +396,25 @@ mod tests {
             assert_eq!(Publishes::try_from(encoded(&runs.concat())), Err(MalformedPublishes));
         }
         assert_eq!(Publishes::try_from(encoded(&not_utf8)), Err(MalformedPublishes));
+    }
+
+    #[test]
+    fn split_fragments_must_add_up_to_their_publish() {
+        let whole = Publishes::new([&publish("a", &[("s", 3)], 50)]);
+        let header = |bytes, count| [bytes, 0, 0, 0, count, 0, 0, 0];
+
+        for (headers, is_valid) in [
+            ([header(20, 1), header(30, 2)], true),
+            ([header(20, 1), header(31, 2)], false),
+            ([header(20, 2), header(30, 2)], false),
+            ([header(20, 0), header(30, 3)], false),
+            ([header(11, 1), header(39, 2)], false),
+        ] {
+            let mut builder = PublishesBuilder::default();
+            builder.push(&PublishView { split_fragments: &headers, ..whole.iter().next().unwrap() });
+
+            assert_eq!(Publishes::try_from(Bytes::from(builder.build())).is_ok(), is_valid, "{headers:?}");
+        }
     }
 
     proptest! {

@@ -188,11 +188,13 @@ pub enum OpError {
     )]
     WouldDiscard { topic: String, index: u64, subject: String },
     #[error(
-        "nothing was stored, because the backlog of subscription {subscription} would go from {before} to {after} messages, and its limit is {max}: publish again when consumers have settled some messages"
+        "nothing was stored, because the backlog of subscription {subscription} would go from {before} to {after} messages, and its limit is {max}: {}",
+        backlog_advice(after.saturating_sub(*before), *max)
     )]
     BacklogMessagesFull { subscription: SubscriptionName, before: u64, after: u64, max: u64 },
     #[error(
-        "nothing was stored, because the backlog of subscription {subscription} would go from {before} to {after} bytes, and its limit is {max}: publish again when consumers have settled some messages"
+        "nothing was stored, because the backlog of subscription {subscription} would go from {before} to {after} bytes, and its limit is {max}: {}",
+        backlog_advice(after.saturating_sub(*before), *max)
     )]
     BacklogBytesFull { subscription: SubscriptionName, before: u64, after: u64, max: u64 },
     #[error(
@@ -412,6 +414,15 @@ impl OpError {
             Self::RoleNotFound(_) => Reason::RoleNotFound,
             Self::RoleInUse { .. } | Self::AdminRoleDeleted => Reason::RoleInUse,
         }
+    }
+}
+
+/// The advice for a publisher if a backlog with the limit `max` has no room for `added` more messages or bytes.
+fn backlog_advice(added: u64, max: u64) -> &'static str {
+    if added > max {
+        "even an empty backlog is too small, so publish less at a time, or raise the limit"
+    } else {
+        "publish again when consumers have settled some messages"
     }
 }
 

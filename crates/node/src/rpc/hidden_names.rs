@@ -42,7 +42,7 @@ pub(super) fn as_seen_by<T: HideNames>(
 pub(super) fn hide_in_refusal(refusal: &mut Refusal, caller: &Caller, namespace: &str) {
     let without_names = match refusal.reason {
         Reason::BacklogFull => {
-            "nothing was stored, because the backlog or the dead letters of a subscription are at their limit: publish again when it has room"
+            "nothing was stored, because the backlog or the dead letters of a subscription are at their limit: publish again when it has room, or publish less at a time"
         }
         Reason::TopicInUse => {
             "the topic is a dead-letter or alternate topic: first reconfigure or delete the subscription or topic that uses it"

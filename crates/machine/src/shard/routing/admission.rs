@@ -5,6 +5,7 @@
 //! operation that settles and publishes atomically, and its settlements change the backlog first. To *project* is to compute
 //! these changes without making them.
 
+use crate::block::FragmentSize;
 use crate::op::publishes::PublishView;
 use crate::op::settlement::{Settlement, Verdict};
 use crate::op_error::OpError;
@@ -34,8 +35,8 @@ impl Shard {
         self.config_counts.rejecting > 0 || !self.at_dead_letter_limit.is_empty()
     }
 
-    /// Whether any subscription limits the bytes of its backlog. Each message counts as an equal share of its publish, so
-    /// the limit is exact only if messages of different sizes have different publishes.
+    /// Whether any subscription limits the bytes of its backlog. Each message counts as an equal share of its fragment, so
+    /// the limit is exact only if messages of different sizes have different fragments.
     pub fn has_byte_limit(&self) -> bool {
         self.config_counts.tracking_bytes > 0
     }
@@ -50,9 +51,20 @@ impl Shard {
         for (publish, routing) in publishes {
             self.check_dead_letter_limits(routing)?;
 
-            if self.config_counts.rejecting > 0 {
+            if self.config_counts.rejecting == 0 {
+                continue;
+            }
+
+            if routing.fragments.is_empty() {
                 let count = u32::try_from(publish.count()).unwrap_or(u32::MAX);
-                self.project_block(&mut projection, routing, (publish.fragment_bytes, count));
+                self.project_block(
+                    &mut projection,
+                    routing,
+                    FragmentSize { bytes: publish.fragment_bytes, count },
+                );
+            }
+            for fragment in &routing.fragments {
+                self.project_block(&mut projection, &fragment.plan, fragment.size);
             }
         }
 
@@ -125,8 +137,10 @@ impl Shard {
         }
     }
 
-    /// Projects what storing a block adds to each subscription. `block` is its size in bytes and messages.
-    fn project_block(&self, projection: &mut BacklogProjection, routing: &RoutingPlan, block: (u32, u32)) {
+    /// Projects what storing a block adds to each subscription.
+    fn project_block(&self, projection: &mut BacklogProjection, routing: &RoutingPlan, size: FragmentSize) {
+        let block = (size.bytes, size.count);
+
         for (index, TopicRouting { received, routes, .. }) in routing.topics.iter().enumerate() {
             for Route { subscription: id, messages } in routes {
                 let rejecting = self.subscriptions.get(id).filter(|s| s.config.backlog.rejects_publishes());

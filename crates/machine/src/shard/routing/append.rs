@@ -42,7 +42,7 @@ impl Shard {
         let tracks_bytes = |route: &Route| {
             self.subscriptions.get(&route.subscription).is_some_and(Subscription::tracks_bytes)
         };
-        block.byte_accounted = self.config_counts.tracking_bytes > 0 && routes.iter().any(tracks_bytes);
+        block.byte_accounted = self.config_counts.tracking_bytes > 0 && matched.iter().any(tracks_bytes);
         block.unsettled = routes.iter().map(|route| route.messages.count).sum();
 
         let first_offset = topic.next_offset;
@@ -151,7 +151,7 @@ impl Shard {
 impl Topic {
     /// Leaves out the routes to subscriptions that have a backfill. They receive the messages when their cursor reaches
     /// them.
-    fn without_backfills<'a>(&self, routes: &'a [Route]) -> Cow<'a, [Route]> {
+    pub(super) fn without_backfills<'a>(&self, routes: &'a [Route]) -> Cow<'a, [Route]> {
         if self.backfills.is_empty() {
             return Cow::Borrowed(routes);
         }

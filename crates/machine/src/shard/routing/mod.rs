@@ -16,6 +16,7 @@ mod append;
 pub(super) mod backfill;
 pub(super) mod copies;
 mod forwarding;
+mod fragments;
 mod hash;
 mod header_check;
 pub(super) mod range_set;
@@ -26,6 +27,7 @@ use super::{Shard, Topic};
 use crate::config::Routing;
 use crate::op::publishes::{RunView, Runs};
 use copies::SharedRoute;
+use fragments::FragmentRouting;
 use hash::Buckets;
 use quorate_types::{SubscriptionId, TopicId, simulation, subjects};
 use range_set::{MessageRange, difference, run_starts, union, union_by_target};
@@ -70,6 +72,8 @@ pub(crate) struct TopicRouting {
 #[derive(Clone, Debug)]
 pub(crate) struct RoutingPlan {
     pub(crate) topics: Vec<TopicRouting>,
+    /// Empty unless the publish is split.
+    fragments: Vec<FragmentRouting>,
 }
 
 impl Route {
@@ -118,7 +122,8 @@ impl TopicRouting {
 impl RoutingPlan {
     /// The routing of `count` messages to a topic without bindings.
     pub(crate) fn without_bindings(topic: TopicId, count: u64) -> Self {
-        Self { topics: vec![TopicRouting::new(topic, vec![MessageRange::all(count)], &[], Vec::new())] }
+        let only = TopicRouting::new(topic, vec![MessageRange::all(count)], &[], Vec::new());
+        Self { topics: vec![only], fragments: Vec::new() }
     }
 
     /// All messages that go to at least one subscription, or may do so depending on their headers.
@@ -163,7 +168,7 @@ impl Shard {
             None => {}
         }
         self.count_storage_steps(&topics, runs, steps_left)?;
-        Some(RoutingPlan { topics })
+        Some(RoutingPlan { topics, fragments: Vec::new() })
     }
 
     /// The most steps that one more message can add to a publish to this topic. A caller that combines messages into one

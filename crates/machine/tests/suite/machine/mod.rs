@@ -20,6 +20,7 @@ mod restore;
 mod rules;
 mod scenarios;
 mod script;
+mod split_publishes;
 mod stats;
 mod summaries;
 mod takeover;

@@ -100,12 +100,12 @@ impl EntryBuilder {
     }
 
     /// The publishes of the first `count` operations, each with its messages.
-    pub(super) fn publishes(&mut self, count: usize) -> impl Iterator<Item = (&mut Publishes, &Rope)> {
+    pub(super) fn publishes(&mut self, count: usize) -> impl Iterator<Item = (&mut Publishes, &mut Rope)> {
         self.queued.iter_mut().take(count).filter_map(|queued| {
             let Submission { envelope, fragment, .. } = &mut queued.submission;
             let publishes = envelope.op.publishes_mut()?;
 
-            Some((publishes, &*fragment))
+            Some((publishes, fragment))
         })
     }
 

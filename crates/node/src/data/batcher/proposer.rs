@@ -29,8 +29,15 @@ pub(crate) trait Proposer: Send + Sync + 'static {
     /// ([`quorate_types::Limits::steps_max`]). May block while an entry is being applied.
     fn operations_within(&self, ops: &[&Op], steps_max: u64) -> usize;
 
+    /// Applies [`quorate_machine::Machine::split_by_size`] to the publishes and the messages of each operation. Returns
+    /// whether it has changed one.
+    fn split_by_size<'a>(
+        &self,
+        operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a mut Rope)>,
+    ) -> bool;
+
     /// Marks the messages whose headers match no binding. Each item has the publishes of an operation, and their messages.
-    fn check_headers<'a>(&self, operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a Rope)>);
+    fn check_headers<'a>(&self, operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a mut Rope)>);
 
     /// Returns the leader's timestamp for the next entry.
     fn timestamp(&self) -> Millis;
@@ -70,7 +77,25 @@ impl Proposer for GroupProposer {
         self.group.read(|machine| machine.operations_within(ops, steps_max))
     }
 
-    fn check_headers<'a>(&self, operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a Rope)>) {
+    fn split_by_size<'a>(
+        &self,
+        operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a mut Rope)>,
+    ) -> bool {
+        self.group.read(|machine| {
+            let mut has_changed = false;
+
+            for (publishes, fragments) in operations {
+                if let Some((split, payloads)) = machine.split_by_size(publishes, fragments) {
+                    *publishes = split;
+                    *fragments = payloads.into();
+                    has_changed = true;
+                }
+            }
+            has_changed
+        })
+    }
+
+    fn check_headers<'a>(&self, operations: &mut dyn Iterator<Item = (&'a mut Publishes, &'a mut Rope)>) {
         self.group.read(|machine| {
             let Some(shard) = machine.shard() else { return };
 

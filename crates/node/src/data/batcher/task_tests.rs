@@ -51,7 +51,17 @@ impl Proposer for FakeProposer {
         ops.len().min(usize::try_from(steps_max / self.steps.load(Ordering::Relaxed)).unwrap())
     }
 
-    fn check_headers<'a>(&self, _: &mut dyn Iterator<Item = (&'a mut quorate_machine::Publishes, &'a Rope)>) {
+    fn split_by_size<'a>(
+        &self,
+        _: &mut dyn Iterator<Item = (&'a mut quorate_machine::Publishes, &'a mut Rope)>,
+    ) -> bool {
+        false
+    }
+
+    fn check_headers<'a>(
+        &self,
+        _: &mut dyn Iterator<Item = (&'a mut quorate_machine::Publishes, &'a mut Rope)>,
+    ) {
     }
 
     fn timestamp(&self) -> Millis {

@@ -157,6 +157,10 @@ pub(crate) fn check_operation(envelope: &Envelope, fragment: &bytes::Bytes) -> R
     }
     let mut rest = fragment.clone();
     for publish in envelope.op.publishes() {
+        if !publish.split_fragments.is_empty() {
+            return Err(Refusal::invalid("only the leader may split the fragment of a publish"));
+        }
+
         let publish_fragment = rest.split_to(rest.len().min(publish.fragment_bytes as usize));
         if publish_fragment.is_empty() {
             continue;

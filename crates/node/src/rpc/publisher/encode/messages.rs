@@ -68,6 +68,7 @@ impl Encoder<'_> {
             create_topic,
             mandatory,
             unmatched: None,
+            split_fragments: &[],
         })
     }
 

@@ -109,6 +109,7 @@ const EMPTY_PUBLISH: PublishView<'static> = PublishView {
     create_topic: false,
     mandatory: false,
     unmatched: None,
+    split_fragments: &[],
 };
 
 /// An operation that only uses up a sequence number. It takes the place of a request that [`encode`] has refused, so

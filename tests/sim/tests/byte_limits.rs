@@ -1,0 +1,84 @@
+//! Scenarios for backlog limits in bytes, with requests whose messages differ in size.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use crate::one_core;
+use quorate_client::v1::WhenFull;
+use quorate_client::{Client, ConsumerOptions, Headers, Message, PublisherOptions, Start, v1};
+use quorate_sim::Scenario;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Has room for all small messages of [`publish_mixed_sizes`], but not for a large one.
+const LIMIT_BYTES: u64 = 2_000;
+const SMALL_MESSAGES: u8 = 10;
+
+fn run(script: impl AsyncFnOnce(Client) + Send + 'static) {
+    let _core = one_core();
+
+    Scenario::run(1, |_| {}, |scenario: &mut Scenario| scenario.run_client(|client| script(client)));
+}
+
+/// Creates the topic `t` and the subscription `s`, without a binding.
+async fn create_limited_subscription(client: &Client, when_full: WhenFull) {
+    let limit =
+        v1::BacklogLimit { bytes_max: Some(LIMIT_BYTES), when_full: when_full.into(), ..Default::default() };
+    let config = v1::SubscriptionConfig { backlog: Some(limit), ..Default::default() };
+
+    client.create_topic("t", v1::TopicConfig::default()).await.unwrap();
+    client.create_subscription("s", config, &[]).await.unwrap();
+}
+
+/// Publishes a large message and then the small ones, in one request.
+async fn publish_mixed_sizes(client: &Client) {
+    let large = Message::new(vec![0; 10_000]).subject("large");
+    let small =
+        (0..SMALL_MESSAGES).map(|number| Message::new(vec![number]).subject("small").header("size", "small"));
+
+    let publisher = client.publisher(PublisherOptions::default());
+    publisher.publish_batch("t", [large].into_iter().chain(small)).await.unwrap();
+}
+
+async fn expect_all_small_messages(client: &Client) {
+    // Headers are compared in the background.
+    sleep(Duration::from_secs(1)).await;
+    let mut consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
+
+    for number in 0..SMALL_MESSAGES {
+        let delivery = timeout(Duration::from_secs(1), consumer.next()).await.unwrap().unwrap().unwrap();
+        assert_eq!(delivery.message.payload[..], [number]);
+    }
+}
+
+#[test]
+fn eviction_of_a_large_message_keeps_the_small_ones_of_its_request() {
+    run(async |client| {
+        create_limited_subscription(&client, WhenFull::DropOldest).await;
+        client.bind("t", "s", "#").await.unwrap();
+
+        publish_mixed_sizes(&client).await;
+        expect_all_small_messages(&client).await;
+    });
+}
+
+#[test]
+fn message_with_another_subject_does_not_fill_the_backlog() {
+    run(async |client| {
+        create_limited_subscription(&client, WhenFull::RejectPublish).await;
+        client.bind("t", "s", "small").await.unwrap();
+
+        publish_mixed_sizes(&client).await;
+        expect_all_small_messages(&client).await;
+    });
+}
+
+#[test]
+fn message_with_other_headers_does_not_fill_the_backlog() {
+    run(async |client| {
+        create_limited_subscription(&client, WhenFull::DropOldest).await;
+        let headers = Headers::all([("size", "small")]);
+        client.bind_headers("t", "s", ("#", &headers), Start::Latest).await.unwrap();
+
+        publish_mixed_sizes(&client).await;
+        expect_all_small_messages(&client).await;
+    });
+}
