@@ -29,17 +29,17 @@ async fn create_limited_subscription(client: &Client, when_full: WhenFull) {
 }
 
 /// Publishes a large message and then the small ones, in one request.
-async fn publish_mixed_sizes(client: &Client) {
+async fn publish_mixed_sizes(client: &Client, topic: &str) {
     let large = Message::new(vec![0; 10_000]).subject("large");
     let small =
         (0..SMALL_MESSAGES).map(|number| Message::new(vec![number]).subject("small").header("size", "small"));
 
     let publisher = client.publisher(PublisherOptions::default());
-    publisher.publish_batch("t", [large].into_iter().chain(small)).await.unwrap();
+    publisher.publish_batch(topic, [large].into_iter().chain(small)).await.unwrap();
 }
 
 async fn expect_all_small_messages(client: &Client) {
-    // Headers are compared in the background.
+    // Headers are compared and dead letters are moved in the background.
     sleep(Duration::from_secs(1)).await;
     let mut consumer = client.consume("s", ConsumerOptions::default()).await.unwrap();
 
@@ -55,7 +55,7 @@ fn eviction_of_a_large_message_keeps_the_small_ones_of_its_request() {
         create_limited_subscription(&client, WhenFull::DropOldest).await;
         client.bind("t", "s", "#").await.unwrap();
 
-        publish_mixed_sizes(&client).await;
+        publish_mixed_sizes(&client, "t").await;
         expect_all_small_messages(&client).await;
     });
 }
@@ -66,7 +66,7 @@ fn message_with_another_subject_does_not_fill_the_backlog() {
         create_limited_subscription(&client, WhenFull::RejectPublish).await;
         client.bind("t", "s", "small").await.unwrap();
 
-        publish_mixed_sizes(&client).await;
+        publish_mixed_sizes(&client, "t").await;
         expect_all_small_messages(&client).await;
     });
 }
@@ -78,7 +78,44 @@ fn message_with_other_headers_does_not_fill_the_backlog() {
         let headers = Headers::all([("size", "small")]);
         client.bind_headers("t", "s", ("#", &headers), Start::Latest).await.unwrap();
 
-        publish_mixed_sizes(&client).await;
+        publish_mixed_sizes(&client, "t").await;
+        expect_all_small_messages(&client).await;
+    });
+}
+
+#[test]
+fn dead_letters_count_with_their_own_size() {
+    run(async |client| {
+        create_limited_subscription(&client, WhenFull::DropOldest).await;
+        client.bind("t", "s", "#").await.unwrap();
+
+        let expiring = v1::SubscriptionConfig {
+            ttl_ms: Some(1),
+            dead_letter_expired: true,
+            dead_letter_topic: "t".to_owned(),
+            ..Default::default()
+        };
+        client.create_topic("source", v1::TopicConfig::default()).await.unwrap();
+        client.create_subscription("expiring", expiring, &[("source", "#")]).await.unwrap();
+
+        publish_mixed_sizes(&client, "source").await;
+        expect_all_small_messages(&client).await;
+    });
+}
+
+#[test]
+fn messages_for_an_alternate_topic_count_with_their_own_size() {
+    run(async |client| {
+        create_limited_subscription(&client, WhenFull::DropOldest).await;
+        client.bind("t", "s", "#").await.unwrap();
+
+        let source = v1::TopicConfig { alternate_topic: "t".to_owned(), ..Default::default() };
+        let headers = Headers::all([("size", "medium")]);
+        client.create_topic("source", source).await.unwrap();
+        client.create_subscription("other", v1::SubscriptionConfig::default(), &[]).await.unwrap();
+        client.bind_headers("source", "other", ("#", &headers), Start::Latest).await.unwrap();
+
+        publish_mixed_sizes(&client, "source").await;
         expect_all_small_messages(&client).await;
     });
 }

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use quorate_types::Rope;
 
 impl Machine {
-    /// Splits each publish whose messages differ in size and reach a backlog limit in bytes, so that the messages of each
+    /// Splits each publish whose messages differ in size and may reach a backlog limit in bytes, so that the messages of each
     /// fragment have one size. The leader calls this before it proposes an operation. `payloads` has the operation's
     /// fragments.
     ///
@@ -22,7 +22,7 @@ impl Machine {
         let mut steps_left = self.limits.steps_max.into();
         let needs_split: Vec<bool> = publishes
             .iter()
-            .map(|publish| has_mixed_sizes(&publish) && shard.reaches_byte_limit(&publish, &mut steps_left))
+            .map(|publish| has_mixed_sizes(&publish) && shard.may_reach_byte_limit(&publish, &mut steps_left))
             .collect();
         if !needs_split.contains(&true) {
             return None;

@@ -39,10 +39,10 @@ impl Shard {
         let Some(topic) = self.topics.get_mut(&id).expected() else { return Appended::default() };
         let routes = topic.without_backfills(&matched);
 
-        let tracks_bytes = |route: &Route| {
-            self.subscriptions.get(&route.subscription).is_some_and(Subscription::tracks_bytes)
+        let may_count_bytes = |route: &Route| {
+            self.subscriptions.get(&route.subscription).is_some_and(Subscription::may_lead_to_byte_limit)
         };
-        block.byte_accounted = self.config_counts.tracking_bytes > 0 && matched.iter().any(tracks_bytes);
+        block.byte_accounted = self.config_counts.tracking_bytes > 0 && matched.iter().any(may_count_bytes);
         block.unsettled = routes.iter().map(|route| route.messages.count).sum();
 
         let first_offset = topic.next_offset;

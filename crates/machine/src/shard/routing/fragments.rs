@@ -23,14 +23,19 @@ pub(super) struct FragmentRouting {
 }
 
 impl Shard {
-    /// Whether a message of the publish may go to a subscription that limits the bytes of its backlog.
-    pub(crate) fn reaches_byte_limit(&self, publish: &PublishView<'_>, steps_left: &mut u64) -> bool {
+    /// Whether a message of the publish may go to a subscription that limits the bytes of its backlog. Every dead-letter
+    /// topic and alternate topic is assumed to lead to one, because it is not known yet which messages go there.
+    pub(crate) fn may_reach_byte_limit(&self, publish: &PublishView<'_>, steps_left: &mut u64) -> bool {
         let topic = self.topic_names.get(publish.topic);
         let routing = topic.and_then(|topic| self.route_within(topic, publish.runs, steps_left));
         let Some(routing) = routing else { return false };
 
+        let mut topics = routing.topics.iter().filter_map(|reached| self.topics.get(&reached.topic));
         let routes = routing.topics.iter().flat_map(|reached| &reached.routes);
-        routes.filter_map(|route| self.subscriptions.get(&route.subscription)).any(Subscription::tracks_bytes)
+        let mut subscriptions = routes.filter_map(|route| self.subscriptions.get(&route.subscription));
+
+        topics.any(|topic| topic.config.alternate_topic.is_some())
+            || subscriptions.any(Subscription::may_lead_to_byte_limit)
     }
 
     /// Like [`Self::route_within`], but also routes each fragment if the publish is split.

@@ -47,6 +47,11 @@ impl Subscription {
         self.config.backlog.tracks_bytes()
     }
 
+    /// Whether the size of its messages may count against a limit, here or after they have become dead letters.
+    pub(crate) fn may_lead_to_byte_limit(&self) -> bool {
+        self.tracks_bytes() || self.config.dead_letter_topic.is_some()
+    }
+
     /// Adds the bytes of new messages to the backlog, if the subscription counts bytes.
     pub(crate) fn add_backlog_bytes(&mut self, topic: Option<&Topic>, (offset, count): (u64, u64)) {
         let Some(topic) = topic.filter(|_| self.tracks_bytes()) else { return };

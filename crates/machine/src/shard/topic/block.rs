@@ -34,7 +34,7 @@ pub(crate) struct Block {
     pub(crate) unsettled: u64,
     /// Some messages have their own delay or TTL, so a backfill has to read them before routing them.
     pub(crate) has_timed_messages: bool,
-    /// A subscription counts bytes of this block, now or in a backfill. The block must not be extended, because that would
+    /// A subscription counts bytes of this block, or may do so later. The block must not be extended, because that would
     /// change each message's share of the bytes.
     pub(crate) byte_accounted: bool,
     /// Set if the messages were dead-lettered or forwarded from another topic.
