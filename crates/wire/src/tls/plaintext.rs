@@ -103,7 +103,9 @@ mod tests {
     use tokio::io::DuplexStream;
     use tokio::time::timeout;
 
+    /// The preface, and a `SETTINGS` frame with one setting.
     const CLIENT_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\x06\x04\0\0\0\0\0\0\x02\0\0\0\0";
+    /// A `HEADERS` frame on stream 1.
     const REQUEST: &[u8] = b"\0\0\x01\x01\x05\0\0\0\x01\x82";
 
     async fn connect_and_send(bytes: &[u8]) -> DuplexStream {
