@@ -331,7 +331,11 @@ impl Group {
         let leader_id = LeaderId { term: term + 1, voted_for: Voter::NOBODY };
         let vote = Vote { leader_id, committed: false };
         let request = VoteRequest::new(vote, self.inner.replica.storage.last().map(raft_log_id));
-        let request = VoteRequest { leadership_transfer: true, ..request };
+
+        // The request overrides the lease only if it names this leader's vote.
+        let own_vote = Vote::new_committed(term, self.inner.replica.me);
+        let request = VoteRequest { leadership_transfer_from: Some(own_vote), ..request };
+
         // Fails only if Raft has stopped.
         drop(self.inner.raft.vote(request).await);
     }
@@ -398,7 +402,7 @@ impl Group {
 pub(crate) fn members_of(membership: &Membership) -> Members {
     Members {
         voters: membership.voter_ids().collect(),
-        learners: membership.learner_ids().collect(),
+        learners: membership.non_write_voter_ids().collect(),
         is_changing: membership.get_joint_config().len() > 1,
         addresses: membership.nodes().map(|(voter, address)| (*voter, address.clone())).collect(),
     }

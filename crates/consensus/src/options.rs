@@ -94,8 +94,9 @@ impl ConsensusOptions {
             heartbeat_interval: ms(self.heartbeat_interval),
             // In a busy group, appends replace heartbeats.
             heartbeat_min_interval: Some(ms(self.heartbeat_interval / 2)),
-            // [`crate::timers`] replaces openraft's tick, and with it the random election timeouts.
+            // [`crate::timers`] replaces openraft's heartbeat timer and its random election timeouts.
             enable_tick: false,
+            enable_elect: false,
             election_timeout_min: ms(self.election_timeout_min),
             election_timeout_max: ms(self.election_timeout_max),
             install_snapshot_timeout: ms(self.transfer_idle_timeout),
@@ -105,7 +106,7 @@ impl ConsensusOptions {
             max_in_snapshot_log_to_keep: u64::MAX,
             purge_batch_size: 1,
             enable_pre_vote: Some(true),
-            // Otherwise a restarted leader would resume leading before it learns what was committed while it was down.
+            // Otherwise a restarted leader would campaign at once, without a pre-vote, and could depose its successor.
             enable_leader_restore: Some(false),
             // Otherwise the leader never resends entries to a follower that has acknowledged and then lost them.
             allow_log_reversion: Some(true),

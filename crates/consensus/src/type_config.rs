@@ -25,15 +25,15 @@ pub(crate) type RaftLogId = openraft::LogId<CommittedLeaderId>;
 /// A term and the candidate that this replica voted for in it.
 pub(crate) type Vote = openraft::Vote<LeaderId>;
 /// The content of an entry: blank, a membership or a batch.
-pub(crate) type Payload = openraft::EntryPayload<EntryData, Voter, Address>;
+pub(crate) type Payload = openraft::EntryPayload<EntryData, Membership>;
 /// One Raft entry.
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 /// The voters and learners of a group.
 pub(crate) type Membership = openraft::Membership<Voter, Address>;
 /// A membership and the id of its log entry.
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Voter, Address>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
 /// The last log id and the membership of a snapshot.
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Voter, Address>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
 /// One group's openraft instance.
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -46,6 +46,8 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<Voter, Address>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = TokioRuntime;

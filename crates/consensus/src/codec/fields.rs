@@ -54,10 +54,10 @@ impl Field for RaftLogId {
     }
 }
 
-impl Field for Option<RaftLogId> {
+impl<T: Field> Field for Option<T> {
     fn put(&self, out: &mut BytesMut) {
         out.put_u8(u8::from(self.is_some()));
-        self.iter().for_each(|id| id.put(out));
+        self.iter().for_each(|value| value.put(out));
     }
 }
 

@@ -5,7 +5,7 @@ use crate::type_config::{
     Entry, EntryData, Membership, Payload, RaftLogId, SnapshotMeta, StoredMembership, Vote, raft_log_id,
 };
 use bytes::Bytes;
-use openraft::raft::{StreamAppendError, TransferLeaderError};
+use openraft::raft::{AppendError, TransferLeaderError};
 use quorate_fuzz::{Codec, Source, Target, run};
 use quorate_types::{Incarnation, LogId, NodeId, Voter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,8 +92,8 @@ fn fuzz_append_response() {
     run!(|source, stats| {
         let response = match source.byte() % 3 {
             0 => Ok(optional(source, log_id)),
-            1 => Err(StreamAppendError::Conflict(log_id(source))),
-            _ => Err(StreamAppendError::HigherVote(vote(source))),
+            1 => Err(AppendError::Conflict { log_id: log_id(source), hint: None }),
+            _ => Err(AppendError::HigherVote(vote(source))),
         };
         target.check(source, stats, &response);
     });
@@ -121,7 +121,7 @@ fn fuzz_vote_request() {
     let target = limited_target(&codec);
     run!(|source, stats| {
         let mut request = VoteRequest::new(vote(source), optional(source, log_id));
-        request.leadership_transfer = source.boolean();
+        request.leadership_transfer_from = optional(source, vote);
         target.check(source, stats, &request);
     });
 }

@@ -10,13 +10,13 @@ use super::{DecodeError, decode, encode};
 use crate::type_config::{Entry, TypeConfig};
 use bytes::{BufMut, Bytes};
 use openraft::raft::TransferLeaderError::{LogNotFlushed, VoteChanged};
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendError, AppendResult};
 use quorate_types::Parts;
 
 /// A leader's request to append entries, or a heartbeat.
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 /// The last matching log id, or the reason why the append was rejected.
-pub(crate) type AppendResponse = StreamAppendResult<TypeConfig>;
+pub(crate) type AppendResponse = AppendResult<TypeConfig>;
 /// A candidate's request for a vote or pre-vote.
 pub(crate) type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 /// The response to a [`VoteRequest`].
@@ -27,6 +27,8 @@ pub(crate) type TransferRequest = openraft::raft::TransferLeaderRequest<TypeConf
 pub(crate) type TransferResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
 
 const VERSION: u8 = 1;
+/// Version 2 names the leader that authorized a leadership transfer. Version 1 had only a flag.
+const VOTE_REQUEST_VERSION: u8 = 2;
 /// Size of an entry's header in an append request: term, index, flags and length.
 const ENTRY_HEADER_BYTES: usize = 21;
 /// Flag of an entry that contains a block, that is, message payloads.
@@ -73,28 +75,32 @@ pub(crate) fn decode_append(bytes: Bytes) -> Result<AppendRequest, DecodeError> 
 pub(crate) fn encode_append_response(response: &AppendResponse) -> Bytes {
     match response {
         Ok(matching) => encode(VERSION, &[&0_u8, matching]),
-        Err(StreamAppendError::Conflict(conflict)) => encode(VERSION, &[&1_u8, conflict]),
-        Err(StreamAppendError::HigherVote(vote)) => encode(VERSION, &[&2_u8, vote]),
+        // The hint is optional. Without it, the leader finds the end of the follower's log by binary search.
+        Err(AppendError::Conflict { log_id, hint: _ }) => encode(VERSION, &[&1_u8, log_id]),
+        Err(AppendError::HigherVote(vote)) => encode(VERSION, &[&2_u8, vote]),
     }
 }
 
 pub(crate) fn decode_append_response(bytes: Bytes) -> Result<AppendResponse, DecodeError> {
     decode("append response", bytes, VERSION, |input| match input.u8()? {
         0 => Ok(Ok(input.optional_log_id()?)),
-        1 => Ok(Err(StreamAppendError::Conflict(input.log_id()?))),
-        2 => Ok(Err(StreamAppendError::HigherVote(input.vote()?))),
+        1 => Ok(Err(AppendError::Conflict { log_id: input.log_id()?, hint: None })),
+        2 => Ok(Err(AppendError::HigherVote(input.vote()?))),
         tag => Err(input.unknown_tag(tag)),
     })
 }
 
 pub(crate) fn encode_vote_request(request: &VoteRequest) -> Bytes {
-    encode(VERSION, &[&request.vote, &request.last_log_id, &u8::from(request.leadership_transfer)])
+    encode(VOTE_REQUEST_VERSION, &[&request.vote, &request.last_log_id, &request.leadership_transfer_from])
 }
 
 pub(crate) fn decode_vote_request(bytes: Bytes) -> Result<VoteRequest, DecodeError> {
-    decode("vote request", bytes, VERSION, |input| {
-        let (vote, last_log_id) = (input.vote()?, input.optional_log_id()?);
-        Ok(VoteRequest { vote, last_log_id, leadership_transfer: input.flag()? })
+    decode("vote request", bytes, VOTE_REQUEST_VERSION, |input| {
+        let vote = input.vote()?;
+        let last_log_id = input.optional_log_id()?;
+        let leadership_transfer_from = input.flag()?.then(|| input.vote()).transpose()?;
+
+        Ok(VoteRequest { vote, last_log_id, leadership_transfer_from })
     })
 }
 

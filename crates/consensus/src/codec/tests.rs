@@ -3,7 +3,7 @@
 use super::*;
 use crate::type_config::{Entry, EntryData, Payload, SnapshotMeta, StoredMembership, Vote};
 use bytes::Bytes;
-use openraft::raft::{StreamAppendError, TransferLeaderError};
+use openraft::raft::{AppendError, TransferLeaderError};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use quorate_fuzz::Source;
@@ -75,14 +75,14 @@ proptest! {
         vote in generated(fuzz::vote),
         last in prop::option::of(generated(fuzz::log_id)),
         granted in any::<bool>(),
-        transfer in any::<bool>(),
+        transfer_from in prop::option::of(generated(fuzz::vote)),
     ) {
         let bytes = Bytes::from(encode_vote(&vote));
         prop_assert_eq!(decode_vote(bytes.clone()).unwrap(), vote);
         assert_damage_is_refused(&bytes, decode_vote);
 
         let mut request = VoteRequest::new(vote, last);
-        request.leadership_transfer = transfer;
+        request.leadership_transfer_from = transfer_from;
         let bytes = encode_vote_request(&request);
         prop_assert_eq!(decode_vote_request(bytes.clone()).unwrap(), request);
         assert_damage_is_refused(&bytes, decode_vote_request);
@@ -99,8 +99,8 @@ proptest! {
     ) {
         for answer in [
             Ok(some.then_some(at)),
-            Err(StreamAppendError::Conflict(at)),
-            Err(StreamAppendError::HigherVote(vote)),
+            Err(AppendError::Conflict { log_id: at, hint: None }),
+            Err(AppendError::HigherVote(vote)),
         ] {
             let bytes = encode_append_response(&answer);
             prop_assert_eq!(decode_append_response(bytes.clone()).unwrap(), answer);

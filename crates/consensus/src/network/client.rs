@@ -15,8 +15,8 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
     RaftNetworkFactory,
 };
+use openraft::raft::AppendError;
 use openraft::raft::SnapshotResponse;
-use openraft::raft::StreamAppendError;
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, OptionalSend};
 use parking_lot::Mutex;
@@ -109,7 +109,7 @@ impl Client {
         match response {
             Ok(Some(matched)) => _ = self.acknowledged_count.fetch_max(matched.index + 1, Ordering::Relaxed),
             // A heartbeat names the last entry that the peer has acknowledged to the other client.
-            Err(StreamAppendError::Conflict(missing))
+            Err(AppendError::Conflict { log_id: missing, .. })
                 if self.is_for_heartbeats
                     || missing.index < self.acknowledged_count.swap(0, Ordering::Relaxed) =>
             {

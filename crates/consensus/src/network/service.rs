@@ -110,14 +110,8 @@ impl raft_server::Raft for RaftService {
         let (group, append) = self.accept(request, codec::decode_append)?;
         self.check_not_diverged(&group, &append)?;
         group.record_leader_contact(append.vote);
-        let previous = append.prev_log_id;
-        let last = append.entries.last().map(|entry| entry.log_id).or(previous);
+
         let result = group.raft().append_entries(append).await.map_err(stopped)?;
-        if result.is_conflict() && previous.is_none() {
-            // An append at the start of the log has no previous entry that could conflict.
-            return Err(Status::internal("unexpected conflict at the start of the log"));
-        }
-        let result = result.into_stream_result(previous, last);
         Ok(Response::new(response_frame(codec::encode_append_response(&result))))
     }
 

@@ -142,7 +142,7 @@ async fn commit_if_in_log(raft: &Raft, vote: Vote, meta: &SnapshotMeta) -> Resul
         let heartbeat =
             codec::AppendRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
         // A conflict is the usual answer: the entry is missing, and the snapshot is needed.
-        raft.append_entries(heartbeat).await.map_err(|_| ReceiveError::Stopped)?;
+        drop(raft.append_entries(heartbeat).await.map_err(|_| ReceiveError::Stopped)?);
     }
     Ok(())
 }
@@ -280,7 +280,7 @@ mod tests {
         let append = |prev_log_id, entries, leader_commit| {
             group.raft().append_entries(codec::AppendRequest { vote, prev_log_id, entries, leader_commit })
         };
-        assert!(append(None, entries.collect(), None).await.unwrap().is_success());
+        assert!(append(None, entries.collect(), None).await.unwrap().is_ok());
 
         let last_membership = StoredMembership::new(Some(id(0)), members);
         let meta = SnapshotMeta { last_log_id: Some(id(1)), last_membership };
@@ -288,7 +288,7 @@ mod tests {
         target.install(vote, meta, Vec::new(), Vec::new()).await.unwrap();
 
         // A heartbeat commits the rest, and no further entry follows.
-        assert!(append(Some(id(3)), Vec::new(), Some(id(3))).await.unwrap().is_success());
+        assert!(append(Some(id(3)), Vec::new(), Some(id(3))).await.unwrap().is_ok());
         timeout(Duration::from_secs(5), group.wait_applied(3)).await.unwrap().unwrap();
     }
 }
