@@ -11,17 +11,26 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
-use quorate_storage::Record;
+use quorate_storage::{Record, Storage};
 use quorate_types::simulation::{self, Fact};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long a read for a follower waits for the repair of a damaged entry. A purge and the votes behind it may wait for
+/// the read, so this is well below an election timeout.
+const REPAIR_WAIT: Duration = Duration::from_millis(200);
 
 /// The Raft log and vote of one group. Cheap to clone; all clones share the log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     pub(crate) replica: Arc<Replica>,
+    /// The storage of all groups, which lists the damaged entries.
+    pub(crate) node_storage: Storage,
 }
 
 impl LogStore {
@@ -31,6 +40,12 @@ impl LogStore {
         }
         let records = self.replica.storage.read(from, to, bytes_max).await.map_err(io::Error::other)?;
         records.into_iter().map(|record| codec::decode_entry(record).map_err(io::Error::other)).collect()
+    }
+
+    fn has_damage(&self, from: u64, to: u64) -> bool {
+        let damaged = self.node_storage.log().damaged();
+
+        damaged.iter().any(|entry| entry.group == self.replica.group && (from..to).contains(&entry.id.index))
     }
 
     /// Reads one page of entries starting at `from`. Returns the page and the start of the next one, or `None` at the
@@ -76,7 +91,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        // Read in pages: after a restart the whole log may be committed at once, and it may not fit in memory.
+        // Pages limit the size of each read. They do not limit memory: openraft collects the range before it applies it.
         let (from, to) = bounds(&range);
         let pages = stream::try_unfold((self.clone(), from), move |(log, from)| log.read_page(from, to));
         pages.map_ok(|page| stream::iter(page).map(Ok)).try_flatten().boxed()
@@ -92,7 +107,19 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn limited_get_log_entries(&mut self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
         // Limit the bytes: entry sizes differ by a factor of 10^5, so a limit on the count alone would allow frames of
         // gigabytes.
-        self.read(from, to, self.replica.options.append_bytes).await
+        let mut read = pin!(self.read(from, to, self.replica.options.append_bytes));
+
+        loop {
+            if let Ok(entries) = timeout(REPAIR_WAIT, &mut read).await {
+                return entries;
+            }
+
+            // openraft purges nothing until this read ends, even after it has lost the leadership, and a purge may be the
+            // only possible repair. After an empty result, a leader sends a heartbeat and reads again.
+            if self.has_damage(from, to) {
+                return Ok(Vec::new());
+            }
+        }
     }
 }
 

@@ -149,7 +149,7 @@ impl Registry {
         let config = Arc::new(options.raft_config(format!("group-{id}"))?);
         let effects = Arc::clone(&shared.effects);
         let replica = Replica::recover(me, id, shared.storage.group(id), effects, options).await?;
-        let log = LogStore { replica: Arc::clone(&replica) };
+        let log = LogStore { replica: Arc::clone(&replica), node_storage: shared.storage.clone() };
         let network = ClientFactory { peers: Arc::clone(&shared.peers), replica: Arc::clone(&replica) };
         let machine = StateMachine { replica: Arc::clone(&replica) };
         let raft = Raft::new(me, config, network, log, machine)
@@ -163,7 +163,14 @@ impl Registry {
         let (newest_leader_tx, newest_leader) = watch::channel(None);
         spawn_supervised(
             "leader watch",
-            watch_leader(Arc::clone(shared), id, raft.clone(), newest_leader, leadership_sender),
+            watch_leader(
+                Arc::clone(shared),
+                id,
+                raft.clone(),
+                newest_leader,
+                leadership_sender,
+                stopped.clone(),
+            ),
         );
         spawn_supervised(
             "replica maintenance",
@@ -264,6 +271,7 @@ async fn watch_leader(
     raft: Raft,
     mut newest_leader: watch::Receiver<Option<(u64, Voter)>>,
     leadership_sender: watch::Sender<Leadership>,
+    stop: watch::Receiver<bool>,
 ) {
     let mut metrics = raft.server_metrics();
     loop {
@@ -282,7 +290,13 @@ async fn watch_leader(
     leadership_sender.send_modify(|published| published.is_leader = false);
     let running_state = raft.metrics().borrow_watched().running_state.clone();
     match running_state {
-        Ok(()) | Err(Fatal::Stopped) => {}
+        Ok(()) => {}
+        Err(Fatal::Stopped) if *stop.borrow() => {}
+        // openraft reports a panic of the state machine like a requested shutdown.
+        Err(Fatal::Stopped) => {
+            let reason = "its state machine has stopped; the node's log has the cause".to_owned();
+            shared.fail(Failure::Replica { group: id, reason });
+        }
         Err(fatal) => shared.fail(Failure::Replica { group: id, reason: fatal.to_string() }),
     }
 }
@@ -301,4 +315,38 @@ fn leadership(metrics: &RaftServerMetrics<TypeConfig>, newest_leader: Option<(u6
     };
     let leader_address = leader.and_then(|leader| metrics.membership_config.get_node(&leader).cloned());
     Leadership { term, leader, leader_address, is_leader }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::suite::NoEffects;
+    use bytes::Bytes;
+    use quorate_storage::{SimDisk, SimStore, StorageOptions};
+    use quorate_wire::TcpNet;
+    use std::time::Duration;
+    use tokio::time::timeout;
+
+    #[tokio::test]
+    async fn panic_of_the_state_machine_stops_the_node() {
+        let disk = SimDisk::new(1).mount();
+        let storage = Storage::open(disk, SimStore::new(1).mount(), StorageOptions::default()).await.unwrap();
+        let me = Voter::from(1);
+        let options = ConsensusOptions::default();
+        let registry =
+            Registry::new(me, ClusterId::new(1), storage, Arc::new(TcpNet), options, Arc::new(NoEffects));
+
+        let voters = vec![(me, "127.0.0.1:1".to_owned())];
+        let group = registry.start_group(GroupId::new(1), Some(voters)).await.unwrap();
+        group.wait_applied(1).await.unwrap();
+
+        let result: Result<(), _> = group.raft().with_state_machine(|_| panic!("a bug")).await;
+        assert!(result.is_err());
+        // openraft notices the panic when it has the next entry to apply.
+        drop(group.propose(Bytes::new(), false).await);
+
+        let mut failed = registry.failed();
+        let failure = timeout(Duration::from_secs(5), failed.wait_for(Option::is_some)).await;
+        assert!(matches!(*failure.unwrap().unwrap(), Some(Failure::Replica { .. })));
+    }
 }

@@ -27,7 +27,9 @@ async fn adapters(disk: Arc<dyn Disk>, store: Arc<dyn OpenStore>) -> (Storage, L
     let effects = Arc::new(NoEffects);
     let replica =
         Replica::recover(Voter::from(1), group, storage.group(group), effects, Arc::default()).await.unwrap();
-    (storage, LogStore { replica: Arc::clone(&replica) }, StateMachine { replica })
+    let log = LogStore { replica: Arc::clone(&replica), node_storage: storage.clone() };
+
+    (storage, log, StateMachine { replica })
 }
 
 struct Simulated;

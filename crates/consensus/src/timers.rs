@@ -1,6 +1,6 @@
-//! Raft's heartbeat and election timers, which replace openraft's tick.
+//! Raft's heartbeat and election timers, which replace those of openraft.
 //!
-//! openraft's tick wakes every group about 15 times a second, and detects a dead leader only when its *lease* expires:
+//! openraft's timers use random timeouts, and detect a dead leader only when its *lease* expires:
 //! the time after a leader's last request during which followers refuse to vote for another node. Here a group sleeps
 //! until a timer is due, and a follower campaigns in two cases:
 //!

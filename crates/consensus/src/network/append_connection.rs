@@ -95,12 +95,10 @@ impl RaftService {
         let AppendConnection { reader, mut writer, permit: _permit } = connection;
         let replaced = Arc::clone(group.append_connection_replaced()).notified_owned();
 
-        // openraft reads the requests in a task of its own, which ends only when their stream does.
+        // openraft reads the requests in a task of its own, which ends when the stream of responses is dropped.
         let requests = Requests { service: self, group: group.clone(), reader };
         let requests =
             stream::unfold(requests, |mut requests| async { Some((requests.next().await?, requests)) });
-        let (requests, abort) = stream::abortable(requests);
-        let _abort_on_return = AbortOnDrop(abort);
 
         let respond = async {
             writer.send(Bytes::new()).await?;
@@ -118,14 +116,6 @@ impl RaftService {
             () = replaced => Ok(()),
             () = group.stopped() => Ok(()),
         }
-    }
-}
-
-struct AbortOnDrop(stream::AbortHandle);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }
 

@@ -11,11 +11,7 @@ use crate::codec::{AppendRequest, AppendResponse};
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt, stream};
 
-/// Sends `first` and then the requests of `input`. The caller must stop polling after a response that is an error.
-///
-/// Only the task that polls for responses takes requests from `input`. In openraft (0.10.0-alpha.37) an abandoned
-/// stream and its successor draw requests from the same state. So another task could take and lose a request that is
-/// meant for the new stream.
+/// Sends `first` and then the requests of `input`. After an error, the caller must stop polling or end `input`.
 pub(super) fn responses(
     client: Client,
     first: AppendRequest,

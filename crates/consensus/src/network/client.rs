@@ -144,9 +144,8 @@ impl Client {
 
     /// Fails if a request is empty because the entries that the follower needs next were purged.
     ///
-    /// openraft (0.10.0-alpha.37) stops protecting the entries in flight to a peer after any error, even one from an
-    /// earlier attempt. The log may then be purged while the current stream continues. That stream would send empty
-    /// requests forever and ignore new instructions from openraft. Failing the stream makes openraft start over.
+    /// openraft sends each new commit index even to a follower that is waiting for a snapshot, and cannot use it. The
+    /// error makes openraft back off.
     pub(super) fn check_not_purged(&self, request: &AppendRequest) -> Result<(), RpcError> {
         let next = request.prev_log_id.as_ref().map_or(0, |id| id.index + 1);
 
@@ -198,8 +197,6 @@ impl NetStreamAppend<TypeConfig> for Client {
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            // openraft's backoff sleeps inside `input`. Connecting before the first request was taken from it would
-            // never back off, and reconnect to a dead peer in a hot loop.
             let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
             if !self.is_for_heartbeats {
                 return Ok(append_stream::responses(self.clone(), first, input).boxed());

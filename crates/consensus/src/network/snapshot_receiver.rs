@@ -132,10 +132,6 @@ impl InstallTarget {
 
 /// Commits the last entry of a snapshot if this replica's log already has it. openraft then ignores the snapshot, and
 /// the replica applies its own log instead (Raft paper §7).
-///
-/// This works around a problem in openraft 0.10.0-alpha.37. Installing such a snapshot moves openraft's record of the
-/// last entry submitted to storage backwards. The entries after the snapshot are then not applied until a new entry
-/// arrives.
 async fn commit_if_in_log(raft: &Raft, vote: Vote, meta: &SnapshotMeta) -> Result<(), ReceiveError> {
     if vote.is_committed() {
         let last = meta.last_log_id;
