@@ -3,6 +3,8 @@
 //!
 //! The payloads are the entry block, which stays on disk while the state machine needs it, even after Raft
 //! has purged the entry.
+//!
+//! Large methods that do not run for each entry return a [`BoxFuture`], so that calling crates do not compile them again.
 
 use crate::codec;
 use crate::error::{MembershipError, ProposeError};
@@ -166,10 +168,12 @@ impl Group {
     ///
     /// # Errors
     /// [`ProposeError`] if this replica is not the leader, or cannot confirm that it is.
-    pub async fn read_index(&self) -> Result<u64, ProposeError> {
-        let read = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
-        let (read_id, _) = read.map_err(|error| ProposeError::from_read_error(self.id(), error))?;
-        Ok(read_id.index())
+    pub fn read_index(&self) -> BoxFuture<'_, Result<u64, ProposeError>> {
+        Box::pin(async move {
+            let read = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
+            let (read_id, _) = read.map_err(|error| ProposeError::from_read_error(self.id(), error))?;
+            Ok(read_id.index())
+        })
     }
 
     /// Waits until this replica has applied entry `index`. May wait forever, so callers need a timeout.
@@ -196,8 +200,8 @@ impl Group {
     ///
     /// # Errors
     /// When the node's storage has failed.
-    pub async fn freeze(&self) -> io::Result<FrozenState> {
-        self.inner.replica.freeze_for_backup().await
+    pub fn freeze(&self) -> BoxFuture<'_, io::Result<FrozenState>> {
+        Box::pin(self.inner.replica.freeze_for_backup())
     }
 
     /// Like [`Self::read`], but also passes this node's history of recently settled messages, as of the same entry.
@@ -305,13 +309,15 @@ impl Group {
     ///
     /// # Errors
     /// [`ProposeError::Stopped`].
-    pub async fn transfer_leader(&self, to: Voter) -> Result<(), ProposeError> {
-        let group = self.id();
-        let term = self.inner.leadership.borrow().term;
-        self.inner.raft.trigger().transfer_leader(to).await.map_err(|_| ProposeError::Stopped(group))?;
-        let this = self.clone();
-        tokio::spawn(async move { this.step_down_if_transfer_times_out(term).await });
-        Ok(())
+    pub fn transfer_leader(&self, to: Voter) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let group = self.id();
+            let term = self.inner.leadership.borrow().term;
+            self.inner.raft.trigger().transfer_leader(to).await.map_err(|_| ProposeError::Stopped(group))?;
+            let this = self.clone();
+            tokio::spawn(async move { this.step_down_if_transfer_times_out(term).await });
+            Ok(())
+        })
     }
 
     /// Ends a leadership transfer that does not complete. During a transfer, openraft's leader accepts no writes and
@@ -384,8 +390,8 @@ impl Group {
     ///
     /// # Errors
     /// When storage fails: the node must stop.
-    pub async fn checkpoint(&self) -> Result<(), StorageError> {
-        self.inner.replica.checkpoint().await
+    pub fn checkpoint(&self) -> BoxFuture<'_, Result<(), StorageError>> {
+        Box::pin(self.inner.replica.checkpoint())
     }
 
     /// Stops the replica and writes a final checkpoint, so that the next start has little to replay.

@@ -13,6 +13,7 @@ use crate::error::StartError;
 use crate::replica::checkpointed_machine;
 use crate::type_config::{LeaderId, Membership, Payload, SnapshotMeta, StoredMembership, Vote, raft_log_id};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use quorate_machine::{Machine, entry};
 use quorate_storage::{DamagedEntry, GroupStorage, Record, Row, Storage, StorageError};
 use quorate_types::{GroupId, LogId, Voter};
@@ -45,63 +46,68 @@ impl GroupRecovery {
     ///
     /// # Errors
     /// When the disk fails.
-    pub async fn plan(
+    pub fn plan(
         storage: &Storage,
         id: GroupId,
         cut_entries: u64,
-    ) -> Result<Option<Self>, StorageError> {
-        let group = storage.group(id);
-        let Some(last) = group.last() else { return Ok(None) };
-        group.verify_after(None).await?;
-        let mut last_index = last_consistent_index(&group, last.index).await?;
-        let (mut lost_blocks, mut replacements) = (BTreeSet::new(), Vec::new());
-        let mut damaged_entries = storage.log().damaged();
-        damaged_entries.retain(|damaged| damaged.group == id && damaged.id.index <= last_index);
-        for damaged in damaged_entries {
-            // The checkpoint covers the entries before `first`, so their operations are not needed.
-            let bytes = if damaged.id.index < group.first() {
-                Some(entry::lost_placeholder())
-            } else {
-                storage
-                    .log()
-                    .read_damaged(&damaged)
-                    .await
-                    .and_then(|remains| entry::with_lost_block(&remains))
-            };
-            let Some(bytes) = bytes else {
-                let Some(previous_index) = damaged.id.index.checked_sub(1) else { return Ok(None) };
-                last_index = previous_index;
-                break;
-            };
-            lost_blocks.insert(damaged.id.index);
-            replacements.push((damaged, bytes));
-        }
-        let (storage, cut_entries) = (storage.clone(), cut_entries + last.index - last_index);
-        Ok(Some(Self { last_index, lost_blocks, cut_entries, storage, group, replacements }))
+    ) -> BoxFuture<'_, Result<Option<Self>, StorageError>> {
+        Box::pin(async move {
+            let group = storage.group(id);
+            let Some(last) = group.last() else { return Ok(None) };
+            group.verify_after(None).await?;
+            let mut last_index = last_consistent_index(&group, last.index).await?;
+            let (mut lost_blocks, mut replacements) = (BTreeSet::new(), Vec::new());
+            let mut damaged_entries = storage.log().damaged();
+            damaged_entries.retain(|damaged| damaged.group == id && damaged.id.index <= last_index);
+            for damaged in damaged_entries {
+                // The checkpoint covers the entries before `first`, so their operations are not needed.
+                let bytes = if damaged.id.index < group.first() {
+                    Some(entry::lost_placeholder())
+                } else {
+                    storage
+                        .log()
+                        .read_damaged(&damaged)
+                        .await
+                        .and_then(|remains| entry::with_lost_block(&remains))
+                };
+                let Some(bytes) = bytes else {
+                    let Some(previous_index) = damaged.id.index.checked_sub(1) else { return Ok(None) };
+                    last_index = previous_index;
+                    break;
+                };
+                lost_blocks.insert(damaged.id.index);
+                replacements.push((damaged, bytes));
+            }
+            let (storage, cut_entries) = (storage.clone(), cut_entries + last.index - last_index);
+            Ok(Some(Self { last_index, lost_blocks, cut_entries, storage, group, replacements }))
+        })
     }
 
     /// Computes the state of the group after its last kept entry.
     ///
     /// # Errors
     /// When rows or entries cannot be read.
-    pub async fn newest_state(&self) -> Result<Machine, StartError> {
-        let id = self.group.id();
-        let unreadable = |source| StartError::Storage { group: id, source };
-        let recovered = self.group.recovered().await.map_err(unreadable)?;
-        let mut machine = checkpointed_machine(id, recovered.applied, recovered.rows)?;
-        for index in self.group.first()..=self.last_index {
-            let record = self.group.readable_entry(index).await.map_err(unreadable)?;
-            let replaced = self.replacements.iter().find(|(damaged, _)| damaged.id.index == index);
-            let replaced = replaced.map(|(damaged, bytes)| (damaged.id, bytes.clone()));
-            let Some((log_id, bytes)) = record.map(|record| (record.id, record.bytes)).or(replaced) else {
-                break;
-            };
-            match codec::extract_batch(bytes).and_then(|bytes| entry::decode(bytes).ok()) {
-                Some(batch) => drop(machine.apply(log_id, &batch)),
-                None => machine.skip(log_id),
+    pub fn newest_state(&self) -> BoxFuture<'_, Result<Machine, StartError>> {
+        Box::pin(async move {
+            let id = self.group.id();
+            let unreadable = |source| StartError::Storage { group: id, source };
+            let recovered = self.group.recovered().await.map_err(unreadable)?;
+            let mut machine = checkpointed_machine(id, recovered.applied, recovered.rows)?;
+            for index in self.group.first()..=self.last_index {
+                let record = self.group.readable_entry(index).await.map_err(unreadable)?;
+                let replaced = self.replacements.iter().find(|(damaged, _)| damaged.id.index == index);
+                let replaced = replaced.map(|(damaged, bytes)| (damaged.id, bytes.clone()));
+                let Some((log_id, bytes)) = record.map(|record| (record.id, record.bytes)).or(replaced)
+                else {
+                    break;
+                };
+                match codec::extract_batch(bytes).and_then(|bytes| entry::decode(bytes).ok()) {
+                    Some(batch) => drop(machine.apply(log_id, &batch)),
+                    None => machine.skip(log_id),
+                }
             }
-        }
-        Ok(machine)
+            Ok(machine)
+        })
     }
 
     /// Queues the blocks of the entries at `indexes` as received blocks of `target`.
@@ -130,14 +136,16 @@ impl GroupRecovery {
     ///
     /// # Errors
     /// If the disk fails.
-    pub async fn run(self, me: Voter) -> Result<(), StorageError> {
-        for (damaged, bytes) in self.replacements {
-            self.storage.log().replace(&damaged, bytes).await?;
-        }
-        self.group.truncate_after(Some(self.last_index)).await?;
-        // Write a snapshot for new replicas to start from, because the entries before the checkpoint may be unreadable.
-        self.group.purge_to_checkpoint().await?;
-        make_only_voter(&self.group, me).await
+    pub fn run(self, me: Voter) -> BoxFuture<'static, Result<(), StorageError>> {
+        Box::pin(async move {
+            for (damaged, bytes) in self.replacements {
+                self.storage.log().replace(&damaged, bytes).await?;
+            }
+            self.group.truncate_after(Some(self.last_index)).await?;
+            // Write a snapshot for new replicas to start from, because the entries before the checkpoint may be unreadable.
+            self.group.purge_to_checkpoint().await?;
+            make_only_voter(&self.group, me).await
+        })
     }
 }
 
@@ -146,34 +154,36 @@ impl GroupRecovery {
 ///
 /// # Errors
 /// If the disk fails, or the state of `from` cannot be read.
-pub async fn copy_to_new_group(
+pub fn copy_to_new_group(
     storage: &Storage,
     from: GroupId,
     to: GroupId,
     me: Voter,
-) -> Result<(), StartError> {
-    let failed = |source| StartError::Storage { group: from, source };
-    let source = storage.group(from);
-    let target = storage.group(to);
+) -> BoxFuture<'_, Result<(), StartError>> {
+    Box::pin(async move {
+        let failed = |source| StartError::Storage { group: from, source };
+        let source = storage.group(from);
+        let target = storage.group(to);
 
-    // A plan needs a log that begins right after the checkpoint.
-    source.purge_to_checkpoint().await.map_err(failed)?;
-    let Some(plan) = GroupRecovery::plan(storage, from, 0).await.map_err(failed)? else { return Ok(()) };
-    let machine = plan.newest_state().await?;
-    let Some(last) = machine.applied() else { return Ok(()) };
+        // A plan needs a log that begins right after the checkpoint.
+        source.purge_to_checkpoint().await.map_err(failed)?;
+        let Some(plan) = GroupRecovery::plan(storage, from, 0).await.map_err(failed)? else { return Ok(()) };
+        let machine = plan.newest_state().await?;
+        let Some(last) = machine.applied() else { return Ok(()) };
 
-    let live_blocks = machine.live_blocks();
-    plan.copy_blocks(&live_blocks, &target).await.map_err(failed)?;
+        let live_blocks = machine.live_blocks();
+        plan.copy_blocks(&live_blocks, &target).await.map_err(failed)?;
 
-    // A replica must not have entries of a term later than that of its vote.
-    let vote = Vote { leader_id: LeaderId { term: last.term + 1, voted_for: me }, committed: false };
-    target.save_vote(codec::encode_vote(&vote)).await.map_err(failed)?;
+        // A replica must not have entries of a term later than that of its vote.
+        let vote = Vote { leader_id: LeaderId { term: last.term + 1, voted_for: me }, committed: false };
+        target.save_vote(codec::encode_vote(&vote)).await.map_err(failed)?;
 
-    let last_log_id = Some(raft_log_id(last));
-    let meta =
-        SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, only_voter(me)) };
-    let rows = machine.image().into_iter().map(|(key, value)| Row { key, value: value.into() }).collect();
-    target.install(codec::encode_snapshot_meta(&meta), last, rows, live_blocks).await.map_err(failed)
+        let last_log_id = Some(raft_log_id(last));
+        let meta =
+            SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, only_voter(me)) };
+        let rows = machine.image().into_iter().map(|(key, value)| Row { key, value: value.into() }).collect();
+        target.install(codec::encode_snapshot_meta(&meta), last, rows, live_blocks).await.map_err(failed)
+    })
 }
 
 /// The membership has no address, since no other member has to reach `me`. The leader adds it before it adds members.

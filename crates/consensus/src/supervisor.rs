@@ -4,6 +4,7 @@
 //! log or applied changes of users. So every long-lived task is started through this module, and its panic stops the node.
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
@@ -45,8 +46,13 @@ impl Supervisor {
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
+        self.spawn_boxed(name, task.boxed())
+    }
+
+    /// Not generic, so that tokio's task code is compiled once for all tasks.
+    fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
         let on_panic = Arc::clone(&self.on_panic);
-        let task = AssertUnwindSafe(CURRENT.scope(self.clone(), task.boxed()));
+        let task = AssertUnwindSafe(CURRENT.scope(self.clone(), task));
 
         tokio::spawn(task.catch_unwind().map(move |result| {
             if let Err(panic) = result {
@@ -63,9 +69,13 @@ pub fn spawn_supervised(
     name: &'static str,
     task: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
+    spawn_supervised_boxed(name, task.boxed())
+}
+
+fn spawn_supervised_boxed(name: &'static str, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
     match CURRENT.try_with(Supervisor::clone) {
-        Ok(supervisor) => supervisor.spawn(name, task),
-        Err(_) => tokio::spawn(task.boxed()),
+        Ok(supervisor) => supervisor.spawn_boxed(name, task),
+        Err(_) => tokio::spawn(task),
     }
 }
 
