@@ -12,6 +12,7 @@ pub const ALL: &[&str] = &[
     "wire",
     "amqp",
     "consensus",
+    "broker",
     "node",
     "client",
     "dashboard",
@@ -31,7 +32,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("wire", &["types"]),
     ("amqp", &["types", "machine", "wire"]),
     ("consensus", &["types", "machine", "storage", "wire"]),
-    ("node", &["types", "machine", "storage", "wire", "amqp", "consensus"]),
+    ("broker", &["types", "machine", "storage", "wire", "amqp", "consensus"]),
+    ("node", &["broker"]),
     ("client", &["types", "wire"]),
     // Uses the node only for its port, logins and grants. It gets all data through the client, as the command line does.
     ("dashboard", &["types", "amqp", "node", "client"]),
@@ -72,7 +74,7 @@ fn allowed(krate: &str) -> &'static [&'static str] {
 fn dependency_on_a_higher_crate_is_reported() {
     let depends =
         |from: &str, on: &str, shipped| Dependency { from: from.to_owned(), on: on.to_owned(), shipped };
-    assert!(check_order(&[depends("node", "quorate-consensus", true)]).is_empty());
+    assert!(check_order(&[depends("broker", "quorate-consensus", true)]).is_empty());
     assert!(
         check_order(&[depends("machine", "quorate-storage", false)]).is_empty(),
         "test dependencies are not restricted"

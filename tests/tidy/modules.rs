@@ -1,4 +1,4 @@
-//! Enforces the dependency order of the folders in the crates `node`, `cli` and `dashboard`. Without it, any module could import
+//! Enforces the dependency order of the folders in the crates `broker`, `cli` and `dashboard`. Without it, any module could import
 //! any other, and none could be understood alone.
 
 use crate::source::{Scope, Source, Violation};
@@ -8,7 +8,7 @@ use syn::{Path, UseTree};
 /// The folders in `src` of each crate, lowest first. A folder may use those before it.
 const FOLDERS: &[(&str, &[&str])] = &[
     (
-        "node",
+        "broker",
         &[
             "config",
             "auth",
@@ -18,10 +18,14 @@ const FOLDERS: &[(&str, &[&str])] = &[
             "cluster",
             "data",
             "leader",
-            "rpc",
+            "messaging",
+            "admin",
+            "peers",
+            "grpc",
+            "web",
             "amqp",
             "management",
-            "node",
+            "lifecycle",
         ],
     ),
     ("cli", &["config", "output", "process", "connect", "prove", "commands", "app", "main.rs"]),
@@ -91,13 +95,13 @@ impl<'ast> Visit<'ast> for Imports {
 #[test]
 fn import_from_a_higher_folder_is_reported() {
     let count = |path: &str, text: &str| {
-        folders_are_in_order(&Source::snippet("node", &format!("crates/node/src/{path}"), text)).len()
+        folders_are_in_order(&Source::snippet("broker", &format!("crates/broker/src/{path}"), text)).len()
     };
-    assert_eq!(count("rpc/a.rs", "use crate::data::gateway::Gateway;"), 0);
-    assert_eq!(count("data/a.rs", "use crate::rpc::Service;"), 1);
-    assert_eq!(count("data/a.rs", "use crate::{rpc::Service, config::Config, node};"), 2);
+    assert_eq!(count("admin/a.rs", "use crate::data::gateway::Gateway;"), 0);
+    assert_eq!(count("data/a.rs", "use crate::admin::Service;"), 1);
+    assert_eq!(count("data/a.rs", "use crate::{admin::Service, config::Config, lifecycle};"), 2);
     assert_eq!(count("cluster/a.rs", "fn f() { crate::leader::run(); }"), 1);
     assert_eq!(count("cluster/a.rs", "#[cfg(test)] mod tests { use crate::leader::run; }"), 0);
     assert_eq!(count("other/a.rs", ""), 1);
-    assert_eq!(count("lib.rs", "mod rpc;"), 0);
+    assert_eq!(count("lib.rs", "mod admin;"), 0);
 }

@@ -10,18 +10,18 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("openraft", &["consensus"]),
     ("sled", &["storage"]),
     // The simulator supplies its own network.
-    ("tonic", &["wire", "node", "client", "consensus", "tests"]),
-    ("prost", &["wire", "amqp", "node", "client", "consensus"]),
+    ("tonic", &["wire", "broker", "client", "consensus", "tests"]),
+    ("prost", &["wire", "amqp", "broker", "client", "consensus"]),
     ("rustls", &["wire"]),
     ("tokio-rustls", &["wire"]),
-    ("argon2", &["node"]),
-    ("fancy-regex", &["node"]),
-    ("ring", &["node", "dashboard", "cli"]),
-    ("axum", &["node", "dashboard"]),
+    ("argon2", &["broker"]),
+    ("fancy-regex", &["broker"]),
+    ("ring", &["broker", "dashboard", "cli"]),
+    ("axum", &["broker", "dashboard"]),
     ("askama", &["dashboard"]),
-    ("prometheus-client", &["node"]),
+    ("prometheus-client", &["broker"]),
     // A test collects the spans that nodes export.
-    ("opentelemetry", &["node", "tests"]),
+    ("opentelemetry", &["broker", "tests"]),
     ("clap", &["cli", "bench", "tests"]),
     ("indicatif", &["cli", "tests"]),
     ("comfy-table", &["cli"]),
@@ -89,11 +89,13 @@ impl<'ast> Visit<'ast> for BincodeFinder {
 fn technology_outside_its_owner_is_reported() {
     let depends =
         |from: &str, on: &str| Dependency { from: from.to_owned(), on: on.to_owned(), shipped: true };
-    assert!(check_dependencies(&[depends("consensus", "openraft-rt"), depends("node", "tonic")]).is_empty());
-    assert_eq!(check_dependencies(&[depends("node", "openraft-rt")]).len(), 1);
+    assert!(
+        check_dependencies(&[depends("consensus", "openraft-rt"), depends("broker", "tonic")]).is_empty()
+    );
+    assert_eq!(check_dependencies(&[depends("broker", "openraft-rt")]).len(), 1);
     assert_eq!(check_dependencies(&[depends("consensus", "sled")]).len(), 1);
     assert_eq!(check_dependencies(&[depends("machine", "tonic-prost")]).len(), 1);
-    assert_eq!(check_dependencies(&[depends("node", "anyhow")]).len(), 1);
+    assert_eq!(check_dependencies(&[depends("broker", "anyhow")]).len(), 1);
 }
 
 #[test]

@@ -1,0 +1,180 @@
+//! `quorate.v1.Access`: manages users and roles, which are stored in the system group (group 0).
+
+use crate::admin::read_system;
+use crate::auth::{NameMatcher, Passwords, tags};
+use crate::data::gateway::Gateway;
+use quorate_machine::{AccessChange, Grant, RoleRecord, SystemOp, UserChange, UserRecord};
+use quorate_types::{GroupId, NamePattern, NamespaceName, Permission, Reason, Refusal, RoleName, UserName};
+use quorate_wire::v1;
+
+/// Serves `quorate.v1.Access`.
+#[derive(Clone)]
+pub(crate) struct AccessService {
+    pub(crate) gateway: Gateway,
+    pub(crate) passwords: Passwords,
+}
+
+impl AccessService {
+    /// Applies a change, and returns the response `R`, which has no fields.
+    pub(crate) async fn change<R: Default>(&self, change: AccessChange) -> Result<R, Refusal> {
+        let gateway = &self.gateway;
+        gateway.call(GroupId::SYSTEM, SystemOp::Access(change), gateway.deadline()).await?;
+        // Wait for the local replica, so that the next call through this node sees the change.
+        gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await.map(|_| R::default())
+    }
+
+    pub(crate) async fn create_user(
+        &self,
+        request: &v1::CreateUserRequest,
+    ) -> Result<v1::CreateUserResponse, Refusal> {
+        let (name, roles) = (user(&request.user)?, roles(&request.roles)?);
+        let password = match &request.password {
+            Some(password) => Some(self.passwords.hash_new_password(password).await?),
+            None => None,
+        };
+        let user = UserRecord::new(name, password, roles);
+
+        let created =
+            self.change(AccessChange::CreateUser { user: user.clone(), only_if_first: false }).await;
+
+        // The request may be a retry whose first attempt has succeeded.
+        if created.as_ref().is_err_and(|refusal| refusal.reason == Reason::UserExists)
+            && self.has_equal_user(user, request.password.as_deref()).await?
+        {
+            return Ok(v1::CreateUserResponse {});
+        }
+        created
+    }
+
+    /// Whether `wanted` is already stored. Each hash has its own salt, so the password is verified instead.
+    async fn has_equal_user(&self, wanted: UserRecord, password: Option<&str>) -> Result<bool, Refusal> {
+        let stored = read_system(&self.gateway, |system| system.user(&wanted.name).cloned()).await?;
+        let Some(stored) = stored else { return Ok(false) };
+
+        let with_stored_hash = UserRecord { password: stored.password.clone(), ..wanted };
+        if stored != with_stored_hash {
+            return Ok(false);
+        }
+
+        match (password, &stored.password) {
+            (Some(password), Some(hash)) => self.passwords.matches(password, hash).await,
+            (password, hash) => Ok(password.is_none() && hash.is_none()),
+        }
+    }
+
+    pub(crate) async fn update_user(
+        &self,
+        request: &v1::UpdateUserRequest,
+    ) -> Result<v1::UpdateUserResponse, Refusal> {
+        let user = user(&request.user)?;
+        let password = match (&request.password, request.remove_password) {
+            (Some(_), true) => return Err(Refusal::invalid("cannot both set and remove the password")),
+            (Some(password), false) => Some(Some(self.passwords.hash_new_password(password).await?)),
+            (None, true) => Some(None),
+            (None, false) => None,
+        };
+        let roles = request.roles.as_ref().map(|new| roles(&new.names)).transpose()?;
+
+        let change = UserChange { password, roles, ..UserChange::default() };
+        self.change(AccessChange::ChangeUser { user, change }).await
+    }
+
+    pub(crate) async fn delete_user(
+        &self,
+        request: &v1::DeleteUserRequest,
+    ) -> Result<v1::DeleteUserResponse, Refusal> {
+        self.change(AccessChange::DeleteUser { user: user(&request.user)? }).await
+    }
+
+    pub(crate) async fn list_users(
+        &self,
+        _: &v1::ListUsersRequest,
+    ) -> Result<v1::ListUsersResponse, Refusal> {
+        let users =
+            read_system(&self.gateway, |system| system.users().iter().map(user_to_proto).collect()).await?;
+        Ok(v1::ListUsersResponse { users })
+    }
+
+    pub(crate) async fn put_role(
+        &self,
+        request: &v1::PutRoleRequest,
+    ) -> Result<v1::PutRoleResponse, Refusal> {
+        let role = parse_role(&request.role.clone().unwrap_or_default())?;
+
+        self.change(AccessChange::PutRole { role }).await
+    }
+
+    pub(crate) async fn delete_role(
+        &self,
+        request: &v1::DeleteRoleRequest,
+    ) -> Result<v1::DeleteRoleResponse, Refusal> {
+        self.change(AccessChange::DeleteRole { role: role(&request.role)? }).await
+    }
+
+    pub(crate) async fn list_roles(
+        &self,
+        _: &v1::ListRolesRequest,
+    ) -> Result<v1::ListRolesResponse, Refusal> {
+        let roles =
+            read_system(&self.gateway, |system| system.roles().iter().map(role_to_proto).collect()).await?;
+        Ok(v1::ListRolesResponse { roles })
+    }
+}
+
+fn user(name: &str) -> Result<UserName, Refusal> {
+    UserName::parse(name).map_err(Refusal::invalid)
+}
+
+fn role(name: &str) -> Result<RoleName, Refusal> {
+    RoleName::parse(name).map_err(Refusal::invalid)
+}
+
+pub(crate) fn parse_role(proto: &v1::UserRole) -> Result<RoleRecord, Refusal> {
+    let grants = proto.grants.iter().map(grant).collect::<Result<_, _>>()?;
+
+    Ok(RoleRecord { name: role(&proto.name)?, grants })
+}
+
+pub(crate) fn roles(names: &[String]) -> Result<Vec<RoleName>, Refusal> {
+    names.iter().map(|name| role(name)).collect()
+}
+
+pub(crate) fn grant(proto: &v1::Grant) -> Result<Grant, Refusal> {
+    let permission = |text: &String| {
+        let known = Permission::ALL.map(Permission::as_str).join(", ");
+        Permission::from_text(text)
+            .ok_or_else(|| Refusal::invalid(format!("unknown permission {text:?}: choose from {known}")))
+    };
+    let namespace = match proto.namespace.as_str() {
+        NamespaceName::EVERY => None,
+        name => Some(NamespaceName::parse(name).map_err(Refusal::invalid)?),
+    };
+    let names = NameMatcher::of_grant(proto)?.pattern().clone();
+    let permissions = proto.permissions.iter().map(permission).collect::<Result<_, _>>()?;
+    Ok(Grant { permissions, namespace, names })
+}
+
+pub(crate) fn grant_to_proto(grant: &Grant) -> v1::Grant {
+    let namespace = grant.namespace.as_ref().map_or(NamespaceName::EVERY, |n| n.as_str()).to_owned();
+    let permissions = grant.permissions.iter().map(ToString::to_string).collect();
+    let unnamed = v1::Grant { permissions, namespace, ..v1::Grant::default() };
+
+    match &grant.names {
+        NamePattern::Filter(filter) => v1::Grant { name_filter: filter.to_string(), ..unnamed },
+        NamePattern::Regex(regex) => v1::Grant { name_regex: Some(regex.clone()), ..unnamed },
+    }
+}
+
+fn user_to_proto(user: &UserRecord) -> v1::User {
+    v1::User {
+        name: user.name.to_string(),
+        roles: user.roles.iter().map(ToString::to_string).collect(),
+        has_password: user.password.is_some(),
+        tags: user.tags.clone(),
+        grants: tags::personal_grants(user).iter().map(grant_to_proto).collect(),
+    }
+}
+
+pub(crate) fn role_to_proto(role: &RoleRecord) -> v1::UserRole {
+    v1::UserRole { name: role.name.to_string(), grants: role.grants.iter().map(grant_to_proto).collect() }
+}

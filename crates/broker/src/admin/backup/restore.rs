@@ -1,0 +1,103 @@
+//! `quorate.v1.Backup`: restores a namespace from the backups of its shards.
+//!
+//! `BeginRestore` creates the namespace in a state in which clients cannot use it. `RestorePart` writes one
+//! part. `EndRestore` checks that all shards are complete and opens the namespace. All calls of one restore
+//! carry the same *token*.
+
+use crate::admin::backup::parts::{hash_to_proto, invalid_restore, parse_part, parse_restore_token};
+use crate::admin::topology::namespaces::{close_shards, open_shards, reopen_shards};
+use crate::data::forwarder::{Numbering, Operation};
+use crate::data::gateway::{Gateway, NamespaceShards, unexpected_answer};
+use quorate_machine::{Answer, NamespaceRestore, NamespaceView, Op, Restore, RestoreStep, ShardOp, SystemOp};
+use quorate_types::{GroupId, Reason, Refusal};
+use quorate_wire::peer::query_request::Target;
+use quorate_wire::{self as wire, v1};
+
+pub(crate) async fn begin_restore(
+    gateway: &Gateway,
+    request: &v1::BeginRestoreRequest,
+) -> Result<v1::BeginRestoreResponse, Refusal> {
+    let (namespace, token) = (wire::namespace(&request.namespace)?, parse_restore_token(&request.token)?);
+    let deadline = gateway.deadline();
+    let closed_view = close_existing_namespace(gateway, &request.namespace).await?;
+    let replaces = closed_view.as_ref().map(|view| (view.id, view.revision));
+    let begin = NamespaceRestore::Begin { namespace, shards: request.shards, token, replaces };
+    let begun = namespace_step(gateway, begin).await;
+    // The existing namespace is not replaced if the backup has a wrong number of shards, so it must stay usable.
+    if let (Some(view), Err(refusal)) = (&closed_view, &begun)
+        && refusal.reason == Reason::InvalidArgument
+    {
+        reopen_shards(gateway, view).await;
+    }
+    open_shards(gateway, begun?, deadline).await?;
+    Ok(v1::BeginRestoreResponse {})
+}
+
+pub(crate) async fn restore_part(
+    gateway: &Gateway,
+    request: v1::RestorePartRequest,
+) -> Result<v1::RestorePartResponse, Refusal> {
+    let token = parse_restore_token(&request.token)?;
+    let (step, payload) = parse_part(request.part.ok_or_else(|| invalid_restore("the part is missing"))?)?;
+    let (view, is_restoring) = gateway.namespace_including_restoring(&request.namespace).await?;
+    if !is_restoring {
+        let text = format!("namespace {} is not being restored", request.namespace);
+        return Err(Refusal::new(Reason::NamespaceExists, text));
+    }
+    let group = NamespaceShards::from_view(view)?.by_number(request.shard)?.group;
+    if matches!(step, RestoreStep::Blocks(_)) {
+        gateway.pressure().check(group)?;
+    }
+    let op = Op::Shard(ShardOp::Restore(Box::new(Restore { token, number: request.part_number, step })));
+    let operation = Operation { numbering: Numbering::Gateway, op, fragment: payload };
+    let answer = gateway.serving_group(group)?.forwarder.call(operation, gateway.deadline()).await?.reply?;
+    let Answer::Restored { hash, .. } = answer else { return Err(unexpected_answer(&answer)) };
+    Ok(v1::RestorePartResponse { content_hash: hash_to_proto(hash) })
+}
+
+pub(crate) async fn end_restore(
+    gateway: &Gateway,
+    request: &v1::EndRestoreRequest,
+) -> Result<v1::EndRestoreResponse, Refusal> {
+    let token = parse_restore_token(&request.token)?;
+    // An earlier attempt may already have opened the namespace.
+    let (view, _) = gateway.namespace_including_restoring(&request.namespace).await?;
+    let (id, shards) = (view.id, NamespaceShards::from_view(view)?);
+    let mut content_hashes = Vec::new();
+    for location in shards.all() {
+        let target = Target::Restore(request.token.clone());
+        let response = gateway.query(location.group, target, gateway.deadline()).await?;
+        content_hashes.push(response.content_hash.ok_or_else(|| {
+            let text = format!(
+                "shard {} is incomplete or belongs to another restore: send all of its parts first",
+                location.place.shard
+            );
+            Refusal::invalid(text)
+        })?);
+    }
+    namespace_step(gateway, NamespaceRestore::Open { id, token }).await?;
+    Ok(v1::EndRestoreResponse { content_hashes })
+}
+
+/// If the namespace already exists, closes its shards as a delete would, which succeeds only if they are empty.
+/// Returns the closed namespace, or `None` if it does not exist or is already being restored.
+async fn close_existing_namespace(
+    gateway: &Gateway,
+    namespace: &str,
+) -> Result<Option<NamespaceView>, Refusal> {
+    let (view, is_restoring) = match gateway.namespace_including_restoring(namespace).await {
+        Err(refusal) if refusal.reason == Reason::NamespaceNotFound => return Ok(None),
+        result => result?,
+    };
+    if is_restoring {
+        return Ok(None);
+    }
+    close_shards(gateway, &view, gateway.deadline()).await.map_err(|refusal| {
+        Refusal::new(refusal.reason, format!("namespace {namespace} already exists: {}", refusal.message))
+    })?;
+    Ok(Some(view))
+}
+
+async fn namespace_step(gateway: &Gateway, step: NamespaceRestore) -> Result<Answer, Refusal> {
+    gateway.call(GroupId::SYSTEM, SystemOp::RestoreNamespace(Box::new(step)), gateway.deadline()).await
+}

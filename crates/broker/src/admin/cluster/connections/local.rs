@@ -1,0 +1,187 @@
+//! Lists and closes the client connections of this node.
+
+use super::id::ConnectionId;
+use super::page::Page;
+use crate::admin::millis;
+use crate::net::{ConnectionDetails, ConnectionTable, ConsumerDetails};
+use quorate_types::{ConsumerId, GroupId, Millis, NamespaceName, NodeId, Refusal, SubscriptionName};
+use quorate_wire::{self as wire, v1};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// A list reads this many connections before it yields. The port cannot accept connections while its table is locked.
+const CONNECTIONS_PER_STEP: usize = 512;
+/// A connection shows this many of its consumers, so that a few connections do not fill a page.
+const CONSUMERS_SHOWN_MAX: usize = 100;
+
+/// A validated request for a list.
+pub(super) struct Query {
+    subscription: Option<(NamespaceName, SubscriptionName)>,
+    pub(super) id: Option<ConnectionId>,
+    after: Option<ConnectionId>,
+    limit: u32,
+    with_channels: bool,
+}
+
+impl Query {
+    /// # Errors
+    /// `INVALID_ARGUMENT` for a malformed name or ID.
+    pub(super) fn new(request: &v1::ListConnectionsRequest) -> Result<Self, Refusal> {
+        let subscription = match request.subscription.as_str() {
+            "" => None,
+            name => Some((wire::namespace(&request.namespace)?, wire::subscription(name)?)),
+        };
+        let id = |text: &str| (!text.is_empty()).then(|| text.parse::<ConnectionId>()).transpose();
+
+        // Channels name other subscriptions, which the caller may not be allowed to see.
+        let with_channels = request.with_channels && subscription.is_none();
+
+        Ok(Self {
+            subscription,
+            with_channels,
+            id: id(&request.id)?,
+            after: id(&request.after)?,
+            limit: request.limit,
+        })
+    }
+
+    /// The consumers of a connection that match the query. `None` if the connection itself does not match.
+    fn select(&self, id: ConnectionId, connection: &ConnectionDetails) -> Option<Vec<Arc<ConsumerDetails>>> {
+        if self.id.is_some_and(|wanted| wanted != id) {
+            return None;
+        }
+        let mut consumers = connection.consumers();
+        let Some((namespace, subscription)) = &self.subscription else { return Some(consumers) };
+        consumers
+            .retain(|consumer| consumer.namespace == *namespace && consumer.subscription == *subscription);
+        (!consumers.is_empty()).then_some(consumers)
+    }
+}
+
+/// The client connections of this node.
+pub(crate) struct LocalConnections {
+    pub(crate) node: NodeId,
+    /// The ID of this start of the node.
+    pub(crate) boot: u64,
+    pub(crate) table: Arc<ConnectionTable>,
+}
+
+impl LocalConnections {
+    /// Returns one page, and the totals of all pages. `now` is the wall clock. `outstanding` returns the number of
+    /// messages that each of the given consumers of a group holds. It locks the group's state machine, so it is called
+    /// once per group and step.
+    pub(super) async fn list(
+        &self,
+        query: &Query,
+        now: Millis,
+        outstanding: impl Fn(GroupId, &[ConsumerId]) -> Vec<u64>,
+    ) -> v1::ListConnectionsResponse {
+        let (mut page, clock, mut last_number) = (Page::new(query.limit), WallClock(now, Instant::now()), 0);
+        loop {
+            let connections = self.table.established(last_number, CONNECTIONS_PER_STEP);
+            let mut selected = Vec::new();
+            for connection in &connections {
+                last_number = connection.number;
+                let id = self.id_of(connection.number);
+                selected.extend(query.select(id, connection).map(|consumers| (id, connection, consumers)));
+            }
+            let counts = count_held(selected.iter().flat_map(|(_, _, consumers)| consumers), &outstanding);
+            for (id, connection, consumers) in selected {
+                let count = |one: &ConsumerDetails| counts.get(&(one.group, one.id)).copied().unwrap_or(0);
+                let held: Vec<_> = consumers.iter().map(|one| (&**one, count(one))).collect();
+                page.response.total += 1;
+                page.response.unsettled += held.iter().map(|(_, count)| count).sum::<u64>();
+                if query.after.is_none_or(|after| id > after) {
+                    page.push(|| connection_to_proto(id, connection, &held, clock, query));
+                }
+            }
+            if connections.len() < CONNECTIONS_PER_STEP {
+                return page.response;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// # Errors
+    /// `CONNECTION_NOT_FOUND`, or `INVALID_ARGUMENT` for a malformed ID.
+    pub(crate) fn close(&self, id: &str) -> Result<(), Refusal> {
+        let id: ConnectionId = id.parse()?;
+        let was_open = id == self.id_of(id.number) && self.table.close(id.number);
+        if was_open { Ok(()) } else { Err(id.not_found()) }
+    }
+
+    const fn id_of(&self, number: u64) -> ConnectionId {
+        ConnectionId { node: self.node, boot: self.boot, number }
+    }
+}
+
+/// The number of messages that each consumer holds. Calls `outstanding` once per group.
+fn count_held<'a>(
+    consumers: impl Iterator<Item = &'a Arc<ConsumerDetails>>,
+    outstanding: &impl Fn(GroupId, &[ConsumerId]) -> Vec<u64>,
+) -> BTreeMap<(GroupId, ConsumerId), u64> {
+    let mut by_group: BTreeMap<GroupId, Vec<ConsumerId>> = BTreeMap::new();
+    for consumer in consumers {
+        by_group.entry(consumer.group).or_default().push(consumer.id);
+    }
+    let mut counts = BTreeMap::new();
+    for (group, ids) in by_group {
+        counts.extend(ids.iter().map(|id| (group, *id)).zip(outstanding(group, &ids)));
+    }
+    counts
+}
+
+/// A reading of the wall clock, and the instant at which it was taken.
+#[derive(Clone, Copy)]
+struct WallClock(Millis, Instant);
+
+impl WallClock {
+    fn ms_at(self, instant: Instant) -> u64 {
+        self.0.get().saturating_sub(millis(self.1.saturating_duration_since(instant)))
+    }
+}
+
+/// `held` has the matching consumers, each with the number of messages that it holds. All count towards the totals, but
+/// only the first [`CONSUMERS_SHOWN_MAX`] are listed.
+fn connection_to_proto(
+    id: ConnectionId,
+    connection: &ConnectionDetails,
+    held: &[(&ConsumerDetails, u64)],
+    clock: WallClock,
+    query: &Query,
+) -> v1::ClientConnection {
+    let consumers =
+        held.iter().take(CONSUMERS_SHOWN_MAX).map(|&(consumer, outstanding)| v1::ConnectedConsumer {
+            namespace: consumer.namespace.to_string(),
+            subscription: consumer.subscription.to_string(),
+            consumer: consumer.id.to_string(),
+            outstanding,
+            last_ack_ms: consumer.last_ack.get().map(|at| clock.ms_at(at)),
+            user: consumer.user.clone().unwrap_or_default(),
+            address: consumer.remote.to_string(),
+            client_name: consumer.client_name.to_string(),
+            shard: consumer.shard,
+        });
+    let amqp = connection.amqp();
+
+    v1::ClientConnection {
+        id: id.to_string(),
+        node: id.node.get(),
+        user: connection.user().unwrap_or_default().to_owned(),
+        address: connection.origin.remote.to_string(),
+        protocol: connection.origin.protocol.name().to_owned(),
+        tls: connection.origin.tls,
+        virtual_host: amqp.map(|amqp| amqp.virtual_host.clone()).unwrap_or_default(),
+        name: connection.client_name().to_owned(),
+        relayed_for: amqp
+            .and_then(|amqp| amqp.relayed_for)
+            .map(|client| client.to_string())
+            .unwrap_or_default(),
+        channels: amqp.filter(|_| query.with_channels).map(|amqp| amqp.channels()).unwrap_or_default(),
+        connected_at_ms: clock.ms_at(connection.opened_at),
+        consumers: consumers.collect(),
+        consumers_total: held.len() as u64,
+        unsettled: held.iter().map(|(_, count)| count).sum(),
+    }
+}

@@ -1,0 +1,96 @@
+//! Lists and closes the client connections of all nodes. Connections are not replicated, so each node answers for its own.
+
+mod id;
+mod local;
+mod page;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use local::LocalConnections;
+
+use super::ClusterService;
+use super::reports::call_peer;
+use crate::admin::node_status::NodeStatus;
+use futures::future::join_all;
+use id::ConnectionId;
+use local::Query;
+use page::Page;
+use prost::Message as _;
+use quorate_machine::NodeRecord;
+use quorate_types::{ConsumerId, GroupId, Reason, Refusal};
+use quorate_wire::{peer, v1};
+
+impl ClusterService {
+    pub(crate) async fn list_connections(
+        &self,
+        request: &v1::ListConnectionsRequest,
+    ) -> Result<v1::ListConnectionsResponse, Refusal> {
+        let only = Query::new(request)?.id;
+        let mut records = self.local.state.read(|system| system.nodes()).unwrap_or_default();
+        records.retain(|record| only.is_none_or(|id| id.node == record.node));
+        records.sort_by_key(|record| record.node);
+        let pages = join_all(records.iter().map(|record| self.connections_of(record, request))).await;
+        let mut merged = Page::new(request.limit);
+        for (record, page) in records.iter().zip(pages) {
+            merged.append(record.node, page);
+        }
+        Ok(merged.response)
+    }
+
+    /// One node's page. `None` if the node did not answer.
+    async fn connections_of(
+        &self,
+        record: &NodeRecord,
+        request: &v1::ListConnectionsRequest,
+    ) -> Option<v1::ListConnectionsResponse> {
+        if record.node == self.local.me() {
+            return list_local(&self.local, request).await.ok();
+        }
+        let request = request.encode_to_vec().into();
+        let pending = call_peer(&self.local, record, |mut peer, link| async move {
+            peer.list_connections(peer::ListConnectionsRequest { link, request }).await
+        });
+        v1::ListConnectionsResponse::decode(pending.await.ok()?.page).ok()
+    }
+
+    pub(crate) async fn close_connection(
+        &self,
+        request: &v1::CloseConnectionRequest,
+    ) -> Result<v1::CloseConnectionResponse, Refusal> {
+        let id: ConnectionId = request.id.parse()?;
+        if id.node == self.local.me() {
+            return self.local.connections.close(&request.id).map(|()| v1::CloseConnectionResponse {});
+        }
+        let record = self.local.record_of(id.node).ok_or_else(|| id.not_found())?;
+        let pending = call_peer(&self.local, &record, |mut peer, link| async move {
+            peer.close_connection(peer::CloseConnectionRequest { link, id: id.to_string() }).await
+        });
+        match pending.await {
+            Ok(_) => Ok(v1::CloseConnectionResponse {}),
+            Err(Some(Reason::ConnectionNotFound)) => Err(id.not_found()),
+            Err(_) => {
+                let text = format!("cannot close connection {id}, because node {} does not answer", id.node);
+                Err(Refusal::new(Reason::Unavailable, text))
+            }
+        }
+    }
+}
+
+/// One page of this node's connections.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` for a malformed name or ID.
+pub(crate) async fn list_local(
+    status: &NodeStatus,
+    request: &v1::ListConnectionsRequest,
+) -> Result<v1::ListConnectionsResponse, Refusal> {
+    let query = Query::new(request)?;
+    let outstanding = |group: GroupId, consumers: &[ConsumerId]| -> Vec<u64> {
+        let Some(replica) = status.registry.group(group) else { return Vec::new() };
+        replica.read(|machine| match machine.shard() {
+            Some(shard) => consumers.iter().map(|id| shard.outstanding_of(*id)).collect(),
+            None => Vec::new(),
+        })
+    };
+    Ok(status.connections.list(&query, status.wall_clock(), outstanding).await)
+}

@@ -1,0 +1,162 @@
+//! Collects a report from every node about its health and its replicas. The cluster status is built from these reports,
+//! and drains, node removals and leadership transfers consult them.
+
+use crate::admin::node_status::NodeStatus;
+use crate::admin::{RpcResult, millis, remote_result};
+use futures::future::join_all;
+use quorate_consensus::Role;
+use quorate_machine::{Machine, NodeRecord};
+use quorate_types::{GroupId, NodeId, Reason};
+use quorate_wire::peer::peers_client::PeersClient;
+use quorate_wire::{peer, v1};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::timeout;
+use tonic::transport::Channel;
+
+/// A node that takes longer to answer counts as unreachable.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Requests the reports of all nodes concurrently.
+pub(crate) async fn collect_reports(local: &NodeStatus) -> Reports {
+    let records = local.state.read(|system| system.nodes()).unwrap_or_default();
+    let pending = records.iter().map(|record| async move {
+        if record.node == local.me() {
+            return Ok(report(local));
+        }
+        let request = |link| peer::ReportRequest { link };
+        call_peer(local, record, |mut peer, link| async move { peer.report(request(link)).await }).await
+    });
+    let mut reports = Reports::default();
+    for (record, report) in records.iter().zip(join_all(pending).await) {
+        if matches!(report, Err(Some(Reason::WrongIncarnation))) {
+            reports.data_lost.insert(record.node);
+        }
+        reports.by_node.insert(record.node, report.ok());
+    }
+    reports
+}
+
+/// Calls another node, with a timeout. `call` receives a client and the request's link.
+///
+/// # Errors
+/// `None` after [`REPORT_TIMEOUT`]. Otherwise the reason of the node's refusal, or `UNAVAILABLE` if the connection
+/// failed.
+pub(super) async fn call_peer<R, F: Future<Output = RpcResult<R>>>(
+    local: &NodeStatus,
+    record: &NodeRecord,
+    call: impl FnOnce(PeersClient<Channel>, Option<peer::Link>) -> F,
+) -> Result<R, Option<Reason>> {
+    let client = local.gateway.peer(&record.peer_address).map_err(|refusal| Some(refusal.reason))?;
+    let answer = timeout(REPORT_TIMEOUT, call(client, Some(local.gateway.link(record.voter())))).await;
+    remote_result(answer.map_err(|_| None)?).map_err(|refusal| Some(refusal.reason))
+}
+
+/// The reports of all nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Reports {
+    /// `None` for a node that did not answer.
+    pub(crate) by_node: BTreeMap<NodeId, Option<peer::ReportResponse>>,
+    /// Nodes that run with a different data directory from the one that the cluster knows, and have not rejoined yet.
+    pub(crate) data_lost: BTreeSet<NodeId>,
+}
+
+impl Reports {
+    /// All nodes, whether they answered or not.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &NodeId> {
+        self.by_node.keys()
+    }
+
+    /// A node's report, or `None` if the node did not answer.
+    pub(crate) fn get(&self, node: NodeId) -> Option<&peer::ReportResponse> {
+        self.by_node.get(&node)?.as_ref()
+    }
+
+    /// A node's report about its replica of a group.
+    pub(crate) fn replica(&self, node: NodeId, group: GroupId) -> Option<&peer::ReplicaReport> {
+        self.get(node)?.replicas.iter().find(|replica| replica.group == group.get())
+    }
+
+    /// Whether a node leads a group or follows its leader.
+    pub(crate) fn is_leader_or_follower(&self, node: NodeId, group: GroupId) -> bool {
+        let roles = [v1::Role::Leader, v1::Role::Follower];
+        self.replica(node, group).is_some_and(|replica| roles.iter().any(|role| *role as u32 == replica.role))
+    }
+
+    /// Whether a node answers, and its data directory is a voter of the group.
+    pub(crate) fn is_voting(&self, node: NodeId, group: GroupId) -> bool {
+        let is_candidate =
+            self.replica(node, group).is_some_and(|replica| replica.role == v1::Role::Candidate as u32);
+        is_candidate || self.is_leader_or_follower(node, group)
+    }
+
+    /// The node that leads a group. If several nodes claim to, the one with the highest term.
+    pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
+        let leads = |node: &NodeId| {
+            let replica = self.replica(*node, group)?;
+            (replica.role == v1::Role::Leader as u32).then_some((replica.term, *node))
+        };
+        self.by_node.keys().filter_map(leads).max().map(|(_, node)| node)
+    }
+}
+
+/// Maximum number of subscriptions per group that a report lists as having reached their dead-letter limit.
+const FULL_SUBSCRIPTIONS_LISTED_MAX: usize = 10;
+
+/// This node's report.
+pub(crate) fn report(status: &NodeStatus) -> peer::ReportResponse {
+    let pressure = status.gateway.pressure();
+    let (shortage, memory) = (pressure.own(), pressure.memory());
+    let replicas = status.registry.groups().into_iter().map(|group| {
+        let replica = group.status();
+        peer::ReplicaReport {
+            group: replica.group.get(),
+            role: role(replica.role) as u32,
+            term: replica.leadership.term,
+            leader: replica.leadership.leader.map_or(0, |v| v.node.get()),
+            last_index: replica.last_index.unwrap_or_default(),
+            commit_index: replica.committed.map_or(0, |id| id.index),
+            applied_index: replica.applied.map_or(0, |id| id.index),
+            snapshot_index: replica.snapshot.map_or(0, |id| id.index),
+            state_hash: replica.state_hash,
+            machine_version: replica.machine_version,
+            time_ahead_ms: millis(status.time_ahead(&group)),
+            voters: replica.members.voting_nodes().into_iter().map(NodeId::get).collect(),
+            dead_letters_full: group.read(subscriptions_full_of_dead_letters),
+        }
+    });
+    peer::ReportResponse {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        uptime_ms: millis(status.uptime()),
+        free_bytes: pressure.free_bytes(),
+        disk_low: shortage.disk,
+        memory_used_bytes: memory.used_bytes,
+        memory_limit_bytes: pressure.memory_bytes_max().unwrap_or(0),
+        memory_high: shortage.memory,
+        damaged_entries: status.storage.log().damaged().len() as u64,
+        lost_entries: status.storage.stats().lost_entries,
+        diverged_groups: status.registry.diverged().borrow().iter().map(|group| group.get()).collect(),
+        replicas: replicas.collect(),
+        machine_version: Machine::VERSION,
+        not_ready_reason: status.drain_wait.describe(status.unready_reason()),
+        certificate_expires_at_ms: status.certificate_expires_at_ms(),
+        certificate_error: status.certificate_error().unwrap_or_default(),
+        dashboard_url: status.dashboard_url.clone(),
+    }
+}
+
+fn subscriptions_full_of_dead_letters(machine: &Machine) -> Vec<String> {
+    let Some(shard) = machine.shard() else { return Vec::new() };
+    let full = shard.subscriptions_at_dead_letter_limit(FULL_SUBSCRIPTIONS_LISTED_MAX);
+    full.into_iter().map(ToString::to_string).collect()
+}
+
+pub(super) const fn role(role: Role) -> v1::Role {
+    match role {
+        Role::Leader => v1::Role::Leader,
+        Role::Follower => v1::Role::Follower,
+        Role::Candidate => v1::Role::Candidate,
+        Role::Learner => v1::Role::Learner,
+        Role::Stopped => v1::Role::Unknown,
+    }
+}

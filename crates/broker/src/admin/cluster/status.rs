@@ -1,0 +1,147 @@
+//! Builds the cluster status from the state of the system group (group 0) and the reports of all nodes.
+
+use super::reports::{Reports, collect_reports};
+use super::{ClusterService, problems};
+use crate::admin::hidden_names::as_seen_by;
+use crate::admin::millis;
+use crate::auth::Caller;
+use quorate_machine::{NodeRecord, System};
+use quorate_types::{GroupId, NodeId, Refusal};
+use quorate_wire::{peer, v1};
+use std::collections::BTreeMap;
+
+impl ClusterService {
+    /// The status, with the problems that need attention.
+    pub(crate) async fn status(
+        &self,
+        _: &v1::StatusRequest,
+        caller: Caller,
+    ) -> Result<v1::StatusResponse, Refusal> {
+        let reports = collect_reports(&self.local).await;
+        let mut status =
+            self.local.state.read(|system| self.build_status(system, &reports)).unwrap_or_default();
+        status.cluster_id = self.local.gateway.cluster().to_string();
+        status.node = self.local.me().get();
+
+        for group in status.groups.iter_mut().filter(|group| !group.dead_letters_full.is_empty()) {
+            let names = std::mem::take(&mut group.dead_letters_full);
+            group.dead_letters_full = as_seen_by(names, &caller, &group.namespace)?;
+        }
+
+        status.problems = problems::problems(&status, self.local.wall_clock());
+        Ok(status)
+    }
+
+    fn build_status(&self, system: &System, reports: &Reports) -> v1::StatusResponse {
+        let records = system.nodes();
+        let namespaces = system.namespaces().into_iter();
+        let names: BTreeMap<_, _> = namespaces.map(|n| (n.id, n.name.to_string())).collect();
+        let all_nodes: Vec<NodeId> = records.iter().map(|record| record.node).collect();
+        let voters = self.local.registry.group(GroupId::SYSTEM).map(|group| group.members().voting_nodes());
+        let target_voters = system.system_voters(&voters.unwrap_or_default());
+        let mut groups =
+            vec![group_to_proto(GroupId::SYSTEM, String::new(), &all_nodes, &target_voters, reports)];
+        for placement in system.groups() {
+            let group = placement.group;
+            let replica_nodes: Vec<NodeId> =
+                all_nodes.iter().copied().filter(|node| system.has_replica_on(group, *node)).collect();
+            let name = names.get(&placement.namespace).cloned().unwrap_or_default();
+            let target_voters = system.voters_of(group).unwrap_or_default();
+            groups.push(v1::Group {
+                moving: system.moves().contains_key(&group),
+                ..group_to_proto(group, name, &replica_nodes, target_voters, reports)
+            });
+        }
+        v1::StatusResponse {
+            nodes: records.iter().map(|record| self.node_to_proto(system, record, reports)).collect(),
+            groups,
+            namespaces: u32::try_from(names.len()).unwrap_or(u32::MAX),
+            ..v1::StatusResponse::default()
+        }
+    }
+
+    fn node_to_proto(&self, system: &System, record: &NodeRecord, reports: &Reports) -> v1::Node {
+        let report = reports.get(record.node).cloned().unwrap_or_default();
+        let drain = system.drain().filter(|drain| drain.node == record.node);
+        let remaining_ms = drain.map(|drain| drain.until.get().saturating_sub(self.local.wall_clock().get()));
+        let silence = self.handover.liveness.last_heartbeat_at(record.node).map(|at| at.elapsed());
+        v1::Node {
+            id: record.node.get(),
+            incarnation: format!("{:x}", record.incarnation.get()),
+            client_address: record.client_address.clone(),
+            peer_address: record.peer_address.clone(),
+            reachable: reports.get(record.node).is_some(),
+            version: report.version,
+            uptime_ms: report.uptime_ms,
+            free_bytes: report.free_bytes,
+            disk_low: report.disk_low,
+            memory_used_bytes: report.memory_used_bytes,
+            memory_limit_bytes: report.memory_limit_bytes,
+            memory_high: report.memory_high,
+            damaged_entries: report.damaged_entries,
+            lost_entries: report.lost_entries,
+            diverged_groups: report.diverged_groups,
+            machine_version: report.machine_version,
+            zone: system.zone(record.node).to_owned(),
+            leaving: system.is_leaving(record.node),
+            draining: drain.is_some(),
+            drain_remaining_ms: remaining_ms.unwrap_or_default(),
+            not_ready_reason: report.not_ready_reason,
+            data_lost: reports.data_lost.contains(&record.node),
+            since_last_contact_ms: silence.map(millis),
+            certificate_expires_at_ms: report.certificate_expires_at_ms,
+            certificate_error: report.certificate_error,
+            dashboard_url: report.dashboard_url,
+        }
+    }
+}
+
+/// The lower median. Used for the replicas' time offsets, so that a single wrong clock does not affect the result.
+fn lower_median(values: impl Iterator<Item = u64>) -> u64 {
+    let mut values: Vec<u64> = values.collect();
+    values.sort_unstable();
+    values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+}
+
+/// Describes a group. `nodes` have a replica of it, and `target_voters` should be its voters.
+fn group_to_proto(
+    id: GroupId,
+    namespace: String,
+    nodes: &[NodeId],
+    target_voters: &[NodeId],
+    reports: &Reports,
+) -> v1::Group {
+    let replica_reports: Vec<&peer::ReplicaReport> =
+        nodes.iter().filter_map(|node| reports.replica(*node, id)).collect();
+    let newest = replica_reports.iter().max_by_key(|r| (r.term, r.role == v1::Role::Leader as u32));
+    let leader = reports.leader(id);
+    let commit_index = leader.and_then(|node| reports.replica(node, id)).map(|r| r.commit_index);
+    let commit_index =
+        commit_index.or(replica_reports.iter().map(|r| r.commit_index).max()).unwrap_or_default();
+    let replica_to_proto = |node: &NodeId| match reports.replica(*node, id) {
+        Some(report) => v1::Replica {
+            node: node.get(),
+            role: i32::try_from(report.role).unwrap_or_default(),
+            last_index: report.last_index,
+            applied_index: report.applied_index,
+            lag: commit_index.saturating_sub(report.applied_index),
+            state_hash: report.state_hash,
+            snapshot_index: report.snapshot_index,
+        },
+        None => v1::Replica { node: node.get(), ..v1::Replica::default() },
+    };
+    v1::Group {
+        id: id.get(),
+        namespace,
+        leader: leader.map_or_else(|| newest.map_or(0, |r| r.leader), NodeId::get),
+        term: newest.map_or(0, |r| r.term),
+        commit_index,
+        replicas: nodes.iter().map(replica_to_proto).collect(),
+        machine_version: newest.map_or(0, |r| r.machine_version),
+        target_voters: target_voters.iter().map(|node| node.get()).collect(),
+        voters: newest.map(|r| r.voters.clone()).unwrap_or_default(),
+        moving: false,
+        time_ahead_ms: lower_median(replica_reports.iter().map(|r| r.time_ahead_ms)),
+        dead_letters_full: newest.map(|r| r.dead_letters_full.clone()).unwrap_or_default(),
+    }
+}

@@ -1,0 +1,291 @@
+//! Plans the import of roles, users, permissions and quotas.
+
+use super::fields::Fields;
+use super::file::File;
+use super::native::parse_quota;
+use super::steps::{Object, Report, Step, final_outcome};
+use super::users::{PATTERN_FIELDS, add_permissions, parse_user, permissions_json};
+use crate::admin::access::{AccessService, parse_role, roles};
+use crate::admin::read_system;
+use crate::auth::{Digest, NameMatcher, Passwords, tags};
+use quorate_amqp::topology::namespace_of;
+use quorate_machine::{
+    AccessChange, Quota, QuotaTarget, RoleRecord, System, SystemOp, UserChange, UserRecord,
+};
+use quorate_types::{NamePattern, NamespaceName, Refusal, RoleName, UserName};
+use quorate_wire as wire;
+use std::collections::{BTreeMap, BTreeSet};
+
+const KEPT: &str = "it already exists with other settings, and a restore overwrites nothing";
+
+/// RabbitMQ's first user, whose password is its name.
+const GUEST: &str = "guest";
+
+/// The users, roles and quotas of the cluster.
+pub(super) struct Access {
+    pub(super) users: BTreeMap<UserName, UserRecord>,
+    pub(super) roles: Vec<RoleRecord>,
+    pub(super) quotas: BTreeMap<QuotaTarget, Quota>,
+}
+
+impl Access {
+    pub(super) fn of(system: &System) -> Self {
+        let users = system.users().into_iter().map(|user| (user.name.clone(), user)).collect();
+
+        Self { users, roles: system.roles(), quotas: system.quotas() }
+    }
+}
+
+/// Returns the steps for roles and quotas, and the steps for users, which must follow them.
+pub(super) async fn plan(
+    service: &AccessService,
+    file: &File<'_>,
+    is_restore: bool,
+    report: &mut Report,
+) -> Result<[Vec<Step>; 2], Refusal> {
+    let current = read_system(&service.gateway, Access::of).await?;
+    let mut planner =
+        Planner { current, is_restore, report, users: BTreeMap::new(), skipped_users: BTreeSet::new() };
+
+    let mut steps = Vec::new();
+    steps.extend(file.cluster.list("roles").into_iter().filter_map(|fields| planner.role(fields)));
+    steps.extend(file.cluster.list("quotas").into_iter().filter_map(|fields| planner.quota(fields)));
+
+    for fields in file.cluster.list("users") {
+        let name = fields.label("name");
+        let added = final_outcome(planner.add_user(fields, file.default_digest, &service.passwords).await)?;
+
+        if planner.report.unless_skipped(&Object::new("user", "", name), added).is_none() {
+            planner.skipped_users.insert(name.to_owned());
+        }
+    }
+    for fields in file.cluster.list("permissions") {
+        let added = planner.add_permission(fields);
+        planner
+            .report
+            .unless_skipped(&Object::new("permission", fields.label("vhost"), fields.label("user")), added);
+    }
+    for fields in file.cluster.list("topic_permissions") {
+        planner.add_topic_permission(fields);
+    }
+
+    let users = std::mem::take(&mut planner.users);
+    Ok([steps, users.into_iter().filter_map(|(name, change)| planner.user_step(name, change)).collect()])
+}
+
+struct Planner<'a> {
+    current: Access,
+    is_restore: bool,
+    report: &'a mut Report,
+    /// The state that the file asks for.
+    users: BTreeMap<UserName, UserChange>,
+    skipped_users: BTreeSet<String>,
+}
+
+impl Planner<'_> {
+    fn role(&mut self, fields: Fields<'_>) -> Option<Step> {
+        let object = Object::new("role", "", fields.label("name"));
+        let role =
+            self.report.unless_skipped(&object, fields.deserialize().and_then(|role| parse_role(&role)))?;
+
+        let is_equal = self
+            .current
+            .roles
+            .iter()
+            .find(|current| current.name == role.name)
+            .map(|current| *current == role);
+        self.put(object, is_equal, SystemOp::Access(AccessChange::PutRole { role }))
+    }
+
+    fn quota(&mut self, fields: Fields<'_>) -> Option<Step> {
+        let scope = if fields.get("user").is_some() { "user" } else { "namespace" };
+        let object = Object::new("quota", "", format!("{scope} {}", fields.label(scope)));
+        let (target, quota) = self.report.unless_skipped(&object, parse_quota(fields))?;
+
+        let is_equal = self.current.quotas.get(&target).map(|current| *current == quota);
+        self.put(object, is_equal, SystemOp::PutQuota { target, quota })
+    }
+
+    /// `is_equal` compares the object with the existing one, if there is one.
+    fn put(&mut self, object: Object, is_equal: Option<bool>, op: SystemOp) -> Option<Step> {
+        match is_equal {
+            None => Some(Step::new(op, [object.created()])),
+            Some(true) => None,
+            Some(false) if self.is_restore => {
+                self.report.unless_skipped(&object, Err(Refusal::invalid(KEPT)))
+            }
+            Some(false) => Some(Step::new(op, [object.changed("")])),
+        }
+    }
+
+    async fn add_user(
+        &mut self,
+        fields: Fields<'_>,
+        digest: Digest,
+        passwords: &Passwords,
+    ) -> Result<(), Refusal> {
+        let name = UserName::parse(fields.text("name")?).map_err(Refusal::invalid)?;
+        let current = self.current.users.get(&name);
+
+        let mut change =
+            parse_user(fields, current.and_then(|user| user.password.as_ref()), digest, passwords).await?;
+        change.tags.get_or_insert_default();
+        change.roles = fields.words("roles")?.map(|names| roles(&names)).transpose()?;
+
+        if let Some(Some(hash)) = &change.password
+            && name.as_str() == GUEST
+            && !self.is_restore
+            && passwords.matches(GUEST, hash).await?
+        {
+            return Err(Refusal::invalid(
+                "it has the default password, which RabbitMQ accepts only from localhost",
+            ));
+        }
+        if !self.is_restore && current.is_some_and(|current| takes_over_roles(current, &change)) {
+            return Err(Refusal::invalid(
+                "a user with this name has another password, and roles that the file does not grant",
+            ));
+        }
+
+        for limit in fields.map("limits").unwrap_or_default().keys() {
+            self.report.skip(
+                Object::new("user limit", "", format!("{limit} of {name}")),
+                "Quorate limits users with quotas instead",
+            );
+        }
+        self.users.insert(name, change);
+
+        Ok(())
+    }
+
+    fn add_permission(&mut self, fields: Fields<'_>) -> Result<(), Refusal> {
+        let name = UserName::parse(fields.text("user")?).map_err(Refusal::invalid)?;
+        let namespace =
+            NamespaceName::parse(namespace_of(fields.text("vhost")?)).map_err(Refusal::invalid)?;
+
+        if self.skipped_users.contains(name.as_str()) {
+            return Err(Refusal::invalid("its user is skipped"));
+        }
+        if !self.users.contains_key(&name) && !self.current.users.contains_key(&name) {
+            return Err(Refusal::invalid("its user does not exist"));
+        }
+
+        add_permissions(self.users.entry(name).or_default(), &namespace, fields)
+    }
+
+    /// Quorate cannot restrict routing keys. So that nobody gains access, the user loses the permission for the whole exchange.
+    fn add_topic_permission(&mut self, fields: Fields<'_>) {
+        let user = fields.label("user");
+        let exchange = fields.label("exchange");
+        let namespace = wire::namespace(namespace_of(fields.label("vhost"))).ok();
+
+        for (field, permission) in PATTERN_FIELDS {
+            // The default exchange is not a topic exchange, so RabbitMQ never checks its routing keys.
+            if field == "configure"
+                || exchange.is_empty()
+                || NamePattern::Regex(fields.label(field).to_owned()).matches_all()
+            {
+                continue;
+            }
+
+            let mut reason = "Quorate cannot restrict routing keys".to_owned();
+            let mut grants = self.users.get_mut(user).into_iter().flat_map(|change| &mut change.granted);
+            if let Some(grant) =
+                grants.find(|grant| grant.namespace == namespace && grant.permissions == [permission])
+            {
+                grant.names = without_name(&grant.names, exchange);
+                reason += &format!(", so the user loses the permission {field} for this exchange");
+            }
+
+            self.report.skip(
+                Object::new("topic permission", fields.label("vhost"), format!("{user} on {exchange}")),
+                reason,
+            );
+        }
+    }
+
+    fn user_step(&mut self, name: UserName, change: UserChange) -> Option<Step> {
+        let object = Object::new("user", "", &name);
+        let current = self.current.users.get(&name);
+
+        let old = current.cloned().unwrap_or_else(|| UserRecord::new(name.clone(), None, Vec::new()));
+        let new = old.with(&change);
+
+        let mut lines = Vec::new();
+        let old_permissions = permissions_json(&old);
+        for permission in
+            permissions_json(&new).iter().filter(|permission| !old_permissions.contains(permission))
+        {
+            let exists = old_permissions.iter().any(|old| old["vhost"] == permission["vhost"]);
+            let object = Object::new("permission", Fields(permission).label("vhost"), &name);
+            lines.push(if exists { object.changed("") } else { object.created() });
+        }
+
+        let access_change = if current.is_none() {
+            lines.push(object.created());
+            AccessChange::CreateUser { user: new, only_if_first: false }
+        } else if new == old {
+            return None;
+        } else if self.is_restore {
+            self.report.skip(object, KEPT);
+            return None;
+        } else {
+            let fields = [
+                ("password", new.password != old.password),
+                ("tags", new.tags != old.tags),
+                ("roles", new.roles != old.roles),
+            ];
+            lines.extend(
+                fields
+                    .into_iter()
+                    .filter(|(_, differs)| *differs)
+                    .map(|(field, _)| object.clone().changed(format!("new {field}"))),
+            );
+            AccessChange::ChangeUser { user: name, change }
+        };
+
+        Some(Step::new(SystemOp::Access(access_change), lines))
+    }
+}
+
+/// Whether the holder of the file's password would receive the roles of an existing user with the same name. An administrator
+/// gains nothing by that.
+fn takes_over_roles(current: &UserRecord, change: &UserChange) -> bool {
+    let new = current.with(change);
+    let keeps_roles = change.roles.is_none() && !current.roles.is_empty();
+    let locks_out_administrator =
+        new.password.is_none() && current.roles.iter().any(|role| role.as_str() == RoleName::ADMIN);
+    let is_administrator = new.tags.iter().any(|tag| tag == tags::ADMINISTRATOR);
+
+    new.password != current.password && keeps_roles && (!is_administrator || locks_out_administrator)
+}
+
+/// A pattern for the same names except one. It matches no name if it would be too large.
+fn without_name(names: &NamePattern, name: &str) -> NamePattern {
+    let narrowed = match names {
+        NamePattern::Regex(regex) if !regex.is_empty() => {
+            format!("^(?!{}$).*?(?:{regex})", fancy_regex::escape(name))
+        }
+        _ => String::new(),
+    };
+
+    NamePattern::Regex(if NameMatcher::of_regex(&narrowed).is_ok() { narrowed } else { String::new() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pattern_without_two_names_still_matches_the_others() {
+        let pattern = NamePattern::Regex(r"^app\.|log$".to_owned());
+        let matcher = NameMatcher::new(without_name(&without_name(&pattern, "app.a"), "b.log"));
+
+        for name in ["app.ab", "bxlog", "app.b"] {
+            assert!(matcher.matches(name), "{name}");
+        }
+        for name in ["app.a", "b.log", "my.app.c"] {
+            assert!(!matcher.matches(name), "{name}");
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! Writes a definitions file.
+//!
+//! An object that was declared over AMQP is written in RabbitMQ's format, so that RabbitMQ can import it. The export then
+//! computes what an import would make of that, and writes every object that would differ into the native section.
+
+use super::access_plan::Access;
+use super::fields::Fields;
+use super::file::{NATIVE, NATIVE_FORMAT};
+use super::host_plan::{HOST_LIMITS, OPERATOR_POLICY};
+use super::native::{self, user_annotations};
+use super::objects::{RABBITMQ_VERSION, binding_json, exchange_json, host_json, queue_json};
+use super::policies::policy_json;
+use super::steps::Object;
+use super::users::{permissions_json, user_json};
+use super::wanted::Wanted;
+use crate::admin::access::role_to_proto;
+use crate::admin::read_system;
+use crate::admin::topology::listing::catalog::{Catalog, Names};
+use crate::data::gateway::Gateway;
+use crate::data::host_settings::{HostSettings, LIMITS};
+use quorate_amqp::topology::{
+    PolicyKind, Route, is_declared, is_reserved, namespace_of, stream_name, virtual_host_of,
+};
+use quorate_machine::{NamespaceView, System};
+use quorate_types::{GroupId, Reason, Refusal};
+use quorate_wire::v1;
+use serde_json::{Value as Json, json};
+
+/// The lists that RabbitMQ's tools expect even if they are empty.
+const HOST_LISTS: [&str; 5] = ["parameters", "policies", "queues", "exchanges", "bindings"];
+const CLUSTER_LISTS: [&str; 5] = ["vhosts", "users", "permissions", "topic_permissions", "global_parameters"];
+
+pub(super) async fn build(
+    gateway: &Gateway,
+    request: &v1::ExportDefinitionsRequest,
+) -> Result<Json, Refusal> {
+    let mut export = Export::new(request.virtual_host.is_some());
+
+    if let Some(virtual_host) = &request.virtual_host {
+        export.add_namespace(gateway, &gateway.namespace(namespace_of(virtual_host)).await?).await?;
+        return Ok(export.file);
+    }
+
+    let access = if request.access_only && request.from_replica {
+        let access =
+            gateway.local_group(GroupId::SYSTEM)?.group.read(|machine| machine.system().map(Access::of));
+        access.ok_or_else(|| Refusal::new(Reason::NotReady, "this node has not loaded the users yet"))?
+    } else {
+        read_system(gateway, Access::of).await?
+    };
+    export.add_access(&access);
+
+    if !request.access_only {
+        for namespace in read_system(gateway, System::usable_namespaces).await? {
+            export.add_namespace(gateway, &namespace).await?;
+        }
+    }
+
+    Ok(export.file)
+}
+
+struct Export {
+    file: Json,
+    /// The objects in the export of one virtual host do not name it.
+    is_for_one_host: bool,
+}
+
+impl Export {
+    fn new(is_for_one_host: bool) -> Self {
+        let mut file = json!({
+            "rabbit_version": RABBITMQ_VERSION,
+            "rabbitmq_version": RABBITMQ_VERSION,
+            "product_name": "Quorate",
+            "product_version": env!("CARGO_PKG_VERSION"),
+            NATIVE: { "format": NATIVE_FORMAT },
+        });
+        for list in HOST_LISTS.iter().chain(CLUSTER_LISTS.iter().filter(|_| !is_for_one_host)) {
+            file[list] = json!([]);
+        }
+
+        Self { file, is_for_one_host }
+    }
+
+    fn add_access(&mut self, access: &Access) {
+        self.file["users"] = access.users.values().map(user_json).collect();
+        self.file["permissions"] = access.users.values().flat_map(permissions_json).collect();
+
+        for role in &access.roles {
+            self.push_native("roles", json!(role_to_proto(role)));
+        }
+        for (target, quota) in &access.quotas {
+            self.push_native("quotas", native::quota_json(target, quota));
+        }
+    }
+
+    async fn add_namespace(&mut self, gateway: &Gateway, view: &NamespaceView) -> Result<(), Refusal> {
+        let namespace = view.name.as_str();
+        let virtual_host = virtual_host_of(namespace);
+
+        let mut catalog = Catalog::default();
+        for (shard, _) in (0..).zip(&view.groups) {
+            let part = Catalog::fetch(gateway, namespace, shard, Names::All, Names::All).await?;
+            catalog.topics.extend(part.topics);
+            catalog.subscriptions.extend(part.subscriptions);
+        }
+
+        // No client could use an exclusive or server-named queue after an import.
+        catalog.subscriptions.retain(|name, queue| {
+            queue.config.lifetime.owner.is_none()
+                && !(is_declared(&queue.annotations) && is_reserved(name.as_str()))
+        });
+
+        let settings = catalog.host_settings();
+        if view.groups.len() > 1 {
+            self.push_native("namespaces", json!({ "name": namespace, "shards": view.groups.len() }));
+        } else {
+            self.add_host(virtual_host, &settings);
+        }
+
+        let mut imported = Wanted::new(virtual_host, &[], &settings);
+        imported.add_standard_exchanges();
+        self.add_declarations(virtual_host, &catalog, &mut imported).await;
+        self.add_native_objects(namespace, &catalog, &imported);
+
+        Ok(())
+    }
+
+    fn add_host(&mut self, virtual_host: &str, settings: &HostSettings) {
+        let mut host = host_json(virtual_host, settings);
+        if self.is_for_one_host {
+            self.file["metadata"] = host["metadata"].take();
+        } else {
+            self.push("vhosts", host);
+        }
+
+        for policy in PolicyKind::User.stored(settings.annotations()) {
+            self.push("policies", policy_json(virtual_host, &policy));
+        }
+        for parameter in parameters_json(virtual_host, settings) {
+            self.push("parameters", parameter);
+        }
+    }
+
+    /// Writes the objects that RabbitMQ's format can express, and adds them to `imported`.
+    async fn add_declarations(&mut self, virtual_host: &str, catalog: &Catalog, imported: &mut Wanted<'_>) {
+        for (name, topic) in &catalog.topics {
+            match stream_name(name.as_str()) {
+                _ if !is_declared(&topic.annotations) => {}
+                Some(stream) => self.declare(
+                    "queues",
+                    queue_json(virtual_host, stream, false, &topic.annotations),
+                    imported,
+                ),
+                None if is_reserved(name.as_str()) => {}
+                None => {
+                    self.declare("exchanges", exchange_json(virtual_host, name.as_str(), topic), imported)
+                }
+            }
+            tokio::task::consume_budget().await;
+        }
+
+        for (name, queue) in &catalog.subscriptions {
+            if is_declared(&queue.annotations) {
+                let auto_delete = queue.config.lifetime.delete_when_unused;
+                self.declare(
+                    "queues",
+                    queue_json(virtual_host, name.as_str(), auto_delete, &queue.annotations),
+                    imported,
+                );
+            }
+            tokio::task::consume_budget().await;
+        }
+
+        for (source, topic) in &catalog.topics {
+            for route in &topic.routes {
+                let json = binding_json(virtual_host, source.as_str(), route);
+                if imported.parse_binding(Fields(&json)).is_ok_and(|(_, parsed)| parsed == *route) {
+                    self.declare("bindings", json, imported);
+                }
+                tokio::task::consume_budget().await;
+            }
+        }
+    }
+
+    fn declare(&mut self, list: &'static str, json: Json, imported: &mut Wanted<'_>) {
+        if imported.add(list, Fields(&json), Object::new(list, "", "")).is_ok() {
+            self.push(list, json);
+        }
+    }
+
+    /// Writes the objects that `imported` lacks, or has with other settings.
+    fn add_native_objects(&mut self, namespace: &str, catalog: &Catalog, imported: &Wanted<'_>) {
+        let mut objects = Vec::new();
+
+        for (name, topic) in &catalog.topics {
+            let is_equal =
+                imported.topics.get(name).is_some_and(|imported| imported.new.config == topic.config);
+            if !is_equal || !user_annotations(&topic.annotations).is_empty() {
+                objects.push(("topics", native::topic_json(name.as_str(), topic)));
+            }
+
+            for route in &topic.routes {
+                let is_left_out = matches!(route, Route::ToSubscription(queue, _) if !catalog.subscriptions.contains_key(queue));
+                if !is_left_out && !imported.routes.contains_key(&(name.clone(), route.clone())) {
+                    objects.push(native::binding_json(name, route));
+                }
+            }
+        }
+
+        for (name, entry) in &catalog.subscriptions {
+            let is_equal =
+                imported.subscriptions.get(name).is_some_and(|imported| imported.new.config == entry.config);
+            if !is_equal || !user_annotations(&entry.annotations).is_empty() {
+                objects.push(("subscriptions", native::subscription_json(name.as_str(), entry)));
+            }
+        }
+
+        for (list, mut json) in objects {
+            json["namespace"] = namespace.into();
+            self.push_native(list, json);
+        }
+    }
+
+    fn push(&mut self, list: &str, mut json: Json) {
+        if let Some(object) = json.as_object_mut().filter(|_| self.is_for_one_host) {
+            object.remove("vhost");
+        }
+
+        append(&mut self.file[list], json);
+    }
+
+    fn push_native(&mut self, list: &str, mut json: Json) {
+        remove_nulls(&mut json);
+
+        append(&mut self.file[NATIVE][list], json);
+    }
+}
+
+/// The operator policies and limits of a virtual host, which RabbitMQ stores as parameters.
+fn parameters_json(virtual_host: &str, settings: &HostSettings) -> Vec<Json> {
+    let parameter = |component: &str, name: &str, value: Json| json!({ "vhost": virtual_host, "component": component, "name": name, "value": value });
+    let mut parameters = Vec::new();
+
+    for policy in PolicyKind::Operator.stored(settings.annotations()) {
+        let mut value = json!(policy);
+        value.as_object_mut().map(|fields| fields.remove("name"));
+        parameters.push(parameter(OPERATOR_POLICY, &policy.name, value));
+    }
+
+    let limits = settings.fields(&LIMITS);
+    parameters.extend((!limits.is_empty()).then(|| parameter(HOST_LIMITS, "limits", limits.into())));
+
+    parameters
+}
+
+fn append(list: &mut Json, item: Json) {
+    match list {
+        Json::Array(items) => items.push(item),
+        missing => *missing = json!([item]),
+    }
+}
+
+fn remove_nulls(json: &mut Json) {
+    match json {
+        Json::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(remove_nulls);
+        }
+        Json::Array(items) => items.iter_mut().for_each(remove_nulls),
+        _ => {}
+    }
+}

@@ -1,0 +1,96 @@
+//! `quorate.v1.Definitions`: exports and imports everything except messages. `docs/reference/definitions.md` describes the file.
+//!
+//! An import splits the `file` by virtual host, and compares each part with the cluster (`wanted`, `namespace_plan` and
+//! `access_plan`). The result is a list of `steps`. Nothing is changed before all steps are known, so a dry run is an import
+//! that ends there. The management API reads and writes single `objects` and `users` in the same form as the file.
+
+mod access_plan;
+mod export;
+pub(crate) mod fields;
+mod file;
+#[cfg(test)]
+mod fuzz;
+mod host_plan;
+mod namespace_plan;
+mod native;
+pub(crate) mod objects;
+pub(crate) mod policies;
+mod steps;
+pub(crate) mod users;
+mod wanted;
+
+use crate::admin::access::AccessService;
+use crate::auth::{Caller, Requirement};
+use file::File;
+use namespace_plan::NamespacePlan;
+use quorate_amqp::topology::namespace_of;
+use quorate_types::{GroupId, Permission, Reason, Refusal};
+use quorate_wire::v1;
+use steps::Report;
+
+pub(crate) use steps::call_all;
+
+/// An import can bind any exchange to any queue, so a user who administers only one namespace needs all permissions in it.
+pub(crate) fn check_permission(caller: &Caller, virtual_host: Option<&str>) -> Result<(), Refusal> {
+    let checked = caller.check(Requirement::Global(Permission::Administer));
+    let Some(namespace) = virtual_host.filter(|_| checked.is_err()).map(namespace_of) else { return checked };
+
+    Permission::ALL
+        .into_iter()
+        .try_for_each(|permission| caller.check(Requirement::OnAllNames(permission, namespace)))
+}
+
+pub(crate) async fn export(
+    service: &AccessService,
+    request: &v1::ExportDefinitionsRequest,
+    caller: Caller,
+) -> Result<v1::ExportDefinitionsResponse, Refusal> {
+    check_permission(&caller, request.virtual_host.as_deref())?;
+
+    let file = Box::pin(export::build(&service.gateway, request)).await?;
+    Ok(v1::ExportDefinitionsResponse { file: file.to_string().into() })
+}
+
+pub(crate) async fn import(
+    service: &AccessService,
+    request: &v1::ImportDefinitionsRequest,
+    caller: Caller,
+) -> Result<v1::ImportDefinitionsResponse, Refusal> {
+    check_permission(&caller, request.virtual_host.as_deref())?;
+
+    let gateway = &service.gateway;
+    let mut report = Report::default();
+    let json = fields::decode_json(&request.file)?;
+    let file = File::new(&json, request.virtual_host.as_deref(), &mut report)?;
+
+    let mut plans = Vec::new();
+    for (name, part) in &file.virtual_hosts {
+        plans.extend(Box::pin(NamespacePlan::new(gateway, name, part, &mut report)).await?);
+    }
+    let access_phases = Box::pin(access_plan::plan(service, &file, request.is_restore, &mut report)).await?;
+
+    let removed_messages = plans.iter().map(NamespacePlan::removed_messages).sum();
+    if request.dry_run {
+        plans.into_iter().for_each(|plan| plan.report(&mut report));
+        access_phases.into_iter().for_each(|steps| report.add_steps(steps));
+
+        return Ok(v1::ImportDefinitionsResponse { objects: report.into_lines(), removed_messages });
+    }
+    if removed_messages > 0 && !request.allow_deletion {
+        let text = format!(
+            "nothing was imported, because the new policies and settings would remove {removed_messages} waiting message(s)"
+        );
+        return Err(Refusal::new(Reason::WouldDeleteMessages, text));
+    }
+
+    // Users come last, so that an application finds its queues as soon as it can log in.
+    for plan in plans {
+        Box::pin(plan.apply(gateway, &mut report)).await?;
+    }
+    for steps in access_phases {
+        steps::apply(gateway, GroupId::SYSTEM, steps, &mut report).await?;
+    }
+    gateway.caught_up_replica(GroupId::SYSTEM, gateway.deadline()).await?;
+
+    Ok(v1::ImportDefinitionsResponse { objects: report.into_lines(), removed_messages })
+}

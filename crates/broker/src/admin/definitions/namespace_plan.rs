@@ -1,0 +1,311 @@
+//! Compares the wanted contents of a namespace with each of its shards, and applies the differences.
+
+use super::file::Part;
+use super::host_plan::{self, HostChanges};
+use super::native::user_annotations;
+use super::policies::{Preview, policy_operations, store_settings};
+use super::steps::{self, Object, Report, Step, final_outcome};
+use super::wanted::{Wanted, WantedObject};
+use crate::admin::topology::listing::catalog::{Catalog, Names};
+use crate::admin::topology::namespaces::create_and_open_namespace;
+use crate::data::gateway::Gateway;
+use crate::data::host_settings::{HostSettings, NewObject};
+use quorate_amqp::topology::{DEFAULT_EXCHANGE, is_reserved, namespace_of};
+use quorate_machine::{AnnotationChange, Annotations, ConfigureMode, Op, ShardOp};
+use quorate_types::{GroupId, NamespaceName, Reason, Refusal, ShardPlace, Shards, TopicName};
+use quorate_wire::v1;
+
+/// The steps that import one virtual host.
+pub(super) struct NamespacePlan {
+    object: Object,
+    namespace: NamespaceName,
+    /// Empty if the namespace must be created.
+    groups: Vec<GroupId>,
+    shards: Vec<ShardPlan>,
+}
+
+/// The steps for one shard.
+#[derive(Default)]
+struct ShardPlan {
+    topics: Vec<Step>,
+    subscriptions: Vec<Step>,
+    routes: Vec<Step>,
+    policies: Vec<Step>,
+    /// Changes of existing objects, which override what policies have set.
+    settings: Vec<Step>,
+    policy_preview: Preview,
+    removed_by_settings: u64,
+}
+
+impl NamespacePlan {
+    /// Returns `None`, and reports it, if the whole virtual host is skipped.
+    pub(super) async fn new(
+        gateway: &Gateway,
+        virtual_host: &str,
+        part: &Part<'_>,
+        report: &mut Report,
+    ) -> Result<Option<Self>, Refusal> {
+        let plan = final_outcome(Self::build(gateway, virtual_host, part, report).await)?;
+
+        Ok(report.unless_skipped(&Object::new("virtual host", "", virtual_host), plan))
+    }
+
+    async fn build(
+        gateway: &Gateway,
+        virtual_host: &str,
+        part: &Part<'_>,
+        report: &mut Report,
+    ) -> Result<Self, Refusal> {
+        let namespace = NamespaceName::parse(namespace_of(virtual_host)).map_err(Refusal::invalid)?;
+        let groups = match gateway.namespace(namespace.as_str()).await {
+            Err(refusal) if refusal.reason == Reason::NamespaceNotFound && part.is_listed => Vec::new(),
+            view => view?.groups,
+        };
+        let shards = shard_count(part, &groups)?;
+
+        let mut catalogs = Vec::new();
+        for shard in shards.numbers() {
+            let fetch = Catalog::fetch(gateway, namespace.as_str(), shard, Names::All, Names::All);
+            catalogs.push(if groups.is_empty() { Catalog::default() } else { fetch.await? });
+        }
+
+        let current = catalogs[0].host_settings();
+        let HostChanges { annotations, lines } =
+            host_plan::plan(virtual_host, part, current.annotations(), report);
+        let settings = HostSettings::new(current.annotations().with(&annotations));
+        if settings.annotations().bytes() > Annotations::BYTES_MAX {
+            return Err(Refusal::invalid(format!(
+                "its policies have more than {} bytes",
+                Annotations::BYTES_MAX
+            )));
+        }
+
+        let mut wanted = Wanted::new(virtual_host, &catalogs, &settings);
+        if !shards.is_sharded() && (!annotations.is_empty() || uses_amqp(part)) {
+            wanted.add_standard_exchanges();
+        }
+        wanted.add_all(part, report).await;
+
+        let mut plans = Vec::new();
+        for (shard, catalog) in shards.numbers().zip(&catalogs) {
+            let mut plan = ShardPlan::default();
+            plan.add_topics(&wanted, catalog, &settings, ShardPlace { shard, shards });
+            plan.add_subscriptions(&wanted, catalog, &settings);
+
+            if let Some(group) = groups.get(shard as usize) {
+                plan.preview(gateway, *group, catalog, &settings).await?;
+            }
+            for (name, refusal) in &plan.policy_preview.refused {
+                report.skip(Object::new("policy", virtual_host, format!("for {name}")), &refusal.message);
+            }
+            plans.push(plan);
+        }
+        if !annotations.is_empty() {
+            plans[0].policies.push(Step::new(store_settings(annotations)?, lines));
+        }
+
+        Ok(Self { object: Object::new("virtual host", "", virtual_host), namespace, groups, shards: plans })
+    }
+
+    pub(super) fn removed_messages(&self) -> u64 {
+        self.shards.iter().map(|plan| plan.policy_preview.removed_messages + plan.removed_by_settings).sum()
+    }
+
+    /// Reports the steps without applying them.
+    pub(super) fn report(self, report: &mut Report) {
+        report.add(self.groups.is_empty().then(|| self.object.created()));
+
+        for ShardPlan { topics, subscriptions, routes, policies, settings, .. } in self.shards {
+            [topics, subscriptions, routes, policies, settings]
+                .into_iter()
+                .for_each(|steps| report.add_steps(steps));
+        }
+    }
+
+    pub(super) async fn apply(mut self, gateway: &Gateway, report: &mut Report) -> Result<(), Refusal> {
+        if self.groups.is_empty() {
+            let shards = u32::try_from(self.shards.len()).unwrap_or(u32::MAX);
+            let request = v1::CreateNamespaceRequest { namespace: self.namespace.to_string(), shards };
+            let created = final_outcome(Box::pin(create_and_open_namespace(gateway, &request)).await)?;
+            let Some(created) = report.unless_skipped(&self.object, created) else { return Ok(()) };
+
+            report.add([self.object.created()]);
+            self.groups =
+                created.namespace.unwrap_or_default().groups.into_iter().map(GroupId::new).collect();
+        }
+
+        for (group, plan) in self.groups.into_iter().zip(self.shards) {
+            plan.apply(gateway, &self.namespace, group, report).await?;
+        }
+
+        Ok(())
+    }
+}
+
+impl ShardPlan {
+    fn add_topics(&mut self, wanted: &Wanted<'_>, catalog: &Catalog, host: &HostSettings, place: ShardPlace) {
+        let is_here = |topic: &TopicName| {
+            place.is_home_of(topic.as_str())
+                || wanted.find_topic(topic).is_ok_and(|(config, _)| config.spread_by_key)
+        };
+
+        for (name, WantedObject { object, new, has_settings }) in
+            wanted.topics.iter().filter(|(name, _)| is_here(name))
+        {
+            let topic = name.clone();
+            let Some(existing) = catalog.topics.get(name) else {
+                let NewObject { config, annotations } = new.clone();
+                self.topics.push(Step::new(
+                    ShardOp::CreateTopic { topic, config, annotations },
+                    object.clone().map(Object::created),
+                ));
+                continue;
+            };
+
+            let with_policies = host.new_topic(name, existing.config.clone(), existing.annotations.clone());
+            let settings = with_policies.config.changes_to(&new.config);
+            let annotations = annotation_changes(&existing.annotations, &new.annotations);
+
+            if *has_settings && !(settings.is_empty() && annotations.is_empty()) {
+                let op = ShardOp::ConfigureTopic {
+                    topic,
+                    settings,
+                    annotations,
+                    mode: ConfigureMode::AllowDeletion,
+                };
+                self.settings
+                    .push(Step::new(op, object.clone().map(|object| object.changed("new settings"))));
+            }
+        }
+
+        for ((source, route), object) in &wanted.routes {
+            if is_here(source) && catalog.topics.get(source).is_none_or(|topic| !topic.routes.contains(route))
+            {
+                self.routes
+                    .push(Step::new(route.clone().bind(source.clone()), object.clone().map(Object::created)));
+            }
+        }
+    }
+
+    fn add_subscriptions(&mut self, wanted: &Wanted<'_>, catalog: &Catalog, host: &HostSettings) {
+        for (name, WantedObject { object, new, has_settings }) in &wanted.subscriptions {
+            let subscription = name.clone();
+            let Some(existing) = catalog.subscriptions.get(name) else {
+                let NewObject { config, annotations } = new.clone();
+                let op = ShardOp::CreateSubscription {
+                    subscription,
+                    config: Box::new(config),
+                    annotations,
+                    create_topic: false,
+                };
+                self.subscriptions.push(Step::new(op, object.clone().map(Object::created)));
+                continue;
+            };
+            if !has_settings {
+                continue;
+            }
+
+            let with_policies = host.new_queue(name, existing.config.clone(), existing.annotations.clone());
+            let settings = with_policies.config.changes_to(&new.config);
+            let annotations = annotation_changes(&existing.annotations, &new.annotations);
+
+            if !(settings.is_empty() && annotations.is_empty()) {
+                let op = ShardOp::ConfigureSubscription {
+                    subscription,
+                    settings,
+                    annotations,
+                    mode: ConfigureMode::AllowDeletion,
+                };
+                self.settings
+                    .push(Step::new(op, object.clone().map(|object| object.changed("new settings"))));
+            }
+        }
+    }
+
+    async fn preview(
+        &mut self,
+        gateway: &Gateway,
+        group: GroupId,
+        catalog: &Catalog,
+        host: &HostSettings,
+    ) -> Result<(), Refusal> {
+        self.policy_preview =
+            Preview::new(gateway, group, catalog, policy_operations(catalog, host).await).await?;
+
+        let mut ops = Vec::new();
+        for step in &self.settings {
+            if let Op::Shard(op) = &step.op {
+                ops.push(op.clone());
+            }
+        }
+        self.removed_by_settings = Preview::new(gateway, group, catalog, ops).await?.removed_messages;
+
+        Ok(())
+    }
+
+    async fn apply(
+        self,
+        gateway: &Gateway,
+        namespace: &NamespaceName,
+        group: GroupId,
+        report: &mut Report,
+    ) -> Result<(), Refusal> {
+        let Self { topics, subscriptions, routes, policies, settings, policy_preview, .. } = self;
+        let changes_policies = !policies.is_empty();
+
+        // New objects are created with the new policies, which the leader would remove again while they are not stored. But the
+        // messages that a policy evicts need their dead-letter queues first.
+        let (default_exchange, topics) = topics.into_iter().partition(creates_default_exchange);
+        let phases = if policy_preview.removed_messages == 0 {
+            [default_exchange, policies, topics, subscriptions, routes]
+        } else {
+            [default_exchange, topics, subscriptions, routes, policies]
+        };
+
+        for steps in phases {
+            steps::apply(gateway, group, steps, report).await?;
+        }
+        if changes_policies {
+            policy_preview.wait_until_applied(gateway, namespace.as_str()).await?;
+        }
+
+        steps::apply(gateway, group, settings, report).await
+    }
+}
+
+fn creates_default_exchange(step: &Step) -> bool {
+    matches!(&step.op, Op::Shard(ShardOp::CreateTopic { topic, .. }) if topic.as_str() == DEFAULT_EXCHANGE)
+}
+
+/// The number of shards that the namespace has, or is created with.
+fn shard_count(part: &Part<'_>, groups: &[GroupId]) -> Result<Shards, Refusal> {
+    let listed: Option<u32> =
+        part.list("namespaces").last().map(|entry| entry.integer("shards")).transpose()?.flatten();
+    let existing = u32::try_from(groups.len()).ok().filter(|count| *count > 0);
+
+    match (listed, existing) {
+        (Some(listed), Some(existing)) if listed != existing => {
+            Err(Refusal::invalid(format!("it exists with {existing} shard(s), and that cannot be changed")))
+        }
+        _ => Shards::new(existing.or(listed).unwrap_or(1)).map_err(Refusal::invalid),
+    }
+}
+
+/// Whether the file needs the standard exchanges. A namespace for gRPC clients is not cluttered with them.
+fn uses_amqp(part: &Part<'_>) -> bool {
+    let has_amqp_object = ["exchanges", "queues", "bindings"].iter().any(|list| !part.list(list).is_empty());
+    let mut native =
+        ["topics", "subscription_bindings", "topic_bindings"].into_iter().flat_map(|list| part.list(list));
+
+    has_amqp_object
+        || native.any(|fields| {
+            ["name", "topic", "from", "to"].iter().any(|field| is_reserved(fields.label(field)))
+        })
+}
+
+/// Sets the annotations that differ. Like objects, annotations that the file lacks are kept.
+fn annotation_changes(old: &Annotations, new: &Annotations) -> Vec<AnnotationChange> {
+    let differing = user_annotations(new).into_iter().filter(|(key, value)| old.get(key) != Some(value));
+
+    differing.map(|(key, value)| AnnotationChange { key, value: Some(value) }).collect()
+}

@@ -1,0 +1,121 @@
+//! The objects of the section `quorate`. They have the fields of the gRPC API.
+
+use super::fields::Fields;
+use crate::admin::topology::annotations::{AnnotationMap, RESERVED_PREFIX};
+use crate::admin::topology::convert::{
+    binding_to_proto, filter_kind_to_proto, subscription_config_to_proto, topic_config_to_proto,
+};
+use crate::admin::topology::listing::catalog::{SubscriptionEntry, TopicEntry};
+use crate::admin::topology::parse::{parse_selector, parse_subscription_config, parse_topic_config};
+use crate::data::host_settings::NewObject;
+use quorate_amqp::topology::Route;
+use quorate_machine::{Annotations, BindingView, Quota, QuotaTarget, SubscriptionConfig, TopicConfig};
+use quorate_types::{Refusal, TopicName};
+use quorate_wire::{self as wire, v1};
+use serde_json::{Value as Json, json};
+
+/// The annotations that do not store an AMQP declaration or policy.
+pub(super) fn user_annotations(annotations: &Annotations) -> AnnotationMap {
+    let own = annotations.iter().filter(|(key, _)| !key.starts_with(RESERVED_PREFIX));
+
+    own.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
+
+pub(super) fn topic_json(name: &str, topic: &TopicEntry) -> Json {
+    let settings = v1::TopicConfig {
+        annotations: user_annotations(&topic.annotations),
+        ..topic_config_to_proto(&topic.config)
+    };
+
+    json!({ "name": name, "settings": settings })
+}
+
+pub(super) fn subscription_json(name: &str, entry: &SubscriptionEntry) -> Json {
+    let settings = v1::SubscriptionConfig {
+        annotations: user_annotations(&entry.annotations),
+        ..subscription_config_to_proto(&entry.config)
+    };
+
+    json!({ "name": name, "settings": settings })
+}
+
+/// Returns the name of the binding's list, and the binding.
+pub(super) fn binding_json(source: &TopicName, route: &Route) -> (&'static str, Json) {
+    match route.clone() {
+        Route::ToSubscription(subscription, selector) => {
+            let binding = binding_to_proto(&BindingView { topic: source.clone(), subscription, selector });
+            ("subscription_bindings", json!(binding))
+        }
+        Route::ToTopic(to, filter) => {
+            let binding = v1::TopicBinding {
+                from: source.to_string(),
+                to: to.to_string(),
+                filter: filter.as_str().to_owned(),
+                filter_kind: filter_kind_to_proto(&filter).into(),
+            };
+            ("topic_bindings", json!(binding))
+        }
+    }
+}
+
+pub(super) fn quota_json(target: &QuotaTarget, quota: &Quota) -> Json {
+    let mut json = json!(quota);
+    match target {
+        QuotaTarget::Namespace(name) => json["namespace"] = json!(name),
+        QuotaTarget::User(name) => json["user"] = json!(name),
+    }
+
+    json
+}
+
+pub(super) fn parse_topic(fields: Fields<'_>) -> Result<NewObject<TopicConfig>, Refusal> {
+    let settings: v1::TopicConfig = fields.nested("settings").deserialize()?;
+
+    Ok(NewObject {
+        annotations: parse_annotations(&settings.annotations)?,
+        config: parse_topic_config(Some(settings))?,
+    })
+}
+
+pub(super) fn parse_subscription(fields: Fields<'_>) -> Result<NewObject<SubscriptionConfig>, Refusal> {
+    let settings: v1::SubscriptionConfig = fields.nested("settings").deserialize()?;
+
+    Ok(NewObject {
+        annotations: parse_annotations(&settings.annotations)?,
+        config: parse_subscription_config(Some(settings))?,
+    })
+}
+
+pub(super) fn parse_subscription_binding(fields: Fields<'_>) -> Result<(TopicName, Route), Refusal> {
+    let binding: v1::Binding = fields.deserialize()?;
+    let route = Route::ToSubscription(wire::subscription(&binding.subscription)?, parse_selector(&binding)?);
+
+    Ok((wire::topic(&binding.topic)?, route))
+}
+
+pub(super) fn parse_topic_binding(fields: Fields<'_>) -> Result<(TopicName, Route), Refusal> {
+    let binding: v1::TopicBinding = fields.deserialize()?;
+    let route =
+        Route::ToTopic(wire::topic(&binding.to)?, wire::filter(&binding.filter, binding.filter_kind)?);
+
+    Ok((wire::topic(&binding.from)?, route))
+}
+
+pub(super) fn parse_quota(fields: Fields<'_>) -> Result<(QuotaTarget, Quota), Refusal> {
+    let target = match fields.optional_text("user")? {
+        Some(user) => QuotaTarget::User(user.to_owned()),
+        None => QuotaTarget::Namespace(wire::namespace(fields.text("namespace")?)?),
+    };
+
+    Ok((target, fields.deserialize()?))
+}
+
+fn parse_annotations(map: &AnnotationMap) -> Result<Annotations, Refusal> {
+    if map.keys().any(|key| key.starts_with(RESERVED_PREFIX)) {
+        return Err(Refusal::invalid(format!(
+            "the key of an annotation must not begin with {RESERVED_PREFIX}"
+        )));
+    }
+
+    Ok(map.iter().collect())
+}

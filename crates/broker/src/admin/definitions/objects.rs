@@ -1,0 +1,162 @@
+//! Queues, exchanges, bindings and virtual hosts in RabbitMQ's JSON form.
+
+use super::fields::Fields;
+use crate::admin::topology::listing::catalog::TopicEntry;
+use crate::data::host_settings::{DEFAULT_QUEUE_TYPE, HostSettings, IS_PROTECTED, LIMITS, METADATA};
+use quorate_amqp::codec::TableBuilder;
+use quorate_amqp::codec::method::{ExchangeDeclare, QueueDeclare};
+use quorate_amqp::topology::{
+    Arguments, Binding, DEFAULT_EXCHANGE, ExchangeDeclaration, Route, is_durable, stream_name,
+};
+use quorate_machine::{AnnotationChange, Annotations};
+use quorate_types::{NAME_BYTES_MAX, Refusal};
+use serde_json::{Value as Json, json};
+
+/// The version of RabbitMQ whose API and file format Quorate implements. Tools choose their requests by it.
+pub(crate) const RABBITMQ_VERSION: &str = "4.2.0";
+
+/// The field `arguments` of a queue, an exchange or a binding.
+pub(crate) fn arguments_of(fields: Fields<'_>) -> Result<TableBuilder, Refusal> {
+    Ok(TableBuilder::from_json(&fields.map("arguments")?))
+}
+
+/// Checks that a text fits into a field of an AMQP method, which would cut it.
+pub(crate) fn short_string(text: &str) -> Result<&[u8], Refusal> {
+    if text.len() > NAME_BYTES_MAX {
+        return Err(Refusal::invalid(format!(
+            "a name, key or property can have at most {NAME_BYTES_MAX} bytes"
+        )));
+    }
+
+    Ok(text.as_bytes())
+}
+
+pub(crate) fn queue_method<'a>(
+    name: &'a str,
+    fields: Fields<'_>,
+    arguments: &'a TableBuilder,
+) -> Result<QueueDeclare<'a>, Refusal> {
+    Ok(QueueDeclare {
+        queue: short_string(name)?,
+        durable: fields.flag("durable")?.unwrap_or(true),
+        auto_delete: fields.flag("auto_delete")?.unwrap_or(false),
+        arguments: arguments.table(),
+        ..QueueDeclare::default()
+    })
+}
+
+pub(crate) fn exchange_method<'a>(
+    name: &'a str,
+    fields: Fields<'a>,
+    arguments: &'a TableBuilder,
+) -> Result<ExchangeDeclare<'a>, Refusal> {
+    Ok(ExchangeDeclare {
+        exchange: short_string(name)?,
+        kind: short_string(fields.optional_text("type")?.unwrap_or("direct"))?,
+        durable: fields.flag("durable")?.unwrap_or(true),
+        auto_delete: fields.flag("auto_delete")?.unwrap_or(false),
+        internal: fields.flag("internal")?.unwrap_or(false),
+        arguments: arguments.table(),
+        ..ExchangeDeclare::default()
+    })
+}
+
+/// Describes a queue or a stream.
+pub(crate) fn queue_json(
+    virtual_host: &str,
+    name: &str,
+    auto_delete: bool,
+    annotations: &Annotations,
+) -> Json {
+    json!({
+        "name": name,
+        "vhost": virtual_host,
+        "durable": is_durable(annotations),
+        "auto_delete": auto_delete,
+        "arguments": Arguments::from_annotations(annotations),
+    })
+}
+
+pub(crate) fn exchange_json(virtual_host: &str, topic: &str, entry: &TopicEntry) -> Json {
+    let mut json =
+        queue_json(virtual_host, exchange_name(topic), entry.config.delete_when_unused, &entry.annotations);
+    json["type"] = ExchangeDeclaration::type_of(&entry.annotations).into();
+    json["internal"] = ExchangeDeclaration::is_internal(&entry.annotations).into();
+
+    json
+}
+
+pub(crate) fn binding_json(virtual_host: &str, source: &str, route: &Route) -> Json {
+    let (destination_type, destination) = match route {
+        Route::ToSubscription(queue, _) => ("queue", queue.as_str()),
+        Route::ToTopic(topic, _) => {
+            stream_name(topic.as_str()).map_or(("exchange", topic.as_str()), |stream| ("queue", stream))
+        }
+    };
+    let (filter, headers) = match route {
+        Route::ToSubscription(_, selector) => (&selector.filter, selector.headers.as_ref()),
+        Route::ToTopic(_, filter) => (filter, None),
+    };
+
+    json!({
+        "vhost": virtual_host,
+        "source": exchange_name(source),
+        "destination": destination,
+        "destination_type": destination_type,
+        "routing_key": filter.as_str(),
+        "arguments": headers.map(Binding::arguments_of).unwrap_or_default(),
+    })
+}
+
+/// RabbitMQ has each field of the metadata twice.
+pub(crate) fn host_json(name: &str, settings: &HostSettings) -> Json {
+    let mut json = json!({ "description": "", "tags": [] });
+    for (field, value) in settings.fields(&METADATA) {
+        json[field] = value;
+    }
+
+    json["metadata"] = json.clone();
+    json["name"] = name.into();
+    json
+}
+
+/// The changes that store the metadata of a virtual host. A missing field keeps its value, and an empty one is removed.
+pub(crate) fn metadata_changes(fields: Fields<'_>) -> Result<Vec<AnnotationChange>, Refusal> {
+    let mut changes = Vec::new();
+
+    for name in METADATA {
+        let Some(fields) =
+            [fields, fields.nested("metadata")].into_iter().find(|fields| fields.get(name).is_some())
+        else {
+            continue;
+        };
+
+        let value = match name {
+            "tags" => fields.words(name)?.filter(|tags| !tags.is_empty()).map(Json::from),
+            IS_PROTECTED => fields.flag(name)?.filter(|is_set| *is_set).map(Json::from),
+            DEFAULT_QUEUE_TYPE => match fields.text(name)? {
+                "" | "undefined" => None,
+                known @ ("classic" | "quorum") => Some(known.into()),
+                _ => return Err(Refusal::invalid("default_queue_type must be classic or quorum")),
+            },
+            _ => Some(fields.text(name)?).filter(|text| !text.is_empty()).map(Json::from),
+        };
+        changes.push(HostSettings::set_field(name, value));
+    }
+
+    Ok(changes)
+}
+
+/// The change that sets a limit of a virtual host, or that removes it with `None`.
+pub(crate) fn limit_change(name: &str, value: Option<i64>) -> Result<AnnotationChange, Refusal> {
+    if !LIMITS.contains(&name) {
+        return Err(Refusal::invalid(format!("the limits of a virtual host are {}", LIMITS.join(" and "))));
+    }
+
+    Ok(HostSettings::set_field(name, value.map(Json::from)))
+}
+
+/// The name in AMQP, which is empty for the default exchange.
+pub(crate) fn exchange_name(topic: &str) -> &str {
+    if topic == DEFAULT_EXCHANGE { "" } else { topic }
+}

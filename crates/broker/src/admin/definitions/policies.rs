@@ -1,0 +1,189 @@
+//! Policies in RabbitMQ's JSON form, and the preview of a change of policies.
+
+use super::fields::Fields;
+use super::objects::short_string;
+use super::steps::call_all;
+use crate::admin::topology::listing::catalog::{Catalog, Names};
+use crate::auth::NameMatcher;
+use crate::data::gateway::Gateway;
+use crate::data::host_settings::HostSettings;
+use quorate_amqp::topology::{DEFAULT_EXCHANGE, ExchangeDeclaration, Policy};
+use quorate_machine::{AnnotationChange, Answer, ConfigureMode, Op, ShardOp, SubscriptionSetting};
+use quorate_types::{GroupId, Reason, Refusal};
+use quorate_wire as wire;
+use serde_json::{Value as Json, json};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How often a request looks whether the leader has applied new policies.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Parses a policy. The caller must check its keys.
+pub(crate) fn parse_policy(virtual_host: &str, name: &str, fields: Fields<'_>) -> Result<Policy, Refusal> {
+    let policy = Policy {
+        name: name.to_owned(),
+        pattern: fields.text("pattern")?.to_owned(),
+        apply_to: fields
+            .optional_text("apply-to")?
+            .filter(|text| !text.is_empty())
+            .unwrap_or("all")
+            .to_owned(),
+        priority: fields.integer("priority")?.unwrap_or(0),
+        definition: fields.map("definition")?,
+    };
+
+    short_string(name)?;
+    NameMatcher::of_regex(&policy.pattern)?;
+    policy.check_values(virtual_host).map_err(Refusal::invalid)?;
+
+    Ok(policy)
+}
+
+pub(crate) fn policy_json(virtual_host: &str, policy: &Policy) -> Json {
+    let mut json = json!(policy);
+    json["vhost"] = virtual_host.into();
+
+    json
+}
+
+/// The operations that create the standard exchanges. The default exchange holds the policies.
+pub(crate) fn create_standard_exchanges() -> Vec<Op> {
+    ExchangeDeclaration::standard()
+        .map(|new| {
+            ShardOp::CreateTopic { config: new.config(), annotations: new.annotations(), topic: new.name }
+                .into()
+        })
+        .collect()
+}
+
+/// The operation that changes the [`HostSettings`] in one step, so that no mixture of old and new policies ever applies.
+pub(crate) fn store_settings(annotations: Vec<AnnotationChange>) -> Result<ShardOp, Refusal> {
+    let topic = wire::topic(DEFAULT_EXCHANGE)?;
+
+    Ok(ShardOp::ConfigureTopic {
+        topic,
+        settings: Vec::new(),
+        annotations,
+        mode: ConfigureMode::KeepMessages,
+    })
+}
+
+/// The operations that the leader proposes for the objects of a catalog if the virtual host has these settings.
+pub(crate) async fn policy_operations(catalog: &Catalog, settings: &HostSettings) -> Vec<ShardOp> {
+    let mut ops = Vec::new();
+
+    for (name, topic) in &catalog.topics {
+        ops.extend(settings.configure_topic(name, &topic.annotations));
+        tokio::task::consume_budget().await;
+    }
+    for (name, queue) in &catalog.subscriptions {
+        ops.extend(settings.configure_queue(name, queue.config.kind, &queue.annotations));
+        tokio::task::consume_budget().await;
+    }
+
+    ops
+}
+
+/// The result of a dry run of changes of settings.
+#[derive(Default)]
+pub(crate) struct Preview {
+    /// Number of waiting messages that the changes would remove.
+    pub(crate) removed_messages: u64,
+    /// The objects that cannot have their new settings, with the reasons.
+    pub(crate) refused: Vec<(String, Refusal)>,
+    /// The topics and subscriptions that would change.
+    accepted: Vec<String>,
+}
+
+impl Preview {
+    /// Asks a shard what the operations, which configure objects of its catalog, would do.
+    pub(crate) async fn new(
+        gateway: &Gateway,
+        group: GroupId,
+        catalog: &Catalog,
+        ops: Vec<ShardOp>,
+    ) -> Result<Self, Refusal> {
+        let dry_runs: Vec<Op> = ops.iter().cloned().map(dry_run).collect();
+        let replies = call_all(gateway, group, &dry_runs).await?;
+
+        let mut preview = Self::default();
+        for (op, reply) in ops.iter().zip(replies) {
+            let name = match op {
+                ShardOp::ConfigureTopic { topic, .. } => topic.to_string(),
+                ShardOp::ConfigureSubscription { subscription, .. } => subscription.to_string(),
+                _ => continue,
+            };
+
+            match reply {
+                Ok(Answer::Configured(deletion)) => {
+                    preview.removed_messages +=
+                        deletion.messages.max(messages_that_expire_with_queue(op, catalog));
+                    preview.accepted.push(name);
+                }
+                Err(refusal)
+                    if !matches!(refusal.reason, Reason::TopicNotFound | Reason::SubscriptionNotFound) =>
+                {
+                    preview.refused.push((name, refusal))
+                }
+                _ => {}
+            }
+        }
+
+        Ok(preview)
+    }
+
+    /// Waits until the leader has applied the current policies to the objects that accepted the dry run.
+    ///
+    /// # Errors
+    /// A retryable refusal if there is no progress within the operation timeout. The leader continues anyway.
+    pub(crate) async fn wait_until_applied(&self, gateway: &Gateway, namespace: &str) -> Result<(), Refusal> {
+        if self.accepted.is_empty() {
+            return Ok(());
+        }
+
+        let names =
+            || Names::Only(self.accepted.iter().cloned().chain([DEFAULT_EXCHANGE.to_owned()]).collect());
+
+        let mut deadline = gateway.deadline();
+        let mut pause = POLL_INTERVAL;
+        let mut fewest_left = self.accepted.len();
+
+        while Instant::now() < deadline {
+            sleep(pause).await;
+
+            let started_at = Instant::now();
+            let catalog = Catalog::fetch(gateway, namespace, 0, names(), names()).await?;
+            let left = policy_operations(&catalog, &catalog.host_settings()).await.len();
+            if left == 0 {
+                return Ok(());
+            }
+
+            if left < fewest_left {
+                fewest_left = left;
+                deadline = gateway.deadline();
+            }
+            // With many objects, looking must not take the processor away from the leader.
+            pause = POLL_INTERVAL + 2 * started_at.elapsed();
+        }
+
+        Err(Refusal::new(Reason::NotReady, "the policies are stored, but do not apply to all queues yet"))
+    }
+}
+
+fn dry_run(mut op: ShardOp) -> Op {
+    if let ShardOp::ConfigureTopic { mode, .. } | ShardOp::ConfigureSubscription { mode, .. } = &mut op {
+        *mode = ConfigureMode::DryRun;
+    }
+
+    op.into()
+}
+
+/// A new expiry removes no message at once, but later deletes a queue that has no consumer.
+fn messages_that_expire_with_queue(op: &ShardOp, catalog: &Catalog) -> u64 {
+    let ShardOp::ConfigureSubscription { subscription, settings, .. } = op else { return 0 };
+    let sets_expiry =
+        settings.iter().any(|setting| matches!(setting, SubscriptionSetting::ExpiresAfter(Some(_))));
+
+    let unused = catalog.subscriptions.get(subscription).filter(|queue| sets_expiry && queue.consumers == 0);
+    unused.map_or(0, |queue| queue.counters.ready + queue.counters.delayed)
+}

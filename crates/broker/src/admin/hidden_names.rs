@@ -1,0 +1,259 @@
+//! Removes the names of topics and subscriptions for which the caller has no permission from responses.
+//!
+//! A list omits these objects. Where a permitted object refers to one, the name becomes [`HIDDEN_NAME`] instead. Omitting a
+//! binding or a route would tell the caller that messages go nowhere.
+
+use crate::admin::topology::annotations::{AnnotationMap, RESERVED_PREFIX};
+use crate::auth::{Caller, VisibleNames};
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_amqp::topology::DEFAULT_EXCHANGE;
+use quorate_types::{HIDDEN_NAME, Reason, Refusal};
+use quorate_wire::v1;
+use serde_json::Value as Json;
+
+/// The headers in which a node says where a message came from.
+const ORIGIN_HEADERS: [&str; 3] =
+    ["quorate-origin-topic", "quorate-dead-letter-topic", "quorate-dead-letter-subscription"];
+
+/// A part of a response that can name other topics or subscriptions.
+pub(crate) trait HideNames {
+    fn hide_names(&mut self, visible: &VisibleNames);
+}
+
+/// Returns the response as the caller may see it.
+///
+/// # Errors
+/// `UNAUTHENTICATED` if the caller's credentials are no longer valid.
+pub(crate) fn as_seen_by<T: HideNames>(
+    mut response: T,
+    caller: &Caller,
+    namespace: &str,
+) -> Result<T, Refusal> {
+    let visible = VisibleNames::new(caller.grants()?, namespace);
+    if !matches!(visible, VisibleNames::All) {
+        response.hide_names(&visible);
+    }
+
+    Ok(response)
+}
+
+/// Rewords a refusal of a publish or of a topic's deletion that names another object, unless the caller may see all names.
+pub(crate) fn hide_in_refusal(refusal: &mut Refusal, caller: &Caller, namespace: &str) {
+    let without_names = match refusal.reason {
+        Reason::BacklogFull => {
+            "nothing was stored, because the backlog or the dead letters of a subscription are at their limit: publish again when it has room, or publish less at a time"
+        }
+        Reason::TopicInUse => {
+            "the topic is a dead-letter or alternate topic: first reconfigure or delete the subscription or topic that uses it"
+        }
+        _ => return,
+    };
+
+    if !caller.sees_all_names(namespace) {
+        without_names.clone_into(&mut refusal.message);
+    }
+}
+
+/// Replaces a name that is not visible, and returns whether it did.
+fn hide(name: &mut String, visible: &VisibleNames) -> bool {
+    // The default exchange has the same name in every namespace.
+    let is_hidden = !name.is_empty() && name != DEFAULT_EXCHANGE && !visible.contains(name);
+    if is_hidden {
+        HIDDEN_NAME.clone_into(name);
+    }
+
+    is_hidden
+}
+
+impl HideNames for String {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        hide(self, visible);
+    }
+}
+
+impl<T: HideNames> HideNames for Vec<T> {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        self.iter_mut().for_each(|item| item.hide_names(visible));
+    }
+}
+
+impl<T: HideNames> HideNames for Option<T> {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        if let Some(item) = self {
+            item.hide_names(visible);
+        }
+    }
+}
+
+impl HideNames for v1::DescribeTopicResponse {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        self.topic.hide_names(visible);
+        self.bindings.hide_names(visible);
+
+        for binding in &mut self.topic_bindings {
+            if hide(&mut binding.from, visible) || hide(&mut binding.to, visible) {
+                HIDDEN_NAME.clone_into(&mut binding.filter);
+            }
+        }
+    }
+}
+
+impl HideNames for v1::DescribeSubscriptionResponse {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        self.subscription.hide_names(visible);
+        self.bindings.hide_names(visible);
+
+        for backfill in &mut self.backfills {
+            backfill.topic.hide_names(visible);
+        }
+        for marked in self.marks.iter_mut().flat_map(|mark| &mut mark.topics) {
+            marked.topic.hide_names(visible);
+        }
+    }
+}
+
+impl HideNames for v1::Binding {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        self.topic.hide_names(visible);
+
+        // A filter belongs to its subscription, and often repeats that name.
+        if hide(&mut self.subscription, visible) {
+            HIDDEN_NAME.clone_into(&mut self.filter);
+            self.headers = None;
+        }
+    }
+}
+
+impl HideNames for v1::Topic {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        let Some(config) = &mut self.config else { return };
+
+        config.alternate_topic.hide_names(visible);
+        config.annotations.hide_names(visible);
+
+        // These annotations are the policies of the whole virtual host, whose patterns contain names.
+        if self.name == DEFAULT_EXCHANGE {
+            config.annotations.clear();
+        }
+    }
+}
+
+impl HideNames for v1::Subscription {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        self.first_bindings.hide_names(visible);
+
+        let Some(config) = &mut self.config else { return };
+        config.dead_letter_topic.hide_names(visible);
+        config.annotations.hide_names(visible);
+
+        // The default exchange routes by the name of the subscription.
+        if config.dead_letter_topic == DEFAULT_EXCHANGE {
+            config.dead_letter_subject.hide_names(visible);
+        }
+    }
+}
+
+impl HideNames for AnnotationMap {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        for (_, value) in self.iter_mut().filter(|(key, _)| key.starts_with(RESERVED_PREFIX)) {
+            if let Ok(mut json) = serde_json::from_str::<Json>(value) {
+                json.hide_names(visible);
+                *value = json.to_string();
+            }
+        }
+    }
+}
+
+/// JSON that contains the arguments or the policy of an AMQP queue or exchange.
+impl HideNames for Json {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        let Self::Object(fields) = self else { return };
+
+        let exchange = fields.get("x-dead-letter-exchange").or(fields.get("dead-letter-exchange"));
+        let routes_by_name = exchange.and_then(Self::as_str).is_none_or(str::is_empty);
+
+        for (key, value) in fields {
+            match (key.trim_start_matches("x-"), value) {
+                ("dead-letter-exchange" | "alternate-exchange", Self::String(name)) => {
+                    name.hide_names(visible)
+                }
+                ("dead-letter-routing-key", Self::String(name)) if routes_by_name => name.hide_names(visible),
+                (_, nested) => nested.hide_names(visible),
+            }
+        }
+    }
+}
+
+impl HideNames for v1::TraceResponse {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        self.routes.hide_names(visible);
+        // The position of a hidden name among the visible ones would reveal how it begins.
+        self.routes.sort_by(|one, other| one.subscription.cmp(&other.subscription));
+
+        for message in self.run.iter_mut().flat_map(|run| &mut run.messages) {
+            hide_origin(message, visible);
+        }
+    }
+}
+
+impl HideNames for v1::TraceRoute {
+    fn hide_names(&mut self, visible: &VisibleNames) {
+        for record in &mut self.history {
+            record.dead_letter_topic.hide_names(visible);
+        }
+
+        if hide(&mut self.subscription, visible) {
+            self.filters.clear();
+            self.statuses.iter_mut().for_each(|status| status.failure.clear());
+            self.history.iter_mut().for_each(|record| record.failure.clear());
+        }
+    }
+}
+
+fn hide_origin(encoded: &mut Bytes, visible: &VisibleNames) {
+    // Decoding cannot fail: messages are validated when they are published.
+    let Ok(mut message) = v1::Message::decode(encoded.clone()) else { return };
+
+    let mut is_changed = false;
+    for header in message.headers.iter_mut().filter(|header| ORIGIN_HEADERS.contains(&header.name.as_str())) {
+        if !visible.contains(&String::from_utf8_lossy(&header.value)) {
+            header.value = HIDDEN_NAME.into();
+            is_changed = true;
+        }
+    }
+
+    if is_changed {
+        *encoded = message.encode_to_vec().into();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn fuzz_hidden_annotations() {
+        quorate_fuzz::run!(|source, stats| {
+            let name = format!("secret{}", source.text());
+            let policy = json!({
+                "definition": { "alternate-exchange": name, "dead-letter-exchange": name },
+                "arguments": { "x-dead-letter-exchange": "", "x-dead-letter-routing-key": name, "x-expires": 7 },
+            });
+            let mut damaged = policy.to_string().into_bytes();
+            source.damage(&mut damaged);
+
+            let mut annotations = AnnotationMap::from([
+                ("amqp.policy".to_owned(), policy.to_string()),
+                ("amqp.arguments".to_owned(), String::from_utf8_lossy(&damaged).into_owned()),
+            ]);
+            annotations.hide_names(&VisibleNames::Matching(Vec::new()));
+
+            let shown = &annotations["amqp.policy"];
+            assert!(!shown.contains("secret") && shown.contains(r#""x-expires":7"#), "{shown}");
+            stats.count_valid();
+            stats.count_damaged(annotations["amqp.arguments"].contains(HIDDEN_NAME));
+        });
+    }
+}

@@ -1,0 +1,233 @@
+//! Reports whether this node has started and is ready, and collects its statistics, for the health checks, the metrics page
+//! and the cluster status. *Group 0* is the Raft group that stores the nodes of the cluster and the placement of all other groups.
+
+use crate::admin::cluster::connections::LocalConnections;
+use crate::auth::AccessControl;
+use crate::cluster::drain_wait::DrainWait;
+use crate::cluster::state::ClusterState;
+use crate::data::gateway::Gateway;
+use crate::observe::stats::{GroupStats, NodeStats};
+use crate::observe::subscription_report::{SubscriptionReport, SubscriptionSelection};
+use quorate_consensus::{Group, Registry};
+use quorate_machine::{Machine, NodeRecord, Shard, System};
+use quorate_storage::Storage;
+use quorate_types::{GroupId, LAG_MAX, Millis, NodeId};
+use quorate_wire::ServerTls;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Reads this node's health and statistics from its components.
+pub(crate) struct NodeStatus {
+    /// The ID and the addresses that this node advertises.
+    pub(crate) record: NodeRecord,
+    pub(crate) gateway: Gateway,
+    pub(crate) registry: Registry,
+    pub(crate) storage: Storage,
+    pub(crate) state: ClusterState,
+    pub(crate) started: Instant,
+    pub(crate) drain_wait: DrainWait,
+    pub(crate) connections: LocalConnections,
+    /// The TLS settings of the ports that use TLS.
+    pub(crate) tls: Vec<ServerTls>,
+    /// Empty if the node has no dashboard.
+    pub(crate) dashboard_url: String,
+    /// `None` if authentication is off.
+    pub(crate) access: Option<AccessControl>,
+}
+
+impl NodeStatus {
+    /// This node's ID.
+    pub(crate) fn me(&self) -> NodeId {
+        self.record.node
+    }
+
+    /// The record of any node of the cluster. `None` if the node is unknown.
+    pub(crate) fn record_of(&self, node: NodeId) -> Option<NodeRecord> {
+        self.state.read(|system| system.node(node).cloned())?
+    }
+
+    /// How long this node has belonged to its cluster since the process started.
+    pub(crate) fn uptime(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// This node's wall clock.
+    pub(crate) fn wall_clock(&self) -> Millis {
+        self.gateway.leader_clock().wall()
+    }
+
+    /// Why the node refuses its current certificate files, if it does.
+    pub(crate) fn certificate_error(&self) -> Option<String> {
+        self.tls.iter().find_map(ServerTls::reload_error)
+    }
+
+    /// The earliest expiry time of this node's certificates and their CAs. `None` without TLS.
+    pub(crate) fn certificate_expires_at_ms(&self) -> Option<u64> {
+        let seconds = self.tls.iter().filter_map(ServerTls::expiry).min()?;
+        Some(u64::try_from(seconds).unwrap_or_default().saturating_mul(1_000))
+    }
+
+    /// Says how many groups are on this node's disk but not running yet. `None` when all have been recovered, or while
+    /// their placement is unknown. Groups that must be copied from other nodes do not count.
+    pub(crate) fn recovering(&self) -> Option<String> {
+        let mut groups = self.storage.groups();
+        self.state.read(|system| groups.retain(|group| system.has_replica_on(*group, self.me())))?;
+        let diverged = self.registry.diverged().borrow().clone();
+        groups.retain(|group| self.registry.group(*group).is_none() && !diverged.contains(group));
+        (!groups.is_empty()).then(|| format!("{} groups on the disk are not running yet", groups.len()))
+    }
+
+    /// Why this node is not ready to serve. `None` if it is not draining, runs all its groups, votes where it should,
+    /// has nearly caught up with the leaders, and both reaches them and is reached. A node without shards needs only group
+    /// 0: it forwards calls to other nodes.
+    pub(crate) fn unready_reason(&self) -> Option<String> {
+        if self.gateway.is_draining() {
+            let why = if self.gateway.is_shutting_down() { "stopping" } else { "being drained" };
+            return Some(format!("the node is {why}"));
+        }
+        let (groups, me) = (self.registry.groups(), self.me());
+        if let Some(group) = self.registry.diverged().borrow().first() {
+            return Some(format!("the state of group {group} differs from that of the other replicas"));
+        }
+        let placed = self.state.read(|s| s.node(me).map(|_| placed_groups(s, me)));
+        let Some(placed) = placed.flatten() else {
+            return Some("the placement of groups on this node is not known yet".to_owned());
+        };
+
+        // Group 0 is not placed, because it runs on every node.
+        let expected = placed.len() + 1;
+        let running = placed.iter().filter(|id| self.registry.group(**id).is_some()).count() + 1;
+        if running < expected {
+            return Some(format!("only {running} of {expected} groups are running on this node"));
+        }
+
+        let lacks_users = self.access.as_ref().is_some_and(|access| !access.is_ready());
+        groups.iter().find_map(|group| self.group_unready_reason(group)).or_else(|| {
+            lacks_users
+                .then(|| "the first user has not been created from auth.admin_password_file yet".to_owned())
+        })
+    }
+
+    fn group_unready_reason(&self, group: &Group) -> Option<String> {
+        let (id, me, liveness) = (group.id(), self.gateway.me(), self.gateway.liveness());
+        let must_vote = self.state.read(|system| should_vote(system, group, me.node)).unwrap_or(true);
+        if !must_vote && id != GroupId::SYSTEM {
+            // The replica is being built or removed, and other nodes serve the group.
+            return None;
+        }
+        // Until the previous incarnation of this node is removed from the voters, its vote is missing. Stopping another
+        // node because this one is ready could then lose the majority. A membership change takes effect when it is
+        // appended (Raft §6) and is complete when it is applied, so check both.
+        for members in [group.members(), group.applied_members()] {
+            if !must_vote && !members.learners.contains(&me) && !members.voters.contains(&me) {
+                return Some(format!("this node is not a member of group {id} yet"));
+            }
+            if must_vote && !members.voters.contains(&me) {
+                return Some(format!("this node is not a voter of group {id} yet"));
+            }
+            if must_vote && members.is_changing {
+                return Some(format!("the voters of group {id} are changing"));
+            }
+            if members.voters.iter().any(|voter| voter.node == me.node && *voter != me) {
+                return Some(format!("group {id} still has a previous incarnation of this node as a voter"));
+            }
+        }
+        if !liveness.may_deliver(id) {
+            return Some(format!("the leader of group {id} does not answer this node"));
+        }
+        // After a restart with a new address, this node reaches the leader long before the leader reaches this node.
+        if !group.is_reached_by_leader(liveness.session_timeout() / 2) {
+            let address = &self.record.peer_address;
+            return Some(format!("the leader of group {id} does not reach this node at {address}"));
+        }
+
+        let lag = liveness.leader_index(id).saturating_sub(*group.applied().borrow());
+        (lag > LAG_MAX).then(|| format!("this node is {lag} entries behind the leader of group {id}"))
+    }
+
+    /// The current statistics, with at most `shown_max` topics and as many subscriptions.
+    pub(crate) fn stats(&self, shown_max: usize) -> NodeStats {
+        let (gateway, pressure) = (&self.gateway, self.gateway.pressure());
+        let mut topics_max = shown_max;
+        let namespaces = self.namespaces();
+        let mut reports = if shown_max > 0 { self.subscription_reports(shown_max) } else { BTreeMap::new() };
+
+        let mut groups = Vec::new();
+        for group in self.registry.groups() {
+            let shard = group.read(|m| m.shard().map(|s| s.stats(topics_max)));
+            let shard = shard.unwrap_or_default();
+            topics_max -= shard.topics.len();
+
+            let pending = gateway.local_group(group.id()).map(|local| local.forwarder.pending_operations());
+            groups.push(GroupStats {
+                status: group.status(),
+                namespace: namespaces.get(&group.id()).cloned().unwrap_or_default(),
+                time_ahead: self.time_ahead(&group),
+                pending_operations: pending.unwrap_or(0),
+                shard,
+                subscriptions: reports.remove(&group.id()).unwrap_or_default(),
+            });
+        }
+        let (pending_bytes, pending_bytes_max) = gateway.pending_bytes();
+        let shortage = pressure.own();
+        NodeStats {
+            cluster: gateway.cluster().to_string(),
+            node: self.me().get(),
+            machine_version: Machine::VERSION,
+            is_ready: self.unready_reason().is_none(),
+            started_at: (self.wall_clock().get() / 1_000).saturating_sub(self.uptime().as_secs()),
+            memory: pressure.memory(),
+            disk_low: shortage.disk,
+            memory_high: shortage.memory,
+            free_bytes: pressure.free_bytes(),
+            pending_bytes,
+            pending_bytes_max,
+            storage: self.storage.stats(),
+            groups,
+        }
+    }
+
+    fn subscription_reports(&self, named_max: usize) -> BTreeMap<GroupId, SubscriptionReport> {
+        let mut selection = SubscriptionSelection::new(named_max, self.wall_clock());
+
+        for group in self.registry.groups() {
+            group.read(|machine| {
+                let subscriptions = machine.shard().into_iter().flat_map(Shard::all_subscription_stats);
+                subscriptions.for_each(|subscription| selection.add(group.id(), subscription));
+            });
+        }
+
+        selection.finish()
+    }
+
+    /// How far the time of a group's log is ahead of this node's wall clock.
+    pub(crate) fn time_ahead(&self, group: &Group) -> Duration {
+        let time = group.read(Machine::now);
+        Duration::from_millis(time.get().saturating_sub(self.wall_clock().get()))
+    }
+
+    /// The names of the namespaces, by group.
+    fn namespaces(&self) -> BTreeMap<GroupId, String> {
+        let names = self.state.read(|system| {
+            let all = system.namespaces().into_iter();
+            all.flat_map(|n| n.groups.into_iter().map(move |group| (group, n.name.to_string()))).collect()
+        });
+        names.unwrap_or_default()
+    }
+}
+
+/// Whether a node should vote in a group of which it has a replica. Group 0 has a limited number of voters, and all
+/// other nodes are learners. A node to which a group is moving is a learner too.
+fn should_vote(system: &System, group: &Group, node: NodeId) -> bool {
+    match group.id() {
+        GroupId::SYSTEM => system.system_voters(&group.members().voting_nodes()).contains(&node),
+        id => system.placement(id).is_some_and(|placement| placement.nodes.contains(&node)),
+    }
+}
+
+/// The groups, without group 0, that are placed on a node.
+pub(crate) fn placed_groups(system: &System, node: NodeId) -> Vec<GroupId> {
+    let placements = system.groups().into_iter().filter(|placement| placement.nodes.contains(&node));
+    placements.map(|placement| placement.group).collect()
+}

@@ -1,0 +1,217 @@
+//! Applies changes of topics, subscriptions and bindings to the affected shards of a namespace.
+//!
+//! A change of several shards is not atomic: if one shard fails, the earlier ones keep the change.
+
+use crate::admin::hidden_names::hide_in_refusal;
+use crate::admin::topology::operations::{ChangeContext, ShardChange};
+use crate::auth::Caller;
+use crate::data::gateway::{Gateway, NamespaceShards, ShardLocation};
+use crate::data::session;
+use futures::future::try_join_all;
+use quorate_machine::{Answer, Envelope, Op, OpError, Origin, ShardOp, SubscriptionSetting, TopicSetting};
+use quorate_types::{Reason, Refusal, TopicName, UserName};
+use quorate_wire::peer::query_request::{StoredMessage, Target};
+use quorate_wire::{Scope, change_shards, v1};
+
+pub(crate) async fn create_subscription(
+    gateway: &Gateway,
+    request: &v1::CreateSubscriptionRequest,
+    user: Option<UserName>,
+) -> Result<v1::CreateSubscriptionResponse, Refusal> {
+    let (count, max) = (request.bindings.len(), gateway.limits().machine.bindings_max);
+    if count > max as usize {
+        let name = &request.subscription;
+        let text = format!("subscription {name} would have {count} bindings; the limit is {max}");
+        return Err(Refusal::new(Reason::LimitReached, text));
+    }
+    change(gateway, request, user).await
+}
+
+pub(crate) async fn delete_topic(
+    gateway: &Gateway,
+    request: &v1::DeleteTopicRequest,
+    caller: Caller,
+) -> Result<v1::DeleteTopicResponse, Refusal> {
+    let user = caller.user().and_then(|name| UserName::parse(name).ok());
+
+    change(gateway, request, user).await.map_err(|mut refusal| {
+        hide_in_refusal(&mut refusal, &caller, &request.namespace);
+        refusal
+    })
+}
+
+/// Applies a change to the shard that the request names, or to all affected shards if it names none.
+/// `user` is `None` if authentication is off.
+pub(crate) async fn change<Q: ShardChange>(
+    gateway: &Gateway,
+    request: &Q,
+    user: Option<UserName>,
+) -> Result<Q::Response, Refusal> {
+    let context = &ChangeContext { create_topics: gateway.limits().auto_create_topics, user };
+    // Validate the request before contacting any shard.
+    request.operations(context)?;
+    let namespace = gateway.shards(request.namespace()).await?;
+    let result = change_in(gateway, &namespace, request, context).await;
+    if !result.as_ref().is_err_and(|refusal| refusal.reason == Reason::NamespaceNotFound) {
+        return result;
+    }
+    // The namespace was deleted. It may have been recreated since, with other shards than the ones that this node
+    // knew.
+    let current = gateway.current_shards(request.namespace()).await?;
+    if current == namespace { result } else { change_in(gateway, &current, request, context).await }
+}
+
+async fn change_in<Q: ShardChange>(
+    gateway: &Gateway,
+    namespace: &NamespaceShards,
+    request: &Q,
+    context: &ChangeContext,
+) -> Result<Q::Response, Refusal> {
+    let is_sharded = namespace.shards().is_sharded();
+    let single_shard = match request.shard() {
+        None if is_sharded => None,
+        shard => Some(namespace.given_or_only(shard)?),
+    };
+    if single_shard.is_none() && request.request_id().is_some() {
+        let text =
+            "sequence numbers are counted per shard: name a shard, and use a separate session for each shard";
+        return Err(Refusal::new(Reason::WrongShard, text));
+    }
+    if let Scope::DeleteTopic(topic) = request.scope() {
+        check_unreferenced(gateway, namespace, topic).await?;
+    }
+    if let Some(location) = single_shard {
+        return change_shard(gateway, location, request, context).await;
+    }
+    let is_spread = |topic: String| async move { query_spread(gateway, namespace, &topic).await };
+    let change_one = |shard, request: Q| async move {
+        change_shard(gateway, namespace.by_number(shard)?, &request, context).await
+    };
+    change_shards(request, namespace.shards(), is_spread, change_one).await
+}
+
+async fn change_shard<Q: ShardChange>(
+    gateway: &Gateway,
+    location: ShardLocation,
+    request: &Q,
+    context: &ChangeContext,
+) -> Result<Q::Response, Refusal> {
+    if let Scope::CreateTopic { name, spread: false } = request.scope()
+        && !location.place.is_home_of(name)
+    {
+        let text = format!("shard {} is not the home shard of topic {name}", location.place.shard);
+        return Err(Refusal::new(Reason::WrongShard, text));
+    }
+    let mut answer = Answer::Done;
+    for (index, op) in (0..).zip(request.operations(context)?) {
+        if let Op::Shard(ShardOp::Cancel { topic, offset }) = &op {
+            check_backfills_passed(gateway, location, topic, *offset).await?;
+        }
+        if let Some(target) = target_topic(&op) {
+            check_target_exists(gateway, location, target).await?;
+        }
+
+        let origin = match request.request_id() {
+            // The client sent no sequence number, so the gateway numbers the operation in this node's session.
+            None => Origin::Unnumbered,
+            Some(v1::RequestId { session, sequence }) => Origin::Session {
+                session: session::from_client(gateway.cluster(), location.group, session)?,
+                sequence: sequence.saturating_add(index),
+            },
+        };
+        if let (Origin::Session { session, .. }, Some(user)) = (&origin, &context.user) {
+            gateway
+                .check_session_user(location.group, *session, session::owner_of_user(user.as_str()))
+                .await?;
+        }
+
+        let envelope = Envelope { origin, op };
+        answer = gateway.call_with_origin(location.group, envelope, gateway.deadline()).await?;
+    }
+    Q::response(&answer)
+}
+
+/// Whether a topic is spread over all shards. `None` if the topic does not exist on its home shard. Queries the
+/// home shard instead of a cache, because a change must not miss a shard.
+pub(crate) async fn query_spread(
+    gateway: &Gateway,
+    namespace: &NamespaceShards,
+    topic: &str,
+) -> Result<Option<bool>, Refusal> {
+    let home = namespace.by_number(namespace.shards().home_shard(topic))?.group;
+    Ok(gateway.query(home, Target::Topic(topic.to_owned()), gateway.deadline()).await?.spread)
+}
+
+/// The alternate or dead-letter topic that an operation sets, unless the operation creates that topic itself.
+fn target_topic(op: &Op) -> Option<&TopicName> {
+    let Op::Shard(op) = op else { return None };
+
+    match op {
+        // The state machine refuses a topic that is its own alternate, with a better explanation.
+        ShardOp::CreateTopic { topic, config, .. } => {
+            config.alternate_topic.as_ref().filter(|target| *target != topic)
+        }
+        ShardOp::ConfigureTopic { settings, .. } => settings.iter().find_map(|setting| match setting {
+            TopicSetting::AlternateTopic(target) => target.as_ref(),
+            _ => None,
+        }),
+        ShardOp::CreateSubscription { config, create_topic: false, .. } => config.dead_letter_topic.as_ref(),
+        ShardOp::ConfigureSubscription { settings, .. } => {
+            settings.iter().find_map(|setting| match setting {
+                SubscriptionSetting::DeadLetterTopic(target) => target.as_ref(),
+                _ => None,
+            })
+        }
+        _ => None,
+    }
+}
+
+/// Refuses an alternate or dead-letter topic that does not exist, because its name is most likely mistyped. The state
+/// machine accepts it for AMQP applications, which declare their topics in any order.
+async fn check_target_exists(
+    gateway: &Gateway,
+    location: ShardLocation,
+    target: &TopicName,
+) -> Result<(), Refusal> {
+    // On other shards, the state machine refuses a missing topic with `CROSS_SHARD`.
+    if !location.place.is_home_of(target.as_str()) {
+        return Ok(());
+    }
+
+    let topic = gateway.query(location.group, Target::Topic(target.to_string()), gateway.deadline()).await?;
+    if topic.spread.is_none() {
+        return Err(OpError::TopicNotFound(target.to_string()).into());
+    }
+    Ok(())
+}
+
+/// Refuses to delete a topic while it is an alternate or dead-letter topic on any shard.
+async fn check_unreferenced(
+    gateway: &Gateway,
+    namespace: &NamespaceShards,
+    topic: &str,
+) -> Result<(), Refusal> {
+    let deadline = gateway.deadline();
+    let queries = namespace
+        .all()
+        .map(|location| gateway.query(location.group, Target::Topic(topic.to_owned()), deadline));
+    match try_join_all(queries).await?.into_iter().find_map(|response| response.in_use_reason) {
+        Some(text) => Err(Refusal::new(Reason::TopicInUse, text)),
+        None => Ok(()),
+    }
+}
+
+/// Refuses to cancel a message that a subscription's backfill (the routing of older messages to a new binding) has
+/// not reached yet, because that subscription would still receive the message later.
+async fn check_backfills_passed(
+    gateway: &Gateway,
+    location: ShardLocation,
+    topic: &TopicName,
+    offset: u64,
+) -> Result<(), Refusal> {
+    let target = Target::Message(StoredMessage { topic: topic.to_string(), offset });
+    match gateway.query(location.group, target, gateway.deadline()).await?.not_ready_reason {
+        Some(text) => Err(Refusal::new(Reason::NotReady, text)),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,284 @@
+//! Converts views (read-only descriptions that the state machine returns) to the messages of `quorate.v1.Admin`.
+
+use super::annotations::AnnotationMap;
+use crate::admin::millis;
+use crate::data::gateway::ShardLocation;
+use crate::data::session;
+use bytes::Bytes;
+use quorate_machine::{
+    BackfillView, BacklogLimit, Backoff, BindingView, ConsumerView, DeadLetterLimits, MarkView, NodeSession,
+    Owner, Pause, ProducerView, Routing, SubscriptionConfig, SubscriptionKind, SubscriptionView,
+    TopicBindingView, TopicConfig, TopicView, WhenFull,
+};
+use quorate_types::{ClusterId, Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
+use quorate_wire::v1;
+use quorate_wire::v1::backoff::Kind;
+
+/// Length of `Subscription.first_bindings`: enough for a row of a list to show where messages come from.
+pub(super) const FIRST_BINDINGS_MAX: usize = 4;
+
+pub(crate) fn producer_to_proto(
+    cluster: ClusterId,
+    location: ShardLocation,
+    producer: &ProducerView,
+) -> v1::Producer {
+    v1::Producer {
+        name: producer.name.to_string(),
+        epoch: producer.epoch,
+        last_sequence: producer.last_sequence,
+        last_seen_ms: producer.last_active.get(),
+        timeout_ms: millis(producer.timeout),
+        session: session::for_client(cluster, location.group, producer.session),
+        group: location.group.get(),
+        shard: location.place.shard,
+    }
+}
+
+pub(crate) fn topic_config_to_proto(config: &TopicConfig) -> v1::TopicConfig {
+    let routing = match config.routing {
+        Routing::Filters => v1::Routing::Filters,
+        Routing::Name => v1::Routing::Name,
+        Routing::Hash => v1::Routing::Hash,
+    };
+
+    v1::TopicConfig {
+        retention_ms: config.retention_age.map(millis),
+        retention_bytes: config.retention_bytes,
+        ttl_ms: config.ttl.map(millis),
+        alternate_topic: config.alternate_topic.as_ref().map(ToString::to_string).unwrap_or_default(),
+        message_id_window_ms: config.message_id_window.map(millis),
+        compacted: config.compacted,
+        spread_by_key: config.spread_by_key,
+        annotations: AnnotationMap::new(),
+        routing: routing.into(),
+        delete_when_unused: config.delete_when_unused,
+    }
+}
+
+pub(crate) fn filter_kind_to_proto(filter: &Filter) -> v1::FilterKind {
+    match filter.kind() {
+        FilterKind::Pattern => v1::FilterKind::Pattern,
+        FilterKind::Exact => v1::FilterKind::Exact,
+        FilterKind::All => v1::FilterKind::All,
+    }
+}
+
+fn header_match_to_proto(header_match: &HeaderMatch) -> v1::HeaderMatch {
+    let rule = match header_match.rule() {
+        MatchRule::All => v1::MatchRule::All,
+        MatchRule::Any => v1::MatchRule::Any,
+    };
+    let header = |(name, value): (&str, &Bytes)| v1::Header { name: name.to_owned(), value: value.clone() };
+    v1::HeaderMatch {
+        rule: rule.into(),
+        headers: header_match.pairs().map(header).collect(),
+        names: header_match.names().map(str::to_owned).collect(),
+    }
+}
+
+fn dead_letter_limits_to_proto(limits: &DeadLetterLimits) -> v1::DeadLetterLimits {
+    v1::DeadLetterLimits {
+        age_ms: Some(millis(limits.age)),
+        messages_max: Some(limits.messages_max),
+        bytes_max: Some(limits.bytes_max),
+    }
+}
+
+fn backlog_limit_to_proto(limit: &BacklogLimit) -> v1::BacklogLimit {
+    let when_full = match limit.when_full {
+        WhenFull::RejectPublish => v1::WhenFull::RejectPublish,
+        WhenFull::DropOldest => v1::WhenFull::DropOldest,
+        WhenFull::DeadLetterOldest => v1::WhenFull::DeadLetterOldest,
+    };
+    let BacklogLimit { messages_max, bytes_max, excludes_leased, .. } = *limit;
+    v1::BacklogLimit { messages_max, bytes_max, when_full: when_full.into(), excludes_leased }
+}
+
+pub(crate) fn subscription_config_to_proto(config: &SubscriptionConfig) -> v1::SubscriptionConfig {
+    let backoff = match config.backoff {
+        Backoff::None => Kind::FixedMs(0),
+        Backoff::Fixed { delay } => Kind::FixedMs(millis(delay)),
+        Backoff::Linear { step, max } => {
+            Kind::Linear(v1::LinearBackoff { step_ms: millis(step), max_ms: millis(max) })
+        }
+        Backoff::Exponential { first, max } => {
+            Kind::Exponential(v1::ExponentialBackoff { first_ms: millis(first), max_ms: millis(max) })
+        }
+    };
+    let kind = match config.kind {
+        SubscriptionKind::Shared => v1::SubscriptionKind::Shared,
+        SubscriptionKind::Exclusive => v1::SubscriptionKind::Exclusive,
+        SubscriptionKind::Failover => v1::SubscriptionKind::Failover,
+        SubscriptionKind::KeyShared => v1::SubscriptionKind::KeyShared,
+    };
+    v1::SubscriptionConfig {
+        lease_timeout_ms: Some(config.lease_timeout.map_or(0, millis)),
+        isolate_last_attempt: Some(config.isolate_last_attempt),
+        max_attempts: config.max_attempts,
+        backoff: Some(v1::Backoff { kind: Some(backoff) }),
+        kind: kind.into(),
+        dead_letter_topic: config.dead_letter_topic.as_ref().map(ToString::to_string).unwrap_or_default(),
+        dead_letter_subject: config.dead_letter_subject.as_ref().map(ToString::to_string),
+        ttl_ms: config.ttl.map(millis),
+        dead_letters: Some(dead_letter_limits_to_proto(&config.dead_letters)),
+        dead_letter_expired: config.dead_letter_expired,
+        backlog: (config.backlog != BacklogLimit::default()).then(|| backlog_limit_to_proto(&config.backlog)),
+        priority_max: config.priority_max.into(),
+        annotations: AnnotationMap::new(),
+        delete_when_unused: config.lifetime.delete_when_unused,
+        expires_after_ms: config.lifetime.expires_after.map(millis),
+    }
+}
+
+pub(crate) fn namespace_to_proto(name: &str, id: NamespaceId, groups: &[GroupId]) -> v1::Namespace {
+    let groups = groups.iter().map(|g| g.get()).collect();
+    v1::Namespace { name: name.to_owned(), id: id.get(), groups, restoring: false }
+}
+
+pub(crate) fn topic_to_proto(group: GroupId, topic: &TopicView) -> v1::Topic {
+    let subscriptions = topic.bindings.chunk_by(|a, b| a.subscription == b.subscription).count();
+    let topics = topic.topic_bindings.chunk_by(|a, b| a.to == b.to).count();
+    v1::Topic {
+        name: topic.name.to_string(),
+        config: Some(topic_config_to_proto(&topic.config)),
+        first_offset: topic.first_offset,
+        next_offset: topic.next_offset,
+        messages: topic.messages,
+        bytes: topic.bytes,
+        unrouted: topic.unrouted,
+        group: group.get(),
+        message_ids: topic.message_ids,
+        keys: topic.keys,
+        live_bytes: topic.newest_bytes,
+        bound_subscriptions: u32::try_from(subscriptions).unwrap_or(u32::MAX),
+        bound_topics: u32::try_from(topics).unwrap_or(u32::MAX),
+        shards: Vec::new(),
+    }
+}
+
+pub(crate) fn binding_to_proto(binding: &BindingView) -> v1::Binding {
+    v1::Binding {
+        topic: binding.topic.to_string(),
+        subscription: binding.subscription.to_string(),
+        filter: binding.selector.filter.as_str().to_owned(),
+        filter_kind: filter_kind_to_proto(&binding.selector.filter).into(),
+        headers: binding.selector.headers.as_ref().map(header_match_to_proto),
+    }
+}
+
+/// Describes a topic and its bindings on one shard.
+pub(crate) fn topic_details(group: GroupId, topic: &TopicView) -> v1::DescribeTopicResponse {
+    let topic_binding_to_proto = |b: &TopicBindingView| v1::TopicBinding {
+        from: b.from.to_string(),
+        to: b.to.to_string(),
+        filter: b.filter.as_str().to_owned(),
+        filter_kind: filter_kind_to_proto(&b.filter).into(),
+    };
+    v1::DescribeTopicResponse {
+        topic: Some(topic_to_proto(group, topic)),
+        bindings: topic.bindings.iter().map(binding_to_proto).collect(),
+        topic_bindings: topic.topic_bindings.iter().map(topic_binding_to_proto).collect(),
+    }
+}
+
+/// Describes a subscription and its bindings, consumers and marks on one shard.
+pub(crate) fn subscription_details(
+    location: ShardLocation,
+    view: &SubscriptionView,
+    consumers: &[ConsumerView],
+    owner: Option<v1::SubscriptionOwner>,
+) -> v1::DescribeSubscriptionResponse {
+    let shard = location.place.shard;
+    let consumer = |consumer: &ConsumerView| v1::AttachedConsumer {
+        consumer: consumer.consumer.to_string(),
+        node: consumer.node.get(),
+        credit: consumer.credit,
+        outstanding: consumer.outstanding,
+        priority: consumer.priority,
+        active: view.active == Some(consumer.consumer),
+        shard,
+    };
+    let backfill = |backfill: &BackfillView| v1::Backfill {
+        paused: backfill.is_paused,
+        topic: backfill.topic.to_string(),
+        offset: backfill.offset,
+        next_offset: backfill.next_offset,
+        shard,
+    };
+    let mark = |mark: &MarkView| {
+        let topics = mark.offsets.iter().map(|(topic, offset)| v1::MarkedTopic {
+            topic: topic.to_string(),
+            offset: *offset,
+            shard,
+        });
+        v1::Mark { name: mark.name.to_string(), at_ms: mark.at.get(), topics: topics.collect() }
+    };
+    v1::DescribeSubscriptionResponse {
+        owner,
+        subscription: Some(subscription_to_proto(location.group, view)),
+        bindings: sorted_bindings(view).map(binding_to_proto).collect(),
+        consumers: consumers.iter().map(consumer).collect(),
+        backfills: view.backfills.iter().map(backfill).collect(),
+        marks: view.marks.iter().map(mark).collect(),
+        ..Default::default()
+    }
+}
+
+/// The bindings of a subscription, sorted by topic and selector.
+fn sorted_bindings(view: &SubscriptionView) -> impl Iterator<Item = &BindingView> {
+    let mut bindings: Vec<&BindingView> = view.bindings.iter().collect();
+    bindings.sort_by_key(|binding| (&binding.topic, &binding.selector));
+    bindings.into_iter()
+}
+
+/// Names the node of an owner. `None` if the owner's session has ended, so that its subscription is about to be deleted.
+pub(crate) fn owner_to_proto(owner: Owner, sessions: &[NodeSession]) -> Option<v1::SubscriptionOwner> {
+    let session = sessions.iter().find(|open| open.session == owner.session)?;
+    Some(v1::SubscriptionOwner { node: session.node.get(), connection: owner.connection })
+}
+
+pub(crate) fn pause_to_proto(pause: &Pause) -> v1::Pause {
+    v1::Pause {
+        user: pause.user.as_ref().map(ToString::to_string).unwrap_or_default(),
+        at_ms: pause.at.get(),
+    }
+}
+
+pub(crate) fn subscription_to_proto(group: GroupId, view: &SubscriptionView) -> v1::Subscription {
+    let counters = &view.counters;
+    v1::Subscription {
+        name: view.name.to_string(),
+        config: Some(subscription_config_to_proto(&view.config)),
+        consumers: view.consumers,
+        counters: Some(v1::SubscriptionCounters {
+            routed: counters.routed,
+            ready: counters.ready,
+            leased: counters.leased,
+            delayed: counters.delayed,
+            acked: counters.acked,
+            expired: counters.expired,
+            dead_lettered: counters.dead_lettered,
+            dropped: counters.dropped,
+            purged: counters.purged,
+            redelivered: counters.redelivered,
+            dead: counters.dead,
+        }),
+        oldest_unsettled: view.oldest_unsettled,
+        oldest_stored_ms: view.oldest_stored.map(Millis::get),
+        oldest_due_ms: view.oldest_due.map(Millis::get),
+        pause: view.pause.as_ref().map(pause_to_proto),
+        holds_dead_letters: view.holds_dead_letters,
+        credit: view.credit,
+        next_position: Some(view.next_position),
+        next_dead_letter: Some(view.next_dead_letter),
+        first_bindings: sorted_bindings(view).take(FIRST_BINDINGS_MAX).map(binding_to_proto).collect(),
+        backlog_bytes: view.backlog_bytes,
+        dead_letters: Some(v1::DeadLetterStats {
+            bytes: view.dead_letters.bytes,
+            oldest_expires_at_ms: view.dead_letters.next_expiry.map(Millis::get),
+            full: view.dead_letters.is_full,
+        }),
+        group: group.get(),
+        shards: Vec::new(),
+    }
+}

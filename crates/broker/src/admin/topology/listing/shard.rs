@@ -1,0 +1,104 @@
+//! Answers the queries of a listing from one replica, for this node or for another.
+
+use super::catalog::Catalog;
+use crate::admin::topology::convert::{subscription_to_proto, topic_to_proto};
+use quorate_consensus::Group;
+use quorate_machine::{Shard, SubscriptionSummary};
+use quorate_types::{Millis, Reason, Refusal, SubscriptionName, TopicName};
+use quorate_wire::peer::list_query::Kind;
+use quorate_wire::peer::{self, ListQuery, ListResponse};
+use quorate_wire::{self as wire};
+
+/// Answers a query. Reading the state machine blocks it from applying entries, so the results are converted to protobuf
+/// after the read.
+///
+/// # Errors
+/// `UPGRADING` if this version does not know the kind of query; `INVALID_ARGUMENT` for a malformed subscription name.
+pub(crate) fn answer(replica: &Group, query: &ListQuery) -> Result<ListResponse, Refusal> {
+    let names = || query.names.iter().map(String::as_str);
+    let matches = |name: &str| name.contains(&query.name_contains);
+    let matching = |topics: Vec<TopicName>| {
+        topics.iter().map(TopicName::as_str).filter(|name| matches(name)).map(str::to_owned).collect()
+    };
+    let mut response = ListResponse::default();
+    match query.kind() {
+        Kind::Summaries => {
+            let summaries = read(replica, |shard| {
+                if query.names.is_empty() {
+                    shard.subscription_summaries()
+                } else {
+                    names().filter_map(|name| shard.subscription_summary(name)).collect()
+                }
+            });
+            response.summaries =
+                summaries.iter().filter(|s| matches(s.name.as_str())).map(summary_to_proto).collect();
+        }
+        Kind::Subscriptions => {
+            let names: Vec<SubscriptionName> = names().map(wire::subscription).collect::<Result<_, _>>()?;
+            let views =
+                read(replica, |shard| names.iter().filter_map(|name| shard.subscription(name)).collect());
+            response.subscriptions =
+                views.iter().map(|view| subscription_to_proto(replica.id(), view)).collect();
+        }
+        Kind::TopicNames => {
+            response.topic_names = matching(read(replica, |shard| shard.topic_names().cloned().collect()));
+        }
+        Kind::DeadLetterTopicNames => {
+            response.topic_names =
+                matching(read(replica, |shard| shard.dead_letter_topic_names().cloned().collect()));
+        }
+        Kind::Topics => {
+            let views = read(replica, |shard| shard.topics_named(names()));
+            response.topics = views.iter().map(|view| topic_to_proto(replica.id(), view)).collect();
+        }
+        Kind::TopicCatalog | Kind::SubscriptionCatalog => {
+            let copy = if query.kind() == Kind::TopicCatalog {
+                Catalog::of_topics
+            } else {
+                Catalog::of_subscriptions
+            };
+            let catalog = replica.read(|machine| machine.shard().map(|shard| copy(shard, &query.names)));
+            response.catalog =
+                serde_json::to_vec(&catalog.unwrap_or_default()).map_err(Refusal::invalid)?.into();
+        }
+        Kind::Unspecified => {
+            return Err(Refusal::new(Reason::Upgrading, "this node does not support the query"));
+        }
+    }
+    Ok(response)
+}
+
+fn read<T>(replica: &Group, items: impl FnOnce(&Shard) -> Vec<T>) -> Vec<T> {
+    replica.read(|machine| machine.shard().map(items)).unwrap_or_default()
+}
+
+fn summary_to_proto(summary: &SubscriptionSummary) -> peer::SubscriptionSummary {
+    peer::SubscriptionSummary {
+        name: summary.name.as_str().to_owned(),
+        unleased: summary.unleased,
+        leased: summary.leased,
+        dead: summary.dead,
+        oldest_due_ms: summary.oldest_due.map(Millis::get),
+        holds_dead_letters: summary.holds_dead_letters,
+        has_consumers: summary.has_consumers,
+        paused: summary.is_paused,
+    }
+}
+
+pub(super) fn summary_from_proto(
+    summary: &peer::SubscriptionSummary,
+) -> Result<SubscriptionSummary, Refusal> {
+    Ok(SubscriptionSummary {
+        name: wire::subscription(&summary.name)?,
+        // A listing neither filters nor sorts by these counters, so they are not sent.
+        routed: 0,
+        delivered: 0,
+        unleased: summary.unleased,
+        leased: summary.leased,
+        dead: summary.dead,
+        oldest_due: summary.oldest_due_ms.map(Millis::new),
+        holds_dead_letters: summary.holds_dead_letters,
+        has_consumers: summary.has_consumers,
+        is_paused: summary.paused,
+    })
+}

@@ -1,0 +1,13 @@
+//! `quorate.v1.Admin`: manages namespaces, topics, subscriptions, bindings and producers. Any node accepts these calls,
+//! and sends each change to the leaders of the affected shards.
+
+pub(crate) mod annotations;
+pub(crate) mod changes;
+pub(crate) mod convert;
+pub(crate) mod listing;
+mod merge;
+pub(crate) mod namespaces;
+mod operations;
+pub(crate) mod parse;
+pub(crate) mod queries;
+mod update_mask;

@@ -1,0 +1,88 @@
+//! The results of the futures that a connection waits for, apart from its socket and its operations.
+
+use super::virtual_host::VirtualHost;
+use crate::auth::Caller;
+use crate::messaging::consumer::Consumer;
+use futures::FutureExt;
+use futures::future::{AbortHandle, BoxFuture, abortable};
+use futures::stream::FuturesUnordered;
+use quorate_amqp::{AttachedConsumer, Exception, Pulled, Reply};
+use quorate_types::{ConsumerId, NodeId, Refusal, SubscriptionName};
+use quorate_wire::Socket;
+use std::sync::Arc;
+
+/// The futures of one connection. A future is polled only after it was woken, so idle consumers cost no time.
+pub(super) type Events = FuturesUnordered<BoxFuture<'static, Event>>;
+
+/// Something that a connection must react to.
+pub(super) enum Event {
+    /// The caller, or `None` if the credentials are wrong.
+    LoggedIn(Result<Option<Caller>, Refusal>),
+    /// The same for the new token of an open connection.
+    TokenChecked(Result<Option<Caller>, Refusal>),
+    Opened(Result<Arc<VirtualHost>, Exception>),
+    /// Another node has taken over the connection, and waits for its bytes on this socket.
+    HandedOver(NodeId, Socket),
+    /// The consumers are detached, and the exclusive queues are deleted.
+    Released,
+    Open(OpenEvent),
+}
+
+/// Something that happens to an open connection.
+pub(super) enum OpenEvent {
+    /// A call has ended.
+    Replied { channel: u16, result: Result<Reply, Exception> },
+    /// The call of a `basic.consume` has ended.
+    Attached { channel: u16, result: Result<Attachment, Exception> },
+    /// The call of a `basic.cancel` has made its consumer passive.
+    Cancelled { channel: u16, consumer: ConsumerId },
+    /// The call of a `basic.get` has ended, and returns the passive consumer that it has borrowed or attached.
+    Pulled { channel: u16, getter: Option<Attachment>, result: Result<Box<Pulled>, Exception> },
+    /// A consumer has messages, or was closed.
+    ConsumerReady { consumer: ConsumerId, result: Result<(), Refusal> },
+    /// The messages of a consumer have waited long enough for room on their channel.
+    HoldEnded(ConsumerId),
+    /// The local replica has applied the new credit of a consumer.
+    CreditChanged { consumer: ConsumerId, result: Result<(), Refusal> },
+    /// A [`Wait`] was dropped.
+    WaitAbandoned,
+    /// Users or roles have changed.
+    AccessChanged,
+    /// The node has stopped serving clients.
+    Draining,
+    /// The node session of the connection has ended, or the shard has left this node.
+    NodeSessionEnded,
+}
+
+/// An attached consumer.
+pub(super) struct Attachment {
+    pub(super) consumer: Box<Consumer>,
+    pub(super) names: Box<AttachedConsumer>,
+    /// The credit with which the consumer was attached.
+    pub(super) credit: u32,
+    /// The queue or stream that the user must be allowed to read. Direct replies need no permission.
+    pub(super) checked_queue: Option<SubscriptionName>,
+}
+
+/// Adds a future to the events of an open connection.
+pub(super) fn wait_for(events: &Events, event: impl Future<Output = OpenEvent> + Send + 'static) {
+    events.push(Box::pin(async move { Event::Open(event.await) }));
+}
+
+/// A future among the events of a connection, which is abandoned when this value is dropped.
+pub(super) struct Wait(AbortHandle);
+
+impl Wait {
+    pub(super) fn new(events: &Events, event: impl Future<Output = OpenEvent> + Send + 'static) -> Self {
+        let (event, handle) = abortable(event);
+        wait_for(events, event.map(|result| result.unwrap_or(OpenEvent::WaitAbandoned)));
+
+        Self(handle)
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

@@ -1,0 +1,119 @@
+//! Submits one operation to a group and waits for its answer.
+//!
+//! A *call* is forwarded to the group's leader, and resent until it is answered. If this node has no replica of the
+//! group, it passes the call once to a node that has one. A *proposal* is for the leader's own background tasks, and
+//! fails if this node does not lead the group.
+
+use super::Gateway;
+use crate::data::batcher::{Outcome, ReplyTo, Submission};
+use crate::data::forwarder::{Numbering, Operation};
+use quorate_machine::{Answer, Envelope, Op, Origin};
+use quorate_types::{GroupId, Reason, Refusal, Rope};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+impl Gateway {
+    /// Submits one operation that has no client session, and waits for its answer until the deadline.
+    ///
+    /// # Errors
+    /// The state machine's refusal, or a retryable refusal. `NO_QUORUM` means that the outcome is unknown, for example
+    /// because the deadline passed. `UNAVAILABLE` while this node is draining.
+    pub(crate) fn call(
+        &self,
+        group: GroupId,
+        op: impl Into<Op>,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Answer, Refusal>> {
+        self.call_with_origin(group, Envelope { origin: Origin::Unnumbered, op: op.into() }, deadline)
+    }
+
+    /// Like [`Self::call`], but the envelope may name a client's session and sequence number. The operation is then
+    /// applied once, even if the client retries through other nodes.
+    ///
+    /// # Errors
+    /// `SESSION_NOT_FOUND` if no client has this session; otherwise as [`Self::call`].
+    pub(crate) async fn call_with_origin(
+        &self,
+        group: GroupId,
+        envelope: Envelope,
+        deadline: Instant,
+    ) -> Result<Answer, Refusal> {
+        self.check_draining()?;
+        match self.remote_node(group) {
+            Some(remote) => self.call_remote(remote, group, envelope, deadline).await,
+            None => self.call_local(group, envelope, deadline).await,
+        }
+    }
+
+    /// Like [`Self::call`], for the node's own operations on a local group. Also works while the node is draining.
+    pub(crate) fn call_as_node(
+        &self,
+        group: GroupId,
+        op: impl Into<Op>,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Answer, Refusal>> {
+        self.call_local(group, Envelope { origin: Origin::Unnumbered, op: op.into() }, deadline)
+    }
+
+    /// Submits one operation to a group that has a replica on this node.
+    pub(super) async fn call_local(
+        &self,
+        group: GroupId,
+        Envelope { origin, op }: Envelope,
+        deadline: Instant,
+    ) -> Result<Answer, Refusal> {
+        let local_group = self.local_group(group)?;
+        let numbering = match origin {
+            Origin::Session { session, sequence } => {
+                // Boxed, because this future is large and most calls do not need it.
+                Box::pin(self.check_client_session(&local_group, session, None, deadline)).await?;
+                Numbering::Client { session, sequence }
+            }
+            // Operations that open or close sessions are not numbered. Otherwise their refusal could be mistaken for
+            // the loss of this node's session.
+            Origin::Unnumbered if op.opens_or_closes_session() => Numbering::None,
+            Origin::Unnumbered => Numbering::Gateway,
+        };
+        local_group.forwarder.call(Operation { numbering, op, fragment: Rope::new() }, deadline).await?.reply
+    }
+
+    /// Proposes one operation as the group's leader, without a session. Used by the leader's background tasks, for
+    /// example for ticks. A failed proposal is not resent.
+    ///
+    /// # Errors
+    /// `NOT_LEADER` if this node does not lead the group; `NO_QUORUM` if the outcome is unknown; or the state machine's
+    /// refusal.
+    pub(crate) async fn propose_as_leader(&self, group: GroupId, op: Op) -> Result<Answer, Refusal> {
+        self.propose_with_fragment(group, op, Rope::new()).await
+    }
+
+    /// Like [`Self::propose_as_leader`], for an operation with payloads.
+    pub(crate) async fn propose_with_fragment(
+        &self,
+        group: GroupId,
+        op: Op,
+        fragment: Rope,
+    ) -> Result<Answer, Refusal> {
+        let local_group = self.local_group(group)?;
+        let (answers, mut responses) = mpsc::unbounded_channel();
+        // This channel carries only one answer, so the IDs do not matter.
+        let reply = ReplyTo { link: 0, id: 0, answers, window_permit: None };
+        let envelope = Envelope { origin: Origin::Unnumbered, op };
+        local_group.batcher.submit(Submission { envelope, fragment, reply }).await;
+        match responses.recv().await.ok_or_else(|| group_stopping(group))?.outcome {
+            Outcome::Replied(reply) => reply,
+            Outcome::Retry(refusal) => Err(refusal),
+        }
+    }
+}
+
+/// The refusal for a request whose group stopped while the request was waiting.
+pub(super) fn group_stopping(group: GroupId) -> Refusal {
+    Refusal::new(Reason::Unavailable, format!("group {group} is stopping on this node"))
+}
+
+/// The refusal for an answer that does not belong to the operation.
+pub(crate) fn unexpected_answer(answer: &Answer) -> Refusal {
+    let text = format!("the leader runs an incompatible version (it answered {answer:?})");
+    Refusal::new(Reason::NotReady, text)
+}

@@ -1,0 +1,17 @@
+//! The gateway connects the services to the Raft groups: it resolves names to shards, submits operations, and serves
+//! up-to-date reads.
+
+mod calls;
+mod handle;
+mod limits;
+mod local_group;
+mod names;
+mod read_index;
+mod remote;
+mod sessions;
+
+pub(crate) use calls::unexpected_answer;
+pub(crate) use handle::{Gateway, GatewayParts};
+pub(crate) use limits::{CREDIT_DEFAULT, GatewayLimits, PUBLISH_BYTES_MAX};
+pub(crate) use local_group::LocalGroup;
+pub(crate) use names::{NamespaceShards, ShardLocation};

@@ -1,0 +1,418 @@
+//! Starts a node: binds the ports and opens the data directory, finds or forms the cluster, then creates all services
+//! and tasks.
+
+use super::data_directory::{self, join_recovered, persist_node_list};
+use super::failure::{Failure, FailureSignal};
+use super::first_user::{create_first_user, follow_users};
+use super::heartbeat::Heartbeats;
+use super::ports::{Listeners, bind};
+use super::registration::Registration;
+use super::replicas::Replicas;
+use super::store_cleanup::clean_up_stores;
+use super::{Addresses, Node, StartError, state_check};
+use crate::admin::access::AccessService;
+use crate::admin::cluster::ClusterService;
+use crate::admin::cluster::connections::LocalConnections;
+use crate::admin::node_status::NodeStatus;
+use crate::amqp::AmqpServer;
+use crate::auth::{AccessControl, Passwords};
+use crate::cluster::drain_wait::DrainWait;
+use crate::cluster::formation::{Candidates, ForeignPeer, PeerList, find_cluster, wait_for_foreign_peer};
+use crate::cluster::identity::{BootCounter, Identity};
+use crate::cluster::leader_clock::LeaderClock;
+use crate::cluster::liveness::Liveness;
+use crate::cluster::peer_pool::PeerPool;
+use crate::cluster::state::ClusterState;
+use crate::config::Config;
+use crate::data::delivery::{BlockCache, EffectRouter};
+use crate::data::gateway::{Gateway, GatewayLimits, GatewayParts};
+use crate::data::inboxes::Inboxes;
+use crate::data::pressure::{Pressure, Watermarks};
+use crate::environment::Environment;
+use crate::grpc::guards::Guarded;
+use crate::grpc::proxy::Proxy;
+use crate::grpc::servers::{ClientServices, DeferredRaft, serve_clients, serve_peers};
+use crate::leader::{Cooldown, Handover, LeaderTasks};
+use crate::management::{ManagementApi, Services};
+use crate::net::ConnectionTable;
+use crate::observe::metrics::DataMetrics;
+use crate::observe::traces::Traces;
+use crate::peers::{PeersService, Serving};
+use crate::web::WebServer;
+use crate::web::monitoring::{self, Endpoints};
+use axum::Router;
+use futures::FutureExt;
+use quorate_consensus::{Registry, StartError as GroupStartError, spawn_supervised};
+use quorate_machine::NodeRecord;
+use quorate_storage::Storage;
+use quorate_types::ClusterId;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// The implementation of [`Node::start`].
+pub(super) async fn start(config: Config, environment: Environment) -> Result<Node, StartError> {
+    config.validate()?;
+    config.check_exposure()?;
+    let metrics = DataMetrics::default();
+    let listeners = bind(&config, &environment, &metrics).await?;
+    let addresses = listeners.addresses();
+    let (identity, storage) = data_directory::open(&config, &environment, &addresses).await?;
+    let me = own_record(&config, &identity, &addresses);
+    let (failure, stop, serving) = (FailureSignal::default(), CancellationToken::new(), Arc::default());
+    let mut peer_list = config.peers.clone();
+    peer_list.entry(config.node).or_insert_with(|| me.peer_address.clone());
+    let peers = PeersService::new(me.clone(), peer_list.clone());
+    peers.set_identity(&identity);
+    let Environment { token_keys, clock, entropy, .. } = &environment;
+    let new_access_control =
+        || AccessControl::new(token_keys.clone(), Arc::clone(clock), Arc::clone(entropy));
+    let tls = [("client", &environment.client_tls), ("peer", &environment.peer_tls)];
+    let tls = tls.into_iter().filter_map(|(port, tls)| Some((port, tls.clone()?))).collect();
+    let access = config.auth.enabled.then(new_access_control);
+    let amqp =
+        AmqpServer::new(&config, access.clone(), Arc::clone(entropy), Arc::clone(&environment.connect));
+
+    let startup = Startup {
+        management: ManagementApi::new(Arc::clone(&amqp), listeners.for_management_api()),
+        amqp,
+        pages: Endpoints { metrics, tls, status: Arc::default(), is_restart: identity.cluster.is_some() },
+        peers,
+        raft: DeferredRaft::default(),
+        clients: ClientServices::default(),
+        client_connections: Arc::clone(&listeners.client.connection_table),
+        dashboard_url: addresses.dashboard.map(|bound| config.dashboard_url(bound)).unwrap_or_default(),
+        access,
+        config,
+        environment,
+        identity,
+        storage: storage.clone(),
+        me,
+        peer_list,
+        serving: Arc::clone(&serving),
+        failure: failure.clone(),
+        stop: stop.clone(),
+    };
+    let (clients, (web_router, router)) = (startup.clients.clone(), oneshot::channel());
+    let mut tasks = startup.listen(listeners, router);
+    tasks.push(failure.supervisor().spawn("startup and placement", startup.run()));
+    Ok(Node { addresses, serving, clients, web_router: Some(web_router), storage, failure, stop, tasks })
+}
+
+/// Builds the record that this node advertises to the others.
+pub(super) fn own_record(config: &Config, identity: &Identity, addresses: &Addresses) -> NodeRecord {
+    let peer = config.advertise.peer.clone().or_else(|| config.peers.get(&config.node).cloned());
+    NodeRecord {
+        node: identity.node,
+        incarnation: identity.incarnation,
+        peer_address: peer.unwrap_or_else(|| addresses.peer.to_string()),
+        client_address: config.advertise.client.clone().unwrap_or_else(|| addresses.client.to_string()),
+    }
+}
+
+/// A node that has bound its ports and opened its data directory.
+pub(super) struct Startup {
+    config: Config,
+    environment: Environment,
+    identity: Identity,
+    storage: Storage,
+    me: NodeRecord,
+    /// The peer addresses of the configuration, with this node's own.
+    peer_list: PeerList,
+    pages: Endpoints,
+    peers: PeersService,
+    raft: DeferredRaft,
+    clients: ClientServices,
+    amqp: Arc<AmqpServer>,
+    management: Arc<ManagementApi>,
+    client_connections: Arc<ConnectionTable>,
+    /// Empty if the node has no dashboard.
+    dashboard_url: String,
+    /// `None` if clients need not authenticate.
+    access: Option<AccessControl>,
+    serving: Arc<OnceLock<ClusterService>>,
+    failure: FailureSignal,
+    stop: CancellationToken,
+}
+
+/// The handles that most parts of a node are built from. Exists only during startup.
+struct DataPlane {
+    gateway: Gateway,
+    registry: Registry,
+    state: ClusterState,
+}
+
+impl Startup {
+    /// Serves all ports. The dashboard port waits for its router.
+    fn listen(&self, listeners: Listeners, router: oneshot::Receiver<Router>) -> Vec<JoinHandle<()>> {
+        let supervisor = self.failure.supervisor();
+        let stop = || self.stop.clone();
+        let (access, raft) = (self.access.clone(), self.raft.clone());
+        let ports = (listeners.peer, Arc::clone(&listeners.client.connection_table));
+        let amqp = Arc::clone(&self.amqp);
+        let servers =
+            (self.clients.clone(), move |connection, admission| amqp.serve_relayed(connection, admission));
+        let peers = serve_peers(ports, self.peers.clone(), raft, servers, access, stop());
+        let clients = serve_clients(listeners.client, self.clients.clone(), self.access.clone(), stop());
+        let mut tasks = vec![supervisor.spawn("peer port", peers), supervisor.spawn("client port", clients)];
+        if let Some(port) = listeners.http {
+            tasks.push(supervisor.spawn("HTTP port", monitoring::serve(port, self.pages.clone(), stop())));
+        }
+        for port in listeners.amqp.into_iter().chain(listeners.amqps) {
+            tasks.push(supervisor.spawn("AMQP port", Arc::clone(&self.amqp).serve(port, stop())));
+        }
+
+        let router = router.shared();
+        for port in listeners.dashboard.into_iter().chain(listeners.management) {
+            let router = router.clone();
+            let api = Arc::clone(&self.management);
+            let server = WebServer::new(&self.config, self.clients.clone(), self.access.clone(), &port);
+            let stop = stop();
+            tasks.push(supervisor.spawn("dashboard port", async move {
+                if let Ok(router) = router.await {
+                    server.serve(port, api.in_front_of(router), stop).await;
+                }
+            }));
+        }
+        tasks
+    }
+
+    /// Finds or forms the cluster, then serves until the node stops.
+    async fn run(mut self) {
+        let pool = Arc::new(PeerPool::new(Arc::clone(&self.environment.connect)));
+        let stop = self.stop.clone();
+        let (disk, entropy) = (&*self.environment.disk, &*self.environment.entropy);
+        let peers = Candidates {
+            peer_list: &self.peer_list,
+            callers: &self.peers.callers,
+            may_form: self.config.may_form_cluster(),
+        };
+        let cluster_result = tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            found = find_cluster(&mut self.identity, &self.me, peers, disk, &pool, entropy) => found,
+        };
+        let cluster = match cluster_result {
+            Ok(cluster) => cluster,
+            Err(error) => return self.failure.fail(Failure::Start(error.to_string())),
+        };
+        self.peers.set_identity(&self.identity);
+        let startup = Arc::new(self);
+        spawn_supervised(
+            "check for foreign peers",
+            Arc::clone(&startup).watch_for_foreign_peers(cluster, Arc::clone(&pool)),
+        );
+        if let Err(error) = startup.serve(cluster, pool).await {
+            startup.failure.fail(Failure::Start(error.to_string()));
+        }
+    }
+
+    /// Stops the node if a listed peer belongs to a different cluster. Then either this is the wrong data directory, or
+    /// the cluster was recovered without this node.
+    async fn watch_for_foreign_peers(self: Arc<Self>, ours: ClusterId, pool: Arc<PeerPool>) {
+        let own_ids = (ours, &self.identity.former_clusters[..]);
+        let ForeignPeer { node, cluster: theirs, is_recovered } = tokio::select! {
+            biased;
+            () = self.stop.cancelled() => return,
+            peer = wait_for_foreign_peer(&self.me, &self.peer_list, &pool, own_ids) => peer,
+        };
+        self.failure.fail(if !is_recovered {
+            Failure::WrongCluster { ours, node, theirs }
+        } else if join_recovered(self.identity.clone(), theirs, &*self.environment.disk, &self.storage).await
+        {
+            Failure::Recovered { ours, node, theirs }
+        } else {
+            Failure::LeftBehind { ours, node, theirs }
+        });
+    }
+
+    /// Builds the data plane, starts all services and tasks, and follows the placement until the node stops.
+    ///
+    /// # Errors
+    /// When a group cannot start.
+    async fn serve(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> Result<(), GroupStartError> {
+        let plane = self.data_plane(cluster, pool);
+        spawn_supervised(
+            "consensus watch",
+            stop_on_consensus_failure(plane.registry.clone(), self.failure.clone()),
+        );
+        // Serve Raft RPCs early: other nodes may need entries from this node's log before they can start.
+        self.raft.set(plane.registry.service());
+        let liveness = plane.gateway.liveness().clone();
+        let handover = Handover { me: self.me.node, state: plane.state.clone(), liveness };
+        let replicas = self.replicas(&plane, &handover);
+        replicas.start_system(&self.identity).await?;
+        plane.gateway.pressure().measure(self.me.node, &self.storage, &plane.registry).await;
+        self.start_services(&plane, handover);
+        tracing::info!(node = %self.me.node, %cluster, "serving");
+        self.spawn_tasks(plane);
+        replicas.follow_placement().await
+    }
+
+    fn data_plane(&self, cluster: ClusterId, pool: Arc<PeerPool>) -> DataPlane {
+        let (environment, metrics) = (&self.environment, self.pages.metrics.clone());
+        let effects = Arc::new(EffectRouter::default());
+        let Config { disk_free_bytes_min, memory_bytes_max, .. } = self.config;
+        let watermarks = Watermarks { disk_free_bytes_min, memory_bytes_max };
+        let block_cache_bytes = usize::try_from(self.config.storage.cache_bytes / 2).unwrap_or(usize::MAX);
+
+        // Append connections may take half of the peer port's share of open files.
+        let mut consensus = self.config.consensus.clone();
+        consensus.append_connections_max =
+            consensus.append_connections_max.min(environment.port_connections_max / 2);
+        let registry = Registry::new(
+            self.identity.voter(),
+            cluster,
+            self.storage.clone(),
+            Arc::clone(&environment.connect),
+            consensus,
+            effects.clone(),
+        );
+        let state = ClusterState::new(registry.clone(), effects.placement_changed(), self.stop.clone());
+        let gateway = Gateway::new(GatewayParts {
+            traces: Traces::start(&self.config, cluster, environment, metrics.clone(), self.stop.clone()),
+            me: self.identity.voter(),
+            cluster,
+            boots: BootCounter::new(self.identity.boot),
+            peers: pool,
+            leader_clock: LeaderClock::new(Arc::clone(&environment.clock)),
+            liveness: Liveness::new(self.config.session_timeout),
+            effects,
+            block_cache: BlockCache::new(block_cache_bytes),
+            limits: GatewayLimits::new(&self.config),
+            pressure: Arc::new(Pressure::new(watermarks, Arc::clone(&environment.memory))),
+            metrics,
+            stop: self.stop.clone(),
+        });
+        DataPlane { gateway, registry, state }
+    }
+
+    fn replicas(&self, plane: &DataPlane, handover: &Handover) -> Replicas {
+        let leader_tasks = LeaderTasks {
+            gateway: plane.gateway.clone(),
+            handover: handover.clone(),
+            tick_schedule: plane.registry.tick_schedule(),
+            config: self.config.clone(),
+            founders: self.identity.first.clone(),
+            handover_cooldown: Cooldown::default(),
+            move_cooldown: Cooldown::default(),
+        };
+        Replicas {
+            gateway: plane.gateway.clone(),
+            registry: plane.registry.clone(),
+            storage: self.storage.clone(),
+            state: plane.state.clone(),
+            leader_tasks: Arc::new(leader_tasks),
+            peers: self.peer_list.clone(),
+            failure: self.failure.clone(),
+        }
+    }
+
+    /// Gives the peer, client, AMQP and HTTP services their dependencies, so that they start to answer requests.
+    fn start_services(&self, plane: &DataPlane, handover: Handover) {
+        let DataPlane { gateway, registry, state } = plane;
+        let status = Arc::new(NodeStatus {
+            record: self.me.clone(),
+            gateway: gateway.clone(),
+            registry: registry.clone(),
+            storage: self.storage.clone(),
+            state: state.clone(),
+            started: Instant::now(),
+            drain_wait: DrainWait::default(),
+            connections: LocalConnections {
+                node: self.me.node,
+                boot: self.identity.boot.get(),
+                table: Arc::clone(&self.client_connections),
+            },
+            tls: self.environment.client_tls.iter().chain(&self.environment.peer_tls).cloned().collect(),
+            dashboard_url: self.dashboard_url.clone(),
+            access: self.access.clone(),
+        });
+        let inboxes = Inboxes::new(self.pages.metrics.clone());
+        self.peers.serve(Serving { inboxes: inboxes.clone(), status: Arc::clone(&status) });
+        let proxy =
+            Arc::new(Proxy::new(gateway.clone(), state.clone(), Arc::clone(&self.environment.connect)));
+        spawn_supervised("proxy placement", Arc::clone(&proxy).follow_placement());
+        let stores = Arc::clone(&self.environment.store);
+        spawn_supervised("store cleanup", clean_up_stores(Arc::clone(&status), stores, self.stop.clone()));
+        let cluster = ClusterService { local: Arc::clone(&status), handover };
+        let access = AccessService { gateway: gateway.clone(), passwords: self.passwords() };
+        self.management.start(Services {
+            access: access.clone(),
+            cluster: cluster.clone(),
+            disk_free_bytes_min: self.config.disk_free_bytes_min,
+        });
+        self.clients
+            .serve(Guarded { gateway: gateway.clone(), inboxes, access, cluster: cluster.clone() }, proxy);
+        self.amqp.start(gateway.clone());
+        // Both are set only here, once.
+        drop(self.pages.status.set(status));
+        drop(self.serving.set(cluster));
+    }
+
+    fn passwords(&self) -> Passwords {
+        let new = || Passwords::new(Arc::clone(&self.environment.entropy));
+        self.access.as_ref().map_or_else(new, AccessControl::passwords)
+    }
+
+    /// Spawns the background tasks that every node runs.
+    fn spawn_tasks(&self, plane: DataPlane) {
+        let DataPlane { gateway, registry, state } = plane;
+        if let Some(access) = self.access.clone() {
+            let file = self.config.auth.admin_password_file.clone();
+            spawn_supervised(
+                "first user",
+                create_first_user(gateway.clone(), state.clone(), file, access.passwords()),
+            );
+            spawn_supervised(
+                "users and roles",
+                follow_users(state.clone(), access.clone(), self.config.auth.needs_first_user()),
+            );
+
+            let follow_keys = self.stop.clone().run_until_cancelled_owned(access.follow_token_keys());
+            spawn_supervised("token keys", follow_keys.map(drop));
+        }
+        let quotas = gateway.quotas().clone();
+        spawn_supervised(
+            "quotas",
+            state.clone().follow(|system| system.quotas(), move |all| quotas.set(all)),
+        );
+        let disk = Arc::clone(&self.environment.disk);
+        spawn_supervised("node list", persist_node_list(self.identity.clone(), disk, state.clone()));
+        let (storage, stop) = (self.storage.clone(), self.stop.clone());
+        spawn_supervised(
+            "disk and memory watch",
+            Arc::clone(gateway.pressure()).run(self.me.node, storage, registry.clone(), stop),
+        );
+        let registration = Registration {
+            me: self.me.clone(),
+            zone: self.config.zone.clone(),
+            join: self.config.join,
+            callers: self.peers.callers.clone(),
+            knows_founders: !self.identity.first.is_empty(),
+            peers: self.peer_list.clone(),
+            gateway: gateway.clone(),
+            state: state.clone(),
+            failure: self.failure.clone(),
+        };
+        spawn_supervised("registration", registration.run());
+        spawn_supervised("state check", state_check::run(gateway.clone(), registry.clone()));
+
+        let address = self.me.peer_address.clone();
+        spawn_supervised(
+            "heartbeats",
+            Heartbeats { address, gateway, registry, state, failure: self.failure.clone() }.run(),
+        );
+    }
+}
+
+/// Stops the node when consensus or its storage has failed.
+async fn stop_on_consensus_failure(registry: Registry, failure: FailureSignal) {
+    let mut failures = registry.failed();
+    let cause = failures.wait_for(Option::is_some).await.ok().and_then(|cause| cause.clone());
+    if let Some(cause) = cause {
+        failure.fail(cause.into());
+    }
+}

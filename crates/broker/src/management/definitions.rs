@@ -1,0 +1,45 @@
+//! `/api/definitions`, which does the same as `quorate definitions`.
+
+use super::error::{ApiError, Reply, json_text, no_content, ok};
+use super::request::ApiRequest;
+use crate::admin::definitions;
+use quorate_types::Reason;
+use quorate_wire::{CLIENT_BYTES_MAX, v1};
+use serde_json::json;
+
+pub(super) async fn export(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
+    let export = v1::ExportDefinitionsRequest { virtual_host: host.map(str::to_owned), ..Default::default() };
+    request.wait_for_large_read().await;
+
+    Ok(json_text(definitions::export(&request.services.access, &export, request.caller.clone()).await?.file))
+}
+
+/// Answers with the report, unless the whole file was imported.
+pub(super) async fn import(request: &ApiRequest<'_>, host: Option<&str>) -> Reply {
+    // Only an administrator may send a body of this size.
+    definitions::check_permission(&request.caller, host)?;
+
+    let import = v1::ImportDefinitionsRequest {
+        file: request.bytes(CLIENT_BYTES_MAX).await?,
+        virtual_host: host.map(str::to_owned),
+        dry_run: request.flag("dry_run"),
+        allow_deletion: request.flag("yes"),
+        is_restore: false,
+    };
+    request.wait_for_large_read().await;
+
+    let report = match definitions::import(&request.services.access, &import, request.caller.clone()).await {
+        Err(refusal) if refusal.reason == Reason::WouldDeleteMessages => {
+            return Err(ApiError::invalid(format_args!("{}; add ?yes=true to remove them", refusal.message)));
+        }
+        report => report?,
+    };
+
+    let skipped = report.objects.iter().filter(|object| object.action == "skip").count();
+    if skipped == 0 && !import.dry_run {
+        return no_content();
+    }
+    ok(
+        &json!({ "dry_run": import.dry_run, "skipped": skipped, "removed_messages": report.removed_messages, "objects": report.objects }),
+    )
+}

@@ -1,0 +1,3 @@
+//! The rules for publishers and consumers.
+
+pub(crate) mod consumer;

@@ -1,0 +1,324 @@
+//! `quorate.peer.v1.Peers`: the internal calls between nodes other than Raft, such as registration,
+//! heartbeats and forwarded operations. Most requests carry a link, which names the cluster, the sender and
+//! the intended receiver.
+
+pub(crate) mod forward;
+
+use crate::admin::cluster::connections::list_local;
+use crate::admin::cluster::reports::{collect_reports, report};
+use crate::admin::cluster::stats::stats_to_proto;
+use crate::admin::node_status::{NodeStatus, placed_groups};
+use crate::admin::topology::listing;
+use crate::admin::{Responses, RpcResult};
+use crate::cluster::callers::Callers;
+use crate::cluster::formation::{PeerList, format_peer_list, record_from_proto, record_to_proto};
+use crate::cluster::identity::Identity;
+use crate::cluster::liveness::has_fresh_quorum;
+use crate::data::inboxes::Inboxes;
+use crate::data::pressure::Shortage;
+use forward::forward;
+use quorate_consensus::Group;
+use quorate_machine::{NodeRecord, Op, SystemOp, entry};
+use quorate_types::simulation::{self, Fact};
+use quorate_types::{GroupId, NodeId, Reason, Refusal};
+use quorate_wire::peer::peers_server::Peers;
+use quorate_wire::{peer, status_of, voter};
+use std::sync::{Arc, OnceLock};
+use tonic::{Request, Response, Status, Streaming};
+
+/// Implements `quorate.peer.v1.Peers`. Until [`Self::serve`] is called, it answers only `Identify`.
+#[derive(Clone)]
+pub(crate) struct PeersService {
+    me: NodeRecord,
+    peer_list: Arc<PeerList>,
+    /// The node's identity. It is set as soon as it names a cluster, long before the node serves, so that a peer that
+    /// asks in between does not mistake this node for an empty one.
+    identity: Arc<OnceLock<Identity>>,
+    serving: Arc<OnceLock<Serving>>,
+    pub(crate) callers: Callers,
+}
+
+/// The components that serve peer calls once this node belongs to a cluster.
+pub(crate) struct Serving {
+    pub(crate) inboxes: Inboxes,
+    pub(crate) status: Arc<NodeStatus>,
+}
+
+impl PeersService {
+    pub(crate) fn new(me: NodeRecord, peer_list: PeerList) -> Self {
+        Self {
+            me,
+            peer_list: Arc::new(peer_list),
+            identity: Arc::default(),
+            serving: Arc::default(),
+            callers: Callers::default(),
+        }
+    }
+
+    /// Makes `Identify` report this node's cluster, if the identity names one.
+    pub(crate) fn set_identity(&self, identity: &Identity) {
+        if identity.cluster.is_some() {
+            // The cluster never changes while the node runs, so a second call has the same value.
+            drop(self.identity.set(identity.clone()));
+        }
+    }
+
+    /// Starts serving all calls. Called during startup, after the node has found its cluster.
+    pub(crate) fn serve(&self, serving: Serving) {
+        // A node joins a cluster only once.
+        drop(self.serving.set(serving));
+    }
+
+    /// Remembers the sender of a refused heartbeat, if the heartbeat was meant for this node.
+    fn record_caller(&self, request: &peer::HeartbeatRequest) {
+        let Some(peer::Link { source: Some(source), target: Some(target), .. }) = &request.link else {
+            return;
+        };
+        if voter(target).node == self.me.node {
+            self.callers.record(voter(source).node, request.peer_address.clone());
+        }
+    }
+
+    fn serving(&self) -> Result<&Serving, Status> {
+        let not_ready = || refuse(Reason::NotReady, "the node does not belong to a cluster yet");
+        self.serving.get().ok_or_else(not_ready)
+    }
+
+    /// Checks that this node is serving, and runs [`check_link`]. Returns the components of this node, and the calling
+    /// node.
+    fn admit(&self, link: Option<&peer::Link>) -> Result<(&NodeStatus, NodeId), Status> {
+        let local = &self.serving()?.status;
+        Ok((local, check_link(local, link).map_err(|r| status_of(&r))?))
+    }
+}
+
+/// Checks that a call is addressed to this cluster and this incarnation of the node, and is not from a removed node.
+/// Returns the calling node, or node 0 if the link names none.
+fn check_link(local: &NodeStatus, link: Option<&peer::Link>) -> Result<NodeId, Refusal> {
+    let link = link.ok_or_else(|| Refusal::invalid("the request has no link"))?;
+    let (cluster, me) = (local.gateway.cluster(), local.gateway.me());
+    if link.cluster_id != cluster.to_string() {
+        let text = format!("the request is for cluster {}, but this is cluster {cluster}", link.cluster_id);
+        return Err(Refusal::new(Reason::WrongCluster, text));
+    }
+    if link.target.as_ref().map(voter) != Some(me) {
+        return Err(Refusal::new(Reason::WrongIncarnation, format!("the request is not for {me}")));
+    }
+    let Some(source) = link.source.as_ref().map(voter) else { return Ok(NodeId::new(0)) };
+    let removed = local.state.read(|system| system.removed_incarnation(source.node)).flatten();
+    if removed == Some(source.incarnation) {
+        let text = format!("node {} was removed from the cluster", source.node);
+        return Err(Refusal::new(Reason::NodeRemoved, text));
+    }
+    Ok(source.node)
+}
+
+/// Checks that each shard on `node` has a leader on another node. Otherwise the shard may still need that node's copy.
+async fn check_can_rebuild(local: &NodeStatus, node: NodeId) -> Result<(), Refusal> {
+    let reports = collect_reports(local).await;
+    let groups = local.state.read(|system| placed_groups(system, node)).unwrap_or_default();
+
+    let Some(group) = groups.into_iter().find(|group| reports.leader(*group).is_none()) else {
+        return Ok(());
+    };
+    let text =
+        format!("group {group} has no leader without node {node}, so it may still need that node's data");
+    Err(Refusal::new(Reason::QuorumAtRisk, text))
+}
+
+fn refuse(reason: Reason, text: impl Into<String>) -> Status {
+    status_of(&Refusal::new(reason, text))
+}
+
+#[tonic::async_trait]
+impl Peers for PeersService {
+    type ForwardStream = Responses<peer::ForwardResponse>;
+
+    async fn identify(&self, _: Request<peer::IdentifyRequest>) -> RpcResult<peer::IdentifyResponse> {
+        let mut response = peer::IdentifyResponse {
+            self_: Some(record_to_proto(&self.me)),
+            configured_peers: format_peer_list(&self.peer_list),
+            ..peer::IdentifyResponse::default()
+        };
+        if let Some(identity) = self.identity.get() {
+            response.cluster_id = identity.cluster.map(|cluster| cluster.to_string()).unwrap_or_default();
+            response.first_members = identity.first.iter().map(record_to_proto).collect();
+            response.former_cluster_ids = identity.former_clusters.iter().map(ToString::to_string).collect();
+        }
+        Ok(Response::new(response))
+    }
+
+    async fn register(&self, request: Request<peer::RegisterRequest>) -> RpcResult<peer::RegisterResponse> {
+        let request = request.into_inner();
+        let local = &self.serving()?.status;
+        let cluster = local.gateway.cluster();
+        if !request.cluster_id.is_empty() && request.cluster_id != cluster.to_string() {
+            let text =
+                format!("the node belongs to cluster {}, but this is cluster {cluster}", request.cluster_id);
+            return Err(refuse(Reason::WrongCluster, text));
+        }
+        let record = request.node.as_ref().and_then(record_from_proto);
+        let node = record.ok_or_else(|| refuse(Reason::InvalidArgument, "the request names no node"))?;
+        if request.rebuild {
+            check_can_rebuild(local, node.node).await.map_err(|r| status_of(&r))?;
+        }
+
+        let deadline = local.gateway.deadline();
+        let zone_changed = local.state.read(|s| s.zone(node.node) != request.zone).unwrap_or_default();
+        let op = if request.join || zone_changed {
+            Op::System(SystemOp::JoinNode { node, zone: request.zone, allow_new: request.join })
+        } else {
+            Op::System(SystemOp::RegisterNode { node })
+        };
+        local.gateway.call_as_node(GroupId::SYSTEM, op, deadline).await.map_err(|r| status_of(&r))?;
+        Ok(Response::new(peer::RegisterResponse {}))
+    }
+
+    async fn forward(
+        &self,
+        request: Request<Streaming<peer::ForwardRequest>>,
+    ) -> RpcResult<Self::ForwardStream> {
+        Ok(Response::new(forward(Arc::clone(&self.serving()?.status), request.into_inner())))
+    }
+
+    async fn heartbeat(
+        &self,
+        request: Request<peer::HeartbeatRequest>,
+    ) -> RpcResult<peer::HeartbeatResponse> {
+        let request = request.into_inner();
+        let (local, from) =
+            self.admit(request.link.as_ref()).inspect_err(|_| self.record_caller(&request))?;
+        local.gateway.liveness().record_heartbeat(from, request.machine_version);
+        simulation::record(|| Fact::HeartbeatReceived { by: self.me.node, node: from });
+        let (disk, memory, slow) = (request.disk_low, request.memory_high, request.disk_slow);
+        local
+            .gateway
+            .pressure()
+            .record_node(from, Shortage { disk, memory, slow, critical: request.shortage_critical });
+        let requested_groups =
+            request.groups.iter().filter_map(|g| local.registry.group(GroupId::new(g.group)));
+        Ok(Response::new(peer::HeartbeatResponse {
+            led: requested_groups.filter_map(|group| led_group(local, &group, from)).collect(),
+            clock_ms: local.wall_clock().get(),
+        }))
+    }
+
+    async fn read_index(
+        &self,
+        request: Request<peer::ReadIndexRequest>,
+    ) -> RpcResult<peer::ReadIndexResponse> {
+        let request = request.into_inner();
+        let (local, _) = self.admit(request.link.as_ref())?;
+        let id = GroupId::new(request.group);
+        let group = local.registry.group(id);
+        let group = group.ok_or_else(|| refuse(Reason::NotReady, format!("group {id} does not run here")))?;
+        let index = group.read_index().await.map_err(|e| refuse(Reason::NotLeader, e.to_string()))?;
+        Ok(Response::new(peer::ReadIndexResponse { index }))
+    }
+
+    async fn reply(&self, request: Request<peer::ReplyRequest>) -> RpcResult<peer::ReplyResponse> {
+        let request = request.into_inner();
+        self.admit(request.link.as_ref())?;
+        let malformed = || refuse(Reason::InvalidArgument, "the reply is malformed");
+        let token = request.token[..].try_into().map_err(|_| malformed())?;
+        let reply = prost::Message::decode(request.reply).map_err(|_| malformed())?;
+        self.serving()?.inboxes.put(token, reply).map_err(|r| status_of(&r))?;
+        Ok(Response::new(peer::ReplyResponse {}))
+    }
+
+    async fn stats(&self, request: Request<peer::StatsRequest>) -> RpcResult<peer::StatsResponse> {
+        let request = request.into_inner();
+        let (local, _) = self.admit(request.link.as_ref())?;
+        let stats = prost::Message::encode_to_vec(&stats_to_proto(local, request.limit));
+        Ok(Response::new(peer::StatsResponse { stats: stats.into() }))
+    }
+
+    async fn list_connections(
+        &self,
+        request: Request<peer::ListConnectionsRequest>,
+    ) -> RpcResult<peer::ListConnectionsResponse> {
+        let request = request.into_inner();
+        let (local, _) = self.admit(request.link.as_ref())?;
+        let malformed = |_| refuse(Reason::InvalidArgument, "the request is malformed");
+        let request = prost::Message::decode(request.request).map_err(malformed)?;
+        let page = list_local(local, &request).await.map_err(|r| status_of(&r))?;
+        Ok(Response::new(peer::ListConnectionsResponse { page: prost::Message::encode_to_vec(&page).into() }))
+    }
+
+    async fn close_connection(
+        &self,
+        request: Request<peer::CloseConnectionRequest>,
+    ) -> RpcResult<peer::CloseConnectionResponse> {
+        let request = request.into_inner();
+        let (local, _) = self.admit(request.link.as_ref())?;
+        local.connections.close(&request.id).map_err(|r| status_of(&r))?;
+        Ok(Response::new(peer::CloseConnectionResponse {}))
+    }
+
+    async fn propose(&self, request: Request<peer::ProposeRequest>) -> RpcResult<peer::ProposeResponse> {
+        let request = request.into_inner();
+        let (local, _) = self.admit(request.link.as_ref())?;
+        let reply = local.gateway.propose_for_peer(GroupId::new(request.group), &request.envelope).await;
+        let reply = reply.map_err(|r| status_of(&r))?;
+        Ok(Response::new(peer::ProposeResponse { reply: entry::encode_reply(&reply) }))
+    }
+
+    async fn query(&self, request: Request<peer::QueryRequest>) -> RpcResult<peer::QueryResponse> {
+        let request = request.into_inner();
+        let (local, _) = self.admit(request.link.as_ref())?;
+        let unknown = || refuse(Reason::Upgrading, "this node does not support the query");
+        let target = request.target.ok_or_else(unknown)?;
+        let gateway = &local.gateway;
+        let response = gateway.query_local(GroupId::new(request.group), &target, gateway.deadline()).await;
+        response.map(Response::new).map_err(|r| status_of(&r))
+    }
+
+    async fn list(&self, request: Request<peer::ListRequest>) -> RpcResult<peer::ListResponse> {
+        let peer::ListRequest { link, group, query } = request.into_inner();
+        let (local, _) = self.admit(link.as_ref())?;
+        let replica = local.gateway.caught_up_replica(GroupId::new(group), local.gateway.deadline()).await;
+        let response =
+            replica.and_then(|replica| listing::shard::answer(&replica, &query.unwrap_or_default()));
+        response.map(Response::new).map_err(|r| status_of(&r))
+    }
+
+    async fn state_hashes(
+        &self,
+        request: Request<peer::StateHashesRequest>,
+    ) -> RpcResult<peer::StateHashesResponse> {
+        let request = request.into_inner();
+        let (local, _) = self.admit(request.link.as_ref())?;
+
+        let with_hash = |entry: peer::StateHash| {
+            let state = local.registry.group(GroupId::new(entry.group))?.hash_at(entry.index)?;
+            Some(peer::StateHash { hash: state.hash, ..entry })
+        };
+        Ok(Response::new(peer::StateHashesResponse {
+            entries: request.entries.into_iter().filter_map(with_hash).collect(),
+        }))
+    }
+
+    async fn report(&self, request: Request<peer::ReportRequest>) -> RpcResult<peer::ReportResponse> {
+        let (local, _) = self.admit(request.into_inner().link.as_ref())?;
+        Ok(Response::new(report(local)))
+    }
+}
+
+/// The heartbeat response for one group. `None` if this node is not its leader, or cannot be sure that it still is,
+/// or if `from` is not a member of the group.
+fn led_group(local: &NodeStatus, group: &Group, from: NodeId) -> Option<peer::LedGroup> {
+    let members = group.members();
+    // A node that is no longer a member receives no entries, so it would deliver from stale state.
+    if !members.voters.iter().chain(&members.learners).any(|member| member.node == from) {
+        return None;
+    }
+    let shortage = local.gateway.pressure().shortage_as_leader(local.gateway.me().node, group);
+    has_fresh_quorum(group, local.gateway.liveness().session_timeout()).then(|| peer::LedGroup {
+        group: group.id().get(),
+        applied_index: *group.applied().borrow(),
+        has_session: group.read(|m| m.node_sessions().iter().any(|s| s.node == from)),
+        disk_low: shortage.disk,
+        memory_high: shortage.memory,
+        shortage_critical: shortage.critical,
+    })
+}

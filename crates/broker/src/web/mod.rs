@@ -1,0 +1,14 @@
+//! The dashboard port: serves an `axum` router to browsers over HTTP/1.1.
+//!
+//! The router belongs to the program that runs the node. This module gives it the protections of the client port: TLS,
+//! logins, and the limits on connections and their memory.
+
+mod connection;
+mod host;
+pub(crate) mod monitoring;
+mod server;
+#[cfg(test)]
+mod tests;
+
+pub use connection::WebConnection;
+pub(crate) use server::WebServer;

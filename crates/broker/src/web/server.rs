@@ -1,0 +1,168 @@
+//! The life cycle of a connection to the dashboard port: its requests, its time limits and its memory.
+
+use super::connection::WebConnection;
+use super::host::{UNKNOWN_HOST, is_known_host};
+use crate::auth::AccessControl;
+use crate::config::Config;
+use crate::grpc::servers::ClientServices;
+use crate::net::{Admission, Chunk, Port};
+use axum::Router;
+use axum::body::Body;
+use axum::http::header::CONNECTION;
+use axum::http::{HeaderValue, Request, StatusCode};
+use axum::response::{IntoResponse, Response};
+use http_body::{Frame, SizeHint};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_wire::Connection;
+use std::convert::Infallible;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tower::ServiceExt;
+
+/// Maximum size of a request's head. Browsers also send the cookies of all other sites on the same host, whatever their port.
+const HEAD_BYTES_MAX: usize = 32 << 10;
+
+/// How long the node waits for the head of the next request. This also closes idle connections.
+pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// After this time an anonymous connection accepts no new request. Loading the sign-in page takes far less.
+pub(super) const ANONYMOUS_KEEP_ALIVE: Duration = Duration::from_secs(30);
+
+/// How long the last request of an anonymous connection may take. A login waits up to 5 s for its password check.
+pub(super) const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The state that all connections of the dashboard port share.
+pub(crate) struct WebServer {
+    pub(super) routes: Routes,
+    /// `None` if authentication is off.
+    pub(super) access: Option<AccessControl>,
+    pub(super) is_tls: bool,
+    advertised_hosts: Vec<String>,
+}
+
+impl WebServer {
+    pub(crate) fn new(
+        config: &Config,
+        services: ClientServices,
+        access: Option<AccessControl>,
+        port: &Port,
+    ) -> Self {
+        let routes = services.into_routes().prepare();
+        Self { routes, access, is_tls: port.tls.is_some(), advertised_hosts: config.advertised_hosts() }
+    }
+
+    /// Serves `router` until `stop` is cancelled. That closes all connections at once, because an event stream never ends.
+    pub(crate) async fn serve(self, port: Port, router: Router, stop: CancellationToken) {
+        let server = Arc::new(self);
+        let serve =
+            port.serve(stop.clone(), move |connection: Connection, admission: Arc<Admission>| async move {
+                let remote = connection.info().remote;
+                let serve = Box::pin(server.serve_connection(connection, router, Arc::clone(&admission)));
+                if let Err(error) = admission.run_in_turns(serve).await {
+                    tracing::debug!(%remote, %error, "a dashboard connection failed");
+                }
+            });
+        stop.run_until_cancelled(serve).await;
+    }
+
+    async fn serve_connection(
+        self: Arc<Self>,
+        connection: Connection,
+        router: Router,
+        admission: Arc<Admission>,
+    ) -> hyper::Result<()> {
+        let web = WebConnection::new(Arc::clone(&self), connection.info().clone(), Arc::clone(&admission));
+        let client = Client { server: self, router, web, admission: Arc::clone(&admission) };
+        let http = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(HEAD_TIMEOUT)
+            .max_buf_size(HEAD_BYTES_MAX)
+            // Otherwise hyper may copy a response, and the copy would not count against the memory limit.
+            .writev(true)
+            .serve_connection(
+                TokioIo::new(connection),
+                service_fn(move |request| client.clone().respond(request)),
+            );
+        let mut http = pin!(http);
+        tokio::select! {
+            biased;
+            result = &mut http => return result,
+            () = sleep(ANONYMOUS_KEEP_ALIVE) => {}
+        }
+        if !admission.is_established() {
+            http.as_mut().graceful_shutdown();
+            match timeout(LAST_REQUEST_TIMEOUT, &mut http).await {
+                Ok(result) => return result,
+                Err(_) if !admission.is_established() => return Ok(()),
+                // The last request came from a user, and its response may be an event stream.
+                Err(_) => {}
+            }
+        }
+        http.await
+    }
+}
+
+/// The handles that the requests of one connection need.
+#[derive(Clone)]
+struct Client {
+    server: Arc<WebServer>,
+    router: Router,
+    web: WebConnection,
+    admission: Arc<Admission>,
+}
+
+impl Client {
+    async fn respond(self, mut request: Request<Incoming>) -> Result<Response<ChargedBody>, Infallible> {
+        let Self { server, router, web, admission } = self;
+        admission.note_request();
+        // Over TLS, the browser has already checked the host against the node's certificate. The management API needs credentials
+        // with each request, which a browser does not send to another host name.
+        let has_own_login = server.access.is_some() && request.uri().path().starts_with("/api/");
+        let mut response =
+            if server.is_tls || has_own_login || is_known_host(request.headers(), &server.advertised_hosts) {
+                request.extensions_mut().insert(web.clone());
+                router.oneshot(request).await?
+            } else {
+                (StatusCode::MISDIRECTED_REQUEST, UNKNOWN_HOST).into_response()
+            };
+        if web.must_reconnect() {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(response.map(|body| ChargedBody { body, admission }))
+    }
+}
+
+/// The body of a response. Each chunk counts against the memory limit until it is written to the socket.
+struct ChargedBody {
+    body: Body,
+    admission: Arc<Admission>,
+}
+
+impl http_body::Body for ChargedBody {
+    type Data = Chunk;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Chunk>, axum::Error>>> {
+        let Self { body, admission } = &mut *self;
+        Pin::new(body).poll_frame(cx).map_ok(|frame| frame.map_data(|bytes| Chunk::new(bytes, admission)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
