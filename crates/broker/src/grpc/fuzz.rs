@@ -2,9 +2,9 @@
 
 use crate::admin::access::{grant, grant_to_proto};
 use crate::admin::backup::parts::{parse_part, parse_restore_token};
-use crate::admin::topology::convert::{subscription_config_to_proto, topic_config_to_proto};
-use crate::admin::topology::parse::{
-    parse_seek, parse_selector, parse_start, parse_subscription_config, parse_topic_config,
+use crate::admin::topology::parse::{parse_seek, parse_selector, parse_start};
+use crate::admin::topology::settings::{
+    parse_subscription_config, parse_topic_config, subscription_config_to_proto, topic_config_to_proto,
 };
 use crate::grpc::consumer::{parse_consumer_token, settlements};
 use crate::peers::forward::check_operation;

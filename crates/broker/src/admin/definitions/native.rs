@@ -2,11 +2,12 @@
 
 use super::fields::Fields;
 use crate::admin::topology::annotations::{AnnotationMap, RESERVED_PREFIX};
-use crate::admin::topology::convert::{
-    binding_to_proto, filter_kind_to_proto, subscription_config_to_proto, topic_config_to_proto,
-};
+use crate::admin::topology::convert::{binding_to_proto, filter_kind_to_proto};
 use crate::admin::topology::listing::catalog::{SubscriptionEntry, TopicEntry};
-use crate::admin::topology::parse::{parse_selector, parse_subscription_config, parse_topic_config};
+use crate::admin::topology::parse::parse_selector;
+use crate::admin::topology::settings::{
+    parse_subscription_config, parse_topic_config, subscription_config_to_proto, topic_config_to_proto,
+};
 use crate::data::host_settings::NewObject;
 use quorate_amqp::topology::Route;
 use quorate_machine::{Annotations, BindingView, Quota, QuotaTarget, SubscriptionConfig, TopicConfig};

@@ -1,18 +1,16 @@
 //! Converts views (read-only descriptions that the state machine returns) to the messages of `quorate.v1.Admin`.
 
-use super::annotations::AnnotationMap;
+use super::settings::{subscription_config_to_proto, topic_config_to_proto};
 use crate::admin::millis;
 use crate::data::gateway::ShardLocation;
 use crate::data::session;
 use bytes::Bytes;
 use quorate_machine::{
-    BackfillView, BacklogLimit, Backoff, BindingView, ConsumerView, DeadLetterLimits, MarkView, NodeSession,
-    Owner, Pause, ProducerView, Routing, SubscriptionConfig, SubscriptionKind, SubscriptionView,
-    TopicBindingView, TopicConfig, TopicView, WhenFull,
+    BackfillView, BindingView, ConsumerView, MarkView, NodeSession, Owner, Pause, ProducerView,
+    SubscriptionView, TopicBindingView, TopicView,
 };
 use quorate_types::{ClusterId, Filter, FilterKind, GroupId, HeaderMatch, MatchRule, Millis, NamespaceId};
 use quorate_wire::v1;
-use quorate_wire::v1::backoff::Kind;
 
 /// Length of `Subscription.first_bindings`: enough for a row of a list to show where messages come from.
 pub(super) const FIRST_BINDINGS_MAX: usize = 4;
@@ -34,27 +32,6 @@ pub(crate) fn producer_to_proto(
     }
 }
 
-pub(crate) fn topic_config_to_proto(config: &TopicConfig) -> v1::TopicConfig {
-    let routing = match config.routing {
-        Routing::Filters => v1::Routing::Filters,
-        Routing::Name => v1::Routing::Name,
-        Routing::Hash => v1::Routing::Hash,
-    };
-
-    v1::TopicConfig {
-        retention_ms: config.retention_age.map(millis),
-        retention_bytes: config.retention_bytes,
-        ttl_ms: config.ttl.map(millis),
-        alternate_topic: config.alternate_topic.as_ref().map(ToString::to_string).unwrap_or_default(),
-        message_id_window_ms: config.message_id_window.map(millis),
-        compacted: config.compacted,
-        spread_by_key: config.spread_by_key,
-        annotations: AnnotationMap::new(),
-        routing: routing.into(),
-        delete_when_unused: config.delete_when_unused,
-    }
-}
-
 pub(crate) fn filter_kind_to_proto(filter: &Filter) -> v1::FilterKind {
     match filter.kind() {
         FilterKind::Pattern => v1::FilterKind::Pattern,
@@ -73,60 +50,6 @@ fn header_match_to_proto(header_match: &HeaderMatch) -> v1::HeaderMatch {
         rule: rule.into(),
         headers: header_match.pairs().map(header).collect(),
         names: header_match.names().map(str::to_owned).collect(),
-    }
-}
-
-fn dead_letter_limits_to_proto(limits: &DeadLetterLimits) -> v1::DeadLetterLimits {
-    v1::DeadLetterLimits {
-        age_ms: Some(millis(limits.age)),
-        messages_max: Some(limits.messages_max),
-        bytes_max: Some(limits.bytes_max),
-    }
-}
-
-fn backlog_limit_to_proto(limit: &BacklogLimit) -> v1::BacklogLimit {
-    let when_full = match limit.when_full {
-        WhenFull::RejectPublish => v1::WhenFull::RejectPublish,
-        WhenFull::DropOldest => v1::WhenFull::DropOldest,
-        WhenFull::DeadLetterOldest => v1::WhenFull::DeadLetterOldest,
-    };
-    let BacklogLimit { messages_max, bytes_max, excludes_leased, .. } = *limit;
-    v1::BacklogLimit { messages_max, bytes_max, when_full: when_full.into(), excludes_leased }
-}
-
-pub(crate) fn subscription_config_to_proto(config: &SubscriptionConfig) -> v1::SubscriptionConfig {
-    let backoff = match config.backoff {
-        Backoff::None => Kind::FixedMs(0),
-        Backoff::Fixed { delay } => Kind::FixedMs(millis(delay)),
-        Backoff::Linear { step, max } => {
-            Kind::Linear(v1::LinearBackoff { step_ms: millis(step), max_ms: millis(max) })
-        }
-        Backoff::Exponential { first, max } => {
-            Kind::Exponential(v1::ExponentialBackoff { first_ms: millis(first), max_ms: millis(max) })
-        }
-    };
-    let kind = match config.kind {
-        SubscriptionKind::Shared => v1::SubscriptionKind::Shared,
-        SubscriptionKind::Exclusive => v1::SubscriptionKind::Exclusive,
-        SubscriptionKind::Failover => v1::SubscriptionKind::Failover,
-        SubscriptionKind::KeyShared => v1::SubscriptionKind::KeyShared,
-    };
-    v1::SubscriptionConfig {
-        lease_timeout_ms: Some(config.lease_timeout.map_or(0, millis)),
-        isolate_last_attempt: Some(config.isolate_last_attempt),
-        max_attempts: config.max_attempts,
-        backoff: Some(v1::Backoff { kind: Some(backoff) }),
-        kind: kind.into(),
-        dead_letter_topic: config.dead_letter_topic.as_ref().map(ToString::to_string).unwrap_or_default(),
-        dead_letter_subject: config.dead_letter_subject.as_ref().map(ToString::to_string),
-        ttl_ms: config.ttl.map(millis),
-        dead_letters: Some(dead_letter_limits_to_proto(&config.dead_letters)),
-        dead_letter_expired: config.dead_letter_expired,
-        backlog: (config.backlog != BacklogLimit::default()).then(|| backlog_limit_to_proto(&config.backlog)),
-        priority_max: config.priority_max.into(),
-        annotations: AnnotationMap::new(),
-        delete_when_unused: config.lifetime.delete_when_unused,
-        expires_after_ms: config.lifetime.expires_after.map(millis),
     }
 }
 

@@ -10,4 +10,5 @@ pub(crate) mod namespaces;
 mod operations;
 pub(crate) mod parse;
 pub(crate) mod queries;
+pub(crate) mod settings;
 mod update_mask;

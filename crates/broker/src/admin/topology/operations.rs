@@ -1,9 +1,8 @@
 //! Translates change requests into operations of the state machine.
 
-use crate::admin::topology::parse::{
-    parse_seek, parse_selector, parse_start, parse_subscription_config, parse_topic_config,
-};
-use crate::admin::topology::{annotations, update_mask};
+use super::parse::{parse_seek, parse_selector, parse_start};
+use super::settings::{parse_subscription_config, parse_topic_config};
+use super::{annotations, update_mask};
 use crate::data::gateway::unexpected_answer;
 use quorate_machine::{
     Answer, ConfigureMode, DeadLetterAction, DeadLetterRange, DeadLetterSource, DeleteConditions, Deletion,

@@ -1,33 +1,19 @@
 //! Selects the settings that a request changes, by its field mask. The rules follow Google's AIP-134.
 
-use crate::admin::topology::annotations;
-use crate::admin::topology::parse::{parse_subscription_config, parse_topic_config};
-use quorate_machine::{DeadLetterLimits, SubscriptionSetting, TopicSetting};
+use super::annotations;
+use super::settings::{SUBSCRIPTION_SETTINGS, TOPIC_SETTINGS, Table};
+use quorate_machine::{SubscriptionSetting, TopicSetting};
 use quorate_types::Refusal;
 use quorate_wire::v1;
-
-/// A field's path, whether the request sets the field, and the parsed value (the default if it is not set).
-type Field<S> = (&'static str, bool, S);
 
 /// The topic settings that the request changes.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if a field does not exist, cannot be changed or has an invalid value.
 pub(super) fn topic_settings(request: &v1::ConfigureTopicRequest) -> Result<Vec<TopicSetting>, Refusal> {
-    use TopicSetting as S;
     let proto = request.config.clone().unwrap_or_default();
-    let new = parse_topic_config(request.config.clone())?;
-    let fields = vec![
-        ("retention_ms", proto.retention_ms.is_some(), S::RetentionAge(new.retention_age)),
-        ("retention_bytes", proto.retention_bytes.is_some(), S::RetentionBytes(new.retention_bytes)),
-        ("ttl_ms", proto.ttl_ms.is_some(), S::Ttl(new.ttl)),
-        ("alternate_topic", new.alternate_topic.is_some(), S::AlternateTopic(new.alternate_topic)),
-        ("compacted", proto.compacted, S::Compacted(new.compacted)),
-        ("message_id_window_ms", new.message_id_window.is_some(), S::MessageIdWindow(new.message_id_window)),
-        ("delete_when_unused", proto.delete_when_unused, S::DeleteWhenUnused(new.delete_when_unused)),
-    ];
-    let fixed = [("spread_by_key", proto.spread_by_key), ("routing", proto.routing != 0)];
-    select(fields, &fixed, request.update_mask.as_ref())
+
+    select(&TOPIC_SETTINGS, &proto, request.update_mask.as_ref())
 }
 
 /// The subscription settings that the request changes.
@@ -37,81 +23,70 @@ pub(super) fn topic_settings(request: &v1::ConfigureTopicRequest) -> Result<Vec<
 pub(super) fn subscription_settings(
     request: &v1::ConfigureSubscriptionRequest,
 ) -> Result<Vec<SubscriptionSetting>, Refusal> {
-    use SubscriptionSetting as S;
     let proto = request.config.clone().unwrap_or_default();
-    let new = parse_subscription_config(request.config.clone())?;
-    let (dead, backlog) = (proto.dead_letters.unwrap_or_default(), proto.backlog.unwrap_or_default());
-    let DeadLetterLimits { age, messages_max, bytes_max } = new.dead_letters;
-    let fields = vec![
-        ("lease_timeout_ms", proto.lease_timeout_ms.is_some(), S::LeaseTimeout(new.lease_timeout)),
-        ("max_attempts", proto.max_attempts.is_some(), S::MaxAttempts(new.max_attempts)),
-        (
-            "isolate_last_attempt",
-            proto.isolate_last_attempt.is_some(),
-            S::IsolateLastAttempt(new.isolate_last_attempt),
-        ),
-        ("backoff", proto.backoff.is_some(), S::Backoff(new.backoff)),
-        ("dead_letter_topic", new.dead_letter_topic.is_some(), S::DeadLetterTopic(new.dead_letter_topic)),
-        (
-            "dead_letter_subject",
-            proto.dead_letter_subject.is_some(),
-            S::DeadLetterSubject(new.dead_letter_subject),
-        ),
-        ("ttl_ms", proto.ttl_ms.is_some(), S::Ttl(new.ttl)),
-        ("dead_letter_expired", proto.dead_letter_expired, S::DeadLetterExpired(new.dead_letter_expired)),
-        ("dead_letters.age_ms", dead.age_ms.is_some(), S::DeadLetterAge(age)),
-        ("dead_letters.messages_max", dead.messages_max.is_some(), S::DeadLetterMessagesMax(messages_max)),
-        ("dead_letters.bytes_max", dead.bytes_max.is_some(), S::DeadLetterBytesMax(bytes_max)),
-        ("backlog.messages_max", backlog.messages_max.is_some(), S::BacklogMessagesMax(backlog.messages_max)),
-        ("backlog.bytes_max", backlog.bytes_max.is_some(), S::BacklogBytesMax(backlog.bytes_max)),
-        ("backlog.when_full", backlog.when_full != 0, S::WhenFull(new.backlog.when_full)),
-        (
-            "backlog.excludes_leased",
-            backlog.excludes_leased,
-            S::BacklogExcludesLeased(backlog.excludes_leased),
-        ),
-        ("delete_when_unused", proto.delete_when_unused, S::DeleteWhenUnused(proto.delete_when_unused)),
-        ("expires_after_ms", proto.expires_after_ms.is_some(), S::ExpiresAfter(new.lifetime.expires_after)),
-    ];
-    select(
-        fields,
-        &[("priority_max", proto.priority_max > 0), ("kind", proto.kind != 0)],
-        request.update_mask.as_ref(),
-    )
+
+    select(&SUBSCRIPTION_SETTINGS, &proto, request.update_mask.as_ref())
 }
 
-/// The values of the fields that the mask names, or of all fields that are set if the mask is empty. `fixed` lists the
-/// fields that cannot be changed, and whether the request sets them.
-fn select<S>(
-    fields: Vec<Field<S>>,
-    fixed: &[(&str, bool)],
+/// The values of the fields that the mask names, or of all fields that are set if the mask is empty. An invalid value is
+/// refused even if the mask does not name its field.
+fn select<Proto: Default, Config: Default, Change>(
+    table: &Table<Proto, Config, Change>,
+    proto: &Proto,
     mask: Option<&v1::FieldMask>,
-) -> Result<Vec<S>, Refusal> {
+) -> Result<Vec<Change>, Refusal> {
     let paths = mask.map_or(&[][..], |mask| &mask.paths);
-    let covers = |path: &str, field: &str| field == path || field.split('.').next() == Some(path);
-    let names: Vec<&str> = fields.iter().map(|(field, ..)| *field).collect();
-    let is_known = |path: &str| {
-        names.iter().chain(fixed.iter().map(|(field, _)| field)).any(|field| covers(path, field))
-    };
-    if let Some(unknown) =
-        paths.iter().find(|path| !is_known(path) && !path.starts_with(annotations::PATH_PREFIX))
+    table.parse_fixed(proto)?;
+
+    let mut changes = Vec::new();
+    for setting in table.changeable {
+        let change = (setting.parse)(proto)?;
+        if is_selected(paths, setting.path, (setting.is_set)(proto)) {
+            changes.push(change);
+        }
+    }
+
+    for path in paths {
+        check_path(table, path)?;
+    }
+
+    for setting in table.fixed {
+        if is_selected(paths, setting.path, (setting.is_set)(proto)) {
+            let text = format!("the setting {} cannot be changed after creation: omit it", setting.path);
+            return Err(Refusal::invalid(text));
+        }
+    }
+
+    Ok(changes)
+}
+
+/// Refuses a path that names neither a setting nor an annotation.
+fn check_path<Proto, Config, Change>(
+    table: &Table<Proto, Config, Change>,
+    path: &str,
+) -> Result<(), Refusal> {
+    if path.starts_with(annotations::PATH_PREFIX)
+        || table.changeable.iter().any(|setting| covers(path, setting.path))
+        || table.fixed.iter().any(|setting| covers(path, setting.path))
     {
-        let names = names.join(", ");
-        let text = format!(
-            "the update mask names the unknown setting \"{unknown:.64}\": choose from {names}, annotations.KEY"
-        );
-        return Err(Refusal::invalid(text));
+        return Ok(());
     }
-    let is_selected = |field: &str, is_set: bool| match paths {
-        [] => is_set,
-        paths => paths.iter().any(|path| covers(path, field)),
-    };
-    if let Some((field, _)) = fixed.iter().find(|(field, is_set)| is_selected(field, *is_set)) {
-        let text = format!("the setting {field} cannot be changed after creation: omit it");
-        return Err(Refusal::invalid(text));
-    }
-    let selected = fields.into_iter().filter(|(field, is_set, _)| is_selected(field, *is_set));
-    Ok(selected.map(|(.., value)| value).collect())
+
+    let names: Vec<&str> = table.changeable.iter().map(|setting| setting.path).collect();
+    let names = names.join(", ");
+    let text = format!(
+        "the update mask names the unknown setting \"{path:.64}\": choose from {names}, annotations.KEY"
+    );
+    Err(Refusal::invalid(text))
+}
+
+fn is_selected(paths: &[String], field: &str, is_set: bool) -> bool {
+    if paths.is_empty() { is_set } else { paths.iter().any(|path| covers(path, field)) }
+}
+
+/// Whether a path of a mask names the field, or the message that contains the field.
+fn covers(path: &str, field: &str) -> bool {
+    field == path || field.split('.').next() == Some(path)
 }
 
 #[cfg(test)]
