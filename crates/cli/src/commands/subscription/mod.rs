@@ -2,7 +2,6 @@
 //!
 //! A *dead letter* is a message that a subscription no longer delivers, for example because it was rejected.
 
-mod backlog;
 pub(super) mod binding;
 mod consumer_clients;
 mod list;

@@ -1,14 +1,14 @@
 //! `quorate subscription describe`, and the text and JSON forms of a subscription that `list` also uses.
 
+use super::KINDS;
 use super::binding::bindings_document;
 use super::consumer_clients::ConsumerClients;
-use super::{KINDS, backlog};
 use crate::commands::annotations::format_annotations;
 use crate::commands::{choices::word_for, time};
 use crate::output::failure::Failure;
 use crate::output::{Column, Output};
 use quorate_client::syntax;
-use quorate_client::{Client, v1};
+use quorate_client::{Client, SettingTable, SubscriptionSettings, v1};
 use serde_json::{Value, json};
 
 pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Result<(), Failure> {
@@ -24,18 +24,21 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         line("paused", pause_text(pause));
     }
     line("kind", word_for(KINDS, config.kind()).to_owned());
+    line("priorities", priorities_text(&config));
     if description.key_window_full {
         line("key window", "FULL: later keys wait until earlier messages are settled".to_owned());
     }
     line("consumers", subscription.consumers.to_string());
-    line("lease timeout", lease_timeout_ms(&config).map_or("none".to_owned(), syntax::format_duration_ms));
     line("unsettled", unsettled_text(&subscription));
     if let Some(position) = subscription.next_position {
         line("next position", position.to_string());
     }
     line("group", subscription.group.to_string());
-    for (label, text) in delivery_settings(&config, &subscription) {
-        line(label, text);
+    if let Some(bytes) = subscription.backlog_bytes {
+        line("backlog size", syntax::format_rounded_size(bytes));
+    }
+    if let Some(text) = subscription.dead_letters.as_ref().and_then(dead_letters_text) {
+        line("dead letters", text);
     }
     for (label, text) in format_annotations(&config.annotations) {
         line(&label, text);
@@ -73,7 +76,21 @@ pub(super) async fn describe(client: &Client, name: &str, output: Output) -> Res
         line("consumer", format!("{name} on node {node}: {state}{}", clients.text(consumer)));
     }
 
-    output.result(lines.join("\n"), &description_document(&description, &clients))
+    let text = format!("{}\n\n{}", lines.join("\n"), settings_text(&config));
+    output.result(text, &description_document(&description, &clients))
+}
+
+/// Lists the settings with the names and values that `quorate subscription configure` accepts.
+fn settings_text(config: &v1::SubscriptionConfig) -> String {
+    let settings = SubscriptionSettings::ALL;
+    let width = settings.iter().map(|setting| setting.option.len()).max().unwrap_or_default();
+
+    let mut lines = vec!["settings".to_owned()];
+    for setting in settings {
+        lines.push(format!("  {:<width$}  {}", setting.option, setting.value_in(config)));
+    }
+
+    lines.join("\n")
 }
 
 fn description_document(description: &v1::DescribeSubscriptionResponse, clients: &ConsumerClients) -> Value {
@@ -117,27 +134,17 @@ fn unsettled_text(subscription: &v1::Subscription) -> String {
     }
 }
 
-/// Describes where dead letters are stored and how long they are retained.
-fn dead_letters_text(config: &v1::SubscriptionConfig, dead_letters: &v1::DeadLetterStats) -> String {
-    let limits = config.dead_letters.unwrap_or_default();
-    let age = syntax::format_duration_ms(limits.age_ms());
-    let messages_max = limits.messages_max();
-    let size_max = syntax::format_size(limits.bytes_max());
-    let local_policy = match messages_max {
-        0 => "dropped".to_owned(),
-        _ => format!("retained for {age}, at most {messages_max} messages and {size_max}"),
-    };
-    let mut text = match config.dead_letter_topic.as_str() {
-        "" => local_policy,
-        topic => format!("sent to topic {topic}; if it does not store them, they are {local_policy}"),
-    };
+/// Says when the oldest dead letter expires, and whether the dead letters are at their limit.
+fn dead_letters_text(dead_letters: &v1::DeadLetterStats) -> Option<String> {
+    let mut parts = Vec::new();
     if let Some(expires_ms) = dead_letters.oldest_expires_at_ms {
-        text += &format!("; the oldest expires at {}", time::format_millis(expires_ms));
+        parts.push(format!("the oldest expires at {}", time::format_millis(expires_ms)));
     }
     if dead_letters.full {
-        text += "; FULL: publishes are refused";
+        parts.push("FULL: publishes are refused".to_owned());
     }
-    text
+
+    (!parts.is_empty()).then(|| parts.join("; "))
 }
 
 fn shard_text(shard: &v1::SubscriptionShard) -> String {
@@ -218,7 +225,7 @@ pub(super) fn document(subscription: &v1::Subscription) -> Value {
         "dead_letter_expired": config.dead_letter_expired,
         "dead_letter_subject": config.dead_letter_subject,
         "ttl_ms": config.ttl_ms,
-        "backlog": backlog::document(config.backlog.as_ref()),
+        "backlog": backlog_document(config.backlog.as_ref()),
         "backlog_bytes": subscription.backlog_bytes,
         "priority_max": config.priority_max,
         "delete_when_unused": config.delete_when_unused,
@@ -241,6 +248,16 @@ pub(super) fn document(subscription: &v1::Subscription) -> Value {
     document
 }
 
+fn backlog_document(limit: Option<&v1::BacklogLimit>) -> Value {
+    let Some(limit) = limit else { return Value::Null };
+    json!({
+        "messages_max": limit.messages_max,
+        "bytes_max": limit.bytes_max,
+        "when_full": syntax::format_when_full(limit.when_full()),
+        "excludes_leased": limit.excludes_leased,
+    })
+}
+
 fn owner_document(owner: &v1::SubscriptionOwner) -> Value {
     json!({ "node": owner.node, "connection": owner.connection })
 }
@@ -248,40 +265,6 @@ fn owner_document(owner: &v1::SubscriptionOwner) -> Value {
 /// `None` if leases do not expire.
 fn lease_timeout_ms(config: &v1::SubscriptionConfig) -> Option<u64> {
     config.lease_timeout_ms.filter(|ms| *ms > 0)
-}
-
-/// The settings for failed, expired and excess messages, with their labels.
-fn delivery_settings(
-    config: &v1::SubscriptionConfig,
-    subscription: &v1::Subscription,
-) -> Vec<(&'static str, String)> {
-    let dead_letters = dead_letters_text(config, &subscription.dead_letters.unwrap_or_default());
-    let mut settings = vec![
-        ("max attempts", max_attempts_text(config)),
-        ("backoff", syntax::format_backoff(config.backoff.as_ref())),
-        ("dead letters", dead_letters + &new_subject_text(config)),
-    ];
-
-    settings.extend(config.ttl_ms.map(|ttl_ms| ("time to live", syntax::format_duration_ms(ttl_ms))));
-    settings.extend([
-        ("expired", if config.dead_letter_expired { "dead letters" } else { "dropped" }.to_owned()),
-        ("backlog", backlog::format_limit(config.backlog.as_ref(), subscription.backlog_bytes)),
-        ("priorities", priorities_text(config)),
-    ]);
-    settings
-}
-
-fn new_subject_text(config: &v1::SubscriptionConfig) -> String {
-    let subject = config.dead_letter_subject.as_ref().filter(|_| !config.dead_letter_topic.is_empty());
-    subject.map(|subject| format!("; the topic gets them with the subject {subject:?}")).unwrap_or_default()
-}
-
-fn max_attempts_text(config: &v1::SubscriptionConfig) -> String {
-    match config.max_attempts {
-        None => "unlimited".to_owned(),
-        Some(max) if config.isolate_last_attempt() => max.to_string(),
-        Some(max) => format!("{max}, without isolation"),
-    }
 }
 
 fn pause_document(pause: &v1::Pause) -> Value {
