@@ -22,7 +22,7 @@ use crate::rows::{self, LoadError, RowKey};
 use crate::sessions::{Session, SessionKind};
 use crate::shard::{Block, Shard};
 use bytes::Bytes;
-use quorate_types::{Millis, SessionId, TopicId, simulation};
+use quorate_types::{Millis, SessionId, simulation};
 
 use std::time::Duration;
 
@@ -37,33 +37,24 @@ impl Machine {
     /// Applies one step of a restore. `fragment` is the byte position of the step's payloads in the entry
     /// block.
     pub(crate) fn restore(&mut self, restore: &Restore, fragment: Option<u32>, ctx: &mut Context) -> Reply {
-        let stored_progress = self.require_shard()?.restoring;
-        match (&restore.step, stored_progress) {
-            (_, Some(progress)) if progress.token != restore.token => {
-                return Err(RestoreError::OtherBackup.into());
+        if let Some(progress) = self.require_shard()?.restoring {
+            refuse_if!(progress.token != restore.token, RestoreError::OtherBackup);
+            refuse_if!(progress.is_failed, RestoreError::Inconsistent);
+            if restore.number < progress.next_step {
+                return Ok(progress.answer());
             }
-            (_, Some(progress)) if progress.is_failed => return Err(RestoreError::Inconsistent.into()),
-            (_, Some(progress)) if restore.number < progress.next_step => return Ok(progress.answer()),
-            (RestoreStep::Begin(header), None) if restore.number == 0 => {
-                self.begin_restore(restore.token, header, ctx)?
-            }
-            (_, Some(progress)) if restore.number == progress.next_step && !progress.is_complete => {
-                refuse_if!(restore.rows().count() > ROWS_MAX, RestoreError::StepTooLarge { max: ROWS_MAX });
-                let load_result = match &restore.step {
-                    RestoreStep::Begin(_) => return Err(RestoreError::AlreadyBegun.into()),
-                    RestoreStep::Rows(rows) => rows.iter().try_for_each(|row| self.restore_row(row, ctx)),
-                    RestoreStep::Blocks(entries) => self.restore_blocks(entries, fragment, ctx),
-                    RestoreStep::End => self.end_restore(ctx),
-                };
-                if let Err(error) = load_result {
-                    // The step may already have loaded some of its rows, so the shard must refuse all further steps.
-                    self.restore_progress()?.is_failed = true;
-                    ctx.touch(RowKey::Restore);
-                    return Err(error);
-                }
-            }
-            _ => return Err(RestoreError::StepOutOfOrder(restore.number).into()),
+
+            let is_next = restore.number == progress.next_step && !progress.is_complete;
+            refuse_if!(!is_next, RestoreError::StepOutOfOrder(restore.number));
+            self.continue_restore(restore, fragment, ctx)?;
+        } else if let RestoreStep::Begin(header) = &restore.step
+            && restore.number == 0
+        {
+            self.begin_restore(restore.token, header, ctx)?;
+        } else {
+            return Err(RestoreError::StepOutOfOrder(restore.number).into());
         }
+
         let restoring = self.restore_progress()?;
         restoring.next_step = restore.number.saturating_add(1);
         ctx.touch(RowKey::Restore);
@@ -83,12 +74,16 @@ impl Machine {
         refuse_if!(header.producers > u64::from(ctx.limits.producers_max), RestoreError::TooManyProducers);
         let numbers = [header.now.get(), header.last_topic, header.last_subscription, header.last_binding];
         codec::check_counters(&numbers).map_err(|_| RestoreError::CounterTooLarge)?;
+
         let last_session_before = self.sessions.last_id;
         let shard = self.require_shard()?;
         refuse_if!(!shard.topics.is_empty() || !shard.subscriptions.is_empty(), RestoreError::ShardNotEmpty);
         refuse_if!(shard.place != header.place, RestoreError::OtherShard);
-        (shard.last_topic_id, shard.last_subscription_id) = (header.last_topic, header.last_subscription);
+
+        shard.last_topic_id = header.last_topic;
+        shard.last_subscription_id = header.last_subscription;
         shard.last_binding = header.last_binding;
+
         let producers = header.producers;
         shard.restoring =
             Some(RestoreProgress { token, last_session_before, producers, ..RestoreProgress::default() });
@@ -96,6 +91,31 @@ impl Machine {
         self.now = self.now.max(header.now);
         ctx.touch(RowKey::Meta);
         Ok(())
+    }
+
+    /// Applies a step after the first.
+    fn continue_restore(
+        &mut self,
+        restore: &Restore,
+        fragment: Option<u32>,
+        ctx: &mut Context,
+    ) -> Result<(), OpError> {
+        refuse_if!(restore.rows().count() > ROWS_MAX, RestoreError::StepTooLarge { max: ROWS_MAX });
+
+        let load_result = match &restore.step {
+            RestoreStep::Begin(_) => return Err(RestoreError::AlreadyBegun.into()),
+            RestoreStep::Rows(rows) => rows.iter().try_for_each(|row| self.restore_row(row, ctx)),
+            RestoreStep::Blocks(entries) => self.restore_blocks(entries, fragment, ctx),
+            RestoreStep::End => self.end_restore(ctx),
+        };
+
+        if load_result.is_err() {
+            // The step may already have loaded some of its rows, so the shard must refuse all further steps.
+            self.restore_progress()?.is_failed = true;
+            ctx.touch(RowKey::Restore);
+        }
+
+        load_result
     }
 
     fn restore_row(&mut self, row: &EncodedRow, ctx: &mut Context) -> Result<(), OpError> {
@@ -171,12 +191,7 @@ impl Machine {
         let mut payload_start = fragment.ok_or(RestoreError::FragmentMismatch)?;
         for entry in entries {
             for row in &entry.rows {
-                let Some(RowKey::Block(topic, first)) = RowKey::decode(&row.key) else {
-                    return Err(unreadable_row(row.key.clone()));
-                };
-                let shard = self.require_shard()?;
-                let hashed_row =
-                    shard.restore_block((topic, first), &row.value, (payload_start, entry), ctx)?;
+                let hashed_row = self.require_shard()?.restore_block(row, entry, payload_start, ctx)?;
                 self.restore_progress()?.hash.add(&row.key, &hashed_row);
             }
             // `apply` has checked that the fragment lengths add up to the block, so this position is within it.
@@ -236,13 +251,17 @@ impl Shard {
     /// Returns the form of the block's row that is hashed.
     fn restore_block(
         &mut self,
-        (topic, first): (TopicId, u64),
-        value: &[u8],
-        (payload_start, entry): (u32, &RestoreEntry),
+        row: &EncodedRow,
+        entry: &RestoreEntry,
+        payload_start: u32,
         ctx: &mut Context,
     ) -> Result<Vec<u8>, OpError> {
+        let Some(RowKey::Block(topic, first)) = RowKey::decode(&row.key) else {
+            return Err(unreadable_row(row.key.clone()));
+        };
         let key = RowKey::Block(topic, first);
-        let block: Block = rows::decode(key, value).map_err(|error| load_failed(key, &error))?;
+        let block: Block = rows::decode(key, &row.value).map_err(|error| load_failed(key, &error))?;
+
         // The size of a block need not be that of its payloads: it may be a share of another topic's block, or its messages
         // may have been lost in a recovery.
         let payload_end_min = block.fragment as usize + crate::block::fragment_bytes(block.count as usize, 0);

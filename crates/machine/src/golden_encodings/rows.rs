@@ -21,8 +21,8 @@ use crate::sessions::reply_cache::{ReplyCache, ReplyPage};
 use crate::sessions::{Session, SessionKind};
 use crate::shard::{
     Abandonment, Backfill, Block, Closing, Consumer, Copies, DeadLetters, DeadRun, DelayedRun, KeyIndex,
-    LatestEntry, Lease, Mark, MessageIdRecord, MessageIds, Origin, Pause, ReadyRun, RetainedEntry,
-    SharedCopy, Subscription, Topic,
+    LatestEntry, Lease, Mark, MarkedOffset, MessageIdRecord, MessageIds, Origin, Pause, ReadyRun,
+    RetainedEntry, SharedCopy, Subscription, Topic,
 };
 use crate::system::{NamespaceView, Placement};
 use bytes::Bytes;
@@ -311,7 +311,11 @@ fn subscription_rows() -> Vec<Example> {
         all.extend(Example::row((RowKey::Consumer(id), name), consumer, bytes, decode));
     }
     let name = MarkName::parse("before-the-release").unwrap();
-    let mark = Mark { number: 7, at: Millis::new(1 << 41), offsets: vec![(TOPIC, 1 << 40)] };
+    let mark = Mark {
+        number: 7,
+        at: Millis::new(1 << 41),
+        offsets: vec![MarkedOffset { topic: TOPIC, offset: 1 << 40 }],
+    };
     let bytes = encode_row(&(&name, &mark));
     let decode = |bytes: &[u8]| decode_row(bytes).map(|(name, stored)| (name, Mark { number: 7, ..stored }));
     all.extend(Example::plain_row((RowKey::TopicAnnotations(TOPIC), ""), annotations()));

@@ -9,7 +9,7 @@
 //! prediction was wrong, and the differences of these fields follow. Lengths and masks are varints (LEB128), and
 //! differences are zigzag varints, as in Protocol Buffers. A record that was predicted correctly takes one byte.
 
-use super::record::{FIELD_COUNT, Fields, Record, Table};
+use super::record::{EXTENT, FIELD_COUNT, Fields, KEY, Record, Table};
 use super::summary::Summary;
 use crate::codec::{self, DecodeError};
 use bytes::Bytes;
@@ -18,18 +18,32 @@ use std::marker::PhantomData;
 /// Enough for most pages, so that packing does not grow its buffer.
 const ROW_BYTES_TYPICAL: usize = 4 << 10;
 
-/// Encodes a row. Also returns the position at which its summary ends.
+/// An encoded row.
+pub(super) struct PackedRow {
+    pub(super) bytes: Bytes,
+    /// The position at which the summary ends and the table begins.
+    pub(super) summary_end: usize,
+}
+
+/// The decoded beginning of a row.
+pub(super) struct RowHead {
+    pub(super) summary: Summary,
+    /// See [`PackedRow::summary_end`].
+    pub(super) summary_end: usize,
+}
+
+/// Encodes a row from records and their keys.
 pub(super) fn pack<'a, R: Record + 'a>(
     summary: &Summary,
     records: impl Iterator<Item = &'a (u64, R)>,
-) -> (Bytes, usize) {
+) -> PackedRow {
     let mut table = Table::default();
     let mut packed = Vec::with_capacity(ROW_BYTES_TYPICAL);
     let mut predicted = Fields::default();
 
     for (key, record) in records {
         let mut fields = record.to_fields(&mut table);
-        fields[0] = *key;
+        fields[KEY] = *key;
         put_record(&mut packed, &fields, &predicted);
 
         predicted = fields;
@@ -38,19 +52,21 @@ pub(super) fn pack<'a, R: Record + 'a>(
 
     let mut head = codec::encode_row(summary);
     let summary_end = head.len();
-    put_varint(&mut head, table.0.len() as u64);
-    for value in &table.0 {
+    put_varint(&mut head, table.values.len() as u64);
+    for value in &table.values {
         put_varint(&mut head, value.len() as u64);
         head.extend_from_slice(value);
     }
 
     // `concat` allocates the exact size, which matters because the row stays in memory.
-    ([head, packed].concat().into(), summary_end)
+    PackedRow { bytes: [head, packed].concat().into(), summary_end }
 }
 
-/// Decodes the summary of a row, and returns the position at which it ends.
-pub(super) fn read_summary(row: &[u8]) -> Result<(Summary, usize), DecodeError> {
-    codec::decode_row_prefix(row)
+/// Decodes only the summary of a row.
+pub(super) fn read_summary(row: &[u8]) -> Result<RowHead, DecodeError> {
+    let (summary, summary_end) = codec::decode_row_prefix(row)?;
+
+    Ok(RowHead { summary, summary_end })
 }
 
 /// Decodes the records of a row one at a time. It ends early if the row is malformed.
@@ -87,8 +103,8 @@ impl<R: Record> Iterator for Unpacker<'_, R> {
             let fields = &mut self.predicted;
             take_record(&mut self.rest, fields)?;
 
-            let key = fields[0];
-            let is_wanted = key.saturating_add(fields[1]) > self.from;
+            let key = fields[KEY];
+            let is_wanted = key.saturating_add(fields[EXTENT]) > self.from;
             let record = if is_wanted { Some(R::from_fields(fields, &self.table)?) } else { None };
             predict_next::<R>(fields);
 
@@ -100,7 +116,7 @@ impl<R: Record> Iterator for Unpacker<'_, R> {
 }
 
 fn predict_next<R: Record>(fields: &mut Fields) {
-    fields[0] = fields[0].wrapping_add(fields[1]);
+    fields[KEY] = fields[KEY].wrapping_add(fields[EXTENT]);
     R::predict_next(fields);
 }
 

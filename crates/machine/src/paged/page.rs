@@ -1,6 +1,6 @@
 //! One page of a map, in either of its two forms.
 
-use super::packing::{self, Unpacker};
+use super::packing::{self, PackedRow, RowHead, Unpacker};
 use super::record::{ORDER_COUNT, Record};
 use super::summary::{Firsts, Ranked, Summary};
 use crate::codec::DecodeError;
@@ -46,9 +46,9 @@ impl Packed {
 
     fn of<R: Record>(records: &OpenRecords<R>) -> Self {
         let summary = Summary::of(records.iter());
-        let (row, summary_end) = packing::pack(&summary, records.iter());
+        let PackedRow { bytes, summary_end } = packing::pack(&summary, records.iter());
 
-        Self::new(row, &summary, summary_end)
+        Self::new(bytes, &summary, summary_end)
     }
 
     fn unpack<R: Record>(&self, from: u64) -> Unpacker<'_, R> {
@@ -67,7 +67,7 @@ impl<R> Default for Page<R> {
 impl<R: Record> Page<R> {
     /// Creates a page that shares the memory of its row. Decodes only the summary.
     pub(super) fn from_row(row: Bytes) -> Result<(Self, Summary), DecodeError> {
-        let (summary, summary_end) = packing::read_summary(&row)?;
+        let RowHead { summary, summary_end } = packing::read_summary(&row)?;
         let form = Form::Packed(Packed::new(row, &summary, summary_end));
 
         Ok((Self { firsts: summary.firsts, form }, summary))

@@ -10,7 +10,12 @@ pub(crate) const TOTAL_COUNT: usize = 3;
 /// The most orders, besides that of the keys, in which a map can find its first record.
 pub(crate) const ORDER_COUNT: usize = 3;
 
-/// A record as numbers. Field 0 is the key, which the page fills in, and field 1 is [`Record::extent`].
+/// The index of the key in [`Fields`]. The page fills it in.
+pub(super) const KEY: usize = 0;
+/// The index of [`Record::extent`] in [`Fields`].
+pub(super) const EXTENT: usize = 1;
+
+/// A record as numbers. The first two are [`KEY`] and [`EXTENT`].
 ///
 /// A packed record takes one byte less if only fields 0 to 6 differ from their prediction.
 pub(crate) type Fields = [u64; FIELD_COUNT];
@@ -49,14 +54,16 @@ pub(crate) trait Record: Clone + PartialEq {
 
 /// The distinct byte strings that the records of one page refer to.
 #[derive(Default)]
-pub(crate) struct Table(pub(super) Vec<Vec<u8>>);
+pub(crate) struct Table {
+    pub(super) values: Vec<Vec<u8>>,
+}
 
 impl Table {
     /// Adds a value unless the table has it already, and returns its index.
     pub(crate) fn index_of(&mut self, value: Vec<u8>) -> u64 {
-        let index = self.0.iter().rposition(|known| *known == value).unwrap_or_else(|| {
-            self.0.push(value);
-            self.0.len() - 1
+        let index = self.values.iter().rposition(|known| *known == value).unwrap_or_else(|| {
+            self.values.push(value);
+            self.values.len() - 1
         });
 
         index as u64

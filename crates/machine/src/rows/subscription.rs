@@ -85,7 +85,7 @@ mod tests {
     use crate::message::options::{KeyHash, Label};
     use crate::message::provenance::DeathReason;
     use crate::op::ConsumerIdentity;
-    use crate::shard::{Consumer, Holding, Pause, ReadyRun};
+    use crate::shard::{Consumer, Holding, MarkedOffset, Pause, ReadyRun};
     use quorate_types::{
         ConsumerId, FailureText, Millis, NodeId, SessionId, SubscriptionName, TopicId, UserName,
     };
@@ -141,7 +141,11 @@ mod tests {
     #[test]
     fn mark_round_trip() {
         let name = MarkName::parse("before-the-release").unwrap();
-        let mark = Mark { number: 7, at: Millis::new(1 << 41), offsets: vec![(TopicId::new(3), 1 << 40)] };
+        let mark = Mark {
+            number: 7,
+            at: Millis::new(1 << 41),
+            offsets: vec![MarkedOffset { topic: TopicId::new(3), offset: 1 << 40 }],
+        };
         let (decoded_name, decoded): MarkRow = decode_row(&encode_row(&(&name, &mark))).unwrap();
         assert_eq!((decoded_name, Mark { number: 7, ..decoded }), (name, mark));
     }
@@ -149,7 +153,9 @@ mod tests {
     #[test]
     fn mark_with_a_thousand_topics_fits_in_a_row() {
         let name = MarkName::parse(&"m".repeat(255)).unwrap();
-        let offsets = (0..1_000).map(|i| (TopicId::new(u64::MAX - i), u64::MAX)).collect();
+        let offsets = (0..1_000)
+            .map(|i| MarkedOffset { topic: TopicId::new(u64::MAX - i), offset: u64::MAX })
+            .collect();
         let mark = Mark { number: 0, at: Millis::new(u64::MAX), offsets };
         assert!(encode_row(&(name, mark)).len() <= 64 << 10);
     }

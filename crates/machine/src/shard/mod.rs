@@ -72,7 +72,7 @@ pub use subscription::dead_letter_store::DeadLettersView;
 pub(crate) use subscription::dead_letter_store::{DeadLetters, DeadRun};
 pub use subscription::dead_lettering::{PendingDeadLetters, PendingRun};
 pub(crate) use subscription::finish::RemovedRun;
-pub(crate) use subscription::mark::Mark;
+pub(crate) use subscription::mark::{Mark, MarkedOffset};
 pub(crate) use subscription::queue::LeasePart;
 pub(crate) use subscription::run::{DelayedRun, Lease, QueuedRun, ReadyRun};
 pub(crate) use topic::message_ids::{MessageIdRecord, MessageIds};

@@ -6,7 +6,7 @@ use crate::message::provenance::Provenance;
 use crate::op::ConsumerMode;
 use crate::op::applied::LeaseRun;
 use crate::shard::topic::BlockPart;
-use crate::shard::{Consumer, DeadLettersView, Mark, Pause, Shard, Subscription, Topic};
+use crate::shard::{Consumer, DeadLettersView, Mark, MarkedOffset, Pause, Shard, Subscription, Topic};
 use quorate_types::{
     ConsumerId, Filter, MarkName, Millis, NodeId, Selector, SubscriptionId, SubscriptionName, TopicId,
     TopicName,
@@ -421,9 +421,9 @@ impl Shard {
     }
 
     fn view_mark(&self, name: &MarkName, mark: &Mark) -> MarkView {
-        let if_exists = |(id, offset): &(TopicId, u64)| {
-            let topic = self.topics.get(id).filter(|topic| !topic.is_deleted)?;
-            Some((topic.name.clone(), *offset))
+        let if_exists = |marked: &MarkedOffset| {
+            let topic = self.topics.get(&marked.topic).filter(|topic| !topic.is_deleted)?;
+            Some((topic.name.clone(), marked.offset))
         };
         let offsets = mark.offsets.iter().filter_map(if_exists).collect();
         MarkView { name: name.clone(), at: mark.at, offsets }

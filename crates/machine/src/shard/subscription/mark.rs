@@ -21,14 +21,33 @@ pub(crate) struct Mark {
     /// Log time at which the mark was created.
     pub(crate) at: Millis,
     /// The oldest unsettled offset of each topic, sorted by topic.
-    pub(crate) offsets: Vec<(TopicId, u64)>,
+    pub(crate) offsets: Vec<MarkedOffset>,
+}
+
+/// The offset that a [`Mark`] saves for one topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MarkedOffset {
+    pub(crate) topic: TopicId,
+    pub(crate) offset: u64,
+}
+
+/// The oldest unsettled offset of a topic that a scan has found so far.
+#[derive(Clone, Copy)]
+struct OldestOffset {
+    offset: u64,
+    /// Whether the remaining runs cannot have an older offset.
+    is_final: bool,
+}
+
+impl OldestOffset {
+    const NOT_FOUND: Self = Self { offset: u64::MAX, is_final: false };
 }
 
 impl Mark {
     /// The mark's offset in a topic. `None` if the topic was not bound when the mark was created.
     pub(crate) fn offset(&self, topic: TopicId) -> Option<u64> {
-        let index = self.offsets.binary_search_by_key(&topic, |(topic, _)| *topic);
-        index.ok().and_then(|i| self.offsets.get(i)).map(|(_, offset)| *offset)
+        let index = self.offsets.binary_search_by_key(&topic, |marked| marked.topic).ok()?;
+        self.offsets.get(index).map(|marked| marked.offset)
     }
 }
 
@@ -63,44 +82,49 @@ impl Shard {
     /// For each bound topic, the oldest offset that the subscription has not settled or not received yet. If the budget
     /// runs out before a topic is resolved, uses its oldest retained offset: an offset that is too early loses no
     /// message.
-    pub(crate) fn oldest_offsets(
-        &self,
-        subscription: &Subscription,
-        ctx: &mut Context,
-    ) -> Vec<(TopicId, u64)> {
+    pub(crate) fn oldest_offsets(&self, subscription: &Subscription, ctx: &mut Context) -> Vec<MarkedOffset> {
         let topics = self.bound_topics(subscription);
-        // The oldest offset so far, and whether it is final.
-        let mut oldest_by_topic: BTreeMap<TopicId, (u64, bool)> =
-            topics.iter().map(|topic| (topic.id, (u64::MAX, false))).collect();
+        let mut oldest_by_topic: BTreeMap<TopicId, OldestOffset> =
+            topics.iter().map(|topic| (topic.id, OldestOffset::NOT_FOUND)).collect();
         let mut unresolved = oldest_by_topic.len();
         let mut runs = subscription.runs_from(0);
         let mut scanned_all = true;
+
         while unresolved > 0 {
             let Some((position, queued)) = runs.next() else { break };
             if !ctx.mark_budget.spend() {
                 scanned_all = false;
                 break;
             }
+
             let run = queued.messages();
             let end = position.saturating_add(run.count);
             let purge_end = subscription.purge_end(queued.is_leased());
             if end <= purge_end {
                 continue;
             }
+
             let offset = run.offset + purge_end.saturating_sub(position);
-            if let Some((oldest, is_final @ false)) = oldest_by_topic.get_mut(&run.topic) {
-                *oldest = offset.min(*oldest);
-                *is_final = end > subscription.last_rewind_position;
-                unresolved -= usize::from(*is_final);
+            if let Some(oldest) = oldest_by_topic.get_mut(&run.topic)
+                && !oldest.is_final
+            {
+                oldest.offset = offset.min(oldest.offset);
+                oldest.is_final = end > subscription.last_rewind_position;
+                unresolved -= usize::from(oldest.is_final);
             }
         }
-        let oldest = |topic: &&Topic| {
-            let (unsettled, is_final) = oldest_by_topic.get(&topic.id).copied().unwrap_or((u64::MAX, false));
-            let unsettled_from = if scanned_all || is_final { unsettled } else { topic.first_offset() };
+
+        let mut offsets = Vec::with_capacity(topics.len());
+        for topic in topics {
+            let oldest = oldest_by_topic.get(&topic.id).copied().unwrap_or(OldestOffset::NOT_FOUND);
+            let unsettled_from =
+                if scanned_all || oldest.is_final { oldest.offset } else { topic.first_offset() };
             let cursor = topic.backfills.get(&subscription.id).map_or(topic.next_offset, |c| c.cursor);
-            (topic.id, unsettled_from.min(cursor))
-        };
-        topics.iter().map(oldest).collect()
+
+            offsets.push(MarkedOffset { topic: topic.id, offset: unsettled_from.min(cursor) });
+        }
+
+        offsets
     }
 }
 
@@ -111,7 +135,11 @@ mod tests {
     use quorate_types::{MarkName, SubscriptionId, SubscriptionName};
 
     fn mark(number: u64) -> Mark {
-        Mark { number, at: Millis::new(1), offsets: vec![(TopicId::new(2), 7), (TopicId::new(9), 0)] }
+        let offsets = vec![
+            MarkedOffset { topic: TopicId::new(2), offset: 7 },
+            MarkedOffset { topic: TopicId::new(9), offset: 0 },
+        ];
+        Mark { number, at: Millis::new(1), offsets }
     }
 
     #[test]
